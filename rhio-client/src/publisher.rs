@@ -13,7 +13,7 @@ use rhio_key::Identity;
 use rhio_key::memory::{Ends, Memory, MemoryError, Page};
 use rhio_nats::connection::raw::Lost;
 use rhio_nats::connection::raw::exchange::AskError;
-use rhio_nats::jetstream::wire::AnswerError;
+use rhio_nats::jetstream::wire::ResponseError;
 use rhio_nats::sender::{CapturingStream, Kept, Outgoing, Sender};
 use thiserror::Error;
 use tokio::sync::Mutex;
@@ -55,7 +55,7 @@ pub enum PublishError {
     },
     /// The stream rejected the message.
     #[error("JetStream did not store the message: {0}")]
-    Refused(AnswerError),
+    Refused(ResponseError),
     /// The stream already has a message with the application's `Nats-Msg-Id`, so this one was not stored.
     #[error("duplicate message not stored: stream '{stream}' already has this Nats-Msg-Id at sequence {seq}")]
     Repeated {
@@ -179,7 +179,7 @@ impl Publisher {
     pub async fn publish(&self, message: Message) -> Result<Receipt, PublishError> {
         let mut published = self.publish_all(&[message]).await;
         // There is always one result for each message.
-        published.pop().unwrap_or(Err(PublishError::Nats(AskError::Lost(Lost::GivenUp))))
+        published.pop().unwrap_or(Err(PublishError::Nats(AskError::Lost(Lost::ClosedLocally))))
     }
 
     /// Publishes several messages pipelined, which is much faster over a long round trip. Returns a result for each, in
@@ -218,7 +218,7 @@ impl Inner {
             signed.push(message.and_then(|message| match logs.get_mut(&*message.subject) {
                 Some(log) => self.sign(message, log, max),
                 // Unreachable: every subject has a log.
-                None => Err(AskError::Lost(Lost::GivenUp).into()),
+                None => Err(AskError::Lost(Lost::ClosedLocally).into()),
             }));
         }
         // Persist before sending, so that a successor knows that these numbers may have been used.
@@ -329,7 +329,7 @@ impl Inner {
                 Ok(message) if is_acknowledged(&message) => match kept.next() {
                     Some(Ok(kept)) => self.stored(&message, kept).await,
                     Some(Err(refused)) => Err(PublishError::Refused(refused)),
-                    None => Err(AskError::Lost(Lost::GivenUp).into()),
+                    None => Err(AskError::Lost(Lost::ClosedLocally).into()),
                 },
                 message => message.map(|message| receipt(&message, None)),
             });
@@ -368,7 +368,9 @@ impl Inner {
             for (_, result) in batch.iter().zip(published).filter(|(message, _)| message.subject == *subject) {
                 match result {
                     Ok(receipt) => taken = Some(Head { seq: OpSeq(receipt.number), hash: receipt.hash }),
-                    Err(PublishError::Refused(AnswerError::Nobody | AnswerError::Unreadable)) => is_unsure = true,
+                    Err(PublishError::Refused(ResponseError::NoResponders | ResponseError::Unreadable)) => {
+                        is_unsure = true
+                    }
                     Err(_) => {}
                 }
             }

@@ -9,7 +9,7 @@ use rhio_nats::client::inspector::{AccountInspector, StreamError};
 use rhio_nats::connection::raw::exchange::AskError;
 use rhio_nats::jetstream::facts::Retention;
 use rhio_nats::read::scan::Scan;
-use rhio_nats::read::{ReadError, Scanned};
+use rhio_nats::read::{ReadError, ScannedMessage};
 use rhio_nats::sender::Sender;
 use thiserror::Error;
 
@@ -69,7 +69,7 @@ impl Reader {
     }
 
     /// The next message; `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Scanned>, ReadError> {
+    pub async fn next(&mut self) -> Result<Option<ScannedMessage>, ReadError> {
         match self {
             Self::Scan(scan) => scan.next().await,
             Self::Single { sender, stream, filter, next, last } => {
@@ -78,7 +78,7 @@ impl Reader {
                 }
                 let found = sender.next(stream, filter, *next).await?.filter(|found| found.seq <= *last);
                 *next = found.as_ref().map_or(u64::MAX, |found| found.seq.saturating_add(1));
-                Ok(found.map(Scanned::from))
+                Ok(found.map(ScannedMessage::from))
             }
         }
     }

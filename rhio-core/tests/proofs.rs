@@ -16,7 +16,8 @@ use rhio_core::log::record::{CanonicalRecord, Position};
 use rhio_core::log::total::Total;
 use rhio_core::object::{Attributes, ObjectKey};
 use rhio_core::receipts::format::{
-    Binding, Claim, Item, MAX_CHAIN_LEN, MAX_RECEIPT_LEN, NumberSet, Proof, ProofError, Receipt, Scope, Selector,
+    Item, ItemSelector, MAX_CHAIN_LEN, MAX_RECEIPT_LEN, NumberSet, Proof, ProofError, Receipt, ReceiptBinding,
+    ReceiptClaim, ReceiptScope,
 };
 use rhio_core::subject::Filter;
 
@@ -35,8 +36,8 @@ fn set(range: Range<u64>) -> NumberSet {
     range.collect()
 }
 
-fn subjects(filter: &str) -> Scope {
-    Scope::Messages(Filter::parse(filter).unwrap())
+fn subjects(filter: &str) -> ReceiptScope {
+    ReceiptScope::Messages(Filter::parse(filter).unwrap())
 }
 
 fn record(sequence: u64) -> CanonicalRecord {
@@ -82,31 +83,34 @@ impl Log {
         Self::sign(LogDescriptor::messages(public(AUTHOR), TIME, source), 0, contents.into_iter())
     }
 
-    fn claim(&self, head: usize, scope: Scope) -> Claim {
+    fn claim(&self, head: usize, scope: ReceiptScope) -> ReceiptClaim {
         let (log, head) = (self.descriptor.id(), Some(self.operations[head].head()));
-        Claim { author: public(AUTHOR), log, subscription: 7, version: 9, time: TIME + 1000, head, scope }
+        ReceiptClaim { author: public(AUTHOR), log, subscription: 7, version: 9, time: TIME + 1000, head, scope }
     }
 
-    fn receipt(&self, signer: u8, head: usize, scope: Scope, numbers: NumberSet) -> Receipt {
+    fn receipt(&self, signer: u8, head: usize, scope: ReceiptScope, numbers: NumberSet) -> Receipt {
         Receipt::sign(&key(signer), self.claim(head, scope), numbers)
     }
 
-    fn export(&self, operation: usize, selector: &Selector, receipts: &[Receipt]) -> Result<Proof, ProofError> {
+    fn export(&self, operation: usize, selector: &ItemSelector, receipts: &[Receipt]) -> Result<Proof, ProofError> {
         let (operation, following) = self.operations[operation..].split_first().unwrap();
         Proof::export(&key(AUTHOR), TIME + 2000, &self.descriptor, operation, selector, following, receipts)
     }
 }
 
-fn index(index: usize) -> Selector {
-    Selector { index, subject: None }
+fn index(index: usize) -> ItemSelector {
+    ItemSelector { index, subject: None }
 }
 
-fn with_subject(sequence: u64) -> Selector {
+fn with_subject(sequence: u64) -> ItemSelector {
     let record = record(sequence);
-    Selector { index: (sequence as usize + 1) % 2, subject: Some((record.subject().to_vec().into(), record.proof())) }
+    ItemSelector {
+        index: (sequence as usize + 1) % 2,
+        subject: Some((record.subject().to_vec().into(), record.proof())),
+    }
 }
 
-fn signers(proof: &Proof) -> Vec<(u8, Binding)> {
+fn signers(proof: &Proof) -> Vec<(u8, ReceiptBinding)> {
     let signer = |seed| Some((seed, proof.signers().iter().find(|signer| signer.key == public(seed))?.binding));
     (0..20).filter_map(signer).collect()
 }
@@ -114,10 +118,10 @@ fn signers(proof: &Proof) -> Vec<(u8, Binding)> {
 fn receipts() -> [(&'static str, Receipt); 3] {
     let (stream, catalog) = (Log::stream(), Log::catalog(0, b"content"));
     let scattered = (0..600).step_by(2).chain((5000..5600).step_by(2)).chain(10_000..10_010).collect();
-    let empty = Claim { head: None, ..catalog.claim(0, Scope::Objects) };
+    let empty = ReceiptClaim { head: None, ..catalog.claim(0, ReceiptScope::Objects) };
     [
         ("messages", stream.receipt(2, 2, subjects("s.>"), [1..4, 5..7].into_iter().collect())),
-        ("objects", catalog.receipt(2, 1, Scope::Objects, scattered)),
+        ("objects", catalog.receipt(2, 1, ReceiptScope::Objects, scattered)),
         ("empty", Receipt::sign(&key(2), empty, set(0..9))),
     ]
 }
@@ -125,7 +129,7 @@ fn receipts() -> [(&'static str, Receipt); 3] {
 fn proofs() -> [(&'static str, Proof); 3] {
     let (stream, catalog) = (Log::stream(), Log::catalog(0, b"content"));
     let [(_, messages), (_, objects), _] = receipts();
-    let distant = catalog.receipt(3, MAX_CHAIN_LEN + 1, Scope::Objects, set(0..132));
+    let distant = catalog.receipt(3, MAX_CHAIN_LEN + 1, ReceiptScope::Objects, set(0..132));
     [
         ("message", stream.export(1, &with_subject(3), &[messages]).unwrap()),
         ("object", catalog.export(0, &index(0), &[objects, distant]).unwrap()),
@@ -193,8 +197,8 @@ fn an_exporter_cannot_alter_any_byte_of_the_contents() {
 #[test]
 fn a_proof_has_only_receipts_that_cover_its_message() {
     let log = Log::stream();
-    let other_log = Claim { log: Log::catalog(0, b"").descriptor.id(), ..log.claim(2, subjects(">")) };
-    let other_author = Claim { author: public(9), ..log.claim(2, subjects(">")) };
+    let other_log = ReceiptClaim { log: Log::catalog(0, b"").descriptor.id(), ..log.claim(2, subjects(">")) };
+    let other_author = ReceiptClaim { author: public(9), ..log.claim(2, subjects(">")) };
     let receipts = [
         log.receipt(2, 1, subjects("s.>"), set(1..5)),
         log.receipt(2, 2, subjects(">"), set(1..7)),
@@ -202,15 +206,18 @@ fn a_proof_has_only_receipts_that_cover_its_message() {
         log.receipt(4, 2, subjects("s.4"), set(1..7)),
         log.receipt(5, 2, subjects("s.>"), set(4..7)),
         log.receipt(6, 0, subjects("s.>"), set(1..7)),
-        log.receipt(7, 2, Scope::Objects, set(1..7)),
+        log.receipt(7, 2, ReceiptScope::Objects, set(1..7)),
         Receipt::sign(&key(8), other_log, set(1..7)),
         Receipt::sign(&key(9), other_author, set(1..7)),
     ];
     let proof = log.export(1, &with_subject(3), &receipts).unwrap();
-    assert_eq!((signers(&proof), proof.signers().len()), (vec![(2, Binding::Chain), (3, Binding::Chain)], 2));
+    assert_eq!(
+        (signers(&proof), proof.signers().len()),
+        (vec![(2, ReceiptBinding::Chain), (3, ReceiptBinding::Chain)], 2)
+    );
     assert!(matches!(proof.item(), Item::Message { subject: Some(subject), .. } if subject == "s.3"));
     // Without the subject, only a filter that takes the whole log is sure to include the message.
-    assert_eq!(signers(&log.export(1, &index(0), &receipts).unwrap()), [(2, Binding::Chain)]);
+    assert_eq!(signers(&log.export(1, &index(0), &receipts).unwrap()), [(2, ReceiptBinding::Chain)]);
     assert!(receipts[2].covers_message(SourceSeq(3), b"s.3") && !receipts[2].covers_message(SourceSeq(4), b"s.4"));
     assert!(!receipts[2].covers_entry(3) && !receipts[6].covers_message(SourceSeq(3), b"s.3"));
 
@@ -240,10 +247,13 @@ fn the_item_must_be_one_that_the_descriptors_author_signed() {
 fn a_second_history_never_gets_a_chain_binding() {
     let (seen, other) = (Log::catalog(0, b"delivered"), Log::catalog(0, b"never delivered"));
     let receipts = [(2, 0), (3, MAX_CHAIN_LEN), (4, MAX_CHAIN_LEN + 1)]
-        .map(|(signer, head)| seen.receipt(signer, head, Scope::Objects, set(0..1)));
+        .map(|(signer, head)| seen.receipt(signer, head, ReceiptScope::Objects, set(0..1)));
     let honest = seen.export(0, &index(0), &receipts).unwrap();
-    assert_eq!(signers(&honest), [(2, Binding::Chain), (3, Binding::Chain), (4, Binding::Position)]);
-    assert_eq!(signers(&other.export(0, &index(0), &receipts).unwrap()), [(4, Binding::Position)]);
+    assert_eq!(
+        signers(&honest),
+        [(2, ReceiptBinding::Chain), (3, ReceiptBinding::Chain), (4, ReceiptBinding::Position)]
+    );
+    assert_eq!(signers(&other.export(0, &index(0), &receipts).unwrap()), [(4, ReceiptBinding::Position)]);
 
     let mut spliced = contents(&other.export(0, &index(0), &[]).unwrap());
     let bare_len = contents(&seen.export(0, &index(0), &[]).unwrap()).len();
@@ -262,12 +272,12 @@ fn a_shard_of_a_million_entries_has_a_bounded_receipt_and_a_small_proof() {
     noise[777_000] = 0;
     for one_in in [2, 3, 16, 128] {
         let owned = || (0..1_000_000).filter(|n| noise[*n as usize].is_multiple_of(one_in));
-        let receipt = Receipt::decode(log.receipt(2, 0, Scope::Objects, owned().collect()).encode()).unwrap();
+        let receipt = Receipt::decode(log.receipt(2, 0, ReceiptScope::Objects, owned().collect()).encode()).unwrap();
         assert!(receipt.numbers().ranges().flatten().eq(owned()));
         let proof = log.export(0, &index(0), std::slice::from_ref(&receipt)).unwrap();
         let (receipt_len, proof_len) = (receipt.encode().len(), proof.encode().len());
         assert!(receipt_len < 130_000 && proof_len < 1700, "1 in {one_in}: {receipt_len} and {proof_len} bytes");
-        assert_eq!(signers(&proof), [(2, Binding::Chain)]);
+        assert_eq!(signers(&proof), [(2, ReceiptBinding::Chain)]);
     }
 }
 
@@ -292,8 +302,8 @@ fn only_a_higher_version_with_the_same_key_replaces_a_receipt() {
     let claim = log.claim(2, subjects("s.>"));
     let old = Receipt::sign(&key(2), claim.clone(), set(1..7));
     let head = Some(Head { hash: OpHash::from_bytes([0; 32]), ..log.operations[0].head() });
-    let later = Claim { version: 10, head, ..claim };
-    let sign = |signer, claim: &Claim| Receipt::sign(&key(signer), claim.clone(), NumberSet::default());
+    let later = ReceiptClaim { version: 10, head, ..claim };
+    let sign = |signer, claim: &ReceiptClaim| Receipt::sign(&key(signer), claim.clone(), NumberSet::default());
     assert!(sign(2, &later).replaces(&old) && !old.replaces(&sign(2, &later)) && !old.replaces(&old));
-    assert!(!sign(3, &later).replaces(&old) && !sign(2, &Claim { subscription: 8, ..later }).replaces(&old));
+    assert!(!sign(3, &later).replaces(&old) && !sign(2, &ReceiptClaim { subscription: 8, ..later }).replaces(&old));
 }

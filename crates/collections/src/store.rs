@@ -21,7 +21,7 @@ use rhio_nats::lease::Lease;
 use rhio_nats::managed::{self, Layout, Lookup, ManagedStream, Put, Spec};
 pub use rhio_nats::managed::{Error as StoreError, Rejection, StreamInfo};
 pub use rhio_nats::read::scan::Scan;
-pub use rhio_nats::read::{Scanned as Record, StreamReader};
+pub use rhio_nats::read::{ScannedMessage as Record, StreamReader};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 mod subjects;

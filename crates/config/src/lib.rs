@@ -39,9 +39,9 @@ pub use rhio_core::settings::nats::{
 };
 pub use rhio_core::settings::net::{Compression, DEFAULT_BIND_PORT, NodeEndpoint};
 pub use rhio_core::settings::router::{
-    DEFAULT_S3_REGION, Deletes, Fetch, Forwarding, Import, KeyFilter, KeyPatterns, Missing, Node, PeerRef, Publish,
-    PublishBucket, PublishSubject, S3, S3Credentials, S3Endpoint, Start, Subscribe, SubscribeBucket, SubscribeSubject,
-    WriteOptions,
+    DEFAULT_S3_REGION, Deletes, Fetch, Forwarding, Import, KeyFilter, KeyPatterns, Node, OnMissingMessage, PeerRef,
+    Publish, PublishBucket, PublishSubject, S3, S3Credentials, S3Endpoint, Start, Subscribe, SubscribeBucket,
+    SubscribeSubject, WriteOptions,
 };
 pub use rhio_core::settings::traces::Sample;
 pub use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;

@@ -17,17 +17,13 @@ pub enum ServerFault {
     /// The stream is sealed, a mirror or a counter, and takes no ordinary messages.
     ReadOnly,
     /// JetStream dropped a message because the stream's ingest queue is full.
-    // rename: IngestQueueFull
-    Overrun,
+    IngestQueueFull,
     /// Any other JetStream error, with its code.
-    // rename: Rejected
-    Refused(u64),
+    Rejected(u64),
     /// The server or the account rejects a setting of the stream to be created.
-    // rename: InvalidSetting
-    Unsuited(Setting),
+    InvalidSetting(Setting),
     /// The request timed out, or had no responders.
-    // rename: NoResponse
-    Silent,
+    NoResponse,
     /// The user lacks the permission.
     Forbidden,
     /// The server rejects the credentials.
@@ -93,49 +89,48 @@ impl ServerFault {
             ErrorCode::STREAM_SEALED => Self::ReadOnly,
             ErrorCode::MAXIMUM_CONSUMERS_LIMIT => Self::Full(Limit::Consumers),
             ErrorCode::MAXIMUM_STREAMS_LIMIT => Self::Full(Limit::Streams),
-            ErrorCode::STREAM_SUBJECT_OVERLAP => Self::Unsuited(Setting::Subjects),
-            ErrorCode::STREAM_TOO_MANY_REQUESTS => Self::Overrun,
-            ErrorCode::STREAM_STORE_FAILED => limit(text).map_or(Self::Refused(code), Self::Full),
+            ErrorCode::STREAM_SUBJECT_OVERLAP => Self::InvalidSetting(Setting::Subjects),
+            ErrorCode::STREAM_TOO_MANY_REQUESTS => Self::IngestQueueFull,
+            ErrorCode::STREAM_STORE_FAILED => limit(text).map_or(Self::Rejected(code), Self::Full),
             ErrorCode::ACCOUNT_RESOURCES_EXCEEDED
             | ErrorCode::INSUFFICIENT_RESOURCES
             | ErrorCode::STORAGE_RESOURCES_EXCEEDED
             | ErrorCode::MEMORY_RESOURCES_EXCEEDED => Self::Full(Limit::Storage),
             ErrorCode::STREAM_MAX_BYTES_REQUIRED | ErrorCode::STREAM_MAX_STREAM_BYTES_EXCEEDED => {
-                Self::Unsuited(Setting::MaxBytes)
+                Self::InvalidSetting(Setting::MaxBytes)
             }
             // The last code is that of a tiered account without a tier for this number of replicas.
             ErrorCode::STREAM_REPLICAS_NOT_SUPPORTED | ErrorCode::CLUSTER_NO_PEERS | ErrorCode::NO_LIMITS => {
-                Self::Unsuited(Setting::Replicas)
+                Self::InvalidSetting(Setting::Replicas)
             }
-            _ => Self::Refused(code),
+            _ => Self::Rejected(code),
         }
     }
 
     /// Whether a conditional publish was rejected because another message is the last.
-    // rename: is_wrong_last_sequence
-    pub fn is_outdated(self) -> bool {
-        matches!(self, Self::Refused(code) if WRONG_LAST_SEQUENCE.contains(&code))
+    pub fn is_wrong_last_sequence(self) -> bool {
+        matches!(self, Self::Rejected(code) if WRONG_LAST_SEQUENCE.contains(&code))
     }
 
     /// Whether a message was refused because the stream does not allow fast ingest.
     pub(crate) fn is_batching_disabled(self) -> bool {
-        self == Self::Refused(BATCHES_DISABLED)
+        self == Self::Rejected(BATCHES_DISABLED)
     }
 
     /// Whether a stream that allows fast ingest has refused to start a batch.
     pub(crate) fn is_batch_declined(self) -> bool {
-        matches!(self, Self::Refused(code) if BATCH_DECLINED.contains(&code))
+        matches!(self, Self::Rejected(code) if BATCH_DECLINED.contains(&code))
     }
 
     /// Whether a message was refused because the leader knows its id, and has not stored a message with it.
     pub fn is_id_conflict(self) -> bool {
-        self == Self::Refused(DUPLICATE_IN_FLIGHT)
+        self == Self::Rejected(DUPLICATE_IN_FLIGHT)
     }
 
     /// Whether a refused write may succeed once the writer knows where the stream ends.
     pub(crate) fn is_retryable_write(self) -> bool {
-        matches!(self, Self::Missing | Self::Refused(UNKNOWN_BATCH | DUPLICATE_IN_FLIGHT))
-            || self.is_outdated()
+        matches!(self, Self::Missing | Self::Rejected(UNKNOWN_BATCH | DUPLICATE_IN_FLIGHT))
+            || self.is_wrong_last_sequence()
             || self.is_batching_disabled()
             || self.is_batch_declined()
     }
@@ -194,15 +189,15 @@ mod tests {
             (10047, ServerFault::Full(Limit::Storage)),
             (10054, ServerFault::Full(Limit::MessageSize)),
             (10109, ServerFault::ReadOnly),
-            (10167, ServerFault::Overrun),
+            (10167, ServerFault::IngestQueueFull),
             (10026, ServerFault::Full(Limit::Consumers)),
             (10027, ServerFault::Full(Limit::Streams)),
-            (10113, ServerFault::Unsuited(Setting::MaxBytes)),
-            (10122, ServerFault::Unsuited(Setting::MaxBytes)),
-            (10074, ServerFault::Unsuited(Setting::Replicas)),
-            (10120, ServerFault::Unsuited(Setting::Replicas)),
-            (10065, ServerFault::Unsuited(Setting::Subjects)),
-            (10001, ServerFault::Refused(10001)),
+            (10113, ServerFault::InvalidSetting(Setting::MaxBytes)),
+            (10122, ServerFault::InvalidSetting(Setting::MaxBytes)),
+            (10074, ServerFault::InvalidSetting(Setting::Replicas)),
+            (10120, ServerFault::InvalidSetting(Setting::Replicas)),
+            (10065, ServerFault::InvalidSetting(Setting::Subjects)),
+            (10001, ServerFault::Rejected(10001)),
         ] {
             assert_eq!(ServerFault::from_api_error(code, "maximum messages exceeded"), fault, "{code}");
         }
@@ -215,7 +210,7 @@ mod tests {
             ("maximum messages per subject exceeded", ServerFault::Full(Limit::PerSubject)),
             ("maximum bytes exceeded", ServerFault::Full(Limit::Bytes)),
             ("write /data/1.blk: no space left on device", ServerFault::Full(Limit::Storage)),
-            ("something new", ServerFault::Refused(10077)),
+            ("something new", ServerFault::Rejected(10077)),
         ] {
             assert_eq!(ServerFault::from_api_error(10077, text), fault, "{text}");
         }

@@ -16,7 +16,7 @@ use crate::connection::protocol::parse::Message;
 use crate::connection::raw::exchange::AskError;
 use crate::connection::raw::{Denied, Lost, WriteError};
 use crate::fault::{Limit, ServerFault};
-use crate::jetstream::wire::{AnswerError, Delivery, StoredMessage};
+use crate::jetstream::wire::{Delivery, ResponseError, StoredMessage};
 use crate::jetstream::{self, ErrorKind};
 
 pub(crate) mod limits;
@@ -36,35 +36,30 @@ pub enum ReadError {
     Nats(#[source] jetstream::Error),
     /// A request on a raw connection got no response.
     #[error("failed to read the stream: {0}")]
-    // rename: Request
-    Ask(#[from] AskError),
+    Request(#[from] AskError),
     #[error("failed to read the stream: pull request ended with status {code} ({text})")]
     Ended { code: u16, text: String },
     /// JetStream responded with an error.
     #[error("JetStream request failed: {0}")]
-    // rename: Response
-    Message(#[from] AnswerError),
+    Response(#[from] ResponseError),
     #[error(
         "cannot read message {0}: its subject is not valid UTF-8, which requires direct get; set allow_direct on the \
          stream and permit DIRECT.GET"
     )]
-    // rename: BinarySubject
-    Untold(u64),
+    BinarySubject(u64),
     /// A delivery has this reply subject, which does not give the message's sequence number and time.
     #[error(
         "NATS delivered a message whose reply subject '{0:.200}' is not a JetStream ack subject that rhio can parse; check \
          the server's version, and any account import or proxy between rhio and the stream"
     )]
-    // rename: InvalidAckSubject
-    Unreadable(String),
+    InvalidAckSubject(String),
     #[error("the JetStream consumer stalled: timed out waiting for messages or heartbeats")]
     Stalled,
 }
 
 impl ReadError {
     /// Whether the stream or the account is at its consumer limit. Messages can still be read singly.
-    // rename: is_consumer_limit
-    pub fn lacks_consumers(&self) -> bool {
+    pub fn is_consumer_limit(&self) -> bool {
         matches!(self, Self::Nats(error) if error.fault() == ServerFault::Full(Limit::Consumers))
     }
 }
@@ -72,8 +67,8 @@ impl ReadError {
 impl From<jetstream::Error> for ReadError {
     fn from(error: jetstream::Error) -> Self {
         match error.into_kind() {
-            ErrorKind::Transport(error) => Self::Ask(error),
-            ErrorKind::Response(error) => Self::Message(error),
+            ErrorKind::Transport(error) => Self::Request(error),
+            ErrorKind::Response(error) => Self::Response(error),
             kind => Self::Nats(kind.into()),
         }
     }
@@ -81,26 +76,25 @@ impl From<jetstream::Error> for ReadError {
 
 impl From<Lost> for ReadError {
     fn from(lost: Lost) -> Self {
-        Self::Ask(lost.into())
+        Self::Request(lost.into())
     }
 }
 
 impl From<WriteError> for ReadError {
     fn from(error: WriteError) -> Self {
-        Self::Ask(error.into())
+        Self::Request(error.into())
     }
 }
 
 impl From<Denied> for ReadError {
     fn from(denied: Denied) -> Self {
-        Self::Ask(AskError::Denied(denied))
+        Self::Request(AskError::Denied(denied))
     }
 }
 
 /// A stored message. Its parts may share the read buffer with other messages, so copy what is kept for long.
 #[derive(Clone, Debug)]
-// rename: ScannedMessage
-pub struct Scanned {
+pub struct ScannedMessage {
     pub seq: u64,
     /// When it was stored, in nanoseconds since the Unix epoch.
     pub time: u64,
@@ -111,7 +105,7 @@ pub struct Scanned {
     pub payload: Bytes,
 }
 
-impl Scanned {
+impl ScannedMessage {
     pub fn position(&self) -> Position {
         Position { seq: SourceSeq(self.seq), time: self.time }
     }
@@ -127,7 +121,7 @@ impl Scanned {
     }
 }
 
-impl From<StoredMessage> for Scanned {
+impl From<StoredMessage> for ScannedMessage {
     fn from(single: StoredMessage) -> Self {
         Self {
             seq: single.seq,

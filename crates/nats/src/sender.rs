@@ -17,7 +17,7 @@ use crate::connection::raw::connect::ConnectError;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::connection::servers::Servers;
 use crate::jetstream::types::RetentionPolicy;
-use crate::jetstream::wire::{AnswerError, Api, GetRequest, PubAck, StoredMessage};
+use crate::jetstream::wire::{Api, GetRequest, PubAck, ResponseError, StoredMessage};
 use crate::jetstream::{self, ErrorKind, RawRequests, stream_info};
 use crate::read::ReadError;
 use crate::read::single::{get_over, last_over};
@@ -166,12 +166,12 @@ impl Sender {
 
     /// Publishes messages that a stream captures, and waits until it has stored or rejected each. A retry sends all of
     /// them again, and the stream deduplicates them by `Nats-Msg-Id`. After an error, their outcome is unknown.
-    pub async fn store(&mut self, messages: &[Outgoing]) -> Result<Vec<Result<Kept, AnswerError>>, AskError> {
+    pub async fn store(&mut self, messages: &[Outgoing]) -> Result<Vec<Result<Kept, ResponseError>>, AskError> {
         let start = Instant::now();
         loop {
             match self.store_once(messages).await {
                 // There are no responders while a server starts, or the stream has no leader.
-                Ok(acks) if acks.contains(&Err(AnswerError::Nobody)) && start.elapsed() < RETRY_TIMEOUT => {}
+                Ok(acks) if acks.contains(&Err(ResponseError::NoResponders)) && start.elapsed() < RETRY_TIMEOUT => {}
                 Err(error) if is_transient(&error) && start.elapsed() < RETRY_TIMEOUT => {}
                 outcome => return outcome,
             }
@@ -179,7 +179,7 @@ impl Sender {
         }
     }
 
-    async fn store_once(&mut self, messages: &[Outgoing]) -> Result<Vec<Result<Kept, AnswerError>>, AskError> {
+    async fn store_once(&mut self, messages: &[Outgoing]) -> Result<Vec<Result<Kept, ResponseError>>, AskError> {
         let blocks: Vec<[&[u8]; 1]> = messages.iter().map(|message| [&message.headers[..]]).collect();
         let publish = messages.iter().zip(&blocks).map(|(message, block)| publish(message, block));
         let responses = self.exchange().await?.request_each(publish, REQUEST_TIMEOUT).await?;

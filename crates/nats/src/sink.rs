@@ -160,7 +160,7 @@ impl Sink {
             if self.destination.client.is_replica() {
                 SinkError::NotEvicted(stream)
             } else {
-                SinkError::Occupied(stream)
+                SinkError::ClaimHeld(stream)
             }
         })
     }

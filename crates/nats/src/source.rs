@@ -12,7 +12,7 @@ use rhio_core::log::manifest::ManifestEntry;
 use rhio_core::log::record::{CanonicalRecord, Position, RecordError, SourceRecord};
 use rhio_core::messages::headers::HeaderFlags;
 use rhio_core::messages::publisher::ingest::gaps::GapCounter;
-use rhio_core::messages::publisher::ingest::recovery::Bounds;
+use rhio_core::messages::publisher::ingest::recovery::SourceBounds;
 use rhio_core::subject::Filter;
 use thiserror::Error;
 
@@ -26,7 +26,7 @@ use crate::jetstream::{self, Stream};
 use crate::leader;
 use crate::read::scan::{Scan, peek};
 use crate::read::single::{get, get_all, get_lossy};
-use crate::read::{ReadError, Scanned, Start, StreamReader, first_stored_after};
+use crate::read::{ReadError, ScannedMessage, Start, StreamReader, first_stored_after};
 
 mod consumer;
 pub mod deliveries;
@@ -97,12 +97,11 @@ pub struct Delivered {
     /// Its record; `Ok(None)` for a message that rhio has replicated, and for a schedule.
     pub record: Result<Option<CanonicalRecord>, RecordError>,
     /// The message, if it carries rhio's headers.
-    pub stamped: Option<Box<Scanned>>,
+    pub stamped: Option<Box<ScannedMessage>>,
     /// Whether it has an application's signature, which is not verified here.
     pub is_signed: bool,
     /// The messages that the stream lost just before it, where gaps in its sequences show that.
-    // rename: lost_before
-    pub gone: u64,
+    pub lost_before: u64,
     /// The messages that remain after it.
     pub pending: u64,
     /// Its ack subject, if a queue's consumer delivered it.
@@ -164,11 +163,11 @@ impl SourceStream {
     }
 
     /// Polls its current range, identity and retention.
-    pub async fn bounds(&self) -> Result<Bounds, SourceError> {
+    pub async fn bounds(&self) -> Result<SourceBounds, SourceError> {
         self.client.refresh_domain_server().await;
         let info = self.client.polls.poll(&self.stream).await.map_err(|e| self.failed(e))?;
         let created = unix_nanos(info.created);
-        Ok(Bounds {
+        Ok(SourceBounds {
             created,
             first: SourceSeq(info.state.first_sequence),
             last: SourceSeq(info.state.last_sequence),
@@ -279,8 +278,7 @@ impl Follower {
 
     /// How many messages were lost before the stream's `first`, which no delivery may ever reveal. Call it periodically
     /// while idle. It is 0 for a queue, whose messages others may have consumed.
-    // rename: lost_before
-    pub fn gone_before(&mut self, first: SourceSeq) -> u64 {
+    pub fn lost_before(&mut self, first: SourceSeq) -> u64 {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         match self.reader {
             Reader::Ordered(_) | Reader::Shared(_) => {
@@ -348,7 +346,7 @@ impl Follower {
                 delivered(&scanned, reader.pending, ack)
             }
         };
-        message.gone = self.gaps.gone_before(message.position);
+        message.lost_before = self.gaps.gone_before(message.position);
         self.pending = message.pending;
         self.progress.delivered(message.position.seq.0);
         Ok(Some(message))
@@ -367,23 +365,31 @@ fn is_queue(config: &StreamConfig) -> bool {
     !matches!(config.retention, RetentionPolicy::Limits)
 }
 
-fn delivered(message: &Scanned, pending: u64, ack: Option<Ack>) -> Delivered {
+fn delivered(message: &ScannedMessage, pending: u64, ack: Option<Ack>) -> Delivered {
     let flags = HeaderFlags::of(&message.headers);
     let record = canonical(message, flags);
     let stamped = flags.came_through_rhio.then(|| Box::new(message.clone()));
-    Delivered { position: message.position(), record, stamped, is_signed: flags.is_signed, gone: 0, pending, ack }
+    Delivered {
+        position: message.position(),
+        record,
+        stamped,
+        is_signed: flags.is_signed,
+        lost_before: 0,
+        pending,
+        ack,
+    }
 }
 
 /// `None` for a message that rhio has replicated, which is never published again, and for a schedule, which stays
 /// local.
-fn canonical(message: &Scanned, flags: HeaderFlags) -> Result<Option<CanonicalRecord>, RecordError> {
+fn canonical(message: &ScannedMessage, flags: HeaderFlags) -> Result<Option<CanonicalRecord>, RecordError> {
     if flags.came_through_rhio || flags.is_schedule {
         return Ok(None);
     }
     CanonicalRecord::encode(&message.subject, &message.headers, &message.payload).map(Some)
 }
 
-fn recorded(message: &Scanned) -> Option<SourceRecord> {
+fn recorded(message: &ScannedMessage) -> Option<SourceRecord> {
     let record = canonical(message, HeaderFlags::of(&message.headers)).ok().flatten()?;
     Some(SourceRecord { position: message.position(), record })
 }
@@ -397,7 +403,7 @@ pub struct History {
     source: SourceStream,
     filter: Filter,
     scan: Option<Scan>,
-    ahead: Option<Scanned>,
+    ahead: Option<ScannedMessage>,
 }
 
 impl History {
@@ -417,7 +423,7 @@ impl History {
         for entry in &wanted {
             match self.seek(entry.position.seq).await {
                 Ok(record) => records.extend(record),
-                Err(SourceError::Read(error)) if error.lacks_consumers() => return self.read_singly(&wanted).await,
+                Err(SourceError::Read(error)) if error.is_consumer_limit() => return self.read_singly(&wanted).await,
                 Err(error) => return Err(error),
             }
         }
@@ -433,7 +439,7 @@ impl History {
                 let Some(mut single) = single else { continue };
                 if let Err(lossy) = &single.subject {
                     let subject = lossy_subject::by_digest(lossy, &single.headers, &single.payload, entry.digest);
-                    single.subject = Ok(subject.ok_or(ReadError::Untold(single.seq))?);
+                    single.subject = Ok(subject.ok_or(ReadError::BinarySubject(single.seq))?);
                 }
                 records.extend(recorded(&single.into()));
             }

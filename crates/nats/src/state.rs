@@ -45,7 +45,7 @@ pub use inventory::Checkpoint;
 pub use logs::{LogSubject, StateReader, StoredCommit};
 pub use records::{RecordGuard, RecordHandle, SharedRecord};
 use reserve::Reserve;
-pub use rhio_core::messages::subscriber::overlap::Scope;
+pub use rhio_core::messages::subscriber::overlap::SubscriptionScope;
 use stream::StateStream;
 
 /// One node's view of the state stream. Clones share their caches.

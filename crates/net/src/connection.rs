@@ -36,14 +36,13 @@ pub struct Connection {
 
 /// Applies priority, backpressure and rate limits to the writes of one response with object content.
 #[derive(Debug)]
-// rename: ResponseScheduler
-pub struct Lane {
+pub struct ResponseScheduler {
     send_state: Arc<SendState>,
     priority: Priority,
     is_expedited: bool,
 }
 
-impl Lane {
+impl ResponseScheduler {
     /// The QUIC priority for its stream: that of live messages if it is expedited, else that of all bulk data.
     pub fn stream_priority(&self) -> i32 {
         self.is_expedited.into()
@@ -155,10 +154,9 @@ impl Connection {
     }
 
     /// Schedules a response of `len` bytes. A user's short read is expedited: it also passes what is already buffered.
-    // rename: schedule_response
-    pub fn lane(&self, priority: Priority, len: u64) -> Lane {
+    pub fn schedule_response(&self, priority: Priority, len: u64) -> ResponseScheduler {
         let is_expedited = priority == Priority::User && self.send_state.expedite(len);
-        Lane { send_state: Arc::clone(&self.send_state), priority, is_expedited }
+        ResponseScheduler { send_state: Arc::clone(&self.send_state), priority, is_expedited }
     }
 
     /// The minimum RTT; zero while unknown.
@@ -178,8 +176,7 @@ impl Connection {
     }
 
     /// Whether this node waits for content with a higher priority, which the peer sends first.
-    // rename: has_higher_priority_request
-    pub fn is_yielding(&self, priority: Priority) -> bool {
+    pub fn has_higher_priority_request(&self, priority: Priority) -> bool {
         self.content_streams.has_higher_priority(priority)
     }
 

@@ -1,6 +1,6 @@
 //! Finds peers' addresses, and the replicas: nodes that hold another node's data and can forward it.
 //!
-//! [`gossip`] carries three kinds of signed statements. A peer record ([`Discovery`]) lists a node's addresses. An
+//! [`gossip`] carries three kinds of signed statements. A peer record ([`PeerRecordTable`]) lists a node's addresses. An
 //! availability advertisement ([`advertiser`]) says how much of a publisher's data a node holds. An introduction
 //! ([`introducer`]) gives a replica's addresses to one publisher's subscribers. [`mdns`] finds configured peers on the
 //! local network, and [`own_addresses`] collects the addresses that this node announces.
@@ -17,7 +17,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rhio_core::codec::DecodeError;
 use rhio_core::statement::StatementError;
 
-pub use peer_records::Discovery;
+pub use peer_records::PeerRecordTable;
 
 /// Reports a bad signature like any other invalid frame, as an invalid `field`.
 fn decode_error(error: StatementError, field: &'static str) -> DecodeError {

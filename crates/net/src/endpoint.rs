@@ -67,21 +67,20 @@ struct Shared {
 }
 
 impl Network {
-    /// As [`bind_as`](Self::bind_as), on 127.0.0.1 with default settings. For tests.
+    /// As [`bind_with_transport`](Self::bind_with_transport), on 127.0.0.1 with default settings. For tests.
     pub async fn bind(
         key: &SigningKey,
         network_id: &str,
         port: u16,
     ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
-        Self::bind_up_to(key, network_id, port, Version::LATEST).await
+        Self::bind_with_max_version(key, network_id, port, Version::LATEST).await
     }
 
     /// Binds the port (0 picks one) and starts accepting. Inbound connections arrive on the receiver.
     ///
     /// Fails if the port is taken for IPv4 or IPv6. It does not fall back to another port, which no firewall rule would
     /// allow.
-    // rename: bind_with_transport
-    pub async fn bind_as(
+    pub async fn bind_with_transport(
         key: &SigningKey,
         network_id: &str,
         port: u16,
@@ -91,8 +90,7 @@ impl Network {
     }
 
     /// As [`bind`](Self::bind), offering no protocol version after `latest`. Tests stand in for older nodes with it.
-    // rename: bind_with_max_version
-    pub async fn bind_up_to(
+    pub async fn bind_with_max_version(
         key: &SigningKey,
         network_id: &str,
         port: u16,

@@ -1,6 +1,6 @@
 //! The table of peer connections, which the daemon runs as long as its endpoint is open. A link is one QUIC connection.
 //!
-//! It admits an inbound connection if the peer's key is in the configured [`Directory`], or if [`Guests`] allows it. It
+//! It admits an inbound connection if the peer's key is in the configured [`Directory`], or if [`GuestPolicy`] allows it. It
 //! keeps dialling the peers that this node needs, and passes every stream that a peer opens to the router. An author is
 //! a node whose data this one subscribes to, and an introduction is an address of a forwarding node that an author has
 //! passed on.
@@ -66,23 +66,20 @@ struct RecentRefusal {
 
 /// Who refused a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-// rename: ConnectionRefusal
-pub enum Refused {
+pub enum ConnectionRefusal {
     ByUs,
     ByPeer,
 }
 
 /// Admits nodes that are not configured here, such as the subscribers to which an author allows this node to forward
 /// its data.
-// rename: GuestPolicy
-pub trait Guests: Send + Sync {
+pub trait GuestPolicy: Send + Sync {
     fn admits(&self, peer: &PublicKey) -> bool;
 }
 
 /// Receives connection events for the metrics.
-// rename: ConnectionMetrics
-pub trait Counters: Send + Sync {
-    fn refused(&self, by: Refused);
+pub trait ConnectionMetrics: Send + Sync {
+    fn refused(&self, by: ConnectionRefusal);
 }
 
 /// Why a connection is kept.
@@ -134,16 +131,16 @@ struct Inner {
     network: Network,
     directory: RwLock<Directory>,
     discovered: RwLock<DiscoveredAddresses>,
-    guests: OnceLock<Arc<dyn Guests>>,
+    guests: OnceLock<Arc<dyn GuestPolicy>>,
     inviter: OnceLock<Weak<dyn Inviter>>,
     /// Limits the unknown nodes that are given time to present an invite token.
     join_slots: Arc<Semaphore>,
     live: Mutex<HashMap<PublicKey, Vec<Link>>>,
     /// Lock order: `live` first.
     stats: Mutex<StatsTable>,
-    counters: Arc<dyn Counters>,
+    counters: Arc<dyn ConnectionMetrics>,
     /// Recent refusals in either direction.
-    refusals: Mutex<HashMap<(PublicKey, Refused), RecentRefusal>>,
+    refusals: Mutex<HashMap<(PublicKey, ConnectionRefusal), RecentRefusal>>,
     losses: Mutex<HashMap<PublicKey, failover::ConnectionLoss>>,
     changed: watch::Sender<u64>,
     streams: mpsc::Sender<Incoming>,
@@ -156,7 +153,7 @@ impl Links {
     pub fn new(
         me: PublicKey,
         network: Network,
-        counters: Arc<dyn Counters>,
+        counters: Arc<dyn ConnectionMetrics>,
         streams: mpsc::Sender<Incoming>,
         stop: CancellationToken,
     ) -> Self {
@@ -206,7 +203,7 @@ impl Links {
     }
 
     /// Also admits the nodes that `guests` admits. Only the first call counts.
-    pub fn set_guests(&self, guests: Arc<dyn Guests>) {
+    pub fn set_guests(&self, guests: Arc<dyn GuestPolicy>) {
         let _ = self.inner.guests.set(guests);
     }
 
@@ -256,8 +253,7 @@ impl Links {
     }
 
     /// Every node whose key is configured.
-    // rename: configured_peers
-    pub fn known(&self) -> BTreeSet<PublicKey> {
+    pub fn configured_peers(&self) -> BTreeSet<PublicKey> {
         self.inner.directory.read().known()
     }
 
@@ -268,7 +264,7 @@ impl Links {
     /// The nodes that may learn this node's addresses by gossip.
     pub fn audience(&self) -> Readers {
         let directory = self.inner.directory.read();
-        if directory.open { Readers::Anyone } else { Readers::Listed(directory.known()) }
+        if directory.admits_any_node { Readers::Anyone } else { Readers::Listed(directory.known()) }
     }
 
     /// Notifies when a connection opens or closes, or when the directory or a discovered address changes.
@@ -284,8 +280,7 @@ impl Links {
     }
 
     /// The live outbound connections.
-    // rename: outbound_connections
-    pub fn dialled(&self) -> Vec<(PublicKey, Connection)> {
+    pub fn outbound_connections(&self) -> Vec<(PublicKey, Connection)> {
         let live = self.inner.live.lock();
         let links = live.iter().flat_map(|(peer, links)| links.iter().map(move |link| (*peer, link)));
         let dialled = links.filter(|(_, link)| link.dialled && link.connection.close_reason().is_none());
@@ -300,7 +295,7 @@ impl Links {
     /// The state of every configured or connected peer.
     pub fn report(&self) -> Vec<PeerReport> {
         let directory = self.inner.directory.read().clone();
-        let known = self.known();
+        let known = self.configured_peers();
         let live = self.inner.live.lock();
         let connected = live.iter().filter(|(_, links)| preferred(links).is_some()).map(|(peer, _)| *peer);
         let peers: BTreeSet<PublicKey> =
@@ -317,9 +312,9 @@ impl Links {
                 known: known.contains(&peer),
                 addresses: endpoints.iter().map(ToString::to_string).collect(),
                 discovered: self.inner.discovered.read().of(&peer),
-                wanted: directory.wanted.contains(&peer),
+                is_author: directory.authors.contains(&peer),
                 live: preferred(links).map(|link| ConnectionStats::of(&link.connection, link.dialled, link.since)),
-                record,
+                totals: record,
             }
         };
         peers.into_iter().map(report).collect()
@@ -367,11 +362,11 @@ impl Links {
     /// Whether the peer has refused this node within [`LOG_INTERVAL`].
     pub fn is_refused_by(&self, peer: &PublicKey) -> bool {
         let refusals = self.inner.refusals.lock();
-        refusals.get(&(*peer, Refused::ByPeer)).is_some_and(|recent| recent.last.elapsed() < LOG_INTERVAL)
+        refusals.get(&(*peer, ConnectionRefusal::ByPeer)).is_some_and(|recent| recent.last.elapsed() < LOG_INTERVAL)
     }
 
     /// Records a refusal. Returns whether to log it.
-    fn record_refusal(&self, peer: PublicKey, refusal: Refused) -> bool {
+    fn record_refusal(&self, peer: PublicKey, refusal: ConnectionRefusal) -> bool {
         self.inner.counters.refused(refusal);
         let mut refusals = self.inner.refusals.lock();
         refusals.retain(|_, recent| recent.last.elapsed() < LOG_INTERVAL);
@@ -421,9 +416,9 @@ impl Links {
     fn reconcile(&self, dials: &mut Dials) {
         let directory = self.inner.directory.read().clone();
         let others = |peer: &&PublicKey| **peer != self.inner.me && self.can_dial(peer);
-        let wanted = directory.wanted.iter().filter(others).map(|peer| (*peer, DialReason::Author));
+        let wanted = directory.authors.iter().filter(others).map(|peer| (*peer, DialReason::Author));
         let known = if directory.dials_known_peers { directory.known() } else { BTreeSet::new() };
-        let unwanted = |peer: &&PublicKey| !directory.wanted.contains(peer) && others(peer);
+        let unwanted = |peer: &&PublicKey| !directory.authors.contains(peer) && others(peer);
         let named = directory.names.keys().filter(unwanted).map(|peer| (*peer, DialReason::Named));
         let discovery =
             known.iter().filter(|peer| !directory.names.contains_key(peer)).filter(unwanted).take(MAX_DISCOVERY_PEERS);
@@ -461,7 +456,7 @@ impl Links {
     }
 
     fn refuse_unknown(&self, peer: PublicKey, connection: &Connection) {
-        if self.record_refusal(peer, Refused::ByUs) {
+        if self.record_refusal(peer, ConnectionRefusal::ByUs) {
             warn!(
                 code = "peer_unknown",
                 peer = %peer,
@@ -489,7 +484,7 @@ impl Links {
             let count: usize = live.values().map(Vec::len).sum();
             let links = live.entry(peer).or_default();
             if count >= MAX_LINKS {
-                if self.record_refusal(peer, Refused::ByUs) {
+                if self.record_refusal(peer, ConnectionRefusal::ByUs) {
                     warn!(
                         code = "peer_connection_limit",
                         peer = %peer,
@@ -559,7 +554,7 @@ impl Links {
         if let Some(reason) = connection.close_reason() {
             match reason {
                 CloseReason::ByPeer(CloseCode::Refused) => {
-                    let is_due = self.record_refusal(peer, Refused::ByPeer);
+                    let is_due = self.record_refusal(peer, ConnectionRefusal::ByPeer);
                     if self.is_only_introduced(&peer) {
                         debug!(peer = %peer, "an introduced replica rejected the connection");
                     } else if is_due {

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: SavingMethod
-pub enum Method {
+pub enum SavingMethod {
     /// zstd, for objects and messages.
     Compression,
     /// Unchanged ranges of an object were read from the local copy.
@@ -37,12 +36,12 @@ pub struct Savings(Arc<Mutex<Saved>>);
 
 impl Savings {
     /// Counts bytes that did not cross the link.
-    pub fn add(&self, method: Method, bytes: u64) {
+    pub fn add(&self, method: SavingMethod, bytes: u64) {
         let mut saved = self.0.lock();
         match method {
-            Method::Compression => saved.compression += bytes,
-            Method::Delta => saved.delta += bytes,
-            Method::Compact => saved.compact += bytes,
+            SavingMethod::Compression => saved.compression += bytes,
+            SavingMethod::Delta => saved.delta += bytes,
+            SavingMethod::Compact => saved.compact += bytes,
         }
     }
 

@@ -20,7 +20,7 @@ use thiserror::Error;
 use crate::congestion::send_state::{SMALL_FRAME_LEN, SendState};
 use crate::connection::Connection;
 use crate::protocol::{Header, UNSUPPORTED, Version, compact, extension};
-use crate::savings::{Method, Savings};
+use crate::savings::{SavingMethod, Savings};
 
 /// How long a partial frame may make no progress. On a slow link, other streams may go first for minutes. A frame as a
 /// whole has no timeout.
@@ -147,7 +147,7 @@ impl FrameReader {
         let unpacked_len = payload.first_chunk().filter(|_| is_packed).map(|len| u32::from_be_bytes(*len) as usize);
         let frame = header.frame(payload)?;
         if let Some(unpacked_len) = unpacked_len {
-            self.count_saved(Method::Compression, unpacked_len.saturating_sub(header.len));
+            self.count_saved(SavingMethod::Compression, unpacked_len.saturating_sub(header.len));
         }
         Ok(Some(frame))
     }
@@ -156,12 +156,12 @@ impl FrameReader {
         let frame = self.take_frame(frame_len(header, extension::max_frame_len(compact::MAX_LEN))?).await?;
         let payload = extension::decode(compact::KIND, compact::MAX_LEN, frame)?;
         let decoded = self.compact.get_or_insert_default().decode(payload)?;
-        self.count_saved(Method::Compact, decoded.elided);
-        self.count_saved(Method::Compression, decoded.compressed);
+        self.count_saved(SavingMethod::Compact, decoded.elided);
+        self.count_saved(SavingMethod::Compression, decoded.compressed);
         Ok(Frame::Batch(decoded.batch))
     }
 
-    fn count_saved(&self, method: Method, bytes: usize) {
+    fn count_saved(&self, method: SavingMethod, bytes: usize) {
         if let Some(savings) = &self.savings {
             savings.add(method, bytes as u64);
         }
@@ -336,8 +336,7 @@ impl FrameWriter {
     }
 
     /// Whether compression pays on this path, according to its speed and `network.compression`.
-    // rename: is_compression_worthwhile
-    pub fn is_metered(&self) -> bool {
+    pub fn is_compression_worthwhile(&self) -> bool {
         self.send_state.as_ref().is_some_and(|send_state| send_state.effort().is_some())
     }
 

@@ -22,7 +22,7 @@ use rhio_core::peers::record::{PeerRecord, SignedPeerRecord};
 use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::wire::{CloseCode, Frame};
 use rhio_net::connection::{CloseReason, Connection};
-use rhio_net::discovery::Discovery;
+use rhio_net::discovery::PeerRecordTable;
 use rhio_net::discovery::advertiser::{AdvertisedLogs, Advertiser, StoredLog};
 use rhio_net::discovery::gossip::{Gossip, Topics};
 use rhio_net::discovery::introducer::Introducer;
@@ -30,7 +30,7 @@ use rhio_net::discovery::mdns;
 use rhio_net::discovery::own_addresses::OwnAddresses;
 use rhio_net::endpoint::Network;
 use rhio_net::links::discovered::Origin;
-use rhio_net::links::{Counters, Directory, Incoming, Links, Refused};
+use rhio_net::links::{ConnectionMetrics, ConnectionRefusal, Directory, Incoming, Links};
 use rhio_net::stream::{self, FrameReader, FrameWriter};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -43,8 +43,8 @@ const UNKNOWN: u8 = 200;
 
 struct Uncounted;
 
-impl Counters for Uncounted {
-    fn refused(&self, _by: Refused) {}
+impl ConnectionMetrics for Uncounted {
+    fn refused(&self, _by: ConnectionRefusal) {}
 }
 
 fn key(n: u8) -> SigningKey {
@@ -99,7 +99,7 @@ impl AdvertisedLogs for OwnLog {
 
 struct Node {
     links: Links,
-    discovery: Arc<Discovery>,
+    discovery: Arc<PeerRecordTable>,
     advertiser: Arc<Advertiser>,
     introducer: Arc<Introducer>,
     stop: CancellationToken,
@@ -141,12 +141,12 @@ impl Node {
         let nodes = knows.iter().map(|(n, port)| (public(*n), port.map(endpoint).into_iter().collect()));
         links.set_directory(Directory {
             nodes: nodes.collect::<BTreeMap<_, _>>(),
-            wanted: wants.iter().map(|n| public(*n)).collect(),
+            authors: wants.iter().map(|n| public(*n)).collect(),
             dials_known_peers: true,
             ..Directory::default()
         });
         let own_addresses = Arc::new(OwnAddresses::new(links.clone(), Vec::new()));
-        let discovery = Arc::new(Discovery::new(key(n), links.clone(), Arc::clone(&own_addresses)));
+        let discovery = Arc::new(PeerRecordTable::new(key(n), links.clone(), Arc::clone(&own_addresses)));
         let advertiser = Arc::new(Advertiser::new(key(n), Arc::new(OwnLog(n))));
         let introducer =
             Arc::new(Introducer::new(key(n), links.clone(), Arc::clone(&own_addresses), Arc::new(OwnLog(n))));
@@ -417,7 +417,7 @@ mod release {
         };
         eventually("every node to receive every advertisement", || missing_advertisements() == 0).await;
         // To see these figures: `make test-one T=fifty_nodes`.
-        let bytes: u64 = nodes.iter().flat_map(|node| node.links.report()).map(|peer| peer.record.sent).sum();
+        let bytes: u64 = nodes.iter().flat_map(|node| node.links.report()).map(|peer| peer.totals.sent).sum();
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let memory = status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or("memory: not known");
         let (nodes, seconds) = (u64::from(NODES), started.elapsed().as_secs_f64());

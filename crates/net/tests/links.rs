@@ -17,7 +17,7 @@ use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::wire::CloseCode;
 use rhio_net::connection::{CloseReason, Connection};
 use rhio_net::endpoint::Network;
-use rhio_net::links::{Counters, Directory, Incoming, Links, Refused};
+use rhio_net::links::{ConnectionMetrics, ConnectionRefusal, Directory, Incoming, Links};
 use rhio_net::stream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -28,8 +28,8 @@ const NETWORK: &str = "network";
 #[derive(Default)]
 struct Refusals(AtomicUsize);
 
-impl Counters for Refusals {
-    fn refused(&self, _by: Refused) {
+impl ConnectionMetrics for Refusals {
+    fn refused(&self, _by: ConnectionRefusal) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -68,7 +68,7 @@ impl Node {
 
     fn admit(&self, nodes: &[u8]) {
         let allowed = nodes.iter().map(|n| key(*n).verifying_key().into()).collect();
-        self.links.set_directory(Directory { allowed, ..Directory::default() });
+        self.links.set_directory(Directory { subscribers: allowed, ..Directory::default() });
     }
 
     async fn dialled_by(&self, n: u8) -> (Network, Connection) {

@@ -20,7 +20,7 @@ use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::wire::{CloseCode, Frame, HEADER_LEN, VERSION};
 use rhio_net::connection::{CloseReason, Connection};
 use rhio_net::endpoint::Network;
-use rhio_net::links::{Counters, Directory, Incoming, Links, Refused};
+use rhio_net::links::{ConnectionMetrics, ConnectionRefusal, Directory, Incoming, Links};
 use rhio_net::protocol::{Capabilities, Header, MAX_FIELDS_LEN, UNSUPPORTED, Version};
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -48,8 +48,8 @@ fn decode(bytes: &Bytes, version: Version) -> Result<Frame, DecodeError> {
 
 struct Uncounted;
 
-impl Counters for Uncounted {
-    fn refused(&self, _by: Refused) {}
+impl ConnectionMetrics for Uncounted {
+    fn refused(&self, _by: ConnectionRefusal) {}
 }
 
 /// A scripted peer that has dialled a node.
@@ -63,14 +63,14 @@ struct Pair {
 async fn pair(peer: Version, node: Version) -> Pair {
     let keys = [1, 2].map(|n| SigningKey::from_bytes(&[n; 32]));
     let [peer_id, node_id] = keys.each_ref().map(|key| key.verifying_key().into());
-    let (network, connections) = Network::bind_up_to(&keys[1], NETWORK, 0, node).await.unwrap();
+    let (network, connections) = Network::bind_with_max_version(&keys[1], NETWORK, 0, node).await.unwrap();
     let endpoint = NodeEndpoint { host: "127.0.0.1".into(), port: network.sockets()[0].port() };
     let ((sender, streams), stop) = (mpsc::channel(8), CancellationToken::new());
     let links = Links::new(node_id, network, Arc::new(Uncounted), sender, stop.clone());
-    links.set_directory(Directory { open: true, ..Directory::default() });
+    links.set_directory(Directory { admits_any_node: true, ..Directory::default() });
     let running = links.clone();
     tokio::spawn(async move { running.run(connections).await });
-    let (network, _) = Network::bind_up_to(&keys[0], NETWORK, 0, peer).await.unwrap();
+    let (network, _) = Network::bind_with_max_version(&keys[0], NETWORK, 0, peer).await.unwrap();
     let peer = network.dial(node_id, &[endpoint]).await.unwrap();
     Pair { peer, node: soon(links.wait(&peer_id)).await, streams, _running: (network, stop.drop_guard()) }
 }

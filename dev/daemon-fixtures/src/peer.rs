@@ -38,7 +38,7 @@ impl Peer {
     /// does.
     pub async fn up_to(latest: Version, cluster: &Cluster) -> Self {
         let key = SigningKey::generate();
-        let bound = Network::bind_up_to(&key, &cluster.rhio.config.network_id, 0, latest).await;
+        let bound = Network::bind_with_max_version(&key, &cluster.rhio.config.network_id, 0, latest).await;
         let (network, incoming) = bound.expect("a free port");
         Self { key, network, incoming }
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rhio_core::log::record::Position;
 use rhio_core::messages::verify::content::Fingerprinter;
-use rhio_core::messages::verify::wire::{Held, Listed, Query, Request, Response};
+use rhio_core::messages::verify::wire::{FingerprintEntry, PublishedMessage, Query, Request, Response};
 use rhio_core::subject::Filter;
 
 const FINGERPRINTER: Fingerprinter = Fingerprinter { salt: 7, deep: false };
@@ -27,8 +27,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
         Query::Keys(vec!["$KV.K.a".into()]),
     ];
     let responses = [
-        Response::Page(300, vec![Listed { seq: 1, position: Position::default(), fingerprint: 9 }]),
-        Response::Checked(vec![None, Some(Held { time: 1, is_tombstone: true, subject: "$KV.K.a".into() })]),
+        Response::Page(300, vec![FingerprintEntry { seq: 1, position: Position::default(), fingerprint: 9 }]),
+        Response::Checked(vec![
+            None,
+            Some(PublishedMessage { time: 1, is_tombstone: true, subject: "$KV.K.a".into() }),
+        ]),
         Response::Present(vec![true, false]),
     ];
     let requests = queries.into_iter().filter_map(|query| {

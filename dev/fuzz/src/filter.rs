@@ -1,7 +1,7 @@
 //! Subjects and filters: the text stays as it is, and the three relations agree with each other.
 
 use rhio_core::subject::{Filter, check_subject};
-use rhio_nats::state::Scope;
+use rhio_nats::state::SubscriptionScope;
 
 /// Three texts, separated by line ends: two filters and a subject.
 pub fn run(input: &[u8]) {
@@ -20,7 +20,7 @@ pub fn run(input: &[u8]) {
 
 fn check_text(text: &str) {
     // The state stream stores a subscription's filter together with those of its primaries.
-    if let Some(scope) = Scope::parse(text) {
+    if let Some(scope) = SubscriptionScope::parse(text) {
         assert_eq!(scope.to_string(), text);
         assert_eq!(scope.primaries.is_empty(), Filter::parse(text).is_ok());
     }

@@ -66,8 +66,7 @@ impl Record {
 
 /// What a standby does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: StandbyDecision
-pub enum Decision {
+pub enum StandbyDecision {
     /// Another replica holds the lease, or may.
     Wait,
     /// A process without a lease has this key.
@@ -182,16 +181,20 @@ impl Standby {
     }
 
     /// Decides after a read of the state stream.
-    pub fn decide(&self, now: Duration) -> Decision {
+    pub fn decide(&self, now: Duration) -> StandbyDecision {
         match self.seq {
             Some(seq) if self.leader(now).is_none() => {
                 if self.needs_probe(now) {
-                    return if self.responded.is_some() { Decision::WaitForUnleased } else { Decision::Wait };
+                    return if self.responded.is_some() {
+                        StandbyDecision::WaitForUnleased
+                    } else {
+                        StandbyDecision::Wait
+                    };
                 }
                 let follows_failure = self.holder.as_ref().is_some_and(|holder| !holder.drained);
-                Decision::Acquire { seq, term: self.term().saturating_add(1), follows_failure }
+                StandbyDecision::Acquire { seq, term: self.term().saturating_add(1), follows_failure }
             }
-            _ => Decision::Wait,
+            _ => StandbyDecision::Wait,
         }
     }
 }

@@ -14,14 +14,14 @@ fn watching(holder: Record) -> Standby {
     standby
 }
 
-fn acquire(seq: u64, term: u64, follows_failure: bool) -> Decision {
-    Decision::Acquire { seq, term, follows_failure }
+fn acquire(seq: u64, term: u64, follows_failure: bool) -> StandbyDecision {
+    StandbyDecision::Acquire { seq, term, follows_failure }
 }
 
 #[test]
 fn a_free_lease_is_acquired_at_once() {
     let mut standby = Standby::after_term(record("me", 0));
-    assert_eq!(standby.decide(at(60)), Decision::Wait, "nothing was read");
+    assert_eq!(standby.decide(at(60)), StandbyDecision::Wait, "nothing was read");
     standby.stored(at(60), 0, None);
     assert_eq!(standby.decide(at(60)), acquire(0, 1, false));
     let released = Record { released: true, ..record("a", 3) };
@@ -36,7 +36,7 @@ fn a_silent_holder_is_suspected_and_then_replaced() {
     assert_eq!(standby.suspect(at(6)), None);
     standby.stored(at(7), 11, Some(record("a", 3)));
     assert_eq!(standby.suspect(at(7)), Some(&record("a", 3)));
-    assert_eq!(standby.decide(at(12)), Decision::Wait);
+    assert_eq!(standby.decide(at(12)), StandbyDecision::Wait);
     assert_eq!(standby.decide(at(13)), acquire(11, 4, true));
 }
 
@@ -48,10 +48,10 @@ fn a_process_does_not_wait_for_itself_or_for_the_previous_owner_of_its_socket() 
 
     let mut unidentified = Standby::after_term(Record { socket_id: String::new(), ..record("me", 0) });
     unidentified.stored(at(0), 10, Some(Record { socket_id: String::new(), ..record("a", 3) }));
-    assert_eq!(unidentified.decide(at(0)), Decision::Wait);
+    assert_eq!(unidentified.decide(at(0)), StandbyDecision::Wait);
 }
 
-fn after_outage(standby: &mut Standby, seconds: u64, holder: &Record) -> Decision {
+fn after_outage(standby: &mut Standby, seconds: u64, holder: &Record) -> StandbyDecision {
     standby.unavailable();
     standby.stored(at(seconds), 10, Some(holder.clone()));
     standby.decide(at(seconds))
@@ -61,10 +61,10 @@ fn after_outage(standby: &mut Standby, seconds: u64, holder: &Record) -> Decisio
 fn the_holder_gets_one_head_start_after_an_outage() {
     let holder = record("a", 3);
     let mut standby = watching(holder.clone());
-    assert_eq!(after_outage(&mut standby, 3, &holder), Decision::Wait);
+    assert_eq!(after_outage(&mut standby, 3, &holder), StandbyDecision::Wait);
     assert_eq!(standby.decide(at(8)), acquire(10, 4, true), "a short outage delays nothing");
-    assert_eq!(after_outage(&mut standby, 9, &holder), Decision::Wait);
-    assert_eq!(after_outage(&mut standby, 10, &holder), Decision::Wait);
+    assert_eq!(after_outage(&mut standby, 9, &holder), StandbyDecision::Wait);
+    assert_eq!(after_outage(&mut standby, 10, &holder), StandbyDecision::Wait);
     assert_eq!(after_outage(&mut standby, 11, &holder), acquire(10, 4, true));
 
     for free in [record("me", 3), Record { released: true, ..holder }] {
@@ -77,7 +77,7 @@ fn a_lost_record_does_not_free_the_lease() {
     for older in [None, Some(Record { released: true, ..record("b", 2) })] {
         let mut standby = watching(record("a", 3));
         standby.stored(at(4), 2, older.clone());
-        assert_eq!(standby.decide(at(11)), Decision::Wait);
+        assert_eq!(standby.decide(at(11)), StandbyDecision::Wait);
         assert_eq!(standby.decide(at(12)), acquire(2, 4, true));
         assert!(!record("a", 3).is_superseded_by(older.as_ref()));
     }
@@ -91,7 +91,7 @@ fn broadcasts_renew_the_lease_while_the_stream_is_full() {
     assert!(!standby.may_lead_unrecorded(at(1)));
     standby.broadcast(at(1), record("a", 3));
     standby.stored(at(1), 0, None);
-    assert_eq!((standby.decide(at(8)), standby.leader(at(8))), (Decision::Wait, Some(&record("a", 3))));
+    assert_eq!((standby.decide(at(8)), standby.leader(at(8))), (StandbyDecision::Wait, Some(&record("a", 3))));
     assert_eq!(standby.decide(at(9)), acquire(0, 4, true));
     assert!(record("a", 4).outranks(&record("b", 3)) && record("b", 3).outranks(&record("a", 3)));
 }
@@ -100,10 +100,10 @@ fn broadcasts_renew_the_lease_while_the_stream_is_full() {
 fn a_process_without_a_lease_is_awaited() {
     let mut standby = Standby::new(record("me", 0));
     standby.stored(at(0), 10, Some(Record { released: true, drained: true, ..record("a", 3) }));
-    assert_eq!(standby.decide(at(19)), Decision::Wait, "no probe has ended");
+    assert_eq!(standby.decide(at(19)), StandbyDecision::Wait, "no probe has ended");
     standby.probed(at(20), true);
     standby.probed(at(21), false);
-    assert_eq!(standby.decide(at(27)), Decision::WaitForUnleased);
+    assert_eq!(standby.decide(at(27)), StandbyDecision::WaitForUnleased);
     assert_eq!(standby.decide(at(28)), acquire(10, 4, false));
 }
 
@@ -157,7 +157,7 @@ fn terms_never_overlap_however_replicas_freeze() {
                 replica.in_flight = Some((now, replica.seq));
             } else {
                 replica.standby.stored(now, seq, stored.clone());
-                if let Decision::Acquire { seq, term, .. } = replica.standby.decide(now) {
+                if let StandbyDecision::Acquire { seq, term, .. } = replica.standby.decide(now) {
                     (replica.record.term, replica.in_flight) = (term, Some((now, seq)));
                 }
             }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use crate::id::{OpSeq, SourceSeq};
 use crate::log::record::Position;
 
-pub use committed::{Acknowledged, Committed};
+pub use committed::{SubscriberAck, SubscriberAcks};
 use drained::Drained;
 use orphans::{ConsumerCounts, OrphanDetector};
 
@@ -60,16 +60,14 @@ pub enum Outcome {
 
 /// Messages that wait for a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: QueueStall
-pub struct Stall<'a> {
+pub struct QueueStall<'a> {
     pub count: usize,
     pub oldest: SourceSeq,
     pub subject: &'a [u8],
 }
 
 /// The unacknowledged messages of one queue. `A` is the handle that acknowledges one.
-// rename: AckLedger
-pub struct Ledger<A> {
+pub struct AckLedger<A> {
     /// The consumer's `max_ack_pending`.
     capacity: usize,
     /// Not known to be in any operation.
@@ -88,7 +86,7 @@ pub struct Ledger<A> {
     orphans: OrphanDetector,
 }
 
-impl<A> Ledger<A> {
+impl<A> AckLedger<A> {
     /// An empty ledger for a queue that starts at `first`, and a consumer that may have `capacity` unacknowledged messages.
     pub fn new(capacity: usize, first: SourceSeq, now: u64) -> Self {
         let mut drained = Drained::default();
@@ -179,7 +177,7 @@ impl<A> Ledger<A> {
     }
 
     /// Removes the messages that a subscriber has stored, and returns their handles. This is the only source of acknowledgements.
-    pub fn release(&mut self, committed: &Committed, now: u64) -> Vec<A> {
+    pub fn release(&mut self, committed: &SubscriberAcks, now: u64) -> Vec<A> {
         let mut acks = self.take_committed(committed);
         acks.append(&mut self.confirmed);
         if !acks.is_empty() {
@@ -188,7 +186,7 @@ impl<A> Ledger<A> {
         acks
     }
 
-    fn take_committed(&mut self, committed: &Committed) -> Vec<A> {
+    fn take_committed(&mut self, committed: &SubscriberAcks) -> Vec<A> {
         let Some(furthest) = committed.furthest() else { return Vec::new() };
         // Offsets grow with sequence numbers, so the rest is not committed either.
         let candidates = self.signed.iter().take_while(|(_, (offset, _))| *offset <= furthest);
@@ -206,14 +204,14 @@ impl<A> Ledger<A> {
     }
 
     /// The messages that a subscriber has passed and that are not released, oldest first.
-    pub fn stranded(&self, committed: &Committed) -> impl Iterator<Item = Position> {
+    pub fn stranded(&self, committed: &SubscriberAcks) -> impl Iterator<Item = Position> {
         let passed =
             self.signed.iter().filter(|(_, (offset, entry))| committed.past(*offset, &entry.subject).next().is_some());
         passed.map(|(seq, (_, entry))| Position { seq: *seq, time: entry.time })
     }
 
     /// The stranded messages, once the oldest has waited long enough for a receipt. To be called periodically.
-    pub fn poll_stranded(&mut self, committed: &Committed, now: u64) -> Option<Stall<'_>> {
+    pub fn poll_stranded(&mut self, committed: &SubscriberAcks, now: u64) -> Option<QueueStall<'_>> {
         let previous = self.stranded_since.take();
         let oldest = self.stranded(committed).next()?.seq;
         // Removing one of several must not hide the rest for a while.
@@ -221,7 +219,7 @@ impl<A> Ledger<A> {
         let since = previous.filter(is_lasting).map_or(now, |(_, since)| since);
         self.stranded_since = Some((oldest, since));
         let (_, entry) = self.signed.get(&oldest).filter(|_| now.saturating_sub(since) >= STALL_MS)?;
-        Some(Stall { count: self.stranded(committed).count(), oldest, subject: &entry.subject })
+        Some(QueueStall { count: self.stranded(committed).count(), oldest, subject: &entry.subject })
     }
 
     /// Drops a message that the stream no longer holds.
@@ -267,11 +265,11 @@ impl<A> Ledger<A> {
     }
 
     /// Whether the consumer is full, and has had nothing acknowledged for a while.
-    pub fn stall(&self, now: u64) -> Option<Stall<'_>> {
+    pub fn stall(&self, now: u64) -> Option<QueueStall<'_>> {
         let count = self.unsigned.len() + self.signed.len();
         let is_stalled = count + self.passed.len() >= self.capacity && now.saturating_sub(self.released_at) >= STALL_MS;
         let (oldest, (_, entry)) = self.signed.first_key_value().filter(|_| is_stalled)?;
-        Some(Stall { count, oldest: *oldest, subject: &entry.subject })
+        Some(QueueStall { count, oldest: *oldest, subject: &entry.subject })
     }
 }
 

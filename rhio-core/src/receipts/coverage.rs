@@ -55,14 +55,13 @@ fn next(mark: Option<Mark>) -> u64 {
 /// Builds ranges from a log's records. A range spans the sequences between two stored records, which the log does not list,
 /// unless the author reports losses there or operations are missing.
 #[derive(Debug, Default)]
-// rename: StoredRangeBuilder
-pub struct Spans {
+pub struct StoredRangeBuilder {
     next_operation: u64,
     /// The last record, if it is stored.
     open: Option<u64>,
 }
 
-impl Spans {
+impl StoredRangeBuilder {
     /// Adds one operation's records to `stored`: each one's sequence, and whether it is stored.
     pub fn add(&mut self, stored: &mut Ranges, origin: (u64, bool), records: impl IntoIterator<Item = (u64, bool)>) {
         let (operation, has_losses) = origin;
@@ -86,8 +85,7 @@ pub fn has_losses(operation: &Operation) -> bool {
 
 /// Consecutive operations that a session has committed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// rename: CoverageDelta
-pub struct Delta {
+pub struct CoverageDelta {
     /// The checkpoint before them.
     pub after: Option<Head>,
     /// The checkpoint after them.
@@ -102,7 +100,7 @@ pub struct Delta {
     pub needs_audit: bool,
 }
 
-impl Delta {
+impl CoverageDelta {
     /// Appends the delta that directly follows. Returns any other.
     pub fn merge(&mut self, next: Self) -> Option<Self> {
         if (next.after, next.created) != (self.head, self.created) {
@@ -201,7 +199,7 @@ impl Coverage {
     }
 
     /// Adds what a session has committed. `now` is the destination afterwards.
-    pub fn apply(&mut self, delta: &Delta, now: &Extent) {
+    pub fn apply(&mut self, delta: &CoverageDelta, now: &Extent) {
         self.move_to(delta.after);
         if delta.created != now.created {
             return self.move_to(delta.head);
@@ -277,14 +275,17 @@ mod tests {
     /// Ten messages in operations 0 to 4.
     fn synced(now: Extent) -> Coverage {
         let mut coverage = Coverage::default();
-        coverage.apply(&Delta { head: head(4), local: 10, stored: (1..11).into(), ..Delta::default() }, &now);
+        coverage.apply(
+            &CoverageDelta { head: head(4), local: 10, stored: (1..11).into(), ..CoverageDelta::default() },
+            &now,
+        );
         assert!(!coverage.observe(now) && coverage.audit().is_none());
         coverage
     }
 
     #[test]
     fn ranges_span_only_unlisted_sequences_without_losses() {
-        let (mut spans, mut stored) = (Spans::default(), Ranges::default());
+        let (mut spans, mut stored) = (StoredRangeBuilder::default(), Ranges::default());
         spans.add(&mut stored, (0, false), [(2, true), (5, true), (7, false), (9, true)]);
         spans.add(&mut stored, (1, false), [(12, true)]);
         spans.add(&mut stored, (2, true), [(14, true), (15, true), (17, true)]);
@@ -296,7 +297,10 @@ mod tests {
     fn a_gap_is_audited_and_a_rewind_withdraws_everything() {
         let now = extent(1, 10, 10);
         let mut coverage = synced(now);
-        coverage.apply(&Delta { after: head(6), head: head(7), stored: (15..16).into(), ..Delta::default() }, &now);
+        coverage.apply(
+            &CoverageDelta { after: head(6), head: head(7), stored: (15..16).into(), ..CoverageDelta::default() },
+            &now,
+        );
         assert_eq!((coverage.audit(), coverage.stored().count()), (Some(Audit { operation: 5, local: 10 }), 11));
         coverage.audited((11..15).into(), true);
         assert_eq!(*coverage.stored(), (1..16).into());
@@ -306,7 +310,13 @@ mod tests {
 
     #[test]
     fn a_removal_that_is_observed_before_its_delta_still_counts() {
-        let late = Delta { after: head(4), head: head(5), local: 13, stored: (11..14).into(), ..Delta::default() };
+        let late = CoverageDelta {
+            after: head(4),
+            head: head(5),
+            local: 13,
+            stored: (11..14).into(),
+            ..CoverageDelta::default()
+        };
         for (now, trims, audits) in
             [(extent(1, 13, 13), false, false), (extent(12, 13, 2), true, false), (extent(1, 13, 12), false, true)]
         {
@@ -323,7 +333,8 @@ mod tests {
     fn a_destination_that_overflows_before_the_first_delta_is_trimmed() {
         let (mut coverage, now) = (Coverage::default(), extent(2, 3, 2));
         assert!(!coverage.observe(now));
-        coverage.apply(&Delta { head: head(0), local: 3, stored: (1..4).into(), ..Delta::default() }, &now);
+        coverage
+            .apply(&CoverageDelta { head: head(0), local: 3, stored: (1..4).into(), ..CoverageDelta::default() }, &now);
         assert!(coverage.observe(now));
     }
 

@@ -2,13 +2,12 @@
 //!
 //! A receipt's ranges count only for the sequences that its log lists, so the caller passes both.
 
-use super::missing::{Reason, Tally};
+use super::missing::{MissingItems, Reason};
 use crate::ranges::Ranges;
 
 /// What a message that no log lists turns out to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: UnlistedMessage
-pub enum Unlisted {
+pub enum UnlistedMessage {
     /// A replica of another author's message. It is not waited for.
     Foreign,
     /// No publication covers its subject.
@@ -50,11 +49,11 @@ impl MessageBarrier {
         self.present.within(0..examined.saturating_add(1)).minus(listed).minus(&self.classified)
     }
 
-    pub fn classify(&mut self, seq: u64, kind: Unlisted) {
+    pub fn classify(&mut self, seq: u64, kind: UnlistedMessage) {
         match kind {
-            Unlisted::Foreign => self.foreign.insert_one(seq),
-            Unlisted::Unpublished => self.unpublished.insert_one(seq),
-            Unlisted::Own => {}
+            UnlistedMessage::Foreign => self.foreign.insert_one(seq),
+            UnlistedMessage::Unpublished => self.unpublished.insert_one(seq),
+            UnlistedMessage::Own => {}
         }
     }
 
@@ -64,8 +63,8 @@ impl MessageBarrier {
     }
 
     /// What is missing. `signed` has each node's covered sequences, and `first` is the stream's first sequence by now.
-    pub fn evaluate(&mut self, listed: &Ranges, signed: &[Ranges], first: u64) -> Tally {
-        let mut tally = Tally::default();
+    pub fn evaluate(&mut self, listed: &Ranges, signed: &[Ranges], first: u64) -> MissingItems {
+        let mut tally = MissingItems::default();
         let needed = self.present.minus(&self.foreign);
         tally.add_sequences(None, Reason::Unpublished, &self.unpublished.minus(listed));
         let mut unsigned = needed.minus(listed).minus(&self.unpublished);
@@ -93,7 +92,7 @@ impl MessageBarrier {
 mod tests {
     use super::*;
 
-    fn missing(tally: Tally) -> Vec<(Option<usize>, Reason, String)> {
+    fn missing(tally: MissingItems) -> Vec<(Option<usize>, Reason, String)> {
         tally.0.into_iter().map(|missing| (missing.node, missing.reason, missing.examples.join(","))).collect()
     }
 
@@ -102,8 +101,8 @@ mod tests {
         let mut barrier = MessageBarrier::new((1..11).into(), false, 2);
         let listed = Ranges::from(1..7);
         assert_eq!(barrier.unclassified(&listed, 8), (7..9).into());
-        barrier.classify(7, Unlisted::Foreign);
-        barrier.classify(8, Unlisted::Unpublished);
+        barrier.classify(7, UnlistedMessage::Foreign);
+        barrier.classify(8, UnlistedMessage::Unpublished);
         let expected = [
             (None, Reason::Unpublished, "8".to_owned()),
             (Some(1), Reason::NoReceipt, "1-2".to_owned()),

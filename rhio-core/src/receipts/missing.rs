@@ -42,10 +42,9 @@ pub struct Missing {
 
 /// Collects what is missing, by node and reason.
 #[derive(Clone, Debug, Default)]
-// rename: MissingItems
-pub struct Tally(pub Vec<Missing>);
+pub struct MissingItems(pub Vec<Missing>);
 
-impl Tally {
+impl MissingItems {
     /// Adds `count` items under one name.
     pub fn add(&mut self, node: Option<usize>, reason: Reason, count: u64, name: impl FnOnce() -> Option<String>) {
         let is_match = |missing: &Missing| (missing.node, missing.reason) == (node, reason);

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::missing::{Reason, Tally};
+use super::missing::{MissingItems, Reason};
 use crate::log::catalog::{CatalogEntry, Put};
 use crate::object::ObjectKey;
 use crate::objects::publisher::inventory::{CatalogPosition, Inventory};
@@ -80,8 +80,7 @@ impl Need {
 }
 
 /// A node's receipts for the current catalog.
-// rename: NodeReceipts
-pub trait Signed {
+pub trait NodeReceipts {
     /// Whether one of them covers this entry.
     fn covers(&self, entry: u64) -> bool;
     /// Whether all of them, and at least one, were signed after this operation.
@@ -93,7 +92,7 @@ pub trait Signed {
 pub struct ObjectBarrier {
     needs: BTreeMap<ObjectKey, Need>,
     /// What can never be signed for.
-    pub rejected: Tally,
+    pub rejected: MissingItems,
     foreign: u64,
     /// The last key that [`Self::next_unresolved`] returned.
     probed: Option<ObjectKey>,
@@ -195,7 +194,7 @@ impl ObjectBarrier {
 
     /// What is missing of the objects that fewer than `copies` nodes have signed for. `is_settled`: the author has had time to
     /// retry what it could not read.
-    pub fn evaluate(&mut self, nodes: &[impl Signed], copies: usize, is_settled: bool) -> Tally {
+    pub fn evaluate(&mut self, nodes: &[impl NodeReceipts], copies: usize, is_settled: bool) -> MissingItems {
         let mut tally = self.rejected.clone();
         let mut lacking = Vec::new();
         let spare = nodes.len().saturating_sub(copies);
@@ -245,7 +244,7 @@ mod tests {
     /// The entries and the head of a receipt.
     struct Receipt(&'static [u64], u64);
 
-    impl Signed for Receipt {
+    impl NodeReceipts for Receipt {
         fn covers(&self, entry: u64) -> bool {
             self.0.contains(&entry)
         }

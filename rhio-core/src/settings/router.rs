@@ -46,8 +46,7 @@ pub struct Settings {
 
 /// The peers and entries that a router reconciles to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// rename: DesiredEntries
-pub struct Desired {
+pub struct DesiredEntries {
     /// This node's own name.
     pub name: Option<String>,
     pub nodes: Vec<Node>,
@@ -250,7 +249,7 @@ pub struct SubscribeSubject {
     pub stream: String,
     pub author: PeerRef,
     /// What to do when the author is offline and no replica has the next message.
-    pub missing: Missing,
+    pub missing: OnMissingMessage,
     pub start: Start,
     /// How its subjects are mapped to local ones.
     pub subjects: SubjectMap,
@@ -350,8 +349,7 @@ pub struct Import {
 
 /// What a subscription does when its author is offline and no replica has the next message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// rename: OnMissingMessage
-pub enum Missing {
+pub enum OnMissingMessage {
     /// It waits: the author may have it.
     #[default]
     Wait,

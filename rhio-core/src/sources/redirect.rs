@@ -14,7 +14,7 @@
 mod author;
 mod subscriber;
 
-pub use author::{Candidate, Content, Coverage, Redirects, Request};
+pub use author::{ContentDecision, RedirectRequest, Redirects, ReplicaCandidate, ReplicaCoverage};
 pub use subscriber::{DIAL_TIMEOUT, Referral, redirect_targets};
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use rhio_collections::store::{Store, deltas_stream, published_filter};
 use rhio_collections::{Collections, Member, Spec};
 use rhio_config::{Collection, Config, DEFAULT_MAX_DIRECT, Node, PeerRef, PublishSubject, SubscribeSubject};
 use rhio_core::id::PublicKey;
-use rhio_core::settings::router::Desired;
+use rhio_core::settings::router::DesiredEntries;
 use rhio_core::subject::Filter;
 use rhio_crdt::Schema;
 use rhio_nats::client::Client;
@@ -25,7 +25,7 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The peers and entries for the router, with those of the collections. Their names have a character that a configured
 /// name cannot have.
-pub fn desired(config: &Config, me: PublicKey) -> Desired {
+pub fn desired(config: &Config, me: PublicKey) -> DesiredEntries {
     let mut desired = config.desired();
     for Collection { name, members, .. } in config.all_collections() {
         let others: Vec<_> = members.into_iter().filter(|member| !config.is_own(member, Some(me))).collect();

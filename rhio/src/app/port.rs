@@ -116,7 +116,7 @@ impl Port {
 
     async fn bind_endpoint(&self) -> Result<Endpoint, NetworkError> {
         let (network, connections) =
-            Network::bind_as(&self.key, &self.network_id, self.number, &self.transport).await?;
+            Network::bind_with_transport(&self.key, &self.network_id, self.number, &self.transport).await?;
         Ok(Endpoint { network, connections: Arc::new(Mutex::new(connections)) })
     }
 }

@@ -68,7 +68,7 @@ struct Probe {
 
 impl Probe {
     fn awaits_creation(&self) -> bool {
-        let cause = self.error.as_ref().map(|error| error.diagnostic.cause());
+        let cause = self.error.as_ref().map(|error| error.diagnostic.error_code());
         self.is_creatable && self.ok == Some(false) && cause == Some(ErrorCode::StreamMissing)
     }
 }
@@ -211,7 +211,7 @@ async fn check_all(dependencies: &Dependencies, checks: &Checks) {
 
 fn timeout_error(dependencies: &Dependencies, subject: &Subject) -> Diagnostic {
     let cause = match subject {
-        Subject::Nats | Subject::State | Subject::Stream(_) => ErrorCode::NatsSilent,
+        Subject::Nats | Subject::State | Subject::Stream(_) => ErrorCode::NatsTimeout,
         Subject::Bucket(_) => ErrorCode::BucketUnavailable,
         Subject::Network => ErrorCode::NoSocket,
     };

@@ -158,7 +158,7 @@ fn of_diagnostic(what: &str, diagnostic: &Diagnostic) -> Problem {
 fn not_connected(peer: &Peer) -> Problem {
     let cause = peer.code.as_ref().map_or(ErrorCode::NotConnected, |code| parse_code(Some(code)));
     let problem = match (cause, &peer.last_error) {
-        (ErrorCode::RefusesUs, _) => {
+        (ErrorCode::PeerRefusesConnection, _) => {
             "connection refused by the peer: this node's public key is not in its 'nodes'".to_owned()
         }
         (ErrorCode::NoAddress, _) => "not connected: no address is known for this peer".to_owned(),
@@ -302,7 +302,7 @@ mod tests {
 
     #[test]
     fn refusal_by_a_peer_is_not_reported_as_a_firewall() {
-        let code = Some(ErrorCode::RefusesUs.code().to_owned());
+        let code = Some(ErrorCode::PeerRefusesConnection.code().to_owned());
         let refused = Peer { last_error: Some("closed by the peer: access refused".to_owned()), code, ..peer(false) };
         let health = health_with(&checks(CheckState::Ok, CheckState::Ok), &[refused]);
         assert!(health.problems[0].problem.contains("refused by the peer"), "{:?}", health.problems);

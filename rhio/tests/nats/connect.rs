@@ -44,7 +44,7 @@ async fn refusal(config: &Nats) -> ConnectError {
 #[track_caller]
 fn assert_refused(error: &ConnectError, address: &str) {
     let text = error.to_string();
-    assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
+    assert!(matches!(error, ConnectError::Unauthorized { .. }), "{error:?}");
     assert!(text.starts_with(&format!("failed to authenticate to NATS at {address}: ")), "{text}");
 }
 

@@ -72,7 +72,7 @@ pub async fn node_at(url: &str, key: &SigningKey, authority: Option<&Path>) -> (
         relay_roots: authority.map(|file| certificates(file).expect("a certificate")).unwrap_or_default(),
         ..Transport::loopback()
     };
-    Network::bind_as(key, "network", 0, &transport).await.expect("a free port")
+    Network::bind_with_transport(key, "network", 0, &transport).await.expect("a free port")
 }
 
 pub async fn dial(from: &Network, to: &SigningKey) -> Result<Connection, NetworkError> {

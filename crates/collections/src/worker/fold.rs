@@ -87,7 +87,7 @@ impl Session {
                 return Err(Fault::Deltas);
             }
             if stalls == MAX_STALLS {
-                return Err(StoreError::new(ServerFault::Silent, "timed out reading the delta stream").into());
+                return Err(StoreError::new(ServerFault::NoResponse, "timed out reading the delta stream").into());
             }
         }
         Ok(())

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use rhio_core::id::PublicKey;
 use rhio_core::secret::Secret;
 use rhio_core::settings::nats::Nats;
-use rhio_core::settings::router::{Desired, Forwarding, Import, Node, PeerRef, Publish, S3, Settings, Subscribe};
+use rhio_core::settings::router::{
+    DesiredEntries, Forwarding, Import, Node, PeerRef, Publish, S3, Settings, Subscribe,
+};
 use serde_json::json;
 
 use super::collections::{self, Collection, Validation};
@@ -253,8 +255,8 @@ impl Config {
     }
 
     /// The peers and entries for the router, without those of collections.
-    pub fn desired(&self) -> Desired {
-        Desired {
+    pub fn desired(&self) -> DesiredEntries {
+        DesiredEntries {
             repaired_streams: Vec::new(),
             name: self.name.clone(),
             nodes: self.nodes.clone(),

@@ -153,7 +153,7 @@ subscribe:
     assert_eq!(config.publish.nats_subjects[0].signatures, Signatures::Require);
     assert_eq!(config.subscribe.s3_buckets[0].deletes, Deletes::Follow);
     assert_eq!(config.subscribe.nats_subjects[0].author.to_string(), KEY_B);
-    assert_eq!(config.subscribe.nats_subjects[0].missing, Missing::Skip);
+    assert_eq!(config.subscribe.nats_subjects[0].missing, OnMissingMessage::Skip);
 }
 
 #[test]

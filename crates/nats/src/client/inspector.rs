@@ -21,12 +21,10 @@ pub enum AccountError {
     Disabled,
     /// JetStream responded with this error.
     #[error("{0}")]
-    // rename: Rejected
-    Refused(String),
+    Rejected(String),
     /// There was no usable response.
     #[error("no response from JetStream")]
-    // rename: NoResponse
-    Silent,
+    NoResponse,
 }
 
 /// Why a stream's info is unavailable.
@@ -36,12 +34,10 @@ pub enum StreamError {
     Missing,
     /// JetStream responded with an error.
     #[error("{1}")]
-    // rename: Rejected
-    Refused(ServerFault, String),
+    Rejected(ServerFault, String),
     /// There was no usable response.
     #[error("{0}")]
-    // rename: NoResponse
-    Silent(String),
+    NoResponse(String),
 }
 
 /// Sends read-only JetStream requests, each with the same timeout.
@@ -59,12 +55,12 @@ impl AccountInspector {
 
     /// The account's limits for streams with the replicas and storage of the state stream.
     pub async fn account(&self, state: &State) -> Result<AccountFacts, AccountError> {
-        let response = timeout(self.timeout, self.jetstream.account()).await.map_err(|_| AccountError::Silent)?;
+        let response = timeout(self.timeout, self.jetstream.account()).await.map_err(|_| AccountError::NoResponse)?;
         let account = response.map_err(|error| match error.api_error() {
             Some(_) if error.has_code(ErrorCode::JETSTREAM_NOT_ENABLED_FOR_ACCOUNT) => AccountError::Disabled,
-            Some(rejection) => AccountError::Refused(rejection.to_string()),
+            Some(rejection) => AccountError::Rejected(rejection.to_string()),
             None if error.fault() == ServerFault::Disabled => AccountError::Disabled,
-            None => AccountError::Silent,
+            None => AccountError::NoResponse,
         })?;
         Ok(AccountFacts::of(&account, state.replicas.max(1).into(), state.storage))
     }
@@ -85,10 +81,10 @@ impl AccountInspector {
             Ok(Ok(stream)) => Ok(stream.cached_info().into()),
             Ok(Err(error)) if error.is_missing() => Err(StreamError::Missing),
             Ok(Err(error)) if error.api_error().is_some() => {
-                Err(StreamError::Refused(error.fault(), error.to_string()))
+                Err(StreamError::Rejected(error.fault(), error.to_string()))
             }
-            Ok(Err(error)) => Err(StreamError::Silent(error.without_denial().to_string())),
-            Err(_) => Err(StreamError::Silent("JetStream request timed out".to_owned())),
+            Ok(Err(error)) => Err(StreamError::NoResponse(error.without_denial().to_string())),
+            Err(_) => Err(StreamError::NoResponse("JetStream request timed out".to_owned())),
         }
     }
 

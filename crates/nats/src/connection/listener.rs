@@ -101,7 +101,7 @@ impl Listener {
 
     /// The next message. The connection survives a denial. Cancel-safe.
     async fn receive(&mut self) -> Result<Message, AskError> {
-        let (_, reader) = self.connection.as_mut().ok_or(Lost::GivenUp)?;
+        let (_, reader) = self.connection.as_mut().ok_or(Lost::ClosedLocally)?;
         loop {
             match reader.next().await {
                 Ok(Incoming::Message(message)) => return Ok(message),

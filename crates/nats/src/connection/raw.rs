@@ -63,21 +63,17 @@ pub enum Lost {
     Io(String),
     /// The server did not respond to a `PING`.
     #[error("read timed out: no data from the server for {} s", (KEEPALIVE * 2).as_secs())]
-    // rename: ReadTimeout
-    Silent,
+    ReadTimeout,
     #[error("write timed out: the server accepted no data for {} s", WRITE_DEADLINE.as_secs())]
-    // rename: WriteTimeout
-    Stuck,
+    WriteTimeout,
     #[error("NATS protocol error: {0}")]
     Protocol(#[from] ParseError),
     /// The server sent a malformed `INFO`, or a flood of `PING`s.
     #[error("NATS protocol error: {0}")]
-    // rename: Misbehavior
-    Nonsense(&'static str),
+    Misbehavior(&'static str),
     /// Its owner dropped it.
     #[error("the connection was closed locally")]
-    // rename: ClosedLocally
-    GivenUp,
+    ClosedLocally,
 }
 
 impl Lost {
@@ -245,7 +241,7 @@ impl ReadHalf {
 
 impl Drop for ReadHalf {
     fn drop(&mut self) {
-        self.shared.close(Lost::GivenUp);
+        self.shared.close(Lost::ClosedLocally);
     }
 }
 
@@ -312,7 +308,7 @@ impl WriteHalf {
         let number = self.shared.ping();
         let pong = tokio::time::timeout(ROUND_TRIP_TIMEOUT, pongs.wait_for(|pongs| *pongs >= number));
         tokio::select! {
-            pong = pong => pong.map(|_| ()).map_err(|_| Lost::Silent),
+            pong = pong => pong.map(|_| ()).map_err(|_| Lost::ReadTimeout),
             () = self.shared.lost.cancelled() => Err(self.shared.reason()),
         }
     }
@@ -392,7 +388,7 @@ impl Shared {
         let mut queue = self.queue.lock();
         queue.pongs += 1;
         if queue.pongs > MAX_PONGS {
-            return Err(Lost::Nonsense("the server sent too many PINGs without reading the PONGs"));
+            return Err(Lost::Misbehavior("the server sent too many PINGs without reading the PONGs"));
         }
         self.add(&mut queue.buffer, WriteBuffer::pong);
         Ok(())

@@ -110,17 +110,20 @@ impl ScatterGather<'_> {
             Some(subscribed) => subscribed,
             none => {
                 let inbox = self.client.new_inbox();
-                let responses = self.client.subscribe(inbox.clone()).await.map_err(|_| Lost::GivenUp)?;
+                let responses = self.client.subscribe(inbox.clone()).await.map_err(|_| Lost::ClosedLocally)?;
                 none.insert((inbox, responses))
             }
         };
-        self.client.publish_with_reply(subject.to_owned(), inbox.clone(), Bytes::new()).await.map_err(|_| Lost::GivenUp)
+        self.client
+            .publish_with_reply(subject.to_owned(), inbox.clone(), Bytes::new())
+            .await
+            .map_err(|_| Lost::ClosedLocally)
     }
 
     /// The next response to any of its requests; `None` for "no responders". Cancel-safe.
     pub async fn receive(&mut self) -> Result<Option<Bytes>, Lost> {
-        let (_, responses) = self.inbox.as_mut().ok_or(Lost::GivenUp)?;
-        let response = responses.next().await.ok_or(Lost::GivenUp)?;
+        let (_, responses) = self.inbox.as_mut().ok_or(Lost::ClosedLocally)?;
+        let response = responses.next().await.ok_or(Lost::ClosedLocally)?;
         Ok((response.status != Some(StatusCode::NO_RESPONDERS)).then_some(response.payload))
     }
 }

@@ -50,7 +50,7 @@ impl Appender {
     fn classify(&self, error: &PublishError) -> Error {
         let fault = match error.kind() {
             PublishErrorKind::StreamNotFound => ServerFault::Missing,
-            PublishErrorKind::TimedOut => ServerFault::Silent,
+            PublishErrorKind::TimedOut => ServerFault::NoResponse,
             PublishErrorKind::BrokenPipe => ServerFault::Lost,
             PublishErrorKind::MaxPayloadExceeded => ServerFault::Full(Limit::MessageSize),
             _ => match error.source().and_then(|source| source.downcast_ref::<ApiError>()) {

@@ -64,7 +64,7 @@ impl JetStream {
         };
         match self.ensure_with_replicas(&config(minimum), &on_limit).await {
             // The account allows only the preferred number, so the first error has the cause.
-            Err(error) if error.fault() == ServerFault::Unsuited(Setting::Replicas) => Err(first_error),
+            Err(error) if error.fault() == ServerFault::InvalidSetting(Setting::Replicas) => Err(first_error),
             outcome => outcome,
         }
     }
@@ -80,7 +80,7 @@ impl JetStream {
 
     async fn ensure_with_replicas(&self, wanted: &StreamConfig, on_limit: impl FnOnce(u64)) -> Result<Stream, Error> {
         match self.get_or_create_stream(wanted).await {
-            Err(error) if wanted.max_bytes < 0 && error.fault() == ServerFault::Unsuited(Setting::MaxBytes) => {
+            Err(error) if wanted.max_bytes < 0 && error.fault() == ServerFault::InvalidSetting(Setting::MaxBytes) => {
                 self.create_limited(wanted, on_limit).await
             }
             outcome => outcome,
@@ -121,6 +121,6 @@ fn lacks_capacity(error: &Error) -> bool {
 pub(crate) fn may_be_too_large(error: &Error) -> bool {
     matches!(
         error.fault(),
-        ServerFault::Full(Limit::Storage) | ServerFault::Unsuited(Setting::MaxBytes | Setting::Replicas)
+        ServerFault::Full(Limit::Storage) | ServerFault::InvalidSetting(Setting::MaxBytes | Setting::Replicas)
     )
 }

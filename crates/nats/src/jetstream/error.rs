@@ -7,7 +7,7 @@
 use std::fmt;
 
 use super::types::{ApiError, ErrorCode};
-use super::wire::AnswerError;
+use super::wire::ResponseError;
 use crate::connection::raw::Lost;
 use crate::connection::raw::connect::ConnectError;
 use crate::connection::raw::exchange::AskError;
@@ -27,7 +27,7 @@ pub(crate) enum Kind {
     Transport(AskError),
     /// The response on a raw connection is an error.
     #[error("{0}")]
-    Response(AnswerError),
+    Response(ResponseError),
     /// A request on the reconnecting connection failed. `api` is the server's error, if it sent one.
     #[error("{message}")]
     Request { fault: ServerFault, api: Option<ApiError>, message: String },
@@ -60,13 +60,15 @@ impl Error {
     pub fn fault(&self) -> ServerFault {
         match &*self.0 {
             Kind::Request { fault, .. } | Kind::Denied { fault, .. } => *fault,
-            Kind::Transport(AskError::Connect(ConnectError::Refused { .. })) => ServerFault::Credentials,
+            Kind::Transport(AskError::Connect(ConnectError::Unauthorized { .. })) => ServerFault::Credentials,
             Kind::Transport(AskError::Lost(lost)) if lost.is_refusal() => ServerFault::Credentials,
             Kind::Transport(AskError::Connect(_) | AskError::Lost(_)) => ServerFault::Lost,
             Kind::Transport(AskError::Denied(_)) => ServerFault::Forbidden,
-            Kind::Transport(AskError::TimedOut(_)) | Kind::Response(AnswerError::Nobody) => ServerFault::Silent,
-            Kind::Transport(AskError::Write(_)) | Kind::Response(AnswerError::Unreadable) => ServerFault::Other,
-            Kind::Response(AnswerError::Server { err_code, description, .. }) => {
+            Kind::Transport(AskError::TimedOut(_)) | Kind::Response(ResponseError::NoResponders) => {
+                ServerFault::NoResponse
+            }
+            Kind::Transport(AskError::Write(_)) | Kind::Response(ResponseError::Unreadable) => ServerFault::Other,
+            Kind::Response(ResponseError::Server { err_code, description, .. }) => {
                 ServerFault::from_api_error((*err_code).into(), description)
             }
         }
@@ -80,7 +82,7 @@ impl Error {
     /// Whether the server responded with this error code.
     pub(crate) fn has_code(&self, code: ErrorCode) -> bool {
         match &*self.0 {
-            Kind::Response(AnswerError::Server { err_code, .. }) => u64::from(*err_code) == code.0,
+            Kind::Response(ResponseError::Server { err_code, .. }) => u64::from(*err_code) == code.0,
             _ => self.api_error().is_some_and(|error| error.error_code() == code),
         }
     }
@@ -107,12 +109,12 @@ impl Error {
     }
 
     pub(super) fn explained_by(self, server_errors: &ServerErrors) -> Self {
-        let Kind::Request { fault: fault @ (ServerFault::Silent | ServerFault::Lost), .. } = *self.0 else {
+        let Kind::Request { fault: fault @ (ServerFault::NoResponse | ServerFault::Lost), .. } = *self.0 else {
             return self;
         };
         let cause = if let Some(message) = server_errors.auth_error() {
             Self::new(ServerFault::Credentials, format!("NATS authentication failed: {message}"))
-        } else if let Some(message) = server_errors.recent_denial().filter(|_| fault == ServerFault::Silent) {
+        } else if let Some(message) = server_errors.recent_denial().filter(|_| fault == ServerFault::NoResponse) {
             Self::denied(&message)
         } else {
             return self;
@@ -139,15 +141,15 @@ impl From<Lost> for Error {
     }
 }
 
-impl From<AnswerError> for Error {
-    fn from(error: AnswerError) -> Self {
+impl From<ResponseError> for Error {
+    fn from(error: ResponseError) -> Self {
         Kind::Response(error).into()
     }
 }
 
 impl From<NoLeader> for Error {
     fn from(error: NoLeader) -> Self {
-        Self::new(ServerFault::Silent, error.to_string())
+        Self::new(ServerFault::NoResponse, error.to_string())
     }
 }
 
@@ -202,12 +204,12 @@ impl Operation {
                 Error::new(ServerFault::Disabled, "jetstream unavailable")
             }
             (Self::ConsumerInfo, NoResponders) => Error::other("no responders"),
-            (_, NoResponders) => self.failed(ServerFault::Silent, "requested JetStream resource does not exist"),
-            (Self::PutStream, TimedOut) => Error::new(ServerFault::Silent, "jetstream request timed out"),
+            (_, NoResponders) => self.failed(ServerFault::NoResponse, "requested JetStream resource does not exist"),
+            (Self::PutStream, TimedOut) => Error::new(ServerFault::NoResponse, "jetstream request timed out"),
             (Self::Account | Self::ConsumerInfo | Self::Modify, TimedOut) => {
-                Error::new(ServerFault::Silent, "timed out")
+                Error::new(ServerFault::NoResponse, "timed out")
             }
-            (_, TimedOut) => self.failed(ServerFault::Silent, &format!("timed out: {error}")),
+            (_, TimedOut) => self.failed(ServerFault::NoResponse, &format!("timed out: {error}")),
             (_, InvalidSubject) => self.failed(ServerFault::Other, &format!("invalid subject: {error}")),
             (_, MaxPayloadExceeded) => {
                 self.failed(ServerFault::Full(Limit::MessageSize), &format!("request failed: {error}"))
@@ -271,14 +273,14 @@ mod tests {
 
     #[test]
     fn a_timeout_is_classified_as_silent() {
-        assert_eq!(timeout().fault(), ServerFault::Silent);
+        assert_eq!(timeout().fault(), ServerFault::NoResponse);
         assert_eq!(Error::other("something else").fault(), ServerFault::Other);
     }
 
     #[test]
     fn a_recent_denial_explains_a_timeout() {
         let server_errors = ServerErrors::default();
-        assert_eq!(timeout().explained_by(&server_errors).fault(), ServerFault::Silent);
+        assert_eq!(timeout().explained_by(&server_errors).fault(), ServerFault::NoResponse);
         server_errors.record_denial(&Denied::read(b"Permissions Violation for Publish to \"a\"").unwrap(), "_INBOX");
         let denied = timeout().explained_by(&server_errors);
         assert_eq!(denied.fault(), ServerFault::Forbidden);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::types::{ClusterInfo, RetentionPolicy};
-use super::wire::{self, AnswerError};
+use super::wire::{self, ResponseError};
 
 /// The fields of a response that rhio needs on raw connections, and those that async-nats's type lacks.
 #[derive(Debug, Default, Deserialize)]
@@ -50,7 +50,7 @@ pub(crate) struct State {
 }
 
 impl StreamSummary {
-    pub fn parse(payload: &[u8]) -> Result<Self, AnswerError> {
+    pub fn parse(payload: &[u8]) -> Result<Self, ResponseError> {
         wire::parse(payload)
     }
 
@@ -72,7 +72,7 @@ mod tests {
         assert_eq!((summary.config.num_replicas, summary.state.subjects["s.a"]), (3, 2));
         assert_eq!((summary.domain.as_str(), summary.created()), ("hub", Some(1_000_000_000)));
         let missing = br#"{"total":0,"error":{"code":404,"err_code":10059,"description":"stream not found"}}"#;
-        assert!(matches!(StreamSummary::parse(missing), Err(AnswerError::Server { err_code: 10059, .. })));
-        assert!(matches!(StreamSummary::parse(b"{}"), Err(AnswerError::Unreadable)));
+        assert!(matches!(StreamSummary::parse(missing), Err(ResponseError::Server { err_code: 10059, .. })));
+        assert!(matches!(StreamSummary::parse(b"{}"), Err(ResponseError::Unreadable)));
     }
 }

@@ -245,11 +245,9 @@ pub struct PubAck<'a> {
 
 /// An error response to a publish or an API request.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-// rename: ResponseError
-pub enum AnswerError {
+pub enum ResponseError {
     #[error("no responders: no stream captures the subject, or JetStream is unavailable")]
-    // rename: NoResponders
-    Nobody,
+    NoResponders,
     /// JetStream rejected the request. `code` is a status as in HTTP, and `err_code` is JetStream's own.
     #[error("{description}")]
     Server { code: u16, err_code: u32, description: String },
@@ -280,7 +278,7 @@ struct ErrorBody {
     description: String,
 }
 
-impl From<ErrorBody> for AnswerError {
+impl From<ErrorBody> for ResponseError {
     fn from(error: ErrorBody) -> Self {
         Self::Server { code: error.code, err_code: error.err_code, description: error.description }
     }
@@ -288,13 +286,13 @@ impl From<ErrorBody> for AnswerError {
 
 impl<'a> PubAck<'a> {
     /// Parses the response to a publish. Fails unless the message is stored.
-    pub fn read(message: &'a Message) -> Result<Self, AnswerError> {
+    pub fn read(message: &'a Message) -> Result<Self, ResponseError> {
         check_responders(message)?;
         let response: PubResponse<'_> =
-            serde_json::from_slice(message.payload()).map_err(|_| AnswerError::Unreadable)?;
+            serde_json::from_slice(message.payload()).map_err(|_| ResponseError::Unreadable)?;
         match response.error {
             Some(error) => Err(error.into()),
-            None if response.stream.is_empty() || response.seq == 0 => Err(AnswerError::Unreadable),
+            None if response.stream.is_empty() || response.seq == 0 => Err(ResponseError::Unreadable),
             None => Ok(Self { stream: response.stream, seq: response.seq, duplicate: response.duplicate }),
         }
     }
@@ -311,8 +309,7 @@ pub enum PubReply<'a> {
         seq: u64,
     },
     /// A stream has rejected it. This reply does not name the domain.
-    // rename: Rejected
-    Refused { stream: Cow<'a, str>, error: AnswerError },
+    Rejected { stream: Cow<'a, str>, error: ResponseError },
     /// The server has found no stream and no subscriber for it.
     NoResponders,
     /// An application's reply.
@@ -326,13 +323,13 @@ impl<'a> PubReply<'a> {
         }
         match serde_json::from_slice::<PubResponse<'_>>(message.payload()) {
             Ok(PubResponse { stream, .. }) if stream.is_empty() => Self::Other,
-            Ok(PubResponse { stream, error: Some(error), .. }) => Self::Refused { stream, error: error.into() },
+            Ok(PubResponse { stream, error: Some(error), .. }) => Self::Rejected { stream, error: error.into() },
             Ok(PubResponse { stream, domain, seq: seq @ 1.., .. }) => Self::Stored { stream, domain, seq },
             // NATS 2.10 has no error for this.
             Ok(PubResponse { stream, duplicate: true, .. }) => {
                 let description = "duplicate message id is in process".to_owned();
-                let error = AnswerError::Server { code: 409, err_code: DUPLICATE_IN_FLIGHT as u32, description };
-                Self::Refused { stream, error }
+                let error = ResponseError::Server { code: 409, err_code: DUPLICATE_IN_FLIGHT as u32, description };
+                Self::Rejected { stream, error }
             }
             Ok(_) | Err(_) => Self::Other,
         }
@@ -340,23 +337,23 @@ impl<'a> PubReply<'a> {
 }
 
 /// Reads the response to an API request.
-pub(super) fn read<T: DeserializeOwned>(response: &Message) -> Result<T, AnswerError> {
+pub(super) fn read<T: DeserializeOwned>(response: &Message) -> Result<T, ResponseError> {
     check_responders(response)?;
     parse(response.payload())
 }
 
 /// Parses the payload of a response, which is either an error or a `T`.
-pub(super) fn parse<T: DeserializeOwned>(payload: &[u8]) -> Result<T, AnswerError> {
+pub(super) fn parse<T: DeserializeOwned>(payload: &[u8]) -> Result<T, ResponseError> {
     #[derive(Deserialize)]
     struct Failure {
         error: ErrorBody,
     }
     match serde_json::from_slice(payload) {
         Ok(Failure { error }) => Err(error.into()),
-        Err(_) => serde_json::from_slice(payload).map_err(|_| AnswerError::Unreadable),
+        Err(_) => serde_json::from_slice(payload).map_err(|_| ResponseError::Unreadable),
     }
 }
 
-fn check_responders(message: &Message) -> Result<(), AnswerError> {
-    if reply::is_no_responders(message) { Err(AnswerError::Nobody) } else { Ok(()) }
+fn check_responders(message: &Message) -> Result<(), ResponseError> {
+    if reply::is_no_responders(message) { Err(ResponseError::NoResponders) } else { Ok(()) }
 }

@@ -22,7 +22,7 @@ use crate::connection::reconnecting::ScatterGather;
 use crate::fault::NoLeader;
 use crate::jetstream::stream_info::StreamSummary;
 use crate::jetstream::types::ErrorCode;
-use crate::jetstream::wire::AnswerError;
+use crate::jetstream::wire::ResponseError;
 
 /// An election takes up to 9 s.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -152,7 +152,7 @@ impl Responses {
                     None => self.is_leaderless = true,
                 }
             }
-            Some(Err(AnswerError::Server { err_code, .. }))
+            Some(Err(ResponseError::Server { err_code, .. }))
                 if u64::from(err_code) == ErrorCode::CLUSTER_NOT_AVAILABLE.0 =>
             {
                 self.is_leaderless = true;
@@ -180,7 +180,7 @@ pub(crate) struct Raw<'a, F> {
 
 impl<'a, F: FnMut(u64, &Message)> Raw<'a, F> {
     pub fn new(exchange: &'a mut Exchange, on_other_reply: F) -> Self {
-        let mark = MARK_OFFSET + exchange.next_mark();
+        let mark = MARK_OFFSET + exchange.next_reply_id();
         Self { exchange, mark, on_other_reply }
     }
 }
@@ -201,7 +201,7 @@ impl<F: FnMut(u64, &Message)> Connection for Raw<'_, F> {
     async fn response(&mut self) -> Result<Option<Bytes>, AskError> {
         loop {
             match self.exchange.reader.next().await? {
-                Incoming::Message(message) => match Exchange::reply_mark(&message) {
+                Incoming::Message(message) => match Exchange::reply_id(&message) {
                     Some(mark) if mark == self.mark => {
                         return Ok((!is_no_responders(&message)).then(|| message.shared_payload()));
                     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
-use rhio_core::lease::{Decision, RENEW_INTERVAL, Record, Standby, VALIDITY};
+use rhio_core::lease::{RENEW_INTERVAL, Record, Standby, StandbyDecision, VALIDITY};
 use rhio_core::throttle::Throttle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -239,13 +239,17 @@ impl Candidate {
         self.fence_suspect(now);
         self.publish_role();
         match self.standby.decide(now) {
-            Decision::Acquire { seq, term, follows_failure } => return self.acquire(seq, term, follows_failure).await,
-            Decision::WaitForUnleased if reported.replace(String::new()).is_none_or(|id| !id.is_empty()) => info!(
-                code = "standby",
-                "a process without a lease is running with this key; standing by until it has stopped"
-            ),
-            Decision::WaitForUnleased => {}
-            Decision::Wait => {
+            StandbyDecision::Acquire { seq, term, follows_failure } => {
+                return self.acquire(seq, term, follows_failure).await;
+            }
+            StandbyDecision::WaitForUnleased if reported.replace(String::new()).is_none_or(|id| !id.is_empty()) => {
+                info!(
+                    code = "standby",
+                    "a process without a lease is running with this key; standing by until it has stopped"
+                )
+            }
+            StandbyDecision::WaitForUnleased => {}
+            StandbyDecision::Wait => {
                 if let Some(leader) = self.standby.leader(now)
                     && reported.replace(leader.replica_id.clone()).is_none_or(|id| id != leader.replica_id)
                 {

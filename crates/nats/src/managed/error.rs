@@ -2,7 +2,7 @@
 
 use crate::connection::raw::exchange::AskError;
 use crate::fault::{Limit, ServerFault, Setting};
-use crate::jetstream::wire::AnswerError;
+use crate::jetstream::wire::ResponseError;
 use crate::jetstream::{self, ErrorKind};
 use crate::read::ReadError;
 
@@ -42,7 +42,7 @@ impl Error {
     pub(super) fn with_codes(error: jetstream::Error) -> Self {
         let fault = error.fault();
         match error.into_kind() {
-            ErrorKind::Response(AnswerError::Server { code, err_code, description }) => {
+            ErrorKind::Response(ResponseError::Server { code, err_code, description }) => {
                 Self::new(fault, format!("{description} (code {code}, error code {err_code})"))
             }
             kind => Self::new(fault, kind.to_string()),
@@ -52,9 +52,9 @@ impl Error {
     pub(super) fn of_creation(stream: &str, error: &jetstream::Error) -> Self {
         let fault = error.fault();
         let remedy = match fault {
-            ServerFault::Unsuited(Setting::Subjects) => "; remove its subjects from the other stream",
-            ServerFault::Unsuited(Setting::Replicas) => "; it takes the replicas configured for the state stream",
-            ServerFault::Unsuited(Setting::MaxBytes) | ServerFault::Full(Limit::Storage | Limit::Streams) => {
+            ServerFault::InvalidSetting(Setting::Subjects) => "; remove its subjects from the other stream",
+            ServerFault::InvalidSetting(Setting::Replicas) => "; it takes the replicas configured for the state stream",
+            ServerFault::InvalidSetting(Setting::MaxBytes) | ServerFault::Full(Limit::Storage | Limit::Streams) => {
                 "; raise the JetStream limits of the account or server"
             }
             _ => "",
@@ -75,8 +75,8 @@ impl From<AskError> for Error {
     }
 }
 
-impl From<AnswerError> for Error {
-    fn from(error: AnswerError) -> Self {
+impl From<ResponseError> for Error {
+    fn from(error: ResponseError) -> Self {
         jetstream::Error::from(error).into()
     }
 }
@@ -84,10 +84,10 @@ impl From<AnswerError> for Error {
 impl From<ReadError> for Error {
     fn from(error: ReadError) -> Self {
         match error {
-            ReadError::Ask(error) => error.into(),
-            ReadError::Message(error) => error.into(),
+            ReadError::Request(error) => error.into(),
+            ReadError::Response(error) => error.into(),
             ReadError::Nats(ref source) => Self::new(source.fault(), error.to_string()),
-            ReadError::Stalled => Self::new(ServerFault::Silent, error.to_string()),
+            ReadError::Stalled => Self::new(ServerFault::NoResponse, error.to_string()),
             error => Self::new(ServerFault::Other, error.to_string()),
         }
     }

@@ -23,7 +23,7 @@ use crate::jetstream::{JetStream, RawRequests, Stream};
 use crate::leader::Retries;
 use crate::read::scan::Scan;
 use crate::read::single::{await_leader, checkout};
-use crate::read::{Scanned, Start, StreamReader};
+use crate::read::{ScannedMessage, Start, StreamReader};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -119,7 +119,7 @@ impl ManagedStream {
         };
         let config = &stream.cached_info().config;
         let prefix = spec.verify(config).map_err(|problem| {
-            Error::new(ServerFault::Unsuited(Setting::Subjects), format!("stream {name} {problem}"))
+            Error::new(ServerFault::InvalidSetting(Setting::Subjects), format!("stream {name} {problem}"))
         })?;
         let is_remote_bucket = spec.layout == Layout::Bucket && client.is_remote_domain();
         let mut opened = Self {
@@ -201,7 +201,7 @@ impl ManagedStream {
     }
 
     /// Reads messages, pipelined. The results are in the order of the lookups.
-    pub async fn get(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<Scanned>>, Error> {
+    pub async fn get(&self, lookups: &[Lookup<'_>]) -> Result<Vec<Option<ScannedMessage>>, Error> {
         let mut found = Vec::with_capacity(lookups.len());
         let mut window = WINDOW;
         while let Some(rest @ [_, ..]) = lookups.get(found.len()..) {
@@ -219,14 +219,14 @@ impl ManagedStream {
         Ok(found)
     }
 
-    async fn get_chunk(&self, lookups: &[Lookup<'_>], is_direct: bool) -> Result<Vec<Option<Scanned>>, Error> {
+    async fn get_chunk(&self, lookups: &[Lookup<'_>], is_direct: bool) -> Result<Vec<Option<ScannedMessage>>, Error> {
         let mut connection = self.checkout().await?;
         let messages = if is_direct {
             connection.requests(DIRECT_TIMEOUT).direct_get_messages(self.name(), lookups).await?
         } else {
             connection.requests(REQUEST_TIMEOUT).get_messages(self.name(), lookups).await?
         };
-        Ok(messages.into_iter().map(|message| message.map(Scanned::from)).collect())
+        Ok(messages.into_iter().map(|message| message.map(ScannedMessage::from)).collect())
     }
 
     /// Reads the messages under a filter from a sequence to the stream's end.
@@ -272,7 +272,7 @@ impl ManagedStream {
                 self.is_direct.store(false, Ordering::Relaxed);
             }
             let accepted = retries.accept(summary.config.num_replicas, summary.cluster.as_ref()).await;
-            if accepted.map_err(|error| Error::new(ServerFault::Silent, error.to_string()).on(self.name()))? {
+            if accepted.map_err(|error| Error::new(ServerFault::NoResponse, error.to_string()).on(self.name()))? {
                 return Ok(summary);
             }
         }

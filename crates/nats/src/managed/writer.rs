@@ -157,13 +157,13 @@ async fn pipeline(
         check(lease)?;
         let pending: Vec<_> = items.iter_mut().filter(|item| item.result.is_none()).collect();
         let sent = Vec::with_capacity(pending.len());
-        let first_reply_id = exchange.next_mark() + 1;
+        let first_reply_id = exchange.next_reply_id() + 1;
         let round = Round { exchange, items: pending, sent, first_reply_id, in_flight: 0, bytes: 0, dropped: None };
         let Some(dropped) = round.run(*window).await? else { continue };
         if retries == MAX_RETRIES {
             return Err(dropped);
         }
-        if dropped.fault() == ServerFault::Overrun {
+        if dropped.fault() == ServerFault::IngestQueueFull {
             *window = (*window / 4).max(1);
         }
         sleep(BACKOFF.delay(retries)).await;
@@ -202,7 +202,7 @@ impl Round<'_, '_> {
                 continue;
             };
             encode(item.put, &mut subject, &mut headers);
-            let reply_id = self.exchange.next_mark();
+            let reply_id = self.exchange.next_reply_id();
             let reply = self.exchange.reply_subject(reply_id);
             let block = [headers.as_slice()];
             let message = Publish {
@@ -244,7 +244,7 @@ impl Round<'_, '_> {
             Incoming::Denied(denied) => return Err(AskError::Denied(denied).into()),
             Incoming::Info(_) => return Ok(()),
         };
-        let index = Exchange::reply_mark(&message)
+        let index = Exchange::reply_id(&message)
             .and_then(|reply_id| usize::try_from(reply_id.checked_sub(self.first_reply_id)?).ok());
         let found = index.and_then(|index| self.items.get_mut(index).zip(self.sent.get_mut(index)));
         let Some((item, sent @ Some(_))) = found else { return Ok(()) };
@@ -254,15 +254,15 @@ impl Round<'_, '_> {
                 own.record_stored(seq);
                 Some(Ok(seq))
             }
-            PubReply::Refused { stream, error } if stream == own.name() => {
+            PubReply::Rejected { stream, error } if stream == own.name() => {
                 let error = Error::from(error).on(own.name());
                 match error.fault() {
-                    ServerFault::Overrun => {
+                    ServerFault::IngestQueueFull => {
                         self.dropped = Some(error);
                         None
                     }
                     ServerFault::Full(Limit::MessageSize) => Some(Err(Rejection::TooLarge(error))),
-                    fault if fault.is_outdated() => Some(Err(Rejection::Conflict)),
+                    fault if fault.is_wrong_last_sequence() => Some(Err(Rejection::Conflict)),
                     _ => Some(Err(Rejection::Refused(error))),
                 }
             }
@@ -270,7 +270,7 @@ impl Round<'_, '_> {
                 self.dropped = Some(Error::new(ServerFault::Missing, "it is missing or has no leader").on(own.name()));
                 None
             }
-            PubReply::Stored { .. } | PubReply::Refused { .. } | PubReply::Other => return Ok(()),
+            PubReply::Stored { .. } | PubReply::Rejected { .. } | PubReply::Other => return Ok(()),
         };
         self.in_flight -= 1;
         self.bytes -= sent.take().unwrap_or_default();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::select_all;
 
 use super::puller::{self, Puller};
-use super::{ReadError, Scanned, limits};
+use super::{ReadError, ScannedMessage, limits};
 use crate::client::Client;
 use crate::connection::raw::Lost;
 use crate::connection::raw::exchange::AskError;
@@ -109,7 +109,7 @@ impl StreamReader {
         let created = Self::create(client, stream, filter, start, Purpose::Follow { name: free }).await;
         let Some(name) = abandoned else { return created };
         let at_limit = match created {
-            Err(error) if error.lacks_consumers() => error,
+            Err(error) if error.is_consumer_limit() => error,
             created => return created,
         };
         stream.delete_consumer(name).await.map_err(|_| at_limit)?;
@@ -158,15 +158,15 @@ impl StreamReader {
     /// lost messages then, so a follower must check its end before it continues. Cancel-safe.
     ///
     /// Fails on a denial, an error that closes the connection, or a delivery that cannot be parsed.
-    pub async fn next_contiguous(&mut self) -> Result<Option<Scanned>, ReadError> {
+    pub async fn next_contiguous(&mut self) -> Result<Option<ScannedMessage>, ReadError> {
         match self.read().await {
             Ok(Some(scanned)) => Ok(Some(scanned)),
             Ok(None) => {
                 "gap in the consumer sequence (a delivery was missed)".clone_into(&mut self.interruption);
                 Ok(None)
             }
-            Err(error @ ReadError::Ask(AskError::Denied(_) | AskError::Lost(Lost::Server(_)))) => Err(error),
-            Err(error @ ReadError::Unreadable(_)) => Err(error),
+            Err(error @ ReadError::Request(AskError::Denied(_) | AskError::Lost(Lost::Server(_)))) => Err(error),
+            Err(error @ ReadError::InvalidAckSubject(_)) => Err(error),
             Err(error) => {
                 self.interruption = error.to_string();
                 tracing::debug!("read of stream {} was interrupted: {error}", self.stream.name());
@@ -176,7 +176,7 @@ impl StreamReader {
     }
 
     /// Waits for the next message, and replaces an interrupted consumer. Cancel-safe.
-    pub async fn next(&mut self) -> Result<Scanned, ReadError> {
+    pub async fn next(&mut self) -> Result<ScannedMessage, ReadError> {
         let mut failures = 0;
         loop {
             let failure = match self.read().await {
@@ -194,7 +194,7 @@ impl StreamReader {
     }
 
     /// The next message; `None` after a gap.
-    async fn read(&mut self) -> Result<Option<Scanned>, ReadError> {
+    async fn read(&mut self) -> Result<Option<ScannedMessage>, ReadError> {
         let (scanned, delivery) = self.puller.next().await?;
         if delivery.number != self.delivered + 1 {
             return Ok(None);
@@ -281,7 +281,7 @@ async fn create_hedged(stream: &Stream, config: &ConsumerConfig) -> Result<Consu
 /// consumer limit is reached. Fails for a work queue.
 pub(crate) async fn first_stored_after(client: &Client, stream: &Stream, time: u64) -> Result<Option<u64>, ReadError> {
     let mut reader = match StreamReader::open(client, stream, ">", Start::After(time), true).await {
-        Err(error) if error.lacks_consumers() => return Ok(None),
+        Err(error) if error.is_consumer_limit() => return Ok(None),
         opened => opened?,
     };
     if reader.pending() == 0 {

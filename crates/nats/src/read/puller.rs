@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rhio_core::budget::Allotment;
 use tokio::time::{Instant, timeout_at};
 
-use super::{ReadError, Scanned, limits};
+use super::{ReadError, ScannedMessage, limits};
 use crate::client::Client;
 use crate::connection::pool::PooledConnection;
 use crate::connection::protocol::encode::Publish;
@@ -134,9 +134,9 @@ impl Puller {
     }
 
     /// Waits for the next message. Fails when the connection or the consumer is gone, or heartbeats stop. Cancel-safe.
-    pub async fn next(&mut self) -> Result<(Scanned, Delivery), ReadError> {
+    pub async fn next(&mut self) -> Result<(ScannedMessage, Delivery), ReadError> {
         let next = self.pull().await;
-        if let Err(ReadError::Ask(AskError::Lost(_))) = &next {
+        if let Err(ReadError::Request(AskError::Lost(_))) = &next {
             // A close for any other reason is unlikely this early.
             if self.opened_at.elapsed() < EARLY_CLOSE {
                 self.pooled.pool.pull_size.shrink(self.bytes, self.received);
@@ -145,7 +145,7 @@ impl Puller {
         next
     }
 
-    async fn pull(&mut self) -> Result<(Scanned, Delivery), ReadError> {
+    async fn pull(&mut self) -> Result<(ScannedMessage, Delivery), ReadError> {
         loop {
             self.refill().await?;
             let reader = &mut self.pooled.reader;
@@ -198,10 +198,10 @@ impl Puller {
     }
 
     /// Handles a message on the inbox; `None` unless it is a delivery.
-    fn handle(&mut self, message: &Message) -> Result<Option<(Scanned, Delivery)>, ReadError> {
+    fn handle(&mut self, message: &Message) -> Result<Option<(ScannedMessage, Delivery)>, ReadError> {
         match Pulled::read(message, self.inbox.as_bytes(), &self.stream, &self.consumer) {
             Pulled::Delivered(delivery) => {
-                let scanned = Scanned::delivered(message, &delivery);
+                let scanned = ScannedMessage::delivered(message, &delivery);
                 let ack = message.shared_reply();
                 let delivery = Delivery {
                     number: delivery.consumer_seq,
@@ -212,9 +212,9 @@ impl Puller {
                 self.record_delivery(message.wire_len());
                 Ok(Some((scanned, delivery)))
             }
-            Pulled::Unreadable => {
-                Err(ReadError::Unreadable(String::from_utf8_lossy(message.reply().unwrap_or_default()).into_owned()))
-            }
+            Pulled::Unreadable => Err(ReadError::InvalidAckSubject(
+                String::from_utf8_lossy(message.reply().unwrap_or_default()).into_owned(),
+            )),
             Pulled::Status(Pull::Heartbeat) | Pulled::Stray => Ok(None),
             Pulled::Status(status) => {
                 self.end_request(parse_reply_id(message.subject()).unwrap_or_default(), status).map(|()| None)

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::scan::Scan;
 use super::single::{get, get_lossy};
-use super::{ReadError, Scanned};
+use super::{ReadError, ScannedMessage};
 use crate::client::Client;
 use crate::jetstream::Stream;
 use crate::jetstream::types::RetentionPolicy;
@@ -91,7 +91,7 @@ impl RangeReader {
     }
 
     /// The next message; `None` at the end of the range or of the stream.
-    pub async fn next(&mut self) -> Result<Option<Scanned>, ReadError> {
+    pub async fn next(&mut self) -> Result<Option<ScannedMessage>, ReadError> {
         if self.range.next > self.range.last {
             return Ok(None);
         }
@@ -101,11 +101,11 @@ impl RangeReader {
     }
 
     /// The payload of the message that was just read; `None` if the server has replaced it with a `Nats-Msg-Size` header.
-    pub fn payload<'a>(&self, message: &'a Scanned) -> Option<&'a [u8]> {
+    pub fn payload<'a>(&self, message: &'a ScannedMessage) -> Option<&'a [u8]> {
         (matches!(self.source, Source::Singly) || !self.range.headers_only).then_some(&*message.payload)
     }
 
-    async fn next_message(&mut self) -> Result<Option<Scanned>, ReadError> {
+    async fn next_message(&mut self) -> Result<Option<ScannedMessage>, ReadError> {
         match &mut self.source {
             Source::Snapshot(scan) => return scan.next().await,
             Source::Growing { stream, scan: current } => {
@@ -126,7 +126,7 @@ impl RangeReader {
         self.next_single().await
     }
 
-    async fn next_single(&mut self) -> Result<Option<Scanned>, ReadError> {
+    async fn next_single(&mut self) -> Result<Option<ScannedMessage>, ReadError> {
         let range = &mut self.range;
         loop {
             let request = GetRequest { seq: range.next, filter: Some(&range.filter) };
@@ -135,8 +135,10 @@ impl RangeReader {
                 BinarySubjects::Empty => get_lossy(&self.client, &self.stream, request).await,
             };
             match read {
-                Err(ReadError::Untold(seq)) if range.binary_subjects == BinarySubjects::Skip => range.next = seq + 1,
-                read => return Ok(read?.map(Scanned::from)),
+                Err(ReadError::BinarySubject(seq)) if range.binary_subjects == BinarySubjects::Skip => {
+                    range.next = seq + 1
+                }
+                read => return Ok(read?.map(ScannedMessage::from)),
             }
         }
     }
@@ -145,7 +147,7 @@ impl RangeReader {
 /// `None` if the stream or the account allows no further consumer.
 async fn open_scan(client: &Client, stream: &Stream, range: &Range) -> Result<Option<Box<Scan>>, ReadError> {
     match Box::pin(Scan::new(client, stream, &range.filter, range.next, range.headers_only)).await {
-        Err(error) if error.lacks_consumers() => Ok(None),
+        Err(error) if error.is_consumer_limit() => Ok(None),
         scan => Ok(Some(Box::new(scan?))),
     }
 }

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use super::single::get_lossy;
-use super::{ReadError, Scanned, Start, StreamReader};
+use super::{ReadError, ScannedMessage, Start, StreamReader};
 use crate::client::Client;
 use crate::jetstream::Stream;
 use crate::jetstream::types::RetentionPolicy;
@@ -27,15 +27,15 @@ const MAX_LAG_RESTARTS: usize = 250;
 
 /// The message with this sequence, without its payload where possible. A single get encodes the payload in base64,
 /// which adds a third and may exceed the server's `max_pending`.
-pub(crate) async fn peek(client: &Client, stream: &Stream, seq: u64) -> Result<Option<Scanned>, ReadError> {
+pub(crate) async fn peek(client: &Client, stream: &Stream, seq: u64) -> Result<Option<ScannedMessage>, ReadError> {
     let config = &stream.cached_info().config;
     if matches!(config.retention, RetentionPolicy::Limits) {
         match Scan::new(client, stream, ">", seq, true).await {
-            Err(error) if error.lacks_consumers() => {}
+            Err(error) if error.is_consumer_limit() => {}
             scan => return Ok(scan?.next().await?.filter(|message| message.seq == seq)),
         }
     }
-    Ok(get_lossy(client, &config.name, GetRequest { seq, filter: None }).await?.map(Scanned::from))
+    Ok(get_lossy(client, &config.name, GetRequest { seq, filter: None }).await?.map(ScannedMessage::from))
 }
 
 /// Reads the messages under a filter.
@@ -79,7 +79,7 @@ impl Scan {
     }
 
     /// The next message; `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Scanned>, ReadError> {
+    pub async fn next(&mut self) -> Result<Option<ScannedMessage>, ReadError> {
         let mut idle = 0;
         let mut lags = 0;
         while idle < MAX_IDLE_RESTARTS && lags < MAX_LAG_RESTARTS {

@@ -102,7 +102,7 @@ async fn get_with_subjects(
 
 fn require_subject(message: Option<StoredMessage>) -> Result<Option<StoredMessage>, ReadError> {
     match message {
-        Some(StoredMessage { seq, subject: Err(_), .. }) => Err(ReadError::Untold(seq)),
+        Some(StoredMessage { seq, subject: Err(_), .. }) => Err(ReadError::BinarySubject(seq)),
         message => Ok(message),
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use rhio_core::id::LocalSeq;
 use tokio::time::Instant;
 
-use crate::jetstream::wire::{AnswerError, PubReply};
+use crate::jetstream::wire::{PubReply, ResponseError};
 
 /// How long a rejection is held while the destination stores nothing. Shorter than any timeout of the sink's callers.
 const REJECTION_HOLD: Duration = Duration::from_millis(250);
@@ -38,7 +38,7 @@ impl StreamId {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Stored(LocalSeq),
-    Failed(AnswerError),
+    Failed(ResponseError),
     /// Only the stream of this name stored it: the account maps its subject.
     Elsewhere(String),
 }
@@ -130,7 +130,7 @@ impl Acks {
                 }
                 return true;
             }
-            PubReply::Refused { stream, error } if *stream == self.own.name => {
+            PubReply::Rejected { stream, error } if *stream == self.own.name => {
                 if !self.awaited.contains(&reply_id) {
                     self.has_same_name_stream = true;
                 } else if self.has_same_name_stream || !self.has_stored {
@@ -140,9 +140,9 @@ impl Acks {
                 }
             }
             PubReply::NoResponders if self.awaited.contains(&reply_id) => {
-                self.resolve(reply_id, Outcome::Failed(AnswerError::Nobody));
+                self.resolve(reply_id, Outcome::Failed(ResponseError::NoResponders));
             }
-            PubReply::Refused { .. } | PubReply::NoResponders | PubReply::Other => {}
+            PubReply::Rejected { .. } | PubReply::NoResponders | PubReply::Other => {}
         }
         false
     }
@@ -214,12 +214,12 @@ mod tests {
         PubReply::Stored { stream: stream.into(), domain: domain.into(), seq }
     }
 
-    fn full() -> AnswerError {
-        AnswerError::Server { code: 503, err_code: 10077, description: "maximum messages exceeded".into() }
+    fn full() -> ResponseError {
+        ResponseError::Server { code: 503, err_code: 10077, description: "maximum messages exceeded".into() }
     }
 
     fn refused(stream: &'static str) -> PubReply<'static> {
-        PubReply::Refused { stream: stream.into(), error: full() }
+        PubReply::Rejected { stream: stream.into(), error: full() }
     }
 
     fn outcomes(acks: &mut Acks) -> Vec<(u64, Outcome)> {

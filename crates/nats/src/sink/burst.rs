@@ -13,7 +13,7 @@ use super::acks::Acks;
 use super::tally::{Tally, fault};
 use crate::connection::protocol::parse::Message;
 use crate::jetstream::wire::batch::{self, BatchReply};
-use crate::jetstream::wire::{AnswerError, PubAck, PubReply};
+use crate::jetstream::wire::{PubAck, PubReply, ResponseError};
 
 /// The reply id of every reply to a batch. Records' reply ids stay below it.
 pub(super) const BATCH_REPLY_ID: u64 = 1 << 47;
@@ -62,9 +62,9 @@ impl Burst {
                     let is_duplicate = index == 0 && PubAck::read(message).is_ok_and(|ack| ack.duplicate);
                     self.tally.ack(index, LocalSeq(*seq), is_duplicate);
                 }
-                PubReply::Refused { stream, error } if *stream == own.name => self.tally.reject(index, error),
-                PubReply::NoResponders => self.tally.reject(index, &AnswerError::Nobody),
-                PubReply::Stored { .. } | PubReply::Refused { .. } | PubReply::Other => {}
+                PubReply::Rejected { stream, error } if *stream == own.name => self.tally.reject(index, error),
+                PubReply::NoResponders => self.tally.reject(index, &ResponseError::NoResponders),
+                PubReply::Stored { .. } | PubReply::Rejected { .. } | PubReply::Other => {}
             }
         }
         acks.on_reply(reply_id, &reply).then_some(reply)

@@ -23,7 +23,7 @@ use crate::fault::ServerFault;
 use crate::jetstream::facts::StreamFacts;
 use crate::jetstream::subjects::transform_destination;
 use crate::jetstream::types::{DiscardPolicy, RetentionPolicy, StreamConfig, StreamInfo};
-use crate::jetstream::wire::{AnswerError, GetRequest, StoredMessage};
+use crate::jetstream::wire::{GetRequest, ResponseError, StoredMessage};
 use crate::jetstream::{self, ErrorKind, Stream};
 use crate::leader;
 use crate::read::ReadError;
@@ -169,16 +169,16 @@ impl Destination {
     }
 
     /// The error for a write that the stream has rejected.
-    pub fn rejected(&self, rejection: AnswerError) -> SinkError {
+    pub fn rejected(&self, rejection: ResponseError) -> SinkError {
         let reason = match rejection {
-            AnswerError::Nobody => "no responders (no stream captures the subject)".to_owned(),
+            ResponseError::NoResponders => "no responders (no stream captures the subject)".to_owned(),
             _ => rejection.to_string(),
         };
         self.refused(fault(&rejection), reason)
     }
 
     pub fn refused(&self, fault: ServerFault, reason: String) -> SinkError {
-        SinkError::Refused { stream: self.id.name.clone(), fault, reason }
+        SinkError::Rejected { stream: self.id.name.clone(), fault, reason }
     }
 
     pub fn mapped(&self, subject: &[u8], other: String) -> SinkError {
@@ -218,7 +218,7 @@ fn check_writable(name: &str, config: &StreamConfig, captured: &[Filter], filter
     } else {
         return Ok(());
     };
-    Err(SinkError::Refused { stream, fault: ServerFault::ReadOnly, reason: reason.to_owned() })
+    Err(SinkError::Rejected { stream, fault: ServerFault::ReadOnly, reason: reason.to_owned() })
 }
 
 fn capabilities(client: &Client, info: &StreamInfo) -> StreamCapabilities {

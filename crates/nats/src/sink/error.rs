@@ -52,16 +52,14 @@ pub enum SinkError {
     Overlap(Box<Overlap>),
     /// The stream rejected a message, or would reject it.
     #[error("cannot write to destination stream '{stream}': {reason}")]
-    // rename: Rejected
-    Refused { stream: String, fault: ServerFault, reason: String },
+    Rejected { stream: String, fault: ServerFault, reason: String },
     /// `len` includes the headers that rhio adds.
     #[error("message of {len} bytes exceeds the destination NATS server's limit of {max} bytes; raise max_payload")]
     TooLarge { len: usize, max: usize },
     #[error(
         "subject too long: the destination NATS server rejects its control line of {0} bytes; raise max_control_line"
     )]
-    // rename: SubjectTooLong
-    TooLong(usize),
+    SubjectTooLong(usize),
     #[error("NATS permission denied: {}; grant this permission to rhio's NATS user", .0.text)]
     Denied(Denied),
     /// The record cannot be encoded in the NATS protocol.
@@ -74,8 +72,7 @@ pub enum SinkError {
         "another rhio connection with this private key is writing the same messages to destination stream '{0}'; \
          waiting for NATS to close it; run only one rhio per private key"
     )]
-    // rename: ClaimHeld
-    Occupied(String),
+    ClaimHeld(String),
     /// Another connection holds the write claim, with high availability.
     #[error(
         "waiting for NATS to close an earlier connection, probably a previous leader's, that could still write to destination stream '{0}'"

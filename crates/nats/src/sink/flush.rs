@@ -76,7 +76,7 @@ impl Sink {
             Flushed::Exact(seq) => (LocalSeq(seq), true),
             Flushed::Approximate(seq) => (LocalSeq(seq), false),
             Flushed::Rejected(rejection) => match self.destination.rejected(rejection) {
-                SinkError::Refused { fault: ServerFault::Missing, .. } => return Ok(None),
+                SinkError::Rejected { fault: ServerFault::Missing, .. } => return Ok(None),
                 error => return Err(error),
             },
             Flushed::Unreachable | Flushed::TimedOut => return Ok(None),
@@ -123,7 +123,7 @@ impl Sink {
             }
             Ok(Flushed::Rejected(rejection)) => match destination.rejected(rejection) {
                 // A full queue rejects the probe at once, ahead of the queued messages.
-                error @ SinkError::Refused { fault: ServerFault::Overrun, .. } => Err(error),
+                error @ SinkError::Rejected { fault: ServerFault::IngestQueueFull, .. } => Err(error),
                 _ => Ok(()),
             },
             Ok(Flushed::TimedOut) => Err(AskError::TimedOut(BACKLOG_TIMEOUT).into()),

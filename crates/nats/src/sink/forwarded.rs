@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use crate::client::Client;
 use crate::jetstream::Stream;
 use crate::jetstream::wire::GetRequest;
-use crate::read::Scanned;
+use crate::read::ScannedMessage;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::single::get_all;
 use crate::source::{CONCURRENT_READS, SourceError};
@@ -95,7 +95,7 @@ impl ForwardedRecords {
     }
 
     /// The author's subject of a message, if the log covers it.
-    fn subject<'a>(&self, message: &'a Scanned) -> Option<Cow<'a, [u8]>> {
+    fn subject<'a>(&self, message: &'a ScannedMessage) -> Option<Cow<'a, [u8]>> {
         self.subjects.to_source(&message.subject).filter(|subject| self.covered.matches(subject))
     }
 
@@ -145,7 +145,7 @@ impl ForwardedRecords {
     }
 
     /// The source position of a message, if it came from this incarnation of the source stream and the log covers it.
-    fn position(&self, message: &Scanned) -> Option<Position> {
+    fn position(&self, message: &ScannedMessage) -> Option<Position> {
         source_position(message, &self.incarnation).filter(|_| self.subject(message).is_some())
     }
 
@@ -166,19 +166,19 @@ impl ForwardedRecords {
     }
 
     /// The record that a message was at its source, if it came from this incarnation of the source stream and the log covers it.
-    fn restored(&self, message: &Scanned) -> Option<SourceRecord> {
+    fn restored(&self, message: &ScannedMessage) -> Option<SourceRecord> {
         restore(message, &self.subject(message)?, &self.incarnation)
     }
 }
 
 /// A replicated message's position in its source stream, if it came from this incarnation of that stream.
-pub(super) fn source_position(message: &Scanned, incarnation: &str) -> Option<Position> {
+pub(super) fn source_position(message: &ScannedMessage, incarnation: &str) -> Option<Position> {
     let (origin, position) = headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)?;
     (origin == incarnation.as_bytes()).then_some(position)
 }
 
 /// The record that a replicated message was at its source, under `subject`, if it came from this incarnation of the source stream.
-pub fn restore(message: &Scanned, subject: &[u8], incarnation: &str) -> Option<SourceRecord> {
+pub fn restore(message: &ScannedMessage, subject: &[u8], incarnation: &str) -> Option<SourceRecord> {
     let (block, origin) =
         headers::restore(&message.headers).filter(|(_, origin)| origin.life == incarnation.as_bytes())?;
     let record = CanonicalRecord::encode(subject, &block, &message.payload).ok()?;

@@ -22,7 +22,7 @@ use crate::connection::protocol::reply::inbox;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::fault::parse_last_sequence;
 use crate::jetstream::types::{ErrorCode, StreamConfig, StreamInfo};
-use crate::jetstream::wire::{AnswerError, PROBE_HEADERS, PubReply, Trace};
+use crate::jetstream::wire::{PROBE_HEADERS, PubReply, ResponseError, Trace};
 use crate::jetstream::{self, ErrorKind};
 use crate::leader::is_clustered;
 
@@ -55,7 +55,7 @@ pub(super) enum Flushed {
     /// It has processed them, but this sequence may be too low, or another stream's.
     Approximate(u64),
     /// It rejected the probe before comparing sequences.
-    Rejected(AnswerError),
+    Rejected(ResponseError),
     /// It has no leader, or does not capture the subject.
     Unreachable,
     TimedOut,
@@ -83,7 +83,7 @@ pub(super) fn is_replicated(info: &StreamInfo) -> bool {
 impl<'a> Probe<'a> {
     /// A probe on a connection with nothing else in flight.
     pub fn on_idle(exchange: &'a mut Exchange, subject: &'a [u8], timeout: Duration) -> Self {
-        let reply_id = exchange.next_mark();
+        let reply_id = exchange.next_reply_id();
         let reply = exchange.reply_subject(reply_id);
         Self { exchange, subject, reply_id, reply, timeout, on_other_reply: None }
     }
@@ -99,13 +99,13 @@ impl<'a> Probe<'a> {
         }
         let rejections = self.rejections(destination.name(), 1 + usize::from(has_same_name_stream)).await?;
         let last_seq = rejections.iter().filter_map(|rejection| match rejection {
-            AnswerError::Server { description, .. } => parse_last_sequence(description),
-            AnswerError::Nobody | AnswerError::Unreadable => None,
+            ResponseError::Server { description, .. } => parse_last_sequence(description),
+            ResponseError::NoResponders | ResponseError::Unreadable => None,
         });
         Ok(match (last_seq.min(), rejections.into_iter().next()) {
             (Some(last_seq), _) if has_same_name_stream => Flushed::Approximate(last_seq),
             (Some(last_seq), _) => Flushed::Exact(last_seq),
-            (None, Some(AnswerError::Nobody)) => Flushed::Unreachable,
+            (None, Some(ResponseError::NoResponders)) => Flushed::Unreachable,
             (None, Some(rejection)) => Flushed::Rejected(rejection),
             (None, None) => Flushed::TimedOut,
         })
@@ -140,7 +140,7 @@ impl<'a> Probe<'a> {
         };
         let Some(trace) = self.trace(|trace| reached(trace).is_some()).await? else { return Ok(None) };
         let otherwise = if trace.is_complete() { Flushed::Unreachable } else { Flushed::TimedOut };
-        Ok(reached(&trace).or((!trace.is_cut()).then_some(otherwise)))
+        Ok(reached(&trace).or((!trace.has_untraced_hops()).then_some(otherwise)))
     }
 
     /// Traces a message without delivering it, until the trace is complete or `is_enough`, or the timeout. `None` when the
@@ -162,18 +162,18 @@ impl<'a> Probe<'a> {
     }
 
     /// Publishes the empty message, and collects the rejections by streams of this name: `count`, or fewer by the timeout.
-    pub async fn rejections(&mut self, name: &str, count: usize) -> Result<Vec<AnswerError>, AskError> {
+    pub async fn rejections(&mut self, name: &str, count: usize) -> Result<Vec<ResponseError>, AskError> {
         let mut rejections = Vec::new();
         let on_reply = |reply: &Message| match PubReply::read(reply) {
-            PubReply::Refused { stream, error } if stream == name => {
+            PubReply::Rejected { stream, error } if stream == name => {
                 rejections.push(error);
                 rejections.len() >= count
             }
             PubReply::NoResponders => {
-                rejections.push(AnswerError::Nobody);
+                rejections.push(ResponseError::NoResponders);
                 true
             }
-            PubReply::Refused { .. } | PubReply::Stored { .. } | PubReply::Other => false,
+            PubReply::Rejected { .. } | PubReply::Stored { .. } | PubReply::Other => false,
         };
         self.send(PROBE_HEADERS, true, on_reply).await?;
         Ok(rejections)
@@ -194,7 +194,7 @@ impl<'a> Probe<'a> {
         sent?;
         while let Ok(message) = timeout_at(deadline, self.exchange.next_message()).await {
             let message = message?;
-            let Some(reply_id) = Exchange::reply_mark(&message) else { continue };
+            let Some(reply_id) = Exchange::reply_id(&message) else { continue };
             if reply_id != self.reply_id {
                 self.on_other_reply.iter_mut().for_each(|handle| handle(reply_id, &message));
             } else if is_enough(&message) {
@@ -232,8 +232,8 @@ async fn barrier(client: &Client, config: &StreamConfig, timeout: Duration) -> R
 
 /// Whether the stream has applied a delete and found no such message. The leader uses the same code when it denies a delete
 /// without proposing it.
-fn is_not_found(error: &AnswerError) -> bool {
-    let AnswerError::Server { err_code, description, .. } = error else { return false };
+fn is_not_found(error: &ResponseError) -> bool {
+    let ResponseError::Server { err_code, description, .. } = error else { return false };
     let codes = [ErrorCode::STREAM_MESSAGE_DELETE_FAILED.0, ErrorCode::SEQUENCE_NOT_FOUND.0];
     codes.contains(&u64::from(*err_code)) && !description.contains("not permitted")
 }

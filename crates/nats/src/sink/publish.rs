@@ -215,7 +215,7 @@ impl Sink {
             return Err(self.destination.refused(ServerFault::Full(Limit::MessageSize), reason));
         }
         if let Some(len) = self.oversized_control_line(stamp, record) {
-            return Err(SinkError::TooLong(len));
+            return Err(SinkError::SubjectTooLong(len));
         }
         let (reply_id, reply) = match reply {
             ReplyTo::Nowhere => (None, None),

@@ -22,7 +22,7 @@ use crate::jetstream::wire::GetRequest;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::scan::{Scan, peek};
 use crate::read::single::get_lossy;
-use crate::read::{Scanned, first_stored_after};
+use crate::read::{ScannedMessage, first_stored_after};
 pub use last_value::is_queryable;
 
 mod last_value;
@@ -61,8 +61,8 @@ impl Sink {
     }
 
     /// The message with this sequence.
-    pub async fn message(&self, seq: LocalSeq) -> Result<Option<Scanned>, SinkError> {
-        Ok(self.destination.message(seq).await?.map(Scanned::from))
+    pub async fn message(&self, seq: LocalSeq) -> Result<Option<ScannedMessage>, SinkError> {
+        Ok(self.destination.message(seq).await?.map(ScannedMessage::from))
     }
 
     /// Whether the stream has a message with this sequence that is not from the sink's author. `false` if the request fails.
@@ -178,7 +178,7 @@ impl Sink {
             return Ok(transformed);
         }
         let mut scan = match Scan::new(&destination.client, &destination.stream, ">", after.0 + 1, true).await {
-            Err(error) if error.lacks_consumers() => return Ok(transformed),
+            Err(error) if error.is_consumer_limit() => return Ok(transformed),
             scan => scan?,
         };
         while let Some(message) = scan.next().await? {

@@ -74,13 +74,13 @@ async fn share_claim(exchange: &mut Exchange, subject: &str, owner: &WriteHalf) 
     exchange.allow_eviction().await?;
     exchange.join_group(subject).await?;
     exchange.writer.round_trip().await?;
-    let reply_id = exchange.next_mark();
+    let reply_id = exchange.next_reply_id();
     let inbox = exchange.reply_subject(reply_id);
     loop {
         owner.publish(&Publish::new(&inbox, &Bytes::new())).await?;
         while let Ok(incoming) = timeout(CONFIRM_INTERVAL, exchange.reader.next()).await {
             match incoming? {
-                Incoming::Message(message) if Exchange::reply_mark(&message) == Some(reply_id) => return Ok(()),
+                Incoming::Message(message) if Exchange::reply_id(&message) == Some(reply_id) => return Ok(()),
                 Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
                 Incoming::Message(_) | Incoming::Info(_) => {}
             }

@@ -73,7 +73,7 @@ impl Sink {
             "NATS remembers the id of a message that it did not store, and rejects it for up to the duplicate window \
              ({window:?})"
         );
-        self.destination.refused(ServerFault::Refused(DUPLICATE_IN_FLIGHT), reason)
+        self.destination.refused(ServerFault::Rejected(DUPLICATE_IN_FLIGHT), reason)
     }
 
     /// Waits until it is known whether the records so far have reached their source stream, and fails if they have.
@@ -126,7 +126,7 @@ impl Sink {
         match incoming {
             Incoming::Message(message) => {
                 // Other messages are probes of this connection's claim.
-                let Some(reply_id) = Exchange::reply_mark(&message) else { return Ok(()) };
+                let Some(reply_id) = Exchange::reply_id(&message) else { return Ok(()) };
                 let foreign_ack = self.burst.on_reply(&mut self.acks, reply_id, &message);
                 if let Some(PubReply::Stored { stream, domain, seq }) = foreign_ack {
                     self.loops.on_foreign_ack(&self.destination, &stream, &domain, seq);

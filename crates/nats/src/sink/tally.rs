@@ -7,7 +7,7 @@
 use rhio_core::id::LocalSeq;
 
 use crate::fault::ServerFault;
-use crate::jetstream::wire::AnswerError;
+use crate::jetstream::wire::ResponseError;
 
 /// The state of one record, according to the replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct Tally {
     /// The highest sequence in an ack.
     last: Option<LocalSeq>,
     /// The first rejection that a retry would not overcome.
-    pub(super) permanent_rejection: Option<AnswerError>,
+    pub(super) permanent_rejection: Option<ResponseError>,
     /// The first record of a batch that hit a limit. If a single server notices that only while it stores the record, it
     /// continues the batch and counts the record.
     over_limit: Option<usize>,
@@ -81,7 +81,7 @@ impl Tally {
         self.has_duplicates |= is_duplicate;
     }
 
-    pub(super) fn reject(&mut self, index: usize, error: &AnswerError) {
+    pub(super) fn reject(&mut self, index: usize, error: &ResponseError) {
         let Some(verdict @ Verdict::Unknown) = self.verdicts.get_mut(index) else { return };
         *verdict = Verdict::Rejected;
         self.has_id_conflict |= index == 0 && fault(error).is_id_conflict();
@@ -104,7 +104,7 @@ impl Tally {
     }
 
     /// A batch's record was rejected, so none after it is stored.
-    pub(super) fn fail_batch(&mut self, index: usize, error: &AnswerError) {
+    pub(super) fn fail_batch(&mut self, index: usize, error: &ResponseError) {
         self.reject(index, error);
         self.reject_from(index);
         if matches!(fault(error), ServerFault::Full(_)) {
@@ -119,13 +119,13 @@ impl Tally {
 }
 
 /// Classifies a rejection.
-pub(super) fn fault(error: &AnswerError) -> ServerFault {
+pub(super) fn fault(error: &ResponseError) -> ServerFault {
     match error {
-        AnswerError::Nobody => ServerFault::Missing,
-        AnswerError::Server { err_code, description, .. } => {
+        ResponseError::NoResponders => ServerFault::Missing,
+        ResponseError::Server { err_code, description, .. } => {
             ServerFault::from_api_error((*err_code).into(), description)
         }
-        AnswerError::Unreadable => ServerFault::Other,
+        ResponseError::Unreadable => ServerFault::Other,
     }
 }
 
@@ -134,8 +134,8 @@ mod tests {
     use super::Verdict::{Acked, Rejected, Unknown};
     use super::*;
 
-    fn error(err_code: u32) -> AnswerError {
-        AnswerError::Server { code: 400, err_code, description: String::new() }
+    fn error(err_code: u32) -> ResponseError {
+        ResponseError::Server { code: 400, err_code, description: String::new() }
     }
 
     #[test]

@@ -23,8 +23,7 @@ pub struct Deliveries {
 
 /// Why the counters are unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: ListConsumersError
-pub enum Unlisted {
+pub enum ListConsumersError {
     /// The user may not list consumers.
     Denied,
     /// NATS did not list all of them.
@@ -33,16 +32,16 @@ pub enum Unlisted {
 
 impl SourceStream {
     /// The current counters. Fails if a consumer is unavailable, or they need more than one page.
-    pub async fn deliveries(&self) -> Result<Deliveries, Unlisted> {
-        let mut pooled = self.client.pool.checkout().await.map_err(|_| Unlisted::Incomplete)?;
+    pub async fn deliveries(&self) -> Result<Deliveries, ListConsumersError> {
+        let mut pooled = self.client.pool.checkout().await.map_err(|_| ListConsumersError::Incomplete)?;
         let page = self.client.jetstream.over(&mut pooled, REQUEST_TIMEOUT).list_consumers(&self.name).await;
         let page = page.map_err(|error| match error.fault() {
-            ServerFault::Forbidden => Unlisted::Denied,
-            _ => Unlisted::Incomplete,
+            ServerFault::Forbidden => ListConsumersError::Denied,
+            _ => ListConsumersError::Incomplete,
         })?;
-        let consumers = page.consumers.ok_or(Unlisted::Incomplete)?;
+        let consumers = page.consumers.ok_or(ListConsumersError::Incomplete)?;
         if consumers.len() < page.total || page.missing.is_some_and(|missing| !missing.is_empty()) {
-            return Err(Unlisted::Incomplete);
+            return Err(ListConsumersError::Incomplete);
         }
         let count = |of: &ConsumerState| (format!("{} {}", of.name, of.created), of.delivered.consumer_seq);
         Ok(Deliveries {

@@ -13,7 +13,7 @@ use crate::jetstream::subjects::replaces;
 use crate::jetstream::types::{RetentionPolicy, StreamInfo, unix_nanos};
 use crate::jetstream::wire::GetRequest;
 use crate::leader;
-use crate::read::Scanned;
+use crate::read::ScannedMessage;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::single::get_lossy;
 
@@ -42,9 +42,9 @@ impl SourceStream {
     }
 
     /// The oldest message under a filter.
-    pub async fn first_under(&self, filter: &Filter) -> Result<Option<Scanned>, SourceError> {
+    pub async fn first_under(&self, filter: &Filter) -> Result<Option<ScannedMessage>, SourceError> {
         let request = GetRequest { seq: 1, filter: Some(filter.as_str()) };
-        Ok(get_lossy(&self.client, &self.name, request).await?.map(Scanned::from))
+        Ok(get_lossy(&self.client, &self.name, request).await?.map(ScannedMessage::from))
     }
 
     /// The stream's id in logs: the first `Created` time under which this node has seen it.
@@ -82,8 +82,7 @@ impl SourceStream {
     }
 
     /// Reads the messages under a filter, from the first to the last sequence of `seqs`.
-    // rename: read_range
-    pub fn walk(&self, filter: &Filter, seqs: (u64, u64), headers_only: bool) -> RangeReader {
+    pub fn read_range(&self, filter: &Filter, seqs: (u64, u64), headers_only: bool) -> RangeReader {
         let range = Range::new(filter.as_str(), seqs.0..=seqs.1, BinarySubjects::Skip);
         RangeReader::growing(&self.client, &self.stream, range.headers_only(headers_only))
     }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rhio_core::messages::headers;
-use rhio_core::messages::queue::order::{Numbered, Sequenced, Sequencer, Step};
+use rhio_core::messages::queue::order::{DeliveryNumbers, Sequenced, Sequencer, Step};
 
 use super::SourceError;
 use super::consumer::QueueConsumer;
@@ -15,9 +15,9 @@ use crate::connection::reconnecting::Subject;
 use crate::jetstream::wire::GetRequest;
 use crate::read::puller::{IDLE_TIMEOUT, Puller};
 use crate::read::single::get_all;
-use crate::read::{ReadError, Scanned, Start, StreamReader};
+use crate::read::{ReadError, ScannedMessage, Start, StreamReader};
 
-impl Sequenced for Scanned {
+impl Sequenced for ScannedMessage {
     fn seq(&self) -> u64 {
         self.seq
     }
@@ -30,12 +30,12 @@ impl Sequenced for Scanned {
 /// Does the IO for a [`Sequencer`].
 pub(super) struct QueueReader {
     pub consumer: QueueConsumer,
-    pub sequencer: Sequencer<Scanned, Ack>,
+    pub sequencer: Sequencer<ScannedMessage, Ack>,
     /// Messages that the consumer has still to deliver, as of its last delivery.
     pub pending: u64,
     puller: Puller,
     /// Kept here, so that a slow reply survives a cancelled [`QueueReader::next`].
-    in_flight: Option<BoxFuture<'static, Result<Vec<Scanned>, SourceError>>>,
+    in_flight: Option<BoxFuture<'static, Result<Vec<ScannedMessage>, SourceError>>>,
 }
 
 impl QueueReader {
@@ -53,7 +53,7 @@ impl QueueReader {
     }
 
     /// The next message, with its acknowledgement handle if the consumer delivered it. Cancel-safe.
-    pub async fn next(&mut self) -> Result<(Scanned, Option<Ack>), SourceError> {
+    pub async fn next(&mut self) -> Result<(ScannedMessage, Option<Ack>), SourceError> {
         loop {
             match self.sequencer.step() {
                 Step::Ready(message, ack) => return Ok((message, ack)),
@@ -70,7 +70,8 @@ impl QueueReader {
                     self.pending = delivery.pending;
                     // Copied: the handle may be kept for long, and must not pin the read buffer.
                     let ack = delivery.ack.and_then(|ack| Subject::from_utf8(Bytes::copy_from_slice(&ack)).ok());
-                    let numbers = Numbered { seq: message.seq, delivery: delivery.number, is_first: delivery.is_first };
+                    let numbers =
+                        DeliveryNumbers { seq: message.seq, delivery: delivery.number, is_first: delivery.is_first };
                     self.sequencer.delivered(numbers, (!lacks_payload(&message)).then_some(message), ack.map(Ack));
                 }
             }
@@ -80,7 +81,7 @@ impl QueueReader {
 
 /// Gets the next messages under the filter from sequence `from` on, with `window` requests in flight. Empty at the end
 /// of the stream.
-async fn fetch(consumer: QueueConsumer, from: u64, window: u64) -> Result<Vec<Scanned>, SourceError> {
+async fn fetch(consumer: QueueConsumer, from: u64, window: u64) -> Result<Vec<ScannedMessage>, SourceError> {
     let source = &consumer.source;
     let filter = source.filter.as_str();
     let requests: Vec<_> = (from..from + window).map(|seq| GetRequest { seq, filter: Some(filter) }).collect();
@@ -89,7 +90,7 @@ async fn fetch(consumer: QueueConsumer, from: u64, window: u64) -> Result<Vec<Sc
     // Each request gets the first match at or after its number.
     found.dedup_by(|later, earlier| later.seq <= earlier.seq);
     if found.first().is_none_or(|first| first.subject.is_ok()) {
-        return Ok(found.into_iter().take_while(|single| single.subject.is_ok()).map(Scanned::from).collect());
+        return Ok(found.into_iter().take_while(|single| single.subject.is_ok()).map(ScannedMessage::from).collect());
     }
     // Only a consumer delivers a subject that is not UTF-8.
     if source.is_work_queue() {
@@ -104,7 +105,7 @@ async fn fetch(consumer: QueueConsumer, from: u64, window: u64) -> Result<Vec<Sc
 
 /// Whether the consumer may have omitted the payload, because an operator has set `headers_only`. A message that a
 /// server has republished without its payload looks the same.
-fn lacks_payload(message: &Scanned) -> bool {
+fn lacks_payload(message: &ScannedMessage) -> bool {
     let len = headers::get(&message.headers, "Nats-Msg-Size");
     message.payload.is_empty() && len.is_some_and(|len| len != b"0")
 }

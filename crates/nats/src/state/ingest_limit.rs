@@ -15,7 +15,7 @@ use super::subject::StateSubject;
 use crate::client::Client;
 use crate::connection::protocol::encode::Publish;
 use crate::fault::ServerFault;
-use crate::jetstream::wire::{AnswerError, PROBE_HEADERS, PubAck};
+use crate::jetstream::wire::{PROBE_HEADERS, PubAck, ResponseError};
 
 /// The messages of one probe. At least a quarter of them are queued at once.
 const PROBE_MESSAGES: usize = 4096;
@@ -58,8 +58,8 @@ async fn probe(client: &Client, node: PublicKey) -> Option<IngestLimit> {
     let replies = exchange.request_each(std::iter::repeat_n(message, PROBE_MESSAGES), PROBE_TIMEOUT).await.ok()?;
     let mut dropped = Vec::with_capacity(PROBE_MESSAGES);
     for reply in &replies {
-        let Err(AnswerError::Server { err_code, description, .. }) = PubAck::read(reply) else { return None };
-        dropped.push(ServerFault::from_api_error(err_code.into(), &description) == ServerFault::Overrun);
+        let Err(ResponseError::Server { err_code, description, .. }) = PubAck::read(reply) else { return None };
+        dropped.push(ServerFault::from_api_error(err_code.into(), &description) == ServerFault::IngestQueueFull);
     }
     Some(estimate(&dropped))
 }

@@ -13,7 +13,7 @@ use rhio_core::id::{BlobHash, LogId, PublicKey, SourceSeq};
 use rhio_core::log::fork::Fork;
 use rhio_core::log::record::Position;
 use rhio_core::messages::publisher::signer::LossCheckpoint;
-use rhio_core::messages::subscriber::overlap::Scope;
+use rhio_core::messages::subscriber::overlap::SubscriptionScope;
 use rhio_core::peers::grant::SignedGrant;
 use rhio_core::peers::record::SignedPeerRecord;
 
@@ -29,7 +29,7 @@ impl StateStore {
         stream: &str,
         created: u64,
         subscription: &str,
-        scope: &Scope,
+        scope: &SubscriptionScope,
     ) -> Result<(), StateError> {
         let subject =
             StateSubject::Filter { stream: stream.to_owned(), created, subscription: subscription.to_owned() };
@@ -41,12 +41,12 @@ impl StateStore {
     }
 
     /// The filters of all subscriptions that have ever written to this incarnation of a destination stream, oldest first.
-    pub async fn filters(&self, stream: &str, created: u64) -> Result<Vec<Scope>, StateError> {
+    pub async fn filters(&self, stream: &str, created: u64) -> Result<Vec<SubscriptionScope>, StateError> {
         let pattern = StatePattern::Filters { stream: stream.to_owned(), created };
         let mut messages = self.stream.messages(&pattern.of(self.node), 1).await?;
         let mut filters = Vec::new();
         while let Some(message) = messages.next().await? {
-            filters.extend(std::str::from_utf8(&message.payload).ok().and_then(Scope::parse));
+            filters.extend(std::str::from_utf8(&message.payload).ok().and_then(SubscriptionScope::parse));
         }
         Ok(filters)
     }

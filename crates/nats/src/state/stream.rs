@@ -19,12 +19,12 @@ use crate::jetstream::types::{ErrorCode, StreamConfig, StreamMessage, unix_nanos
 use crate::jetstream::{self, Appender, Detail, Stream};
 use crate::leader;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
-use crate::read::{ReadError, Scanned};
+use crate::read::{ReadError, ScannedMessage};
 
 mod open;
 
 /// A replicated stream's response while another write to the subject is not committed yet.
-const WRITE_IN_FLIGHT: ServerFault = ServerFault::Refused(ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT.0);
+const WRITE_IN_FLIGHT: ServerFault = ServerFault::Rejected(ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT.0);
 /// How long that write is awaited before it counts as a conflict.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -40,7 +40,7 @@ pub(crate) struct StateMessage {
 
 impl StateMessage {
     /// Copies the payload, which would otherwise keep the connection's read buffer alive.
-    pub fn copy_of(message: &Scanned) -> Self {
+    pub fn copy_of(message: &ScannedMessage) -> Self {
         Self { seq: message.seq, time: message.time, payload: Bytes::copy_from_slice(&message.payload) }
     }
 }
@@ -175,7 +175,7 @@ impl StateStream {
             };
             match error.fault() {
                 WRITE_IN_FLIGHT if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
-                fault if fault.is_outdated() => return Err(self.conflict()),
+                fault if fault.is_wrong_last_sequence() => return Err(self.conflict()),
                 _ => return Err(self.failed(error)),
             }
         }

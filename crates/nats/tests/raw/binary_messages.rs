@@ -8,7 +8,7 @@ use rhio_core::settings::nats::Nats;
 use rhio_nats::connection::protocol::encode::Publish;
 use rhio_nats::connection::protocol::reply::{inbox, parse_reply_id};
 use rhio_nats::connection::raw::{Incoming, Operation, ReadHalf, WriteHalf};
-use rhio_nats::jetstream::wire::{AnswerError, Api, GetRequest, PubAck, Pull, PullRequest, Pulled, StoredMessage};
+use rhio_nats::jetstream::wire::{Api, GetRequest, PubAck, Pull, PullRequest, Pulled, ResponseError, StoredMessage};
 use serde_json::json;
 use testkit::{NatsOptions, NatsServer, create_stream};
 
@@ -129,7 +129,7 @@ async fn get_returns_exact_messages_except_for_binary_subjects() {
     assert_eq!(StoredMessage::read(&message(&mut reader).await), Ok(None));
     send_request(&writer, &api.get("NONE"), &inbox, serde_json::to_vec(&GetRequest { seq: 1, filter: None }).unwrap())
         .await;
-    assert!(matches!(StoredMessage::read(&message(&mut reader).await), Err(AnswerError::Server { code: 404, .. })));
+    assert!(matches!(StoredMessage::read(&message(&mut reader).await), Err(ResponseError::Server { code: 404, .. })));
 }
 
 #[tokio::test]
@@ -171,7 +171,7 @@ async fn direct_get_returns_exact_messages() {
         serde_json::to_vec(&GetRequest { seq: 1, filter: None }).unwrap(),
     )
     .await;
-    assert_eq!(StoredMessage::read_direct(&message(&mut reader).await), Err(AnswerError::Nobody));
+    assert_eq!(StoredMessage::read_direct(&message(&mut reader).await), Err(ResponseError::NoResponders));
 }
 
 #[tokio::test]
@@ -216,10 +216,10 @@ async fn a_rejected_publish_reports_its_cause() {
     assert_eq!(response("s.1").await, Ok(1));
     let full = response("s.2").await.unwrap_err();
     assert!(
-        matches!(&full, AnswerError::Server { description, .. } if description.contains("maximum messages")),
+        matches!(&full, ResponseError::Server { description, .. } if description.contains("maximum messages")),
         "{full}"
     );
-    assert_eq!(response("elsewhere").await, Err(AnswerError::Nobody));
+    assert_eq!(response("elsewhere").await, Err(ResponseError::NoResponders));
 }
 
 #[tokio::test]

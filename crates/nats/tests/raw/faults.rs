@@ -156,10 +156,10 @@ async fn a_close_is_reported_after_earlier_messages() {
 #[tokio::test]
 async fn a_protocol_error_closes_the_connection() {
     for (text, expected) in [
-        (&b"GARBAGE\r\n"[..], Lost::Protocol(ParseError::UnknownWord)),
+        (&b"GARBAGE\r\n"[..], Lost::Protocol(ParseError::UnknownOperation)),
         (b"MSG a 1 99999999999\r\n", Lost::Protocol(ParseError::TooLarge(99_999_999_999))),
         (b"MSG a 1 1\r\nxyz", Lost::Protocol(ParseError::MessageEnd)),
-        (b"INFO {]\r\n", Lost::Nonsense("the server sent a malformed INFO")),
+        (b"INFO {]\r\n", Lost::Misbehavior("the server sent a malformed INFO")),
     ] {
         let (mut client, _writer, mut reader) = MockServer::start().await.connected().await;
         client.send(text).await;
@@ -194,7 +194,7 @@ async fn a_ping_flood_closes_the_connection() {
     let flood = "PING\r\n".repeat(100_000);
     let flooding = async { while client.try_send(flood.as_bytes()).await.is_ok() {} };
     let (_, lost) = tokio::join!(flooding, wait_closed(&mut reader));
-    let expected = matches!(lost, Lost::Nonsense(_) | Lost::Stuck);
+    let expected = matches!(lost, Lost::Misbehavior(_) | Lost::WriteTimeout);
     assert!(expected, "{lost}");
 }
 
@@ -205,7 +205,7 @@ async fn an_idle_server_is_pinged_and_then_times_out() {
     client.expect("PING\r\n").await;
     client.send("PONG\r\n").await;
     client.expect("PING\r\n").await;
-    assert_eq!(wait_closed(&mut reader).await, Lost::Silent);
+    assert_eq!(wait_closed(&mut reader).await, Lost::ReadTimeout);
     let took = start.elapsed();
     let expected = KEEPALIVE * 3;
     assert!(took > expected - Duration::from_secs(1) && took < expected + Duration::from_secs(3), "{took:?}");
@@ -232,7 +232,7 @@ async fn a_blocked_write_times_out() {
     };
     let publishing = tokio::time::timeout(SOON, publishing);
     let (error, lost, ()) = tokio::join!(publishing, wait_closed(&mut reader), sending);
-    assert_eq!((error.expect("in time"), lost), (WriteError::Lost(Lost::Stuck), Lost::Stuck));
+    assert_eq!((error.expect("in time"), lost), (WriteError::Lost(Lost::WriteTimeout), Lost::WriteTimeout));
     assert!(start.elapsed() > WRITE_DEADLINE - Duration::from_secs(1));
 }
 
@@ -257,6 +257,6 @@ async fn dropping_the_read_half_closes_the_connection() {
     let (mut client, writer, reader) = MockServer::start().await.connected().await;
     drop(reader);
     assert!(client.is_closed_within(SOON).await);
-    assert_eq!(writer.close_reason(), Some(Lost::GivenUp));
-    assert_eq!(writer.round_trip().await, Err(Lost::GivenUp));
+    assert_eq!(writer.close_reason(), Some(Lost::ClosedLocally));
+    assert_eq!(writer.round_trip().await, Err(Lost::ClosedLocally));
 }

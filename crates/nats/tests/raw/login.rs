@@ -35,7 +35,7 @@ async fn connect_error(settings: &Nats) -> ConnectError {
 #[track_caller]
 fn assert_refused(error: &ConnectError, address: &str) {
     let text = error.to_string();
-    assert!(matches!(error, ConnectError::Refused { .. }), "{error:?}");
+    assert!(matches!(error, ConnectError::Unauthorized { .. }), "{error:?}");
     assert!(text.starts_with(&format!("failed to authenticate to NATS at {address}: ")), "{text}");
 }
 

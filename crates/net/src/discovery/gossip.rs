@@ -27,7 +27,7 @@ use super::advertiser::Advertiser;
 use super::introducer::Introducer;
 use super::now;
 use super::own_addresses::OwnAddresses;
-use super::peer_records::Discovery;
+use super::peer_records::PeerRecordTable;
 use crate::congestion::rate_limit::Pacer;
 use crate::connection::Connection;
 use crate::links::{Incoming, Links};
@@ -47,7 +47,7 @@ const MAX_SESSIONS_PER_PEER: usize = 8;
 /// The kinds of statement that this node exchanges; `None` disables one.
 #[derive(Clone, Default)]
 pub struct Topics {
-    pub discovery: Option<Arc<Discovery>>,
+    pub discovery: Option<Arc<PeerRecordTable>>,
     pub advertiser: Option<Arc<Advertiser>>,
     pub introducer: Option<Arc<Introducer>>,
 }
@@ -113,7 +113,7 @@ impl Gossip {
         let mut running: BTreeSet<usize> = BTreeSet::new();
         loop {
             changes.borrow_and_update();
-            for (peer, connection) in self.links.dialled() {
+            for (peer, connection) in self.links.outbound_connections() {
                 let id = connection.id();
                 if running.insert(id) {
                     let gossip = Arc::clone(&self);

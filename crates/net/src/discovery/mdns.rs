@@ -73,7 +73,7 @@ async fn listen(me: PublicKey, network: [u8; 8], links: &Links) -> io::Result<()
                 let jitter = Duration::from_millis(fastrand::u64(..=MAX_JITTER.as_millis() as u64));
                 next_send = next_send.min((Instant::now() + jitter).max(last_sent + MIN_INTERVAL));
             }
-            Ok(Some(Packet::Here(node))) if node.network == network && links.known().contains(&node.key) => {
+            Ok(Some(Packet::Here(node))) if node.network == network && links.configured_peers().contains(&node.key) => {
                 if node.key != me && neighbours.insert(&node, Instant::now()) {
                     debug!(peer = %node.key, addresses = ?node.addresses, "discovered a peer through mDNS");
                     links.set_discovered(Origin::Mdns, neighbours.addresses());

@@ -62,7 +62,7 @@ impl OwnAddresses {
     /// Records the address at which the peer `by` sees this node.
     pub fn record_observed(&self, by: PublicKey, at: SocketAddr) {
         // An unknown peer could otherwise direct traffic to any address.
-        if self.links.known().contains(&by) && is_usable(&at) {
+        if self.links.configured_peers().contains(&by) && is_usable(&at) {
             self.observed.lock().insert(by, at);
         }
     }

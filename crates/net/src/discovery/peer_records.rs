@@ -34,8 +34,7 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(3600);
 const MAX_HOLD_DOWN: Duration = Duration::from_secs(30);
 
 /// This node's table of peer records.
-// rename: PeerRecordTable
-pub struct Discovery {
+pub struct PeerRecordTable {
     me: PublicKey,
     key: SigningKey,
     links: Links,
@@ -78,7 +77,7 @@ impl Announced {
     }
 }
 
-impl Discovery {
+impl PeerRecordTable {
     pub fn new(key: SigningKey, links: Links, own_addresses: Arc<OwnAddresses>) -> Self {
         let me = key.verifying_key().into();
         let book = watch::Sender::new(AddressBook::new(me));
@@ -107,7 +106,7 @@ impl Discovery {
     fn set_known(&self, known: &Readers) {
         let all = match known {
             Readers::Listed(known) => known.clone(),
-            Readers::Anyone => self.links.known(),
+            Readers::Anyone => self.links.configured_peers(),
         };
         self.book.send_if_modified(|book| book.set_known(&all));
     }

@@ -144,7 +144,8 @@ async fn dial_fails_if_the_peer_has_another_key() {
 
 #[tokio::test]
 async fn a_port_that_is_taken_is_an_error_for_either_family() {
-    let (a, _incoming) = Network::bind_as(&key(1), NETWORK, 0, &Transport::default()).await.expect("a free port");
+    let (a, _incoming) =
+        Network::bind_with_transport(&key(1), NETWORK, 0, &Transport::default()).await.expect("a free port");
     let sockets = a.sockets();
     assert!(sockets.iter().all(|socket| socket.port() == sockets[0].port()), "{sockets:?}");
     let taken = Network::bind(&key(2), NETWORK, sockets[0].port()).await;
@@ -153,7 +154,7 @@ async fn a_port_that_is_taken_is_an_error_for_either_family() {
     let Ok(v6) = UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)) else { return };
     let port = v6.local_addr().expect("an address").port();
     assert!(matches!(check_port(None, port), Err(NetworkError::Port { .. })));
-    let taken = Network::bind_as(&key(2), NETWORK, port, &Transport::default()).await;
+    let taken = Network::bind_with_transport(&key(2), NETWORK, port, &Transport::default()).await;
     assert!(matches!(taken, Err(NetworkError::Port { .. })), "{taken:?}");
 }
 

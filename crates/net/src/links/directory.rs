@@ -14,14 +14,11 @@ pub struct Directory {
     /// this node knows no address for it.
     pub names: BTreeMap<PublicKey, String>,
     /// Any node of the network may connect.
-    // rename: admits_any_node
-    pub open: bool,
+    pub admits_any_node: bool,
     /// Nodes that the configuration allows to read this node's data.
-    // rename: subscribers
-    pub allowed: BTreeSet<PublicKey>,
+    pub subscribers: BTreeSet<PublicKey>,
     /// Nodes whose data this node subscribes to. A connection is kept with each.
-    // rename: authors
-    pub wanted: BTreeSet<PublicKey>,
+    pub authors: BTreeSet<PublicKey>,
     /// Whether to keep connections with other known nodes too, to exchange addresses by gossip.
     pub dials_known_peers: bool,
     /// The node's total send rate limit, in bytes per second.
@@ -33,10 +30,13 @@ pub struct Directory {
 impl Directory {
     /// Every node whose key is configured.
     pub(super) fn known(&self) -> BTreeSet<PublicKey> {
-        self.nodes.keys().chain(&self.allowed).chain(&self.wanted).copied().collect()
+        self.nodes.keys().chain(&self.subscribers).chain(&self.authors).copied().collect()
     }
 
     pub(super) fn admits(&self, peer: &PublicKey) -> bool {
-        self.open || self.nodes.contains_key(peer) || self.allowed.contains(peer) || self.wanted.contains(peer)
+        self.admits_any_node
+            || self.nodes.contains_key(peer)
+            || self.subscribers.contains(peer)
+            || self.authors.contains(peer)
     }
 }

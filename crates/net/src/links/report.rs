@@ -137,13 +137,11 @@ pub struct PeerReport {
     /// Its discovered addresses.
     pub discovered: Vec<(SocketAddr, Origin)>,
     /// Whether this node subscribes to its data.
-    // rename: is_author
-    pub wanted: bool,
+    pub is_author: bool,
     /// The preferred open connection.
     pub live: Option<ConnectionStats>,
     /// Sums over all connections.
-    // rename: totals
-    pub record: PeerStats,
+    pub totals: PeerStats,
 }
 
 #[cfg(test)]

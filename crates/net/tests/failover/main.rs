@@ -79,7 +79,7 @@ async fn a_slow_link_gets_one_connection_from_the_configured_port() {
     exchange(&connection, 100).await;
     assert!(service.sources().len() > 1, "other ports were probed");
     assert!(!connection.is_ephemeral());
-    assert_eq!(leader.links.report()[0].record.connects, 1);
+    assert_eq!(leader.links.report()[0].totals.connects, 1);
 }
 
 #[tokio::test]
@@ -121,7 +121,7 @@ async fn a_new_leader_that_dials_in_replaces_only_a_dead_connection() {
     peer.want([SITE], old.address);
     let dialled = peer.link(SITE).await;
     old.want([PEER], peer.address);
-    until(|| !old.links.dialled().is_empty()).await;
+    until(|| !old.links.outbound_connections().is_empty()).await;
     let outlived = tokio::time::timeout(Duration::from_secs(2), dialled.closed()).await;
     assert!(outlived.is_err(), "a live connection stays: {outlived:?}");
 

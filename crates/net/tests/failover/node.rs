@@ -7,7 +7,7 @@ use p2panda_core::SigningKey;
 use rhio_core::id::PublicKey;
 use rhio_net::connection::Connection;
 use rhio_net::endpoint::Network;
-use rhio_net::links::{Counters, Directory, Incoming, Links, Refused};
+use rhio_net::links::{ConnectionMetrics, ConnectionRefusal, Directory, Incoming, Links};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -16,8 +16,8 @@ use crate::soon;
 
 struct Uncounted;
 
-impl Counters for Uncounted {
-    fn refused(&self, _by: Refused) {}
+impl ConnectionMetrics for Uncounted {
+    fn refused(&self, _by: ConnectionRefusal) {}
 }
 
 fn key(n: u8) -> SigningKey {
@@ -47,7 +47,7 @@ impl Node {
             let (network, connections) = Network::bind(&key(n), "network", port).await.unwrap();
             let (sender, mut streams) = mpsc::channel(8);
             let links = Links::new(id(n), network.clone(), Arc::new(Uncounted), sender, CancellationToken::new());
-            links.set_directory(Directory { open: true, ..Directory::default() });
+            links.set_directory(Directory { admits_any_node: true, ..Directory::default() });
             let running = links.clone();
             tokio::spawn(async move { running.run(connections).await });
             tokio::spawn(async move {
@@ -65,7 +65,7 @@ impl Node {
     pub fn want(&self, peers: impl IntoIterator<Item = u8>, at: SocketAddr) {
         let wanted: std::collections::BTreeSet<_> = peers.into_iter().map(id).collect();
         let nodes = wanted.iter().map(|peer| (*peer, vec![at.into()])).collect();
-        self.links.set_directory(Directory { open: true, nodes, wanted, ..Directory::default() });
+        self.links.set_directory(Directory { admits_any_node: true, nodes, authors: wanted, ..Directory::default() });
     }
 
     /// The link with a node, after data has crossed it.

@@ -10,9 +10,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rhio_api::model::{ActiveSite, ConsumerRole, FollowedConsumer};
 use rhio_core::id::LogId;
-use rhio_core::messages::consumers::cursor::Cursor;
+use rhio_core::messages::consumers::cursor::ConsumerCursor;
 use rhio_core::messages::consumers::ownership::Ownership;
-use rhio_core::messages::identity::index::Index;
+use rhio_core::messages::identity::index::DestinationIndex;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{SharedRecord, StateError, StateStore};
 use serde::{Deserialize, Serialize};
@@ -50,7 +50,7 @@ pub struct RoundCache {
     /// Whether the state stream has this snapshot's description.
     pub is_stored: bool,
     /// Each consumer's forward scan of the local stream, by name.
-    pub cursors: HashMap<String, Cursor>,
+    pub cursors: HashMap<String, ConsumerCursor>,
     pub backward_scans: HashMap<String, BackwardScan>,
     /// The time of the last snapshot whose messages have all been replicated.
     pub replicated: Option<u64>,
@@ -112,7 +112,7 @@ impl StreamRecord {
 pub struct SourceIndex {
     /// The live log and the NATS server's id. When either changes, sequences may have been reused.
     pub key: (LogId, String),
-    pub index: Index,
+    pub index: DestinationIndex,
     /// The last sequence in the index.
     pub indexed_through: u64,
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rhio_core::messages::consumers::roles::{Role, Site, Term};
+use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role, Term};
 use rhio_core::settings::streams::is_jetstream_name;
 use rhio_core::subject::Filter;
 use rhio_core::wire::MAX_LOGS;
@@ -85,14 +85,14 @@ impl DescribedStream {
     }
 
     /// The failover role and last promotion of one of its consumers.
-    pub fn site(&self, consumer: &ConsumerSnapshot) -> Site {
+    pub fn site(&self, consumer: &ConsumerSnapshot) -> ConsumerAtSite {
         let role = match consumer.is_standby {
             false => Role::Active,
             true if self.demoted.contains(&consumer.name) => Role::Demoted,
             true => Role::Copy,
         };
         let term = self.terms.as_ref().map(|terms| terms.get(&consumer.name).copied().unwrap_or_default());
-        Site { role, term, is_unused: consumer.is_unused(self.first_seq) }
+        ConsumerAtSite { role, term, is_unused: consumer.is_unused(self.first_seq) }
     }
 
     fn is_valid(&self) -> bool {

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
-use rhio_core::receipts::coverage::Delta;
+use rhio_core::receipts::coverage::CoverageDelta;
 use rhio_nats::sink::PolledState;
 use rhio_nats::state::LogSubject;
 use tokio::sync::Notify;
@@ -21,7 +21,7 @@ const MAX_DELTAS: usize = 8;
 #[derive(Debug, Default)]
 pub struct Reports {
     /// By the state stream subject of the log's checkpoints.
-    pub deltas: HashMap<String, Vec<Delta>>,
+    pub deltas: HashMap<String, Vec<CoverageDelta>>,
     /// The destination's first and last sequence and message count, and when a session polled them.
     pub polled: Option<((u64, u64, u64), Instant)>,
     /// Messages were written outside of a session.
@@ -37,7 +37,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    pub fn committed(&self, replica: &LogSubject, delta: Delta) {
+    pub fn committed(&self, replica: &LogSubject, delta: CoverageDelta) {
         let mut reports = self.reports.lock();
         let deltas = reports.deltas.entry(replica.as_str().to_owned()).or_default();
         let separate = match deltas.last_mut() {

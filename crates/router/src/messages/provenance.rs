@@ -7,47 +7,50 @@
 use rhio_core::id::LocalSeq;
 use rhio_core::log::record::Position;
 use rhio_core::messages::headers;
-use rhio_core::messages::identity::index::{Entry, Index, Lookup};
+use rhio_core::messages::identity::index::{DestinationIndex, IndexLookup, IndexedMessage};
 use rhio_nats::read::range::RangeReader;
-use rhio_nats::read::{ReadError, Scanned};
+use rhio_nats::read::{ReadError, ScannedMessage};
 
 /// The incarnation and position in a replicated message's `X-Rhio-Source` header.
-pub fn source_header(message: &Scanned) -> Option<(&[u8], Position)> {
+pub fn source_header(message: &ScannedMessage) -> Option<(&[u8], Position)> {
     headers::get(&message.headers, headers::SOURCE).and_then(headers::read_source)
 }
 
 /// Whether the message was replicated from the author with this public key.
-pub fn is_from(message: &Scanned, author: &str) -> bool {
+pub fn is_from(message: &ScannedMessage, author: &str) -> bool {
     headers::get(&message.headers, headers::PUBLIC_KEY) == Some(author.as_bytes())
 }
 
 /// The source position of a message that was replicated from this author and incarnation.
-pub fn position_in(message: &Scanned, author: &str, incarnation: &str) -> Option<Position> {
+pub fn position_in(message: &ScannedMessage, author: &str, incarnation: &str) -> Option<Position> {
     let (stream, position) = source_header(message)?;
     (stream == incarnation.as_bytes() && is_from(message, author)).then_some(position)
 }
 
 /// A message's source position. One from a backup or mirror has no header, and keeps its sequence and timestamp.
-pub fn source_position(message: &Scanned) -> Position {
+pub fn source_position(message: &ScannedMessage) -> Position {
     source_header(message).map_or_else(|| message.position(), |(_, position)| position)
 }
 
 /// Looks up a source position in a stream's index, and loads the blocks that the lookup needs. `read` reads an inclusive
 /// range of the stream, and `tag` computes the value that an entry keeps as its `origin`.
 pub async fn find_by_position(
-    index: &mut Index,
+    index: &mut DestinationIndex,
     position: Position,
     read: impl Fn(LocalSeq, LocalSeq) -> RangeReader,
-    tag: impl Fn(&Scanned) -> usize,
-) -> Result<Option<Entry>, ReadError> {
+    tag: impl Fn(&ScannedMessage) -> usize,
+) -> Result<Option<IndexedMessage>, ReadError> {
     loop {
         let mut reader = match index.lookup(position) {
-            Lookup::Load(first, last) => read(first, last),
-            Lookup::Found(entry) => return Ok(Some(entry)),
-            Lookup::Absent => return Ok(None),
+            IndexLookup::Load(first, last) => read(first, last),
+            IndexLookup::Found(entry) => return Ok(Some(entry)),
+            IndexLookup::Absent => return Ok(None),
         };
         while let Some(message) = reader.next().await? {
-            index.insert(source_position(&message), Entry { local: LocalSeq(message.seq), origin: tag(&message) });
+            index.insert(
+                source_position(&message),
+                IndexedMessage { local: LocalSeq(message.seq), origin: tag(&message) },
+            );
         }
     }
 }

@@ -6,7 +6,7 @@
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::queue::sent::Subjects;
+use rhio_core::messages::queue::sent::SubscribedSubjects;
 use rhio_core::subject::Filter;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{RecordHandle, StateError, StateStore};
@@ -84,7 +84,7 @@ pub(crate) fn returned(stream: &str, id: u64, filter: &Filter) -> StateSubject {
 }
 
 /// Which messages of a queue's log were sent to one subscription of a peer.
-pub(crate) fn sent(log: &LogDescriptor, peer: PublicKey, subjects: &Subjects) -> StateSubject {
+pub(crate) fn sent(log: &LogDescriptor, peer: PublicKey, subjects: &SubscribedSubjects) -> StateSubject {
     StateSubject::Sent { stream: log.incarnation(), log: log.id(), peer, subjects: key(&subjects.id()) }
 }
 

@@ -13,10 +13,10 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::messages::subscriber::applier::Outgoing;
-use rhio_core::messages::subscriber::overlap::Scope;
+use rhio_core::messages::subscriber::overlap::SubscriptionScope;
 use rhio_core::messages::subscriber::write_strategy::WriteOptions;
 use rhio_core::peers::access::Readers;
-use rhio_core::settings::router::{ConsumerPatterns, CreateStream, Missing, Start, SubscribeSubject};
+use rhio_core::settings::router::{ConsumerPatterns, CreateStream, OnMissingMessage, Start, SubscribeSubject};
 use rhio_core::settings::streams::StreamSetting;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
@@ -63,7 +63,7 @@ pub struct Subscription {
     /// Maps between the two.
     pub subjects: SubjectMap,
     /// The part of `filter` that it writes itself. Overlapping subscriptions write the rest.
-    pub scope: Scope,
+    pub scope: SubscriptionScope,
     /// The destination stream.
     pub stream: String,
     pub author: PublicKey,
@@ -87,7 +87,7 @@ pub struct Subscription {
 
 #[derive(Debug, Default)]
 struct Shared {
-    missing: Missing,
+    missing: OnMissingMessage,
     create: Option<CreateStream>,
     consumers: ConsumerPatterns,
     provider: Option<PublicKey>,
@@ -101,7 +101,7 @@ struct Shared {
 }
 
 impl Subscription {
-    pub fn new(entry: &SubscribeSubject, scope: Scope, author: PublicKey, stop: CancellationToken) -> Self {
+    pub fn new(entry: &SubscribeSubject, scope: SubscriptionScope, author: PublicKey, stop: CancellationToken) -> Self {
         let filter = entry.subject.clone();
         let stream = entry.stream.clone();
         let id = format!("subscription:subject:{filter}:{stream}:{}", author.short());
@@ -132,7 +132,7 @@ impl Subscription {
     }
 
     /// Whether it can keep running for this configuration entry of the same author.
-    pub fn matches_config(&self, entry: &SubscribeSubject, scope: &Scope) -> bool {
+    pub fn matches_config(&self, entry: &SubscribeSubject, scope: &SubscriptionScope) -> bool {
         (&self.scope, &self.stream, &self.subjects, self.start) == (scope, &entry.stream, &entry.subjects, entry.start)
             && self.writes == entry.writes
     }
@@ -164,7 +164,7 @@ impl Subscription {
 
     /// Whether messages that no reachable peer has count as lost.
     pub fn skips_missing(&self) -> bool {
-        self.shared.lock().missing == Missing::Skip
+        self.shared.lock().missing == OnMissingMessage::Skip
     }
 
     /// The peer that it replicates from: the author, or a node that forwards its logs.
@@ -253,7 +253,7 @@ impl Subscription {
     /// that exclude the subjects of overlapping subscriptions.
     pub fn local_watermarks(&self, floors: &[Floor]) -> Vec<Floor> {
         let to_local = |floor: Floor| Some(Floor { filter: self.to_local(&floor.filter)?, ..floor });
-        floors.iter().cloned().chain(self.scope.floors()).filter_map(to_local).collect()
+        floors.iter().cloned().chain(self.scope.watermarks()).filter_map(to_local).collect()
     }
 
     /// Maps verified records to their local subjects.
@@ -276,7 +276,7 @@ impl Subscription {
     }
 
     /// Like [`Self::checkpoint_id`], for another scope.
-    pub fn checkpoint_id_under(&self, scope: &Scope, stream_id: u64) -> String {
+    pub fn checkpoint_id_under(&self, scope: &SubscriptionScope, stream_id: u64) -> String {
         let mut text = format!("{} {stream_id} {scope}", self.stream);
         if !self.subjects.is_identity() {
             let (source, local) = self.subjects.prefixes();

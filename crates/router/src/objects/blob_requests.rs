@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
-use crate::status::{Recent, summarize};
+use crate::status::{RecentLosses, summarize};
 
 /// With this many pending requests, each new one expires the oldest that has had a failed attempt.
 const EXPIRY_THRESHOLD: usize = 1_000;
@@ -66,7 +66,7 @@ pub struct BlobRequests {
     changed: Notify,
     /// Requests that were dropped because the queue was full.
     dropped: AtomicU64,
-    abandoned: Mutex<Recent>,
+    abandoned: Mutex<RecentLosses>,
     /// Peers that sent invalid data or stalled, most recent last.
     demoted: Mutex<Vec<PublicKey>>,
 }
@@ -207,7 +207,7 @@ impl BlobRequests {
         let mut conditions = summarize(self.pending.lock().values().filter_map(|one| {
             one.failure
                 .as_ref()
-                .filter(|why| why.cause() != ErrorCode::BlobUnavailable || one.attempts >= OVERDUE_ATTEMPTS)
+                .filter(|why| why.error_code() != ErrorCode::BlobUnavailable || one.attempts >= OVERDUE_ATTEMPTS)
         }));
         let abandoned = self.abandoned.lock().count(Instant::now());
         conditions.extend(abandoned.map(|count| {

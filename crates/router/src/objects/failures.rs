@@ -30,7 +30,7 @@ impl ObjectFailures {
     pub fn record(&self, name: &str, diagnostic: &Diagnostic) -> bool {
         let mut all = self.0.lock();
         if let Some((before, _)) = all.get_mut(name) {
-            return std::mem::replace(before, diagnostic.clone()).cause() != diagnostic.cause();
+            return std::mem::replace(before, diagnostic.clone()).error_code() != diagnostic.error_code();
         }
         if all.len() < MAX_FAILURES {
             all.insert(name.to_owned(), (diagnostic.clone(), SystemTime::now()));
@@ -50,9 +50,9 @@ impl ObjectFailures {
     pub fn retain_with_cause(&self, cause: ErrorCode, keep: impl Fn(&str, Duration) -> bool) -> usize {
         let mut all = self.0.lock();
         all.retain(|name, (diagnostic, since)| {
-            diagnostic.cause() != cause || keep(name, since.elapsed().unwrap_or_default())
+            diagnostic.error_code() != cause || keep(name, since.elapsed().unwrap_or_default())
         });
-        all.values().filter(|(diagnostic, _)| diagnostic.cause() == cause).count()
+        all.values().filter(|(diagnostic, _)| diagnostic.error_code() == cause).count()
     }
 
     pub fn get(&self, name: &str) -> Option<Diagnostic> {
@@ -70,7 +70,7 @@ impl ObjectFailures {
     pub fn conditions(&self) -> Vec<Diagnostic> {
         let degrades = |diagnostic: &&Diagnostic| {
             !matches!(
-                diagnostic.cause(),
+                diagnostic.error_code(),
                 ErrorCode::NotAnObject
                     | ErrorCode::ObjectChanging
                     | ErrorCode::MarkerHeld
@@ -102,11 +102,12 @@ mod tests {
     #[test]
     fn conditions_have_one_entry_for_each_cause_that_needs_an_operator() {
         let failures = ObjectFailures::default();
-        for (name, cause) in [("a", ErrorCode::KeyTaken), ("b", ErrorCode::KeyTaken), ("pipe", ErrorCode::NotAnObject)]
+        for (name, cause) in
+            [("a", ErrorCode::ObjectKeyInUse), ("b", ErrorCode::ObjectKeyInUse), ("pipe", ErrorCode::NotAnObject)]
         {
             failures.record(name, &Diagnostic::new(cause, name));
         }
-        assert_eq!(failures.conditions(), [Diagnostic::new(ErrorCode::KeyTaken, "a (and 1 more)")]);
+        assert_eq!(failures.conditions(), [Diagnostic::new(ErrorCode::ObjectKeyInUse, "a (and 1 more)")]);
         failures.retain(|name| name == "pipe");
         assert_eq!(failures.conditions(), []);
     }
@@ -117,7 +118,7 @@ mod tests {
         let full = |message: &str| Diagnostic::new(ErrorCode::BucketUnavailable, message);
         assert!(failures.record("b", &full("one")) && failures.record("a", &full("one")));
         assert!(!failures.record("b", &full("same cause, different message")));
-        assert!(failures.record("b", &Diagnostic::new(ErrorCode::KeyTaken, "another")));
+        assert!(failures.record("b", &Diagnostic::new(ErrorCode::ObjectKeyInUse, "another")));
         let names = |after, max| failures.list(after, max).into_iter().map(|one| one.name).collect::<Vec<_>>();
         assert_eq!(
             (names(None, 1), names(Some("a"), 9), names(Some("b"), 9)),

@@ -63,7 +63,7 @@ impl Registry {
     /// owner can get its share while the author is unreachable.
     pub fn replica_of(&self, log: LogId) -> Option<(Arc<BucketSubscription>, Arc<LogReplica>)> {
         let serving = self.subscriptions().into_iter().filter(|one| one.is_full_replica() || one.shard().is_some());
-        let replicas = serving.filter_map(|one| Some((Arc::clone(&one), one.held.find(log)?)));
+        let replicas = serving.filter_map(|one| Some((Arc::clone(&one), one.catalog_copies.find(log)?)));
         replicas.max_by_key(|(one, replica)| (replica.end().borrow().head.map(|head| head.seq), one.is_full_replica()))
     }
 }

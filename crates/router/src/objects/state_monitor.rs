@@ -35,7 +35,7 @@ async fn check(cx: &Context) -> Result<(), Diagnostic> {
     match timeout(REQUEST_TIMEOUT, Box::pin(cx.state.check_available())).await {
         Ok(result) => result.map_err(|error| Diagnostic::from(&error)),
         Err(_) => {
-            let code = if cx.client.is_connected() { ErrorCode::NatsSilent } else { ErrorCode::NatsLost };
+            let code = if cx.client.is_connected() { ErrorCode::NatsTimeout } else { ErrorCode::NatsLost };
             Err(Diagnostic::new(code, format!("state stream {} does not respond", cx.state.name())))
         }
     }

@@ -14,8 +14,8 @@ use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::catalog::Put;
 use rhio_core::log::catalog::progress::Progress;
 use rhio_core::objects::shard::Shard;
-use rhio_core::objects::subscriber::transfer_plan::{Lag, Screened, Selector, TransferPlan};
-use rhio_core::objects::writer::bucket::{BucketCapabilities, Observations, WriteStrategy};
+use rhio_core::objects::subscriber::transfer_plan::{AdmissionCounts, Lag, Selector, TransferPlan};
+use rhio_core::objects::writer::bucket::{BucketCapabilities, WriteObservations, WriteStrategy};
 use rhio_core::peers::access::Readers;
 use rhio_core::settings::router::{Deletes, Fetch, KeyPatterns, SubscribeBucket};
 use tokio::sync::{Notify, watch};
@@ -73,8 +73,7 @@ pub struct BucketSubscription {
     /// The operator has confirmed the held deletes.
     pub deletes_confirmed: Notify,
     /// The local copies of the author's catalogs.
-    // rename: catalog_copies
-    pub held: LogReplicas,
+    pub catalog_copies: LogReplicas,
     /// The peers that read those copies.
     pub readership: Readership,
     /// The peers that content can be fetched from.
@@ -107,14 +106,14 @@ pub struct Snapshot {
     /// The number under which its state is stored, among the subscriptions with its bucket and local prefix.
     pub slot: usize,
     stored: Count,
-    screened: Screened,
+    screened: AdmissionCounts,
     pub holds_deletes: bool,
     /// The newest catalog, and which of its entries are complete.
     progress: Option<(LogId, Progress)>,
     /// The server's capabilities that writes have shown.
     pub detected: BucketCapabilities,
     /// Transfer rates and HEAD results, which affect the write strategy.
-    pub observed: Observations,
+    pub observed: WriteObservations,
 }
 
 /// How messages refer to a subscription. `local` is empty without a local bucket.
@@ -132,7 +131,7 @@ impl BucketSubscription {
         stop: CancellationToken,
     ) -> Self {
         let keys = KeyMap::of(entry);
-        let (remote, local) = keys.ends(&entry.remote_bucket, bucket.name());
+        let (remote, local) = keys.source_and_destination(&entry.remote_bucket, bucket.name());
         let id = format!("subscription:bucket:{remote}:{local}:{}", author.short());
         let span = error_span!(parent: None, "subscription", subscription = %id, bucket = %bucket.name(), peer = %author, peer_name = Empty);
         let status = EntryStatus::new(id, title(&remote, &author.short(), &local), span);
@@ -149,7 +148,7 @@ impl BucketSubscription {
             delta: entry.delta,
             commit_markers: entry.commit_markers.clone(),
             deletes_confirmed: Notify::new(),
-            held: LogReplicas::default(),
+            catalog_copies: LogReplicas::default(),
             readership: Readership::new(Readers::Listed(BTreeSet::new())),
             sources: Arc::default(),
             backlog: watch::Sender::default(),
@@ -169,8 +168,7 @@ impl BucketSubscription {
     }
 
     /// Whether it can keep running for this configuration entry, provided that the author is the same.
-    // rename: matches_config
-    pub fn is(&self, entry: &SubscribeBucket) -> bool {
+    pub fn matches_config(&self, entry: &SubscribeBucket) -> bool {
         self.remote == entry.remote_bucket
             && self.bucket.name() == entry.local_bucket.as_deref().unwrap_or_default()
             && self.fetch == entry.fetch
@@ -247,7 +245,7 @@ impl BucketSubscription {
 
     /// What `require: valid` holds back; `None` without it.
     pub fn held_back(&self) -> Option<HeldBack> {
-        let Screened { pending, denied, .. } = self.snapshot.lock().screened;
+        let AdmissionCounts { pending, denied, .. } = self.snapshot.lock().screened;
         self.requires_valid.then_some(HeldBack { undecided: pending, invalid: denied })
     }
 
@@ -265,8 +263,7 @@ impl BucketSubscription {
     }
 
     /// The entries of a catalog whose objects peers can fetch from this node.
-    // rename: servable_entries
-    pub fn settled(&self, log: LogId) -> Progress {
+    pub fn servable_entries(&self, log: LogId) -> Progress {
         let snapshot = self.snapshot.lock();
         snapshot.progress.as_ref().filter(|(of, _)| *of == log).map(|(_, done)| done.clone()).unwrap_or_default()
     }

@@ -130,19 +130,17 @@ pub async fn acknowledge<E: PeerError>(writer: &mut FrameWriter, head: Head) -> 
 }
 
 /// When each log's head was last compared with the provider's.
-// rename: LastCompared
-pub type Compared = HashMap<LogId, Instant>;
+pub type LastCompared = HashMap<LogId, Instant>;
 
 /// Compares the provider's heads with this node's copies. Nothing is pulled from a provider that is not ahead, so a
 /// fork there, that is, a second signed version of the log, would otherwise go unnoticed.
-// rename: compare_heads
-pub async fn compare(
+pub async fn compare_heads(
     cx: &Context,
     status: &EntryStatus,
     provider: &Provider,
     replicas: &LogReplicas,
     reported: &[LogState],
-    compared: &mut Compared,
+    compared: &mut LastCompared,
 ) {
     for state in reported {
         let log = state.descriptor.id();
@@ -349,7 +347,7 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
             Fault::Stream(StreamError::Refused { code: CloseCode::Crowded, .. }) => RetryAction::Immediately,
             Fault::Restart => RetryAction::Immediately,
             Fault::State(StateError::Conflict { .. }) => self.conflicts.classify_error(Diagnostic::new(
-                ErrorCode::SameKey,
+                ErrorCode::PrivateKeyInUse,
                 "another process with the same private key is writing this subscription's checkpoint; backing off",
             )),
             _ => RetryAction::Backoff(F::diagnostic(failure)),

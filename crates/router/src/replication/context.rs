@@ -59,7 +59,7 @@ impl Context {
             let me = self.me;
             let message =
                 format!("peer {peer} refused the connection: its 'nodes' does not list this node's public key {me}");
-            Diagnostic::new(ErrorCode::RefusesUs, message)
+            Diagnostic::new(ErrorCode::PeerRefusesConnection, message)
         } else if self.links.can_dial(peer) {
             Diagnostic::new(ErrorCode::NotConnected, format!("not connected to peer {peer}"))
         } else {

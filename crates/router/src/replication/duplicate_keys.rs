@@ -31,7 +31,7 @@ pub async fn run(cx: Arc<Context>) {
     let mut changes = cx.links.changes();
     let mut monitors = HashMap::new();
     loop {
-        let known = cx.links.known();
+        let known = cx.links.configured_peers();
         cx.instances.retain(|peer| known.contains(peer));
         let mut previous = std::mem::take(&mut monitors);
         for (peer, connection) in cx.links.connections().into_iter().filter(|(peer, _)| known.contains(peer)) {

@@ -14,7 +14,7 @@ use rhio_core::peers::grant::{Offer, RetainedRange, SignedGrant, governing};
 use rhio_core::statement::StatementError;
 use rhio_core::wire::Interest;
 use rhio_nats::state::{StateError, StateStore};
-use rhio_net::links::Guests;
+use rhio_net::links::GuestPolicy;
 use tokio::sync::{broadcast, watch};
 use tracing::debug;
 
@@ -247,7 +247,7 @@ fn logs_of(grant: &SignedGrant) -> impl Iterator<Item = LogId> {
 }
 
 /// Admits the readers of other authors' data that this node forwards. Its own readers come from the configuration.
-impl Guests for Grants {
+impl GuestPolicy for Grants {
     fn admits(&self, peer: &PublicKey) -> bool {
         let now = now_millis();
         let known = self.known.borrow();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rhio_core::id::PublicKey;
 use rhio_core::peers::record::SignedPeerRecord;
 use rhio_nats::state::{StateError, StateStore};
-use rhio_net::discovery::Discovery;
+use rhio_net::discovery::PeerRecordTable;
 use tracing::debug;
 
 use crate::runtime::supervisor::{MAX_BACKOFF, retry};
@@ -20,7 +20,7 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(5);
 type Stored = BTreeMap<PublicKey, Arc<SignedPeerRecord>>;
 
 /// Loads the stored records, and then stores each new one.
-pub async fn persist(state: &StateStore, discovery: &Discovery) {
+pub async fn persist(state: &StateStore, discovery: &PeerRecordTable) {
     let mut stored = retry("failed to load stored peer addresses", MAX_BACKOFF, || load(state, discovery)).await;
     let mut book = discovery.book();
     loop {
@@ -50,7 +50,7 @@ fn needs_write(stored: Option<&Arc<SignedPeerRecord>>, signed: &SignedPeerRecord
     })
 }
 
-async fn load(state: &StateStore, discovery: &Discovery) -> Result<Stored, StateError> {
+async fn load(state: &StateStore, discovery: &PeerRecordTable) -> Result<Stored, StateError> {
     let mut stored = Stored::new();
     for raw in state.peer_records().await? {
         // A record in an unknown format is overwritten by the next one.

@@ -77,8 +77,7 @@ pub struct EncodedBatch {
 }
 
 /// An operation and the frame that carries it.
-// rename: PreparedBatch
-pub type Prepared = (Arc<Operation>, EncodedBatch);
+pub type PreparedBatch = (Arc<Operation>, EncodedBatch);
 
 /// Where a served log is stored, how far it goes, and who may read it.
 pub trait LogAccess: Send + Sync {
@@ -168,7 +167,7 @@ pub trait ServedLog: LogAccess {
         None
     }
     /// The subscriber's part of operation `next`, if a session that began at `connected` may send it from memory.
-    fn cached(&self, _next: OpSeq, _connected: Instant) -> Option<Prepared> {
+    fn cached(&self, _next: OpSeq, _connected: Instant) -> Option<PreparedBatch> {
         None
     }
 
@@ -177,7 +176,7 @@ pub trait ServedLog: LogAccess {
         async { Ok(()) }
     }
     /// These batches are about to be written to the connection.
-    fn sending(&self, _group: &[Prepared]) -> impl Future<Output = Result<(), SessionError>> + Send {
+    fn sending(&self, _group: &[PreparedBatch]) -> impl Future<Output = Result<(), SessionError>> + Send {
         async { Ok(()) }
     }
     /// An operation has been written to the connection. Preparing it began at `started`.
@@ -187,8 +186,7 @@ pub trait ServedLog: LogAccess {
 }
 
 /// Encodes an operation without payloads.
-// rename: without_payloads
-pub fn bare(operation: &Operation, count: Count) -> EncodedBatch {
+pub fn without_payloads(operation: &Operation, count: Count) -> EncodedBatch {
     EncodedBatch { frame: Frame::Batch(Batch::bare(operation.raw().clone())).encode(), count, selected: Vec::new() }
 }
 
@@ -485,7 +483,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
     async fn deliver(
         &self,
         writer: &mut FrameWriter,
-        group: Vec<Prepared>,
+        group: Vec<PreparedBatch>,
         started: Instant,
     ) -> Result<(), SessionError> {
         self.source.sending(&group).await?;

@@ -16,7 +16,7 @@ use p2panda_core::SigningKey;
 use rhio_blobs::bucket::s3::S3Stats;
 use rhio_core::id::PublicKey;
 use rhio_core::receipts::format::Receipt;
-use rhio_core::settings::router::{Desired, Node, S3, Settings};
+use rhio_core::settings::router::{DesiredEntries, Node, S3, Settings};
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
 use rhio_nats::state::StateStore;
@@ -110,7 +110,7 @@ pub struct Router {
 
 impl Router {
     /// Starts the workers for `desired`, and then serves peers.
-    pub fn start(settings: Settings, resources: Resources, desired: &Desired) -> Self {
+    pub fn start(settings: Settings, resources: Resources, desired: &DesiredEntries) -> Self {
         let Resources { key, client, state, lease, store, network, connections, metrics, traces } = resources;
         let me = PublicKey::from(key.verifying_key());
         let started = now_millis();
@@ -247,7 +247,7 @@ impl Router {
     }
 
     /// Starts and stops workers to match `desired`. Unchanged entries are not interrupted.
-    pub fn reconcile(&self, desired: &Desired) {
+    pub fn reconcile(&self, desired: &DesiredEntries) {
         self.reconciler.set_configured(desired);
     }
 

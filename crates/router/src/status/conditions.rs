@@ -14,10 +14,9 @@ const LOSS_WINDOW: Duration = Duration::from_secs(15 * 60);
 
 /// Counts losses until none has occurred for [`LOSS_WINDOW`].
 #[derive(Clone, Copy, Debug, Default)]
-// rename: RecentLosses
-pub struct Recent(Option<(u64, Instant)>);
+pub struct RecentLosses(Option<(u64, Instant)>);
 
-impl Recent {
+impl RecentLosses {
     pub fn add(&mut self, count: u64, now: Instant) {
         if count > 0 {
             self.0 = Some((self.count(now).unwrap_or(0).saturating_add(count), now));
@@ -35,11 +34,11 @@ impl Recent {
 pub fn summarize<'a>(diagnostics: impl Iterator<Item = &'a Diagnostic>) -> Vec<Diagnostic> {
     let mut by_code: BTreeMap<ErrorCode, (&Diagnostic, usize)> = BTreeMap::new();
     for diagnostic in diagnostics {
-        by_code.entry(diagnostic.cause()).and_modify(|(_, more)| *more += 1).or_insert((diagnostic, 0));
+        by_code.entry(diagnostic.error_code()).and_modify(|(_, more)| *more += 1).or_insert((diagnostic, 0));
     }
     let summary = |(first, more): (&Diagnostic, usize)| match more {
         0 => first.clone(),
-        _ => Diagnostic::new(first.cause(), format!("{first} (and {more} more)")),
+        _ => Diagnostic::new(first.error_code(), format!("{first} (and {more} more)")),
     };
     by_code.into_values().map(summary).collect()
 }
@@ -50,7 +49,7 @@ mod tests {
 
     #[test]
     fn losses_add_up_until_the_window_after_the_last_one_has_passed() {
-        let (mut recent, start) = (Recent::default(), Instant::now());
+        let (mut recent, start) = (RecentLosses::default(), Instant::now());
         let at = |minutes: u64| start + Duration::from_secs(minutes * 60);
         recent.add(0, at(0));
         assert_eq!(recent.count(at(0)), None);

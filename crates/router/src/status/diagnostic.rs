@@ -32,8 +32,7 @@ impl Diagnostic {
         Self { error_code, message: message.into(), is_of_collection: false }
     }
 
-    // rename: error_code
-    pub fn cause(&self) -> ErrorCode {
+    pub fn error_code(&self) -> ErrorCode {
         self.error_code
     }
 
@@ -77,7 +76,7 @@ impl From<CloseCode> for ErrorCode {
             CloseCode::Refused => Self::NotPublished,
             CloseCode::Protocol | CloseCode::Unverified | CloseCode::Diverged => Self::Violation,
             CloseCode::Unavailable | CloseCode::Crowded => Self::PeerUnavailable,
-            CloseCode::Unread => Self::ObjectUnread,
+            CloseCode::Unread => Self::ObjectUnreadable,
             CloseCode::Stalled => Self::NoProgress,
             CloseCode::Done | CloseCode::Shutdown | CloseCode::Superseded => Self::ConnectionLost,
         }
@@ -97,7 +96,7 @@ impl From<&StreamError> for ErrorCode {
 
 impl From<&ConnectionFailure> for ErrorCode {
     fn from(reason: &ConnectionFailure) -> Self {
-        if reason.is_refusal() { Self::RefusesUs } else { Self::NotConnected }
+        if reason.is_refusal() { Self::PeerRefusesConnection } else { Self::NotConnected }
     }
 }
 
@@ -112,12 +111,12 @@ impl From<&BucketError> for ErrorCode {
             BucketError::Forbidden { why: Denied::Region, .. } => Self::S3Region,
             BucketError::Forbidden { why: Denied::Unknown, .. } => Self::S3Refuses,
             BucketError::Changed | BucketError::NoUpload => Self::ObjectChanging,
-            BucketError::Conflict => Self::KeyTaken,
+            BucketError::Conflict => Self::ObjectKeyInUse,
             BucketError::Archived(_) => Self::ObjectArchived,
             BucketError::Unsuitable(_) => Self::ObjectUnsuitable,
             BucketError::Retained(_) => Self::ObjectRetained,
             BucketError::Full { .. } => Self::BucketFull,
-            BucketError::NotKept(_) => Self::ObjectNotKept,
+            BucketError::NotKept(_) => Self::ObjectLostAfterWrite,
             BucketError::Body(_) => Self::ContentFailed,
             BucketError::NotAtOnce(_) | BucketError::Unavailable { .. } => Self::BucketUnavailable,
         }

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{Span, debug, info, warn};
 
-use super::conditions::{LOG_INTERVAL, Recent};
+use super::conditions::{LOG_INTERVAL, RecentLosses};
 use super::diagnostic::{Diagnostic, ErrorCode};
 use super::losses::{Absence, Losses, Unlogged, reasons};
 use super::report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};
@@ -68,7 +68,7 @@ struct Inner {
     cleanup_failure: Option<Diagnostic>,
     /// The last report of another client's write to an exclusive destination.
     foreign_write: Option<Diagnostic>,
-    foreign_writes: Recent,
+    foreign_writes: RecentLosses,
     created_at: Instant,
     /// Throttles errors about single items.
     error_log: Throttle<Instant>,
@@ -107,11 +107,11 @@ impl Inner {
 
     fn conditions(&self, now: Instant) -> Vec<Diagnostic> {
         let mut conditions = self.losses.conditions(now);
-        conditions.retain(|condition| !self.is_collection || condition.cause() != ErrorCode::MessagesLost);
+        conditions.retain(|condition| !self.is_collection || condition.error_code() != ErrorCode::MessagesLost);
         conditions.extend(self.cleanup_failure.clone());
         conditions.extend(self.foreign_writes.count(now).and_then(|_| self.foreign_write.clone()));
         let is_altered = |last: &&LastError| {
-            last.diagnostic.cause() == ErrorCode::StreamAltered
+            last.diagnostic.error_code() == ErrorCode::StreamAltered
                 && last.at.elapsed().is_ok_and(|ago| ago < ALTERED_WINDOW)
         };
         conditions.extend(self.report.last_error.as_ref().filter(is_altered).map(|last| last.diagnostic.clone()));
@@ -132,7 +132,7 @@ impl Inner {
     }
 
     fn count_error(&mut self, diagnostic: &Diagnostic) {
-        *self.report.errors.entry(diagnostic.cause()).or_default() += 1;
+        *self.report.errors.entry(diagnostic.error_code()).or_default() += 1;
         self.set_last_error(diagnostic);
     }
 
@@ -145,7 +145,7 @@ impl Inner {
         let new = self.report.last_error.as_ref().is_none_or(|last| last.diagnostic != *diagnostic);
         self.count_error(diagnostic);
         let now = Instant::now();
-        if diagnostic.cause() == ErrorCode::StreamNotExclusive {
+        if diagnostic.error_code() == ErrorCode::StreamNotExclusive {
             self.foreign_write = Some(diagnostic.clone());
             self.foreign_writes.add(1, now);
         }
@@ -171,7 +171,7 @@ impl EntryStatus {
             is_collection: false,
             cleanup_failure: None,
             foreign_write: None,
-            foreign_writes: Recent::default(),
+            foreign_writes: RecentLosses::default(),
             created_at: Instant::now(),
             error_log: Throttle::with_burst(MAX_LOGGED_ERRORS, LOG_INTERVAL),
             change_log: Throttle::with_burst(MAX_CHANGES, LOG_INTERVAL),
@@ -220,8 +220,7 @@ impl EntryStatus {
         self.with(|inner| inner.is_collection = is_collection);
     }
 
-    // rename: is_collection
-    pub fn is_repaired(&self) -> bool {
+    pub fn is_collection(&self) -> bool {
         self.with(|inner| inner.is_collection)
     }
 
@@ -297,24 +296,25 @@ impl EntryStatus {
 
     /// Whether it waits because rhio's own JetStream stream of logs and checkpoints is full.
     pub fn is_state_full(&self) -> bool {
-        let full =
-            |diagnostic: &Diagnostic| matches!(diagnostic.cause(), ErrorCode::StateFull | ErrorCode::NatsStorageFull);
+        let full = |diagnostic: &Diagnostic| {
+            matches!(diagnostic.error_code(), ErrorCode::StateFull | ErrorCode::NatsStorageFull)
+        };
         self.with(|inner| matches!(&inner.report.state, State::Waiting(diagnostic) if full(diagnostic)))
     }
 
     /// Sets the state to waiting. A new error is logged at once, and a persistent one every minute.
     pub fn set_waiting(&self, diagnostic: Diagnostic) {
-        if matches!(diagnostic.cause(), ErrorCode::NotPublished | ErrorCode::RefusesUs) {
+        if matches!(diagnostic.error_code(), ErrorCode::NotPublished | ErrorCode::PeerRefusesConnection) {
             self.set_denied(true);
         }
-        let diagnostic = diagnostic.of_collection(self.is_repaired());
+        let diagnostic = diagnostic.of_collection(self.is_collection());
         let log = self.with(|inner| {
             let before = match &inner.report.state {
                 State::Waiting(before) => Some(before),
                 State::Starting | State::Active | State::Paused => None,
             };
             let new = before.is_none_or(|before| !before.is_similar(&diagnostic));
-            if before.is_some_and(|before| before.cause() == diagnostic.cause()) {
+            if before.is_some_and(|before| before.error_code() == diagnostic.error_code()) {
                 inner.set_last_error(&diagnostic);
             } else {
                 inner.count_error(&diagnostic);
@@ -418,7 +418,7 @@ impl EntryStatus {
 
     /// Reports an error about one item, such as an object, while the rest continues. Logging is rate-limited.
     pub fn report_error(&self, diagnostic: &Diagnostic) {
-        let diagnostic = &diagnostic.clone().of_collection(self.is_repaired());
+        let diagnostic = &diagnostic.clone().of_collection(self.is_collection());
         if self.with(|inner| inner.record_error(diagnostic)) {
             warn!(parent: self.span(), code = diagnostic.code(), remedy = diagnostic.remedy(), "{diagnostic}");
         } else {
@@ -480,7 +480,7 @@ impl EntryStatus {
 
     /// Counts an upper bound of further lost records.
     pub fn count_possibly_lost(&self, possibly_lost: Lost) {
-        if possibly_lost.items() == 0 || self.is_repaired() {
+        if possibly_lost.items() == 0 || self.is_collection() {
             return;
         }
         self.with(|inner| {

@@ -10,7 +10,7 @@ use rhio_core::log::operation::Head;
 use rhio_core::messages::subscriber::applier::Lost;
 use tokio::time::Instant;
 
-use super::conditions::{LOG_INTERVAL, Recent};
+use super::conditions::{LOG_INTERVAL, RecentLosses};
 use super::diagnostic::{Diagnostic, ErrorCode};
 
 /// Why messages that do not arrive may be absent.
@@ -76,8 +76,8 @@ pub(super) struct Unlogged {
 pub(super) struct Losses {
     warning: Throttled<Lost>,
     notice: Throttled<Unlogged>,
-    gone: Recent,
-    unreplicable: Recent,
+    gone: RecentLosses,
+    unreplicable: RecentLosses,
 }
 
 /// The first log line about a loss often counts only one message, so the second follows after this short delay.
@@ -131,7 +131,7 @@ impl Losses {
             (self.gone, ErrorCode::MessagesLost, "removed from the source stream before they were replicated"),
             (self.unreplicable, ErrorCode::Unreplicable, "skipped because they cannot be replicated"),
         ];
-        let condition = |(recent, error_code, what): (Recent, ErrorCode, &str)| {
+        let condition = |(recent, error_code, what): (RecentLosses, ErrorCode, &str)| {
             Some(Diagnostic::new(error_code, format!("messages {what}: {}", recent.count(now)?)))
         };
         kinds.into_iter().filter_map(condition).collect()

@@ -7,7 +7,7 @@ use prometheus::{
     register_int_counter_with_registry,
 };
 
-use rhio_net::links::{Counters, Refused};
+use rhio_net::links::{ConnectionMetrics, ConnectionRefusal};
 
 /// Counters and histograms, and the registry that gathers them.
 #[derive(Debug)]
@@ -114,11 +114,11 @@ impl Metrics {
     }
 }
 
-impl Counters for Metrics {
-    fn refused(&self, by: Refused) {
+impl ConnectionMetrics for Metrics {
+    fn refused(&self, by: ConnectionRefusal) {
         let by = match by {
-            Refused::ByUs => "us",
-            Refused::ByPeer => "peer",
+            ConnectionRefusal::ByUs => "us",
+            ConnectionRefusal::ByPeer => "peer",
         };
         self.connections_refused.with_label_values(&[by]).inc();
     }

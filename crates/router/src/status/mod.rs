@@ -10,7 +10,7 @@ pub mod metrics;
 mod report;
 pub mod traces;
 
-pub use conditions::{Recent, summarize};
+pub use conditions::{RecentLosses, summarize};
 pub use entry::EntryStatus;
 pub use losses::{Absence, AbsenceRule};
 pub use report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};

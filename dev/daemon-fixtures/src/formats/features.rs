@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use rhio_core::receipts::format::{Receipt, Scope};
+use rhio_core::receipts::format::{Receipt, ReceiptScope};
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
 
@@ -99,7 +99,8 @@ pub async fn record(binary: &Path, fixture: &Path) {
         let receipts = records(a, "RHIO").await.into_iter().filter(|record| record.subject.contains(".receipt."));
         let mut receipts = receipts.filter_map(|record| Receipt::decode(record.payload).ok());
         receipts.any(|of| {
-            matches!(&of.claim().scope, Scope::Messages(filter) if filter.as_str() == "s.>") && of.numbers().contains(1)
+            matches!(&of.claim().scope, ReceiptScope::Messages(filter) if filter.as_str() == "s.>")
+                && of.numbers().contains(1)
         })
     });
     b.rhio.cli_ok(&["pause", "feed"]).await;

@@ -9,10 +9,10 @@ use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::SourceRecord;
-use rhio_core::messages::publisher::ingest::admission::Content;
-use rhio_core::messages::publisher::ingest::{Ingest, Source};
+use rhio_core::messages::publisher::ingest::admission::MessageClass;
+use rhio_core::messages::publisher::ingest::{Ingest, SourceAtStart};
 use rhio_core::messages::publisher::signer::{SignedBatch, Signer, Tail, Writable};
-use rhio_core::messages::queue::Ledger;
+use rhio_core::messages::queue::AckLedger;
 use rhio_core::messages::signed::Signatures;
 use rhio_core::subject::Filter;
 
@@ -119,9 +119,9 @@ impl OrderedReader {
 fn take(cx: &Cx, ingest: &mut Ingest<u64>, message: &Message, ack: Option<u64>) -> Result<(), End> {
     let is_rejected = cx.with(|w| w.config.queue.as_ref().is_some_and(|queue| queue.rejects(id_of(message))));
     let content = match record_of(message, cx.with(|w| w.config.broken == Some(Broken::Echo))) {
-        _ if is_rejected => Content::CopiedHeaders,
-        Some(SourceRecord { record, .. }) => Content::Record { record, is_signed: false },
-        None => Content::Foreign,
+        _ if is_rejected => MessageClass::CopiedHeaders,
+        Some(SourceRecord { record, .. }) => MessageClass::Record { record, is_signed: false },
+        None => MessageClass::Foreign,
     };
     ingest.arrived(position(message))?;
     ingest.admit(position(message), content, ack, Signatures::default(), cx.now() / MS);
@@ -149,7 +149,7 @@ fn begin(cx: &Cx, start: &Writable, memory: &Memory) -> Ingest<u64> {
     }
     let sealer = Signer::new(cx.with(|w| w.key(cx.node)), start.descriptor.clone(), tail, after);
     let capacity = cx.with(|w| w.config.queue.as_ref().map_or(usize::MAX, |queue| queue.max_ack_pending));
-    let source = Source {
+    let source = SourceAtStart {
         created: memory.created,
         first_ever: SourceSeq(1),
         is_empty: false,
@@ -159,7 +159,7 @@ fn begin(cx: &Cx, start: &Writable, memory: &Memory) -> Ingest<u64> {
         checkpoint: memory.losses.checkpoint(sealer.log()).unwrap_or_default(),
         process_started: 0,
     };
-    Ingest::new(sealer, Ledger::new(capacity, SourceSeq(1), cx.now() / MS), &start.closed, source, memory.losses)
+    Ingest::new(sealer, AckLedger::new(capacity, SourceSeq(1), cx.now() / MS), &start.closed, source, memory.losses)
 }
 
 async fn try_seal(

@@ -5,7 +5,7 @@ use rhio_core::id::{LocalSeq, PublicKey, SourceSeq};
 use rhio_core::log::record::Position;
 use rhio_core::messages::headers;
 use rhio_core::messages::identity::destination::DestinationEvidence;
-use rhio_core::messages::identity::source::{Listing, SourceEvidence, precedes};
+use rhio_core::messages::identity::source::{ListedInLog, SourceEvidence, precedes};
 
 use super::store::{Stored, StoredLog, logs_of, source};
 use crate::broken::Broken;
@@ -87,9 +87,9 @@ fn compare(log: &StoredLog, is_latest: bool, data: &[Message], info: Info) -> So
     let published = |m: &&Message| !is_replica(m) && source(&log.descriptor).filter.matches(m.subject.as_bytes());
     let positions = data.iter().filter(published).map(|m| Position { seq: SourceSeq(m.seq), time: m.time });
     let listing = |message: Position| match listed.contains(&message) {
-        true => Listing::Listed,
-        false if is_pruned && message.seq < oldest.seq => Listing::Pruned,
-        false => Listing::Unlisted,
+        true => ListedInLog::Listed,
+        false if is_pruned && message.seq < oldest.seq => ListedInLog::Pruned,
+        false => ListedInLog::Unlisted,
     };
     let samples = positions.filter(|message| precedes(*message, tail)).map(listing).collect();
     let (first, last) = (SourceSeq(info.first), SourceSeq(info.last));

@@ -7,12 +7,12 @@ use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
 use rhio_core::messages::publisher::ingest::Ingest;
 use rhio_core::messages::publisher::ingest::gaps::GapCounter;
-use rhio_core::messages::publisher::ingest::recovery::{Bounds, Recovery};
+use rhio_core::messages::publisher::ingest::recovery::{RecoveryCause, SourceBounds};
 use rhio_core::messages::queue::drained::Drained;
-use rhio_core::messages::queue::lookup::Evidence;
-use rhio_core::messages::queue::order::{Numbered, Sequenced, Sequencer, Step};
+use rhio_core::messages::queue::lookup::LookupReads;
+use rhio_core::messages::queue::order::{DeliveryNumbers, Sequenced, Sequencer, Step};
 use rhio_core::messages::queue::orphans::ConsumerCounts;
-use rhio_core::messages::queue::{Committed, LogOffset, Outcome};
+use rhio_core::messages::queue::{LogOffset, Outcome, SubscriberAcks};
 
 use super::shared::End;
 use super::store::{Stored, bounds, ops_subject, position};
@@ -63,7 +63,7 @@ pub struct QueueReader {
     /// A pull may bring something.
     has_more: bool,
     lookup: Option<Job<Result<Outcomes, End>>>,
-    poll: Option<Job<Result<(Bounds, ConsumerCounts), End>>>,
+    poll: Option<Job<Result<(SourceBounds, ConsumerCounts), End>>>,
     next_poll: u64,
     redeliver: bool,
 }
@@ -120,7 +120,7 @@ impl QueueReader {
                             return Ok(Some((message, Some(seq))));
                         }
                         self.sequencer.delivered(
-                            Numbered { seq, delivery: number, is_first },
+                            DeliveryNumbers { seq, delivery: number, is_first },
                             Some(message),
                             Some(seq),
                         );
@@ -147,7 +147,7 @@ impl QueueReader {
     }
 
     /// Looks up redeliveries, acknowledges what subscribers have committed, and polls.
-    pub fn maintain(&mut self, ingest: &mut Ingest<u64>, committed: &Committed) -> Result<(), End> {
+    pub fn maintain(&mut self, ingest: &mut Ingest<u64>, committed: &SubscriberAcks) -> Result<(), End> {
         let now = self.cx.now();
         loop {
             if self.lookup.is_none() {
@@ -162,7 +162,11 @@ impl QueueReader {
             self.pull_again();
         }
         if let Some((bounds, counts)) = ended(&mut self.poll).transpose()? {
-            ingest.polled(&Bounds { gaps_are_losses: self.gaps_are_losses, is_queue: true, ..bounds }, false, now);
+            ingest.polled(
+                &SourceBounds { gaps_are_losses: self.gaps_are_losses, is_queue: true, ..bounds },
+                false,
+                now,
+            );
             self.redeliver = self.sequencer.poll_missed(counts.deliveries, ingest.signer.is_idle());
             self.redeliver |= ingest.ledger.poll_orphans(counts);
             self.pull_again();
@@ -191,7 +195,7 @@ impl QueueReader {
         Some(Box::pin(lookup.run(Streams { nats: self.nats.clone(), author: log.author })))
     }
 
-    fn start_poll(&self, ingest: &mut Ingest<u64>) -> Job<Result<(Bounds, ConsumerCounts), End>> {
+    fn start_poll(&self, ingest: &mut Ingest<u64>) -> Job<Result<(SourceBounds, ConsumerCounts), End>> {
         let (nats, created, redeliver) = (self.nats.clone(), self.created, self.redeliver);
         let (passed, tail) = (ingest.ledger.take_passed(self.cx.now() / MS), ingest.signer.durable());
         Box::pin(async move {
@@ -226,7 +230,7 @@ struct Streams {
     author: PublicKey,
 }
 
-impl Evidence for Streams {
+impl LookupReads for Streams {
     type Error = End;
     type Cursor = VecDeque<Stored>;
 
@@ -240,7 +244,7 @@ impl Evidence for Streams {
     }
 
     async fn next(&self, commits: &mut Self::Cursor) -> Result<Vec<Operation>, End> {
-        Ok(commits.pop_front().ok_or(Recovery::LogTruncated)?.operations)
+        Ok(commits.pop_front().ok_or(RecoveryCause::LogTruncated)?.operations)
     }
 
     async fn time_of(&self, seq: SourceSeq) -> Result<Option<u64>, End> {

@@ -7,8 +7,8 @@ use rhio_core::id::{OpSeq, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_core::messages::queue::sent::{Sent, Wanted};
-use rhio_core::messages::queue::{Acknowledged, LogOffset};
+use rhio_core::messages::queue::sent::{RequestedPayloads, Sent};
+use rhio_core::messages::queue::{LogOffset, SubscriberAck};
 use rhio_core::messages::select::Selected;
 
 use crate::base::NodeId;
@@ -18,13 +18,13 @@ use crate::nats::{Lost, Nats};
 
 pub struct SentStore {
     nats: Nats,
-    wanted: Wanted,
+    wanted: RequestedPayloads,
     subject: String,
     /// The record's sequence in the state stream.
     seq: u64,
     current: Sent,
     /// The pull's acknowledgement, with the records of other logs.
-    template: Acknowledged,
+    template: SubscriberAck,
 }
 
 impl SentStore {
@@ -35,7 +35,7 @@ impl SentStore {
         reader: NodeId,
         log: &LogDescriptor,
         next: OpSeq,
-        wanted: Option<Wanted>,
+        wanted: Option<RequestedPayloads>,
     ) -> Result<Option<Self>, Lost> {
         let (is_queue, broken) = cx.with(|w| (w.config.queue.is_some(), w.config.broken));
         let Some((wanted, empty)) = wanted.zip(Sent::new(log)).filter(|_| is_queue) else { return Ok(None) };
@@ -47,7 +47,7 @@ impl SentStore {
         }
         let subject = format!("{prefix}{}", log.id());
         let (seq, current) = stored.remove(subject.as_str()).unwrap_or((0, empty));
-        let template = Acknowledged {
+        let template = SubscriberAck {
             peer: cx.with(|w| w.public_key(reader)),
             subjects: wanted.subjects.clone(),
             offset: LogOffset { epoch: log.epoch, operation: next },
@@ -70,7 +70,7 @@ impl SentStore {
         self.update(|sent, wanted| sent.add(operation, &wanted.payloads(operation, selected, first), first)).await
     }
 
-    async fn update(&mut self, change: impl FnOnce(&mut Sent, &Wanted)) -> Result<(), Lost> {
+    async fn update(&mut self, change: impl FnOnce(&mut Sent, &RequestedPayloads)) -> Result<(), Lost> {
         let before = self.current.clone();
         change(&mut self.current, &self.wanted);
         if self.current != before {
@@ -80,7 +80,7 @@ impl SentStore {
         Ok(())
     }
 
-    pub fn acknowledged(&self, operation: OpSeq) -> Acknowledged {
+    pub fn acknowledged(&self, operation: OpSeq) -> SubscriberAck {
         let mut commit = self.template.clone();
         commit.offset.operation = operation;
         commit.sent.push(Arc::new(self.current.clone()));

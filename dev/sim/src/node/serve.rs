@@ -10,7 +10,7 @@ use rhio_core::log::operation::Operation;
 use rhio_core::log::record::SourceRecord;
 use rhio_core::log::session::{Mismatch, Session, Step, Unsent};
 use rhio_core::messages::publisher::signer::shown;
-use rhio_core::messages::queue::sent::Wanted;
+use rhio_core::messages::queue::sent::RequestedPayloads;
 use rhio_core::messages::select::Selection;
 use rhio_core::wire::{CloseCode, Frame, LogState, Pull, Want};
 
@@ -122,7 +122,7 @@ async fn serve(
     let stored = stored(nats, &own.descriptor).await.map_err(unavailable)?;
     let before = stored.iter().find(|op| op.seq().next() == pull.next).map(Operation::hash);
     let Want::Messages { filter, floors } = pull.want else { return Err(CloseCode::Protocol) };
-    let wanted = Wanted::new(&filter, &floors);
+    let wanted = RequestedPayloads::new(&filter, &floors);
     let selection = Selection::new(filter, floors, &source(&own.descriptor).filter);
     let mut session = match Session::open((pull.next, pull.held), own.tail.head, before) {
         Ok(session) => session,

@@ -9,9 +9,9 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
 use rhio_core::log::session::Mismatch;
 use rhio_core::messages::publisher::ingest::losses::LossHistory;
-use rhio_core::messages::publisher::ingest::recovery::Recovery;
+use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
 use rhio_core::messages::publisher::signer::{SignedBatch, Tail};
-use rhio_core::messages::queue::Committed;
+use rhio_core::messages::queue::SubscriberAcks;
 
 use crate::nats::{Lost, Nats};
 use crate::network::Connection;
@@ -34,8 +34,8 @@ impl From<Lost> for End {
     }
 }
 
-impl From<Recovery> for End {
-    fn from(_: Recovery) -> Self {
+impl From<RecoveryCause> for End {
+    fn from(_: RecoveryCause) -> Self {
         Self::Doubt
     }
 }
@@ -64,7 +64,7 @@ pub struct Shared {
     /// A reader holds what this node does not have, or something else than it has.
     pub refused: Option<Mismatch>,
     /// What readers of a queue have committed since the last recovery.
-    pub committed: Committed,
+    pub committed: SubscriberAcks,
 }
 
 impl Shared {
@@ -74,7 +74,7 @@ impl Shared {
         self.nats = None;
         self.ring.clear();
         self.logs.clear();
-        self.committed = Committed::default();
+        self.committed = SubscriberAcks::default();
     }
 
     /// Lets sessions have an operation and its records.

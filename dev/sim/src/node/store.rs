@@ -22,7 +22,7 @@ use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::{CanonicalRecord, Position, SourceRecord};
 use rhio_core::messages::headers;
-use rhio_core::messages::publisher::ingest::recovery::Bounds;
+use rhio_core::messages::publisher::ingest::recovery::SourceBounds;
 use rhio_core::messages::subscriber::applier::{Cursor, Outgoing};
 use rhio_core::messages::subscriber::resume::Committed;
 
@@ -181,8 +181,13 @@ pub fn position(message: &Message) -> Position {
 }
 
 /// The bounds of a stream that loses nothing but what the run removes.
-pub fn bounds(info: Info) -> Bounds {
-    Bounds { created: info.created, first: SourceSeq(info.first), last: SourceSeq(info.last), ..Bounds::default() }
+pub fn bounds(info: Info) -> SourceBounds {
+    SourceBounds {
+        created: info.created,
+        first: SourceSeq(info.first),
+        last: SourceSeq(info.last),
+        ..SourceBounds::default()
+    }
 }
 
 /// The record of a message, unless it came through rhio.

@@ -9,7 +9,9 @@ use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::log::catalog::progress::Progress;
 use rhio_core::sources::balancer::{self, Availability, Balancer, WantedContent};
 use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
-use rhio_core::sources::redirect::{Candidate, Content, Coverage, Redirects, Referral, Request};
+use rhio_core::sources::redirect::{
+    ContentDecision, RedirectRequest, Redirects, Referral, ReplicaCandidate, ReplicaCoverage,
+};
 use rhio_core::wire::frame::MAX_REFERRED;
 
 use super::connections::Connections;
@@ -88,8 +90,8 @@ pub fn spread_object(sites: usize, uplink_mbits: u64, seed: u64) -> ObjectOutcom
     ObjectOutcome { complete_ms: all.now, author_copies: copies(sent[0]), replica_copies: copies(busiest) }
 }
 
-fn request(reader: PublicKey) -> Request<'static> {
-    Request { subscriber: reader, scope: "", is_granted: true, max_direct: DEFAULT_MAX_DIRECT }
+fn request(reader: PublicKey) -> RedirectRequest<'static> {
+    RedirectRequest { subscriber: reader, scope: "", is_granted: true, max_direct: DEFAULT_MAX_DIRECT }
 }
 
 impl Spreading {
@@ -108,7 +110,8 @@ impl Spreading {
     fn connect(&mut self) {
         let mut connections = Connections::new(self.keys.len());
         for reader in 1..self.keys.len() {
-            let candidate = |peer: &PublicKey| Candidate { peer: *peer, forwards: true, coverage: Coverage::Enough };
+            let candidate =
+                |peer: &PublicKey| ReplicaCandidate { peer: *peer, forwards: true, coverage: ReplicaCoverage::Enough };
             let key = self.keys[reader];
             let mut named = self.redirects.replicas(request(key), self.keys[1..].iter().map(candidate), 0);
             named.truncate(MAX_REFERRED);
@@ -140,13 +143,13 @@ impl Spreading {
             };
             if source == 0 {
                 let candidates = self.keys.iter().zip(&self.readers).skip(1).map(|(peer, other)| {
-                    let behind = Coverage::Behind { session_age: u64::MAX };
-                    let coverage = if other.is_complete() { Coverage::Enough } else { behind };
-                    Candidate { peer: *peer, forwards: true, coverage }
+                    let behind = ReplicaCoverage::Behind { session_age: u64::MAX };
+                    let coverage = if other.is_complete() { ReplicaCoverage::Enough } else { behind };
+                    ReplicaCandidate { peer: *peer, forwards: true, coverage }
                 });
                 self.redirects.transfer_started(key, now);
                 let content = (BlobHash::from_bytes([0; 32]), OBJECT_SIZE);
-                if self.redirects.content(request(key), content, candidates, now) == Content::Redirect {
+                if self.redirects.content(request(key), content, candidates, now) == ContentDecision::Redirect {
                     return self.redirects.transfer_ended(key, now);
                 }
             }

@@ -6,7 +6,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::peers::advertisement::MAX_FORWARDED;
 use rhio_core::peers::introduction::SignedIntroduction;
 use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
-use rhio_core::sources::redirect::{Candidate, Coverage, Request, redirect_targets};
+use rhio_core::sources::redirect::{RedirectRequest, ReplicaCandidate, ReplicaCoverage, redirect_targets};
 
 use super::fleet::{Fleet, Subscription, log_of, total_at};
 use super::gossip::Traffic;
@@ -67,14 +67,16 @@ impl Fleet {
         let (author_key, log) = (site.key, log_of(&site.key));
         let candidate = |other: &usize| {
             let peer = self.sites[*other].key;
-            let coverage = Coverage::of_stream(site.claims.get(log, &peer).map(|claim| claim.total), total_at(now));
-            Candidate { peer, forwards: site.invitations.to_forward(&peer, true, now).is_some(), coverage }
+            let coverage =
+                ReplicaCoverage::of_stream(site.claims.get(log, &peer).map(|claim| claim.total), total_at(now));
+            ReplicaCandidate { peer, forwards: site.invitations.to_forward(&peer, true, now).is_some(), coverage }
         };
         let candidates: Vec<_> = site.readers.iter().map(candidate).collect();
         let is_back = site.redirects.is_direct(key, SCOPE, now);
         self.subscription(reader, author).check_at = (!is_back).then_some(now + REDIRECT_INTERVAL);
         let site = &mut self.sites[author];
-        let request = Request { subscriber: key, scope: SCOPE, is_granted: true, max_direct: DEFAULT_MAX_DIRECT };
+        let request =
+            RedirectRequest { subscriber: key, scope: SCOPE, is_granted: true, max_direct: DEFAULT_MAX_DIRECT };
         let replicas = site.redirects.replicas(request, candidates, now);
         if replicas.is_empty() {
             return Some(author);

@@ -1,8 +1,8 @@
 //! `rhio promote` and `rhio demote` at one site, in the order of the router's `promotion.rs` and `demotion.rs`.
 
-use rhio_core::messages::consumers::promotion::{Candidate, Plan, Proof};
-use rhio_core::messages::consumers::roles::{PromotionKind, Relation, Role};
-use rhio_core::messages::consumers::tally::Tally;
+use rhio_core::messages::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionPlan};
+use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation};
+use rhio_core::messages::consumers::tally::BacklogScan;
 use testkit::failover::{Command, Consumer, Moved, Verb};
 
 use crate::node::{Node, Snapshot, filters};
@@ -24,8 +24,9 @@ pub fn demote(node: &mut Node, peer: Option<&Node>, command: Command) -> Vec<Mov
         node.memory.statuses[consumer] = None;
         let source = peer.and_then(|peer| peer.describe(consumer));
         let local = node.describe(consumer).expect("a local consumer").site;
-        let yields =
-            |source: Snapshot| Candidate { local, source: source.site, is_shared: true, is_fresh: true }.yields(false);
+        let yields = |source: Snapshot| {
+            PromotionCandidate { local, source: source.site, is_shared: true, is_source_current: true }.yields(false)
+        };
         let gives_up_position = local.role == Role::Demoted && source.is_none_or(yields);
         Moved { consumer, gives_up_position, ..Moved::default() }
     };
@@ -41,7 +42,7 @@ pub fn promote(node: &mut Node, peer: Option<&Node>, command: Command) -> Result
     let results: Vec<_> = command.consumers().map(|consumer| examine(node, peer, command, consumer)).collect();
     let cases = results.into_iter().collect::<Result<Vec<_>, _>>()?;
     if !force && !cases.iter().any(|case| case.activates) {
-        let is_forced = |consumer| node.candidate(consumer, true).unwrap().plan(true) == Plan::RefuseForced;
+        let is_forced = |consumer| node.candidate(consumer, true).unwrap().plan(true) == PromotionPlan::RefuseForced;
         if command.consumers().any(is_forced) {
             return Err("already active since a forced promotion".to_owned());
         }
@@ -68,8 +69,8 @@ fn examine(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Con
     let local = node.describe(consumer).expect("a local consumer");
     let source = node.snapshots[consumer].expect("a snapshot");
     let candidate = node.candidate(consumer, peer.is_some()).expect("a consumer at both sites");
-    let leads = candidate.relation() == Relation::Leads;
-    let proof = if leads { Some(Proof::default()) } else { prove(node, peer, command, consumer) };
+    let leads = candidate.relation() == SiteRelation::Leads;
+    let proof = if leads { Some(BacklogDifference::default()) } else { prove(node, peer, command, consumer) };
     let moved = Moved {
         consumer,
         replayed: Some(if !force || (leads && peer.is_some()) { 0 } else { local.backlog }),
@@ -77,7 +78,7 @@ fn examine(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Con
         is_source_active: peer.is_some() && source.site.role == Role::Active,
         is_source_unknown: peer.is_none(),
         is_lagging: peer.is_some_and(|peer| !node.lacks(peer).is_empty()),
-        keeps_position: force && candidate.relation() == Relation::Diverged,
+        keeps_position: force && candidate.relation() == SiteRelation::Diverged,
         gives_up_position: false,
     };
     if force {
@@ -85,27 +86,29 @@ fn examine(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Con
         return Ok(Case { moved, activates: kind.is_some() || local.site.role != Role::Active, kind });
     }
     let is_source_idle = node.entry(consumer).source.as_ref().is_some_and(|(_, floor)| *floor == source.delivered);
-    let is_idle = source.in_flight == 0 && (candidate.relation() != Relation::Diverged || local.in_flight == 0);
+    let is_idle = source.in_flight == 0 && (candidate.relation() != SiteRelation::Diverged || local.in_flight == 0);
     let activates = match candidate.plan(is_source_idle) {
-        Plan::Resume => true,
-        Plan::Prove if is_idle && proof.is_some_and(Proof::holds) => true,
-        Plan::Keep | Plan::RefuseForced => false,
-        plan @ (Plan::Prove | Plan::RefuseBothActive) => return Err(format!("{plan:?} {candidate:?} {proof:?}")),
+        PromotionPlan::Resume => true,
+        PromotionPlan::Prove if is_idle && proof.is_some_and(BacklogDifference::holds) => true,
+        PromotionPlan::Keep | PromotionPlan::RefuseForced => false,
+        plan @ (PromotionPlan::Prove | PromotionPlan::RefuseBothActive) => {
+            return Err(format!("{plan:?} {candidate:?} {proof:?}"));
+        }
     };
     Ok(Case { moved, activates, kind: Some(candidate.planned_kind()) })
 }
 
-fn prove(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Consumer) -> Option<Proof> {
+fn prove(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Consumer) -> Option<BacklogDifference> {
     let source = node.snapshots[consumer]?;
     let is_counted = command.verb == Verb::Force || command.only.is_some();
     let counted = peer.filter(|_| is_counted).map(|peer| peer.stream.matching(consumer, source.floor).count() as u64);
     let next = node.local(consumer).delivered + 1;
-    let mut tally = Tally::new(filters(consumer), source.floor, next, source.last_seq);
+    let mut tally = BacklogScan::new(filters(consumer), source.floor, next, source.last_seq);
     tally.base = node.entry(consumer).base;
     tally.include_drill(node.entry(consumer).drill_start());
     if counted.is_none() {
         tally.limit_in_flight(source.delivered, source.in_flight as u64);
     }
     node.scan(&mut tally, peer);
-    Proof::of(&tally, counted.unwrap_or(source.backlog))
+    BacklogDifference::of(&tally, counted.unwrap_or(source.backlog))
 }

@@ -1,9 +1,9 @@
 //! One site's rounds, in the order of the router's `messages/consumers/round.rs`. The core takes the decisions.
 
-use rhio_core::messages::consumers::cursor::{Cursor, Location, Visitor};
-use rhio_core::messages::consumers::ownership::{Claim, Entry, Ownership};
-use rhio_core::messages::consumers::promotion::Candidate;
-use rhio_core::messages::consumers::roles::{self, Relation, Role};
+use rhio_core::messages::consumers::cursor::{ConsumerCursor, DestinationVisitor, Location};
+use rhio_core::messages::consumers::ownership::{ConsumerAction, Entry, Ownership};
+use rhio_core::messages::consumers::promotion::PromotionCandidate;
+use rhio_core::messages::consumers::roles::{self, Role, SiteRelation};
 use rhio_core::subject::Filter;
 use testkit::failover::{Active, CONSUMERS, Consumer, Problem, Site, Status, selects, subject};
 
@@ -15,7 +15,7 @@ const INCARNATION: &str = "";
 /// What a source reports about a consumer.
 #[derive(Clone, Copy)]
 pub struct Snapshot {
-    pub site: roles::Site,
+    pub site: roles::ConsumerAtSite,
     pub floor: u64,
     pub delivered: u64,
     pub in_flight: usize,
@@ -61,7 +61,7 @@ impl Node {
 
     pub fn describe(&self, consumer: Consumer) -> Option<Snapshot> {
         let local = self.consumers[consumer].as_ref()?;
-        let site = roles::Site {
+        let site = roles::ConsumerAtSite {
             role: self.ownership.role(name(consumer), local.is_paused),
             term: Some(self.ownership.term(name(consumer))),
             is_unused: !local.has_delivered && local.delivered <= self.stream.evicted,
@@ -72,9 +72,14 @@ impl Node {
         Some(Snapshot { site, floor: local.floor(), delivered: local.delivered, in_flight, backlog, last_seq })
     }
 
-    pub fn candidate(&self, consumer: Consumer, is_fresh: bool) -> Option<Candidate> {
+    pub fn candidate(&self, consumer: Consumer, is_fresh: bool) -> Option<PromotionCandidate> {
         let source = self.snapshots[consumer]?.site;
-        Some(Candidate { local: self.describe(consumer)?.site, source, is_shared: true, is_fresh })
+        Some(PromotionCandidate {
+            local: self.describe(consumer)?.site,
+            source,
+            is_shared: true,
+            is_source_current: is_fresh,
+        })
     }
 
     /// The messages that the `peer` has published and this site has yet to store.
@@ -96,7 +101,7 @@ impl Node {
         }
     }
 
-    pub fn scan(&self, visitor: &mut impl Visitor, peer: Option<&Self>) {
+    pub fn scan(&self, visitor: &mut impl DestinationVisitor, peer: Option<&Self>) {
         for (seq, message) in self.stream.after(visitor.start() - 1) {
             visitor.visit(seq, subject(message.id).as_bytes(), self.locate(message, peer));
         }
@@ -104,7 +109,7 @@ impl Node {
     }
 
     /// Updates one consumer. `force` is set if the round is part of its promotion. Returns the scan, if it follows.
-    pub fn round(&mut self, consumer: Consumer, peer: Option<&Self>, force: Option<bool>) -> Option<Cursor> {
+    pub fn round(&mut self, consumer: Consumer, peer: Option<&Self>, force: Option<bool>) -> Option<ConsumerCursor> {
         if let Some(peer) = peer {
             self.snapshots[consumer] = peer.describe(consumer);
         }
@@ -113,10 +118,10 @@ impl Node {
         let looked_back = self.memory.looked_back[consumer].take();
         let roles = [local, source].map(|snapshot| snapshot.map(|snapshot| snapshot.site.role));
         let cursor = match (self.ownership.claim(name(consumer), roles[0], roles[1], false), source, local) {
-            (Claim::Follow, Some(source), _) if self.follows(consumer, peer.is_some(), force) => {
+            (ConsumerAction::Follow, Some(source), _) if self.follows(consumer, peer.is_some(), force) => {
                 Some(self.follow(consumer, source, peer, looked_back))
             }
-            (Claim::Local | Claim::Promoted, Some(source), Some(local)) => {
+            (ConsumerAction::Local | ConsumerAction::Promoted, Some(source), Some(local)) => {
                 if source.site.number() > local.site.number() {
                     self.entry(consumer).observe(source.site, local.delivered);
                 }
@@ -131,7 +136,7 @@ impl Node {
     fn follows(&self, consumer: Consumer, is_fresh: bool, force: Option<bool>) -> bool {
         self.candidate(consumer, is_fresh).is_none_or(|candidate| {
             let may_move = is_fresh || candidate.local.role == Role::Copy;
-            (may_move && candidate.relation() == Relation::Follows)
+            (may_move && candidate.relation() == SiteRelation::Follows)
                 || force.is_some_and(|force| candidate.yields(force))
         })
     }
@@ -142,7 +147,7 @@ impl Node {
         source: Snapshot,
         peer: Option<&Self>,
         looked_back: Option<u64>,
-    ) -> Cursor {
+    ) -> ConsumerCursor {
         let before = self.entry(consumer).clone();
         let is_new = self.consumers[consumer].is_none();
         let is_rewound = peer.is_some() && before.is_rewound(INCARNATION, source.delivered);
@@ -151,7 +156,7 @@ impl Node {
         for start in before.drill_start().into_iter().chain(is_rewound.then_some(before.base + 1)) {
             local.reset(start.min(local.position()));
         }
-        let mut cursor = Cursor::new(filters(consumer), source.floor, local.position());
+        let mut cursor = ConsumerCursor::new(filters(consumer), source.floor, local.position());
         cursor.base = before.base;
         self.entry(consumer).follow(source.site);
         if peer.is_some() {
@@ -175,7 +180,7 @@ impl Node {
         cursor
     }
 
-    pub fn status(&self, consumer: Consumer, peer: Option<&Self>, cursor: Option<&Cursor>) -> Status {
+    pub fn status(&self, consumer: Consumer, peer: Option<&Self>, cursor: Option<&ConsumerCursor>) -> Status {
         let local = self.describe(consumer);
         let source = self.snapshots[consumer].filter(|_| peer.is_some());
         let active = match [local, source].map(|it| it.is_some_and(|it| it.site.role == Role::Active)) {
@@ -186,8 +191,8 @@ impl Node {
             [false, false] => Active::Unknown,
         };
         let problem = match source.and(self.candidate(consumer, true)).map(|candidate| candidate.relation()) {
-            Some(Relation::BothActive) => Some(Problem::BothActive),
-            Some(Relation::Diverged) => Some(Problem::Diverged),
+            Some(SiteRelation::BothActive) => Some(Problem::BothActive),
+            Some(SiteRelation::Diverged) => Some(Problem::Diverged),
             _ => None,
         };
         let has_backlog = local.zip(source).is_some_and(|(local, source)| local.backlog >= source.backlog);

@@ -22,8 +22,7 @@ pub enum Location {
 }
 
 /// Takes the destination's messages in order.
-// rename: DestinationVisitor
-pub trait Visitor {
+pub trait DestinationVisitor {
     /// The first local sequence that it needs.
     fn start(&self) -> u64;
     fn is_done(&self) -> bool;
@@ -42,8 +41,7 @@ pub fn is_selected(filters: &[Filter], subject: &[u8]) -> bool {
 
 /// Why a cursor goes no further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: StopReason
-pub enum Stop {
+pub enum StopReason {
     /// It has passed the last message.
     End,
     /// The next message is above the source's floor.
@@ -56,8 +54,7 @@ pub enum Stop {
 
 /// One consumer's scan of the destination. It passes only messages that are acknowledged or outside its filters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ConsumerCursor
-pub struct Cursor {
+pub struct ConsumerCursor {
     /// The consumer's local filters; empty for all subjects.
     pub filters: Vec<Filter>,
     /// The source sequence up to which everything is acknowledged.
@@ -65,7 +62,7 @@ pub struct Cursor {
     /// The local sequence at which the consumer continues.
     pub next: u64,
     /// `None` while `next` may still advance.
-    pub stop: Option<Stop>,
+    pub stop: Option<StopReason>,
     /// Matching messages that it has seen from `next` on.
     pending: u64,
     /// How many of those are acknowledged at the source.
@@ -77,7 +74,7 @@ pub struct Cursor {
     is_done: bool,
 }
 
-impl Cursor {
+impl ConsumerCursor {
     /// Looks for the first unacknowledged message from `next` on.
     pub fn new(filters: Vec<Filter>, floor: u64, next: u64) -> Self {
         Self { filters, floor, next, stop: None, pending: 0, replayed: 0, unacknowledged: 0, base: 0, is_done: false }
@@ -85,32 +82,33 @@ impl Cursor {
 
     /// Whether its position and counts are final for this floor.
     pub fn is_complete(&self) -> bool {
-        self.is_done && self.stop != Some(Stop::Unknown)
+        self.is_done && self.stop != Some(StopReason::Unknown)
     }
 
     /// Whether a message that the source does not have keeps it behind the source.
     pub fn is_held_back(&self) -> bool {
-        self.stop == Some(Stop::Absent) && (self.replayed > 0 || self.pending - self.unacknowledged >= MAX_LOOKAHEAD)
+        self.stop == Some(StopReason::Absent)
+            && (self.replayed > 0 || self.pending - self.unacknowledged >= MAX_LOOKAHEAD)
     }
 
     /// Takes over an earlier scan's result if the same unacknowledged message still stops it.
     pub fn reuse(&mut self, earlier: &Self) {
         let is_same = (&self.filters, self.floor, self.next) == (&earlier.filters, earlier.floor, earlier.next);
-        if is_same && earlier.stop == Some(Stop::Unacknowledged) {
-            self.stop_at(self.next, Stop::Unacknowledged);
+        if is_same && earlier.stop == Some(StopReason::Unacknowledged) {
+            self.stop_at(self.next, StopReason::Unacknowledged);
         }
     }
 
-    fn stop_at(&mut self, seq: u64, stop: Stop) {
+    fn stop_at(&mut self, seq: u64, stop: StopReason) {
         if self.stop.is_none() {
             self.next = seq;
             self.stop = Some(stop);
-            self.is_done = stop != Stop::Absent;
+            self.is_done = stop != StopReason::Absent;
         }
     }
 }
 
-impl Visitor for Cursor {
+impl DestinationVisitor for ConsumerCursor {
     fn start(&self) -> u64 {
         self.next
     }
@@ -127,16 +125,16 @@ impl Visitor for Cursor {
         if self.wants(seq, subject) {
             match location {
                 Location::At(source) if source > self.floor => {
-                    self.stop_at(seq, Stop::Unacknowledged);
+                    self.stop_at(seq, StopReason::Unacknowledged);
                     self.unacknowledged += 1;
                 }
-                Location::Absent if seq > self.base => self.stop_at(seq, Stop::Absent),
+                Location::Absent if seq > self.base => self.stop_at(seq, StopReason::Absent),
                 Location::At(_) | Location::Dropped | Location::Absent => {
                     self.replayed += u64::from(self.stop.is_some())
                 }
                 Location::Unknown => {
-                    self.stop_at(seq, Stop::Unknown);
-                    self.stop = Some(Stop::Unknown);
+                    self.stop_at(seq, StopReason::Unknown);
+                    self.stop = Some(StopReason::Unknown);
                     self.is_done = true;
                 }
             }
@@ -149,7 +147,7 @@ impl Visitor for Cursor {
     }
 
     fn finish(&mut self, last: u64) {
-        self.stop_at(last + 1, Stop::End);
+        self.stop_at(last + 1, StopReason::End);
         self.is_done = true;
     }
 }
@@ -160,8 +158,8 @@ mod tests {
     use super::*;
 
     /// Scans for a consumer of subject `a` whose floor is 10.
-    fn scan(messages: &[(&str, Location)]) -> Cursor {
-        let mut cursor = Cursor::new(vec![Filter::parse("a").unwrap()], 10, 1);
+    fn scan(messages: &[(&str, Location)]) -> ConsumerCursor {
+        let mut cursor = ConsumerCursor::new(vec![Filter::parse("a").unwrap()], 10, 1);
         for (seq, (subject, location)) in (1..).zip(messages) {
             cursor.visit(seq, subject.as_bytes(), *location);
         }
@@ -172,7 +170,7 @@ mod tests {
     #[test]
     fn a_pin_holds_back_only_above_the_base_and_before_an_acknowledged_message() {
         for (base, after, expected) in [(0, At(10), (1, true)), (0, At(11), (1, false)), (1, At(10), (3, false))] {
-            let mut cursor = Cursor { base, ..Cursor::new(Vec::new(), 10, 1) };
+            let mut cursor = ConsumerCursor { base, ..ConsumerCursor::new(Vec::new(), 10, 1) };
             cursor.visit(1, b"a", Absent);
             cursor.visit(2, b"a", after);
             assert_eq!((cursor.next, cursor.is_held_back()), expected);
@@ -182,12 +180,12 @@ mod tests {
     #[test]
     fn a_floor_beyond_the_replicated_messages_stops_at_the_end() {
         let cursor = scan(&[("a", Dropped), ("b", Unknown), ("a", At(3))]);
-        assert_eq!((cursor.next, cursor.stop, cursor.pending), (4, Some(Stop::End), 0));
+        assert_eq!((cursor.next, cursor.stop, cursor.pending), (4, Some(StopReason::End), 0));
     }
 
     #[test]
     fn it_stops_at_the_first_message_that_is_not_acknowledged() {
-        for (location, stop) in [(At(11), Stop::Unacknowledged), (Absent, Stop::Absent)] {
+        for (location, stop) in [(At(11), StopReason::Unacknowledged), (Absent, StopReason::Absent)] {
             let cursor = scan(&[("a", At(10)), ("a", location), ("a", At(9)), ("b", At(8)), ("a", At(12))]);
             assert_eq!((cursor.next, cursor.stop), (2, Some(stop)));
             assert!(cursor.is_complete());

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::roles::{PromotionKind, Role, Site, Term};
+use super::roles::{ConsumerAtSite, PromotionKind, Role, Term};
 
 /// Most consumers that rhio manages in one stream.
 pub const MAX_ENTRIES: usize = 1024;
@@ -58,8 +58,7 @@ pub struct Challenge {
 
 /// What a subscription does with a consumer that it selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: ConsumerAction
-pub enum Claim {
+pub enum ConsumerAction {
     /// Create it if necessary, and move it.
     Follow,
     /// Resume it if it is still paused, and never move it.
@@ -102,25 +101,25 @@ impl Ownership {
 
     /// Decides for a subscription. A role is `None` where the consumer does not exist. `has_rival` says that another
     /// subscription owns the consumer and still selects it.
-    pub fn claim(&self, name: &str, local: Option<Role>, source: Option<Role>, has_rival: bool) -> Claim {
+    pub fn claim(&self, name: &str, local: Option<Role>, source: Option<Role>, has_rival: bool) -> ConsumerAction {
         let entry = self.entries.get(name);
         let is_promoted = entry.is_some_and(|entry| entry.is_promoted);
         let takes_over = source == Some(Role::Active) && entry.is_some_and(|entry| entry.source.is_none());
         match (local, source) {
             // With two-way replication, a copy would bring back a consumer that was deleted here.
-            (None, None | Some(Role::Copy)) => Claim::Ignore,
-            _ if has_rival && (is_promoted || !takes_over) => Claim::Taken,
-            (None, _) if is_promoted => Claim::Deleted,
-            _ if is_promoted => Claim::Promoted,
-            (Some(Role::Active), _) => Claim::Local,
-            _ => Claim::Follow,
+            (None, None | Some(Role::Copy)) => ConsumerAction::Ignore,
+            _ if has_rival && (is_promoted || !takes_over) => ConsumerAction::Taken,
+            (None, _) if is_promoted => ConsumerAction::Deleted,
+            _ if is_promoted => ConsumerAction::Promoted,
+            (Some(Role::Active), _) => ConsumerAction::Local,
+            _ => ConsumerAction::Follow,
         }
     }
 }
 
 impl Entry {
     /// Records how far the active consumer had `delivered` when it first saw a later term at the source.
-    pub fn observe(&mut self, source: Site, delivered: u64) {
+    pub fn observe(&mut self, source: ConsumerAtSite, delivered: u64) {
         let known = self.challenge.map_or(self.term.number, |challenge| challenge.term);
         if source.role != Role::Copy && !source.is_drill() && source.number() > known {
             self.challenge = Some(Challenge { term: source.number(), delivered, is_attached: false });
@@ -157,17 +156,17 @@ impl Entry {
     }
 
     /// Makes the paused consumer a copy of the source's.
-    pub fn follow(&mut self, source: Site) {
+    pub fn follow(&mut self, source: ConsumerAtSite) {
         self.is_demoted = false;
         self.term = Term { number: source.number(), promotion: None };
         self.challenge = None;
     }
 
     /// Activates the consumer at local sequence `position`. With a `kind`, it starts a term after every known one.
-    pub fn promote(&mut self, kind: Option<PromotionKind>, source: Option<Site>, position: u64) {
+    pub fn promote(&mut self, kind: Option<PromotionKind>, source: Option<ConsumerAtSite>, position: u64) {
         if kind.is_some() {
             let seen = self.challenge.take().map_or(0, |challenge| challenge.term);
-            let highest = self.term.number.max(seen).max(source.map_or(0, Site::number));
+            let highest = self.term.number.max(seen).max(source.map_or(0, ConsumerAtSite::number));
             self.term = Term { number: highest.saturating_add(1), promotion: kind };
             self.promoted_at = position;
         }
@@ -198,10 +197,10 @@ mod tests {
         for (source, has_rival) in [(Some(Active), false), (Some(Active), true), (Some(Demoted), false), (None, false)]
         {
             for record in [Ownership::default(), with(Entry::default())] {
-                assert_ne!(record.claim("c", Some(Active), source, has_rival), Claim::Follow);
+                assert_ne!(record.claim("c", Some(Active), source, has_rival), ConsumerAction::Follow);
             }
             for local in [None, Some(Active)] {
-                assert_ne!(promoted.claim("c", local, source, has_rival), Claim::Follow);
+                assert_ne!(promoted.claim("c", local, source, has_rival), ConsumerAction::Follow);
             }
         }
     }
@@ -209,15 +208,15 @@ mod tests {
     #[test]
     fn a_copy_does_not_bring_back_its_original() {
         let claims = [Copy, Demoted, Active].map(|source| Ownership::default().claim("c", None, Some(source), false));
-        assert_eq!(claims, [Claim::Ignore, Claim::Follow, Claim::Follow]);
+        assert_eq!(claims, [ConsumerAction::Ignore, ConsumerAction::Follow, ConsumerAction::Follow]);
     }
 
     #[test]
     fn a_consumer_changes_owner_only_towards_the_active_site() {
         let bound = with(Entry { source: Some((String::new(), 1)), ..Entry::default() });
-        assert_eq!(bound.claim("c", Some(Copy), Some(Active), true), Claim::Taken);
-        assert_eq!(with(Entry::default()).claim("c", Some(Copy), Some(Copy), true), Claim::Taken);
-        assert_eq!(with(Entry::default()).claim("c", Some(Copy), Some(Active), true), Claim::Follow);
+        assert_eq!(bound.claim("c", Some(Copy), Some(Active), true), ConsumerAction::Taken);
+        assert_eq!(with(Entry::default()).claim("c", Some(Copy), Some(Copy), true), ConsumerAction::Taken);
+        assert_eq!(with(Entry::default()).claim("c", Some(Copy), Some(Active), true), ConsumerAction::Follow);
     }
 
     #[test]

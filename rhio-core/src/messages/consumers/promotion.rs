@@ -3,28 +3,25 @@
 //! Promoting hands a paused consumer at a standby site to the application. A planned promotion first proves that the consumer
 //! has its source's position. A forced one does not, and is a *drill* (a failover test) if the source is still active.
 
-use super::roles::{PromotionKind, Relation, Role, Site, compare};
-use super::tally::Tally;
+use super::roles::{ConsumerAtSite, PromotionKind, Role, SiteRelation, compare};
+use super::tally::BacklogScan;
 
 /// A consumer that exists at both sites.
 #[derive(Clone, Copy, Debug)]
-// rename: PromotionCandidate
-pub struct Candidate {
+pub struct PromotionCandidate {
     /// At the site that is being promoted.
-    pub local: Site,
+    pub local: ConsumerAtSite,
     /// At the other site, as last seen.
-    pub source: Site,
+    pub source: ConsumerAtSite,
     /// This site publishes the consumer too.
     pub is_shared: bool,
     /// The source has just replied.
-    // rename: is_source_current
-    pub is_fresh: bool,
+    pub is_source_current: bool,
 }
 
 /// What a planned promotion needs before it activates a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: PromotionPlan
-pub enum Plan {
+pub enum PromotionPlan {
     /// Nothing: it is active, and the source follows it.
     Keep,
     /// Nothing: it is paused, and no site has a newer position.
@@ -39,16 +36,15 @@ pub enum Plan {
 
 /// The difference between the messages that are pending at the source and at this site.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// rename: BacklogDifference
-pub struct Proof {
+pub struct BacklogDifference {
     /// Pending at the source only.
     pub skipped: u64,
     /// Pending here, but acknowledged at the source.
     pub replayed: u64,
 }
 
-impl Candidate {
-    pub fn relation(&self) -> Relation {
+impl PromotionCandidate {
+    pub fn relation(&self) -> SiteRelation {
         compare(self.local, self.source, self.is_shared)
     }
 
@@ -59,9 +55,9 @@ impl Candidate {
             return false;
         }
         match self.relation() {
-            Relation::Follows => true,
+            SiteRelation::Follows => true,
             // With both positions at hand, `--force` chooses the local one.
-            Relation::Diverged if !(force && self.is_fresh) => {
+            SiteRelation::Diverged if !(force && self.is_source_current) => {
                 local.is_drill() || (source.term.is_none() && !source.is_unused)
             }
             _ => false,
@@ -69,17 +65,17 @@ impl Candidate {
     }
 
     /// `is_source_idle` says that the source's consumer has not moved since the local one was promoted.
-    pub fn plan(&self, is_source_idle: bool) -> Plan {
+    pub fn plan(&self, is_source_idle: bool) -> PromotionPlan {
         let promotion = self.local.promotion();
         let is_proven = matches!(promotion, Some(PromotionKind::Planned | PromotionKind::Unfenced));
         match self.relation() {
             // A repeated promotion, at a site whose source was not demoted.
-            Relation::BothActive if is_source_idle && is_proven => Plan::Keep,
-            Relation::BothActive => Plan::RefuseBothActive,
-            Relation::Leads if self.local.role == Role::Demoted => Plan::Resume,
-            Relation::Leads if promotion.is_some() && !is_proven => Plan::RefuseForced,
-            Relation::Leads => Plan::Keep,
-            Relation::Follows | Relation::Diverged => Plan::Prove,
+            SiteRelation::BothActive if is_source_idle && is_proven => PromotionPlan::Keep,
+            SiteRelation::BothActive => PromotionPlan::RefuseBothActive,
+            SiteRelation::Leads if self.local.role == Role::Demoted => PromotionPlan::Resume,
+            SiteRelation::Leads if promotion.is_some() && !is_proven => PromotionPlan::RefuseForced,
+            SiteRelation::Leads => PromotionPlan::Keep,
+            SiteRelation::Follows | SiteRelation::Diverged => PromotionPlan::Prove,
         }
     }
 
@@ -90,19 +86,23 @@ impl Candidate {
 
     /// How a forced promotion counts. `None` leaves the term as it is, so that it gains no precedence.
     pub fn forced_kind(&self) -> Option<PromotionKind> {
-        let is_source_active = self.is_fresh && self.source.role == Role::Active;
+        let is_source_active = self.is_source_current && self.source.role == Role::Active;
         match self.local.role {
             Role::Copy if is_source_active => Some(PromotionKind::Drill),
             _ if is_source_active => None,
-            Role::Active if !self.is_fresh || (self.relation() == Relation::Leads && !self.local.is_drill()) => None,
+            Role::Active
+                if !self.is_source_current || (self.relation() == SiteRelation::Leads && !self.local.is_drill()) =>
+            {
+                None
+            }
             _ => Some(PromotionKind::Forced),
         }
     }
 }
 
-impl Proof {
+impl BacklogDifference {
     /// Compares a scan with the source's `backlog`. `None` if the scan is incomplete.
-    pub fn of(scan: &Tally, backlog: u64) -> Option<Self> {
+    pub fn of(scan: &BacklogScan, backlog: u64) -> Option<Self> {
         let skipped = backlog.saturating_sub(scan.held).saturating_add(scan.drilled);
         scan.is_complete().then_some(Self { skipped, replayed: scan.replayed })
     }
@@ -115,26 +115,26 @@ impl Proof {
 
 #[cfg(test)]
 mod tests {
+    use super::super::cursor::DestinationVisitor;
     use super::super::cursor::Location::{Absent, At};
-    use super::super::cursor::Visitor;
     use super::super::roles::tests::site;
     use super::PromotionKind::{Drill, Forced, Planned};
     use super::Role::{Active, Copy, Demoted};
     use super::*;
 
-    fn candidate(local: Site, source: Site) -> Candidate {
-        Candidate { local, source, is_shared: true, is_fresh: true }
+    fn candidate(local: ConsumerAtSite, source: ConsumerAtSite) -> PromotionCandidate {
+        PromotionCandidate { local, source, is_shared: true, is_source_current: true }
     }
 
     #[test]
     fn an_active_consumer_is_kept_only_after_a_planned_promotion() {
         for (promotion, source, is_idle, expected) in [
-            (Planned, Copy, false, Plan::Keep),
-            (Planned, Active, true, Plan::Keep),
-            (Planned, Active, false, Plan::RefuseBothActive),
-            (Forced, Copy, true, Plan::RefuseForced),
-            (Drill, Active, true, Plan::RefuseBothActive),
-            (Drill, Demoted, true, Plan::Prove),
+            (Planned, Copy, false, PromotionPlan::Keep),
+            (Planned, Active, true, PromotionPlan::Keep),
+            (Planned, Active, false, PromotionPlan::RefuseBothActive),
+            (Forced, Copy, true, PromotionPlan::RefuseForced),
+            (Drill, Active, true, PromotionPlan::RefuseBothActive),
+            (Drill, Demoted, true, PromotionPlan::Prove),
         ] {
             assert_eq!(candidate(site(Active, 1, Some(promotion)), site(source, 0, None)).plan(is_idle), expected);
         }
@@ -144,40 +144,40 @@ mod tests {
     fn forcing_a_copy_is_a_drill_only_while_its_source_is_active() {
         let beside = candidate(site(Copy, 0, None), site(Active, 0, None));
         assert_eq!(beside.forced_kind(), Some(Drill));
-        assert_eq!(Candidate { is_fresh: false, ..beside }.forced_kind(), Some(Forced));
-        assert_eq!(Candidate { source: site(Demoted, 0, None), ..beside }.forced_kind(), Some(Forced));
-        assert_eq!(Candidate { local: site(Demoted, 0, None), ..beside }.forced_kind(), None);
+        assert_eq!(PromotionCandidate { is_source_current: false, ..beside }.forced_kind(), Some(Forced));
+        assert_eq!(PromotionCandidate { source: site(Demoted, 0, None), ..beside }.forced_kind(), Some(Forced));
+        assert_eq!(PromotionCandidate { local: site(Demoted, 0, None), ..beside }.forced_kind(), None);
     }
 
     #[test]
     fn only_the_sources_own_backlog_counts_as_held() {
-        let mut scan = Tally::new(Vec::new(), 10, 1, 13);
+        let mut scan = BacklogScan::new(Vec::new(), 10, 1, 13);
         for (seq, location) in (1..).zip([At(9), At(12), Absent, At(13), At(14)]) {
             scan.visit(seq, b"a", location);
         }
-        assert_eq!(Proof::of(&scan, 3), None);
+        assert_eq!(BacklogDifference::of(&scan, 3), None);
         scan.finish(5);
-        assert_eq!(Proof::of(&scan, 3), Some(Proof { skipped: 1, replayed: 1 }));
+        assert_eq!(BacklogDifference::of(&scan, 3), Some(BacklogDifference { skipped: 1, replayed: 1 }));
     }
 
     #[test]
     fn a_drills_messages_count_as_skipped_before_the_source_has_them() {
-        let mut scan = Tally::new(Vec::new(), 10, 5, 12);
+        let mut scan = BacklogScan::new(Vec::new(), 10, 5, 12);
         scan.include_drill(Some(1));
         for (seq, location) in (1..).zip([At(10), At(11), Absent, At(13), At(12)]) {
             scan.visit(seq, b"a", location);
         }
         scan.finish(5);
-        assert_eq!(Proof::of(&scan, 2), Some(Proof { skipped: 3, replayed: 0 }));
+        assert_eq!(BacklogDifference::of(&scan, 2), Some(BacklogDifference { skipped: 3, replayed: 0 }));
     }
 
     #[test]
     fn a_message_that_is_acknowledged_above_the_floor_does_not_hide_a_missing_one() {
-        let mut scan = Tally::new(Vec::new(), 10, 1, 13);
+        let mut scan = BacklogScan::new(Vec::new(), 10, 1, 13);
         scan.limit_in_flight(12, 1);
         scan.visit(1, b"a", At(11));
         scan.visit(2, b"a", At(12));
         scan.finish(2);
-        assert_eq!(Proof::of(&scan, 2), Some(Proof { skipped: 1, replayed: 1 }));
+        assert_eq!(BacklogDifference::of(&scan, 2), Some(BacklogDifference { skipped: 1, replayed: 1 }));
     }
 }

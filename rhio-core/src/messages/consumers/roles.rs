@@ -40,8 +40,7 @@ pub struct Term {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: ConsumerAtSite
-pub struct Site {
+pub struct ConsumerAtSite {
     pub role: Role,
     /// `None` at a 0.4 peer, which sends no terms.
     pub term: Option<Term>,
@@ -51,8 +50,7 @@ pub struct Site {
 
 /// How the local consumer relates to the source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: SiteRelation
-pub enum Relation {
+pub enum SiteRelation {
     /// It is paused, and takes the source's position.
     Follows,
     /// The source's is paused, and takes this one's position.
@@ -63,7 +61,7 @@ pub enum Relation {
     Diverged,
 }
 
-impl Site {
+impl ConsumerAtSite {
     /// The number of its term; zero if unknown.
     pub fn number(self) -> u64 {
         self.term.map_or(0, |term| term.number)
@@ -106,16 +104,16 @@ impl Site {
 }
 
 /// `is_shared` says that this site publishes the consumer too. Otherwise no site can take its position.
-pub fn compare(local: Site, source: Site, is_shared: bool) -> Relation {
-    let follows_if = |condition| if condition { Relation::Follows } else { Relation::Diverged };
-    let leads_if = |condition| if condition { Relation::Leads } else { Relation::Diverged };
+pub fn compare(local: ConsumerAtSite, source: ConsumerAtSite, is_shared: bool) -> SiteRelation {
+    let follows_if = |condition| if condition { SiteRelation::Follows } else { SiteRelation::Diverged };
+    let leads_if = |condition| if condition { SiteRelation::Leads } else { SiteRelation::Diverged };
     match (local.role, source.role) {
-        (Role::Active, Role::Active) => Relation::BothActive,
+        (Role::Active, Role::Active) => SiteRelation::BothActive,
         (Role::Copy, _) => follows_if(source.role != Role::Copy && !source.is_drill()),
-        (_, Role::Copy) if local.is_drill() && source.term.is_some() => Relation::Diverged,
+        (_, Role::Copy) if local.is_drill() && source.term.is_some() => SiteRelation::Diverged,
         (_, Role::Copy) => leads_if(local.role == Role::Active || local.number() >= source.number()),
         (Role::Demoted, Role::Active) => follows_if(!is_shared || source.succeeds(local)),
-        (Role::Demoted, Role::Demoted) if source.succeeds(local) => Relation::Follows,
+        (Role::Demoted, Role::Demoted) if source.succeeds(local) => SiteRelation::Follows,
         (_, Role::Demoted) => leads_if(local.succeeds(source)),
     }
 }
@@ -123,19 +121,21 @@ pub fn compare(local: Site, source: Site, is_shared: bool) -> Relation {
 #[cfg(test)]
 pub(super) mod tests {
     use super::PromotionKind::{Drill, Forced, Planned, Unfenced};
-    use super::Relation::{Diverged, Follows, Leads};
     use super::Role::{Active, Copy, Demoted};
+    use super::SiteRelation::{Diverged, Follows, Leads};
     use super::*;
 
-    pub fn site(role: Role, number: u64, promotion: Option<PromotionKind>) -> Site {
-        Site { role, term: Some(Term { number, promotion }), is_unused: false }
+    pub fn site(role: Role, number: u64, promotion: Option<PromotionKind>) -> ConsumerAtSite {
+        ConsumerAtSite { role, term: Some(Term { number, promotion }), is_unused: false }
     }
 
-    fn all() -> Vec<Site> {
+    fn all() -> Vec<ConsumerAtSite> {
         let mut sites = Vec::new();
         for role in [Active, Demoted] {
             for (number, promotion) in [(0, None), (1, None), (1, Some(Planned)), (1, Some(Drill)), (2, Some(Forced))] {
-                sites.extend([false, true].map(|is_unused| Site { is_unused, ..site(role, number, promotion) }));
+                sites.extend(
+                    [false, true].map(|is_unused| ConsumerAtSite { is_unused, ..site(role, number, promotion) }),
+                );
             }
         }
         sites.extend([0, 1].map(|number| site(Copy, number, None)));
@@ -156,7 +156,7 @@ pub(super) mod tests {
     #[test]
     fn a_demoted_site_follows_only_a_successor() {
         let demoted = site(Demoted, 0, None);
-        let unused = Site { is_unused: true, ..site(Active, 0, None) };
+        let unused = ConsumerAtSite { is_unused: true, ..site(Active, 0, None) };
         for (source, expected) in [
             (site(Active, 1, Some(Planned)), Follows),
             (site(Active, 1, Some(Forced)), Follows),
@@ -166,8 +166,8 @@ pub(super) mod tests {
             (site(Active, 1, Some(Drill)), Diverged),
             (site(Active, 0, None), Diverged),
             (unused, Diverged),
-            (Site { term: None, ..unused }, Diverged),
-            (Site { term: None, ..site(Active, 0, None) }, Follows),
+            (ConsumerAtSite { term: None, ..unused }, Diverged),
+            (ConsumerAtSite { term: None, ..site(Active, 0, None) }, Follows),
             (site(Copy, 0, None), Leads),
         ] {
             assert_eq!(compare(demoted, source, true), expected, "{source:?}");
@@ -176,7 +176,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_drill_and_an_unused_consumer_yield_to_the_active_site() {
-        for local in [site(Demoted, 1, Some(Drill)), Site { is_unused: true, ..site(Demoted, 0, None) }] {
+        for local in [site(Demoted, 1, Some(Drill)), ConsumerAtSite { is_unused: true, ..site(Demoted, 0, None) }] {
             assert_eq!(compare(local, site(Active, 0, None), true), Follows);
         }
     }

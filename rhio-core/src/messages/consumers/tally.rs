@@ -3,13 +3,12 @@
 //! A planned promotion runs this before it activates the consumer. A *drill* is an earlier failover test, in which this site
 //! consumed messages while the source stayed active.
 
-use super::cursor::{Location, Visitor, is_selected};
+use super::cursor::{DestinationVisitor, Location, is_selected};
 use crate::subject::Filter;
 
 /// One consumer's scan from its position to the end of the destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// rename: BacklogScan
-pub struct Tally {
+pub struct BacklogScan {
     /// The local sequence up to which this site has acknowledged the messages that the source lacks.
     pub base: u64,
     /// Messages of the source's backlog that it would deliver.
@@ -33,7 +32,7 @@ pub struct Tally {
     is_unknown: bool,
 }
 
-impl Tally {
+impl BacklogScan {
     /// Counts from local sequence `position`, for a source whose backlog lies above `floor` and up to `through`.
     pub fn new(filters: Vec<Filter>, floor: u64, position: u64, through: u64) -> Self {
         Self { filters, floor, through, position, start: position, ..Self::default() }
@@ -58,7 +57,7 @@ impl Tally {
     }
 }
 
-impl Visitor for Tally {
+impl DestinationVisitor for BacklogScan {
     fn start(&self) -> u64 {
         self.start
     }

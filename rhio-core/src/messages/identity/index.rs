@@ -17,8 +17,7 @@ const MAX_ENTRIES: usize = 1 << 18;
 
 /// A message of the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: IndexedMessage
-pub struct Entry {
+pub struct IndexedMessage {
     /// Its sequence in the destination.
     pub local: LocalSeq,
     /// The caller's index of its origin.
@@ -26,10 +25,9 @@ pub struct Entry {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: IndexLookup
-pub enum Lookup {
+pub enum IndexLookup {
     /// This message has the position.
-    Found(Entry),
+    Found(IndexedMessage),
     /// No message has it.
     Absent,
     /// [Insert](DestinationIndex::insert) the messages from the first to the last of these sequences, then look up again.
@@ -48,32 +46,30 @@ struct Block {
 }
 
 #[derive(Debug)]
-// rename: DestinationIndex
-pub struct Index {
+pub struct DestinationIndex {
     blocks: Vec<Block>,
     block_len: usize,
     max_entries: usize,
-    entries: BTreeMap<(u64, SourceSeq), Entry>,
+    entries: BTreeMap<(u64, SourceSeq), IndexedMessage>,
     /// The timestamp of the last lookup.
     time: u64,
     /// No block needs loading for lookups before this timestamp.
     loaded_until: u64,
 }
 
-impl Default for Index {
+impl Default for DestinationIndex {
     fn default() -> Self {
         Self::with_limits(BLOCK_LEN, MAX_ENTRIES)
     }
 }
 
-impl Index {
+impl DestinationIndex {
     fn with_limits(block_len: usize, max_entries: usize) -> Self {
         Self { blocks: Vec::new(), block_len, max_entries, entries: BTreeMap::new(), time: 0, loaded_until: 0 }
     }
 
     /// Adds the next message of the first scan to the zone map.
-    // rename: add_to_zone_map
-    pub fn survey(&mut self, local: LocalSeq, Position { time, .. }: Position) {
+    pub fn add_to_zone_map(&mut self, local: LocalSeq, Position { time, .. }: Position) {
         let one = Block { first: local, last: local, len: 1, oldest: time, newest: time, unloaded: Some(time) };
         match self.blocks.last_mut().filter(|block| block.len < self.block_len) {
             Some(block) => *block = block.merge(one),
@@ -99,7 +95,7 @@ impl Index {
     }
 
     /// Looks for the message with this source position.
-    pub fn lookup(&mut self, position: Position) -> Lookup {
+    pub fn lookup(&mut self, position: Position) -> IndexLookup {
         let time = position.time;
         if time < self.time {
             // The source's clock went back, to entries that may have been dropped.
@@ -114,16 +110,16 @@ impl Index {
             let is_due = |block: &&mut Block| block.newest >= time && block.unloaded.is_some_and(|from| from <= time);
             if let Some(block) = self.blocks.iter_mut().find(is_due) {
                 block.unloaded = None;
-                return Lookup::Load(block.first, block.last);
+                return IndexLookup::Load(block.first, block.last);
             }
             let ahead = self.blocks.iter().filter(|block| block.newest >= time);
             self.loaded_until = ahead.filter_map(|block| block.unloaded).min().unwrap_or(u64::MAX);
         }
-        self.entries.get(&(time, position.seq)).map_or(Lookup::Absent, |entry| Lookup::Found(*entry))
+        self.entries.get(&(time, position.seq)).map_or(IndexLookup::Absent, |entry| IndexLookup::Found(*entry))
     }
 
     /// Adds a message of a block that [`IndexLookup::Load`] asked for. Of two with one position, the earlier one stays.
-    pub fn insert(&mut self, position: Position, entry: Entry) {
+    pub fn insert(&mut self, position: Position, entry: IndexedMessage) {
         if position.time < self.time {
             return;
         }
@@ -158,18 +154,22 @@ mod tests {
     use super::*;
 
     /// Looks up `wanted` in a destination whose messages have these timestamps. Returns the hits and the messages loaded.
-    fn search(mut index: Index, times: &[u64], wanted: impl IntoIterator<Item = u64>) -> (Vec<Option<u64>>, usize) {
+    fn search(
+        mut index: DestinationIndex,
+        times: &[u64],
+        wanted: impl IntoIterator<Item = u64>,
+    ) -> (Vec<Option<u64>>, usize) {
         let position = |time| Position { seq: SourceSeq(7), time };
         let messages = || (1..).map(LocalSeq).zip(times.iter().copied().map(position));
-        messages().for_each(|(local, position)| index.survey(local, position));
+        messages().for_each(|(local, position)| index.add_to_zone_map(local, position));
         let mut loaded = 0;
         let mut find = |time| loop {
             match index.lookup(position(time)) {
-                Lookup::Found(entry) => break Some(entry.local.0),
-                Lookup::Absent => break None,
-                Lookup::Load(first, last) => {
+                IndexLookup::Found(entry) => break Some(entry.local.0),
+                IndexLookup::Absent => break None,
+                IndexLookup::Load(first, last) => {
                     for (local, position) in messages().take(last.0 as usize).skip(first.0 as usize - 1) {
-                        index.insert(position, Entry { local, origin: 0 });
+                        index.insert(position, IndexedMessage { local, origin: 0 });
                         loaded += 1;
                     }
                     assert!(index.entries.len() <= index.max_entries);
@@ -187,20 +187,20 @@ mod tests {
     #[test]
     fn an_ordered_destination_is_loaded_once() {
         let times: Vec<u64> = (1..=500).map(|n| n * 2).collect();
-        assert_eq!(search(Index::with_limits(16, 32), &times, 0..1100), (expected(&times, 0..1100), 500));
+        assert_eq!(search(DestinationIndex::with_limits(16, 32), &times, 0..1100), (expected(&times, 0..1100), 500));
     }
 
     #[test]
     fn any_order_is_found_within_the_memory_limit() {
         let times: Vec<u64> = (0..500).map(|n| n * 389 % 1009).collect();
         let wanted = || (0..1100).chain(300..400).chain([5, 900, 5]);
-        assert_eq!(search(Index::with_limits(16, 32), &times, wanted()).0, expected(&times, wanted()));
+        assert_eq!(search(DestinationIndex::with_limits(16, 32), &times, wanted()).0, expected(&times, wanted()));
     }
 
     #[test]
     fn merged_blocks_lose_nothing() {
         let times: Vec<u64> = (1..=3 * MAX_BLOCKS as u64).collect();
         let wanted = || (0..13_000).step_by(97);
-        assert_eq!(search(Index::with_limits(1, 32), &times, wanted()).0, expected(&times, wanted()));
+        assert_eq!(search(DestinationIndex::with_limits(1, 32), &times, wanted()).0, expected(&times, wanted()));
     }
 }

@@ -14,8 +14,7 @@ const CONCLUSIVE_RUN: usize = 4;
 
 /// Who wrote a twin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: TwinWriter
-pub enum Writer {
+pub enum TwinWriter {
     /// An application, a restore or a mirror.
     Local,
     /// The same author, or one that the stream is no longer subscribed to.
@@ -36,8 +35,7 @@ pub struct Candidate<T> {
 
 /// Collects the last twins while a log is read in order.
 #[derive(Debug)]
-// rename: TwinPrefix
-pub struct Prefix<T> {
+pub struct TwinPrefix<T> {
     /// Records before this timestamp predate their own stream, so their author has copied them.
     inherited_before: u64,
     candidates: BTreeMap<usize, VecDeque<Candidate<T>>>,
@@ -46,27 +44,27 @@ pub struct Prefix<T> {
     has_gap: bool,
 }
 
-impl<T> Prefix<T> {
+impl<T> TwinPrefix<T> {
     /// Starts at the first record that the subscriber lacks, in a log whose stream was created at `created`.
     pub fn new(created: u64) -> Self {
         Self { inherited_before: created, candidates: BTreeMap::new(), run: 0, has_gap: false }
     }
 
     /// Whether a twin vouches for this record alone. Its digest must then be verified before [`TwinPrefix::twin`].
-    pub fn is_exact(&self, record: &ManifestEntry, writer: Writer) -> bool {
-        writer == Writer::Rival && record.position.time >= self.inherited_before
+    pub fn is_exact(&self, record: &ManifestEntry, writer: TwinWriter) -> bool {
+        writer == TwinWriter::Rival && record.position.time >= self.inherited_before
     }
 
     /// Whether a twin from this writer can become the watermark.
-    pub fn accepts(&self, record: &ManifestEntry, writer: Writer) -> bool {
+    pub fn accepts(&self, record: &ManifestEntry, writer: TwinWriter) -> bool {
         !(self.has_gap && self.is_exact(record, writer))
     }
 
     /// The next record has an [accepted](TwinPrefix::accepts) twin from the origin with this number.
-    pub fn twin(&mut self, record: ManifestEntry, origin: usize, writer: Writer, twin: T) {
+    pub fn twin(&mut self, record: ManifestEntry, origin: usize, writer: TwinWriter, twin: T) {
         self.run += 1;
         // A mirror drops some headers, so a local copy can have another digest.
-        let is_conclusive = writer == Writer::Local && self.run >= CONCLUSIVE_RUN;
+        let is_conclusive = writer == TwinWriter::Local && self.run >= CONCLUSIVE_RUN;
         let needs_verification = !is_conclusive && !self.is_exact(&record, writer);
         let candidates = self.candidates.entry(origin).or_default();
         if candidates.len() == CANDIDATES {
@@ -98,8 +96,8 @@ mod tests {
     use crate::log::record::Position;
 
     /// The watermark when the records with these sequences, of 1 to 10, have twins; and whether it needs verification.
-    fn watermark(created: u64, writer: Writer, twins: &[u64]) -> Option<(u64, bool)> {
-        let mut prefix = Prefix::new(created);
+    fn watermark(created: u64, writer: TwinWriter, twins: &[u64]) -> Option<(u64, bool)> {
+        let mut prefix = TwinPrefix::new(created);
         for seq in 1..=10 {
             let position = Position { seq: SourceSeq(seq), time: 100 + seq };
             let record = ManifestEntry { position, digest: Digest::from_bytes([0; 32]) };
@@ -115,24 +113,24 @@ mod tests {
 
     #[test]
     fn the_last_twin_covers_what_the_destination_has_dropped() {
-        assert_eq!(watermark(0, Writer::Predecessor, &[5, 7]), Some((7, true)));
-        assert_eq!(watermark(0, Writer::Predecessor, &[]), None);
+        assert_eq!(watermark(0, TwinWriter::Predecessor, &[5, 7]), Some((7, true)));
+        assert_eq!(watermark(0, TwinWriter::Predecessor, &[]), None);
     }
 
     #[test]
     fn a_rival_cannot_hide_records_that_it_has_not_delivered() {
-        assert_eq!(watermark(0, Writer::Rival, &[9]), None);
-        assert_eq!(watermark(0, Writer::Rival, &[1, 2, 9]), Some((2, false)));
+        assert_eq!(watermark(0, TwinWriter::Rival, &[9]), None);
+        assert_eq!(watermark(0, TwinWriter::Rival, &[1, 2, 9]), Some((2, false)));
     }
 
     #[test]
     fn a_rival_covers_records_that_the_author_has_copied() {
-        assert_eq!(watermark(108, Writer::Rival, &[5, 7, 9]), Some((7, true)));
+        assert_eq!(watermark(108, TwinWriter::Rival, &[5, 7, 9]), Some((7, true)));
     }
 
     #[test]
     fn only_a_run_of_local_twins_counts_without_a_digest() {
-        assert_eq!(watermark(0, Writer::Local, &[1, 2, 3]), Some((3, true)));
-        assert_eq!(watermark(0, Writer::Local, &[1, 2, 3, 4]), Some((4, false)));
+        assert_eq!(watermark(0, TwinWriter::Local, &[1, 2, 3]), Some((3, true)));
+        assert_eq!(watermark(0, TwinWriter::Local, &[1, 2, 3, 4]), Some((4, false)));
     }
 }

@@ -5,8 +5,7 @@ use crate::log::record::Position;
 
 /// Whether a log lists a message of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: ListedInLog
-pub enum Listing {
+pub enum ListedInLog {
     /// An operation lists the message, with the same sequence and timestamp.
     Listed,
     /// The log has the operations for that sequence, and they do not list it.
@@ -28,7 +27,7 @@ pub struct SourceEvidence {
     pub first: SourceSeq,
     pub last: SourceSeq,
     /// The listings of sampled messages that [precede](precedes) the log's tail.
-    pub samples: Vec<Listing>,
+    pub samples: Vec<ListedInLog>,
     /// The stream holds messages that this node once published and a subscriber stored, so it is a copy of a destination.
     pub has_returned: bool,
 }
@@ -50,10 +49,10 @@ pub fn fits_before(message: Position, next: Position, stream_id: u64) -> bool {
 impl SourceEvidence {
     /// Whether the stream is the log's stream, or an older or newer copy of it.
     pub fn is_same_stream(&self) -> bool {
-        if self.samples.contains(&Listing::Listed) {
+        if self.samples.contains(&ListedInLog::Listed) {
             return true;
         }
-        if self.has_returned || self.samples.contains(&Listing::Unlisted) {
+        if self.has_returned || self.samples.contains(&ListedInLog::Unlisted) {
             return false;
         }
         // A re-created stream has no message from before the tail. If it has moved past the tail, no sequence is reused.
@@ -66,7 +65,7 @@ impl SourceEvidence {
 mod tests {
     use super::*;
 
-    fn evidence(first: u64, last: u64, samples: &[Listing]) -> SourceEvidence {
+    fn evidence(first: u64, last: u64, samples: &[ListedInLog]) -> SourceEvidence {
         let tail = Position { seq: SourceSeq(100), time: 1000 };
         let (first, last, samples) = (SourceSeq(first), SourceSeq(last), samples.to_vec());
         SourceEvidence { tail, is_latest: true, first, last, samples, has_returned: false }
@@ -74,7 +73,7 @@ mod tests {
 
     #[test]
     fn one_listed_message_identifies_the_stream() {
-        let restored = evidence(1, 60, &[Listing::Unlisted, Listing::Listed]);
+        let restored = evidence(1, 60, &[ListedInLog::Unlisted, ListedInLog::Listed]);
         assert!(restored.is_same_stream());
         assert!(SourceEvidence { has_returned: true, ..restored }.is_same_stream());
     }
@@ -88,20 +87,20 @@ mod tests {
 
     #[test]
     fn a_backup_of_another_stream_is_new() {
-        assert!(!evidence(1, 100, &[Listing::Pruned, Listing::Unlisted]).is_same_stream());
+        assert!(!evidence(1, 100, &[ListedInLog::Pruned, ListedInLog::Unlisted]).is_same_stream());
     }
 
     #[test]
     fn old_messages_identify_the_stream_when_the_log_is_pruned() {
-        let restored = evidence(1, 60, &[Listing::Pruned]);
+        let restored = evidence(1, 60, &[ListedInLog::Pruned]);
         assert!(restored.is_same_stream());
         assert!(!SourceEvidence { has_returned: true, ..restored }.is_same_stream());
     }
 
     #[test]
     fn a_replaced_value_identifies_the_stream_if_it_fits_into_the_log() {
-        assert!(evidence(1, 1, &[Listing::Replaced]).is_same_stream());
-        assert!(!evidence(1, 2, &[Listing::Replaced, Listing::Unlisted]).is_same_stream());
+        assert!(evidence(1, 1, &[ListedInLog::Replaced]).is_same_stream());
+        assert!(!evidence(1, 2, &[ListedInLog::Replaced, ListedInLog::Unlisted]).is_same_stream());
         let at = |seq, time| Position { seq: SourceSeq(seq), time };
         assert!(fits_before(at(1, 10), at(9, 90), 5));
         assert!(fits_before(at(1, 10), at(9, 90), 100));

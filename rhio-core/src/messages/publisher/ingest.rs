@@ -8,13 +8,13 @@ use crate::log::manifest::Manifest;
 use crate::log::record::{Position, SourceRecord};
 use crate::messages::headers::Stamp;
 use crate::messages::publisher::signer::{LossCheckpoint, SignedBatch, Signer};
-use crate::messages::queue::lookup::{LogRange, Lookup};
-use crate::messages::queue::{Ledger, LogOffset};
+use crate::messages::queue::lookup::{LogRange, RedeliveryLookup};
+use crate::messages::queue::{AckLedger, LogOffset};
 use crate::messages::signed::Signatures;
 use crate::wire::LogState;
-use admission::{Content, Rejection};
+use admission::{MessageClass, Rejection};
 use losses::{LossHistory, PossibleLosses};
-use recovery::{Bounds, Recovery};
+use recovery::{RecoveryCause, SourceBounds};
 
 pub mod admission;
 pub mod gaps;
@@ -27,8 +27,7 @@ const ATTRIBUTION_TTL_MS: u64 = 100;
 
 /// The source stream and its reader when signing starts.
 #[derive(Clone, Copy, Debug)]
-// rename: SourceAtStart
-pub struct Source {
+pub struct SourceAtStart {
     /// The stream's `Created` time, in nanoseconds since the Unix epoch.
     pub created: u64,
     /// The sequence number of its very first message.
@@ -59,8 +58,7 @@ enum Attribution {
 
 /// Messages that left the stream before they were signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: UnsignedLoss
-pub struct Gap {
+pub struct UnsignedLoss {
     /// How many were not counted before.
     pub count: u64,
     /// They left before the stream's first log began, so they are no loss.
@@ -72,8 +70,8 @@ pub struct Ingest<A> {
     /// Batches and signs what is admitted.
     pub signer: Signer,
     /// Stays empty for a stream that is no queue.
-    pub ledger: Ledger<A>,
-    source: Source,
+    pub ledger: AckLedger<A>,
+    source: SourceAtStart,
     closed: Vec<LogRange>,
     stamp: Stamp,
     attribution: Attribution,
@@ -85,9 +83,9 @@ impl<A> Ingest<A> {
     /// Continues the signer's log, which follows the `closed` ones.
     pub fn new(
         mut sealer: Signer,
-        ledger: Ledger<A>,
+        ledger: AckLedger<A>,
         closed: &[LogState],
-        source: Source,
+        source: SourceAtStart,
         history: LossHistory,
     ) -> Self {
         let possible =
@@ -109,9 +107,9 @@ impl<A> Ingest<A> {
 
     /// Records a message. Returns whether this process reads it for the first time, so that a rejection is to be reported.
     /// Fails when the stream has to be identified again.
-    pub fn arrived(&mut self, position: Position) -> Result<bool, Recovery> {
+    pub fn arrived(&mut self, position: Position) -> Result<bool, RecoveryCause> {
         if std::mem::take(&mut self.source.is_empty) && position.time < self.source.created {
-            return Err(Recovery::MirrorFilling);
+            return Err(RecoveryCause::MirrorFilling);
         }
         self.possible.read(position.seq);
         Ok(self.history.read(position))
@@ -127,7 +125,7 @@ impl<A> Ingest<A> {
     }
 
     /// Records whether gaps are losses.
-    pub fn attribute(&mut self, bounds: &Bounds, now: u64) {
+    pub fn attribute(&mut self, bounds: &SourceBounds, now: u64) {
         let is_confirmed = bounds.gaps_are_losses && !self.is_mixed();
         self.attribution = if is_confirmed { Attribution::Confirmed(now) } else { Attribution::Mixed };
     }
@@ -137,7 +135,7 @@ impl<A> Ingest<A> {
     }
 
     /// Records that `count` messages are missing before `next`, whose time is 0 if no message is there yet. Returns what to report.
-    pub fn gap(&mut self, next: Position, count: u64) -> Option<Gap> {
+    pub fn gap(&mut self, next: Position, count: u64) -> Option<UnsignedLoss> {
         if count == 0 || self.is_mixed() || !self.signer.gone_before(next, count) {
             return None;
         }
@@ -146,14 +144,14 @@ impl<A> Ingest<A> {
         let has_read_nothing = epoch >= self.source.process_started && is_untouched;
         let predates_log = (1..epoch.saturating_mul(1_000_000)).contains(&next.time);
         let is_history = self.closed.is_empty() && (has_read_nothing || predates_log);
-        Some(Gap { count: self.history.count(next.seq, count), is_history })
+        Some(UnsignedLoss { count: self.history.count(next.seq, count), is_history })
     }
 
     /// Queues a message for signing, or passes over it. Returns a rejection unless the message is a redelivery.
     pub fn admit(
         &mut self,
         position: Position,
-        content: Content,
+        content: MessageClass,
         ack: Option<A>,
         signatures: Signatures,
         now: u64,
@@ -190,22 +188,22 @@ impl<A> Ingest<A> {
     }
 
     /// The lookup for messages that were delivered after the logs had reached them, if there are any.
-    pub fn lookup(&self) -> Option<Lookup> {
+    pub fn lookup(&self) -> Option<RedeliveryLookup> {
         let tail = self.signer.durable();
         let messages: Vec<_> = self.ledger.unsigned(tail.through.seq.max(self.source.after)).collect();
         (!messages.is_empty()).then(|| {
             let live = tail.head.map(|_| LogRange::new(self.signer.descriptor(), tail.through));
-            Lookup { messages, logs: self.closed.iter().copied().chain(live).collect() }
+            RedeliveryLookup { messages, logs: self.closed.iter().copied().chain(live).collect() }
         })
     }
 
     /// Takes a periodic poll, made at `unix_nanos`. Returns how many more messages may be lost. `has_backlog`: the reader has
     /// messages pending.
-    pub fn polled(&mut self, bounds: &Bounds, has_backlog: bool, unix_nanos: u64) -> u64 {
+    pub fn polled(&mut self, bounds: &SourceBounds, has_backlog: bool, unix_nanos: u64) -> u64 {
         self.ledger.truncate(bounds.first);
         let is_counted = bounds.gaps_are_losses && !self.is_mixed() && self.source.counts_gaps;
         // Where rhio writes, it also deletes messages that are out of order.
-        let bounds = Bounds { holes: if self.is_mixed() { 0 } else { bounds.holes }, ..*bounds };
+        let bounds = SourceBounds { holes: if self.is_mixed() { 0 } else { bounds.holes }, ..*bounds };
         let is_idle = self.signer.is_idle() && !has_backlog;
         let (count, new) = self.possible.poll(&mut self.history, &bounds, is_idle, is_counted, unix_nanos);
         self.signer.record_possible_losses(count);
@@ -213,7 +211,7 @@ impl<A> Ingest<A> {
     }
 
     /// Whether a gap before the stream's first message counts now. No later message may come to reveal it.
-    pub fn counts_head_gap(&self, bounds: &Bounds) -> bool {
+    pub fn counts_head_gap(&self, bounds: &SourceBounds) -> bool {
         bounds.gaps_are_losses && !self.is_mixed() && self.signer.is_idle()
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::LogOffset;
-use super::sent::{Sent, Subjects};
+use super::sent::{Sent, SubscribedSubjects};
 use crate::id::PublicKey;
 use crate::log::record::Position;
 use crate::messages::identity::source::precedes;
@@ -12,11 +12,10 @@ use crate::messages::identity::source::precedes;
 const MAX_COMMITS: usize = 256;
 
 #[derive(Clone, Debug)]
-// rename: SubscriberAck
-pub struct Acknowledged {
+pub struct SubscriberAck {
     pub peer: PublicKey,
     /// What the subscription writes.
-    pub subjects: Subjects,
+    pub subjects: SubscribedSubjects,
     /// It has committed everything up to here.
     pub offset: LogOffset,
     /// It reports that it has skipped messages up to here, so a payload that it was sent may never have been stored.
@@ -29,11 +28,10 @@ pub struct Acknowledged {
 
 /// The latest acknowledgement of each subscription.
 #[derive(Clone, Debug, Default)]
-// rename: SubscriberAcks
-pub struct Committed(Vec<Acknowledged>);
+pub struct SubscriberAcks(Vec<SubscriberAck>);
 
-impl Committed {
-    pub fn record(&mut self, new: Acknowledged) {
+impl SubscriberAcks {
+    pub fn record(&mut self, new: SubscriberAck) {
         self.0.retain(|old| old.peer != new.peer || old.subjects != new.subjects || old.offset > new.offset);
         self.0.drain(..(self.0.len() + 1).saturating_sub(MAX_COMMITS));
         self.0.push(new);
@@ -44,7 +42,7 @@ impl Committed {
     }
 
     /// The subscriptions of this subject that are past the operation at `offset`.
-    pub(super) fn past(&self, offset: LogOffset, subject: &[u8]) -> impl Iterator<Item = &Acknowledged> {
+    pub(super) fn past(&self, offset: LogOffset, subject: &[u8]) -> impl Iterator<Item = &SubscriberAck> {
         self.0.iter().filter(move |commit| offset <= commit.offset && commit.subjects.matches(subject))
     }
 

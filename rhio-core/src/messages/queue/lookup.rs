@@ -27,8 +27,7 @@ impl LogRange {
 }
 
 /// The reads that a lookup needs. A log that ends before its range does is an error.
-// rename: LookupReads
-pub trait Evidence {
+pub trait LookupReads {
     type Error;
     /// A position in a log.
     type Cursor;
@@ -47,16 +46,15 @@ pub trait Evidence {
 }
 
 #[derive(Debug)]
-// rename: RedeliveryLookup
-pub struct Lookup {
+pub struct RedeliveryLookup {
     pub messages: Vec<Position>,
     /// The logs that may list them, ordered by epoch.
     pub logs: Vec<LogRange>,
 }
 
-impl Lookup {
+impl RedeliveryLookup {
     /// Finds the outcome of each message.
-    pub async fn run<E: Evidence>(self, evidence: E) -> Result<Vec<(Position, Outcome)>, E::Error> {
+    pub async fn run<E: LookupReads>(self, evidence: E) -> Result<Vec<(Position, Outcome)>, E::Error> {
         let drained = evidence.drained().await?;
         let is_restored = |message: &Position| drained.contains(*message);
         let (restored, mut missing): (BTreeSet<_>, BTreeSet<_>) = self.messages.into_iter().partition(is_restored);
@@ -77,7 +75,7 @@ impl Lookup {
     }
 }
 
-async fn find_in<E: Evidence>(
+async fn find_in<E: LookupReads>(
     evidence: &E,
     log: LogRange,
     messages: Vec<Position>,

@@ -17,8 +17,7 @@ pub trait Sequenced {
 
 /// The numbers of one delivery.
 #[derive(Clone, Copy, Debug)]
-// rename: DeliveryNumbers
-pub struct Numbered {
+pub struct DeliveryNumbers {
     /// The message's sequence number in the stream.
     pub seq: u64,
     /// The delivery's sequence number at the consumer.
@@ -79,9 +78,9 @@ impl<M: Sequenced, A> Sequencer<M, A> {
     }
 
     /// Takes a delivery. `message` is `None` when it came without its payload; it is then read from the stream.
-    pub fn delivered(&mut self, numbers: Numbered, message: Option<M>, ack: Option<A>) {
+    pub fn delivered(&mut self, numbers: DeliveryNumbers, message: Option<M>, ack: Option<A>) {
         let next = self.order.delivered(numbers);
-        let Numbered { seq, is_first, .. } = numbers;
+        let DeliveryNumbers { seq, is_first, .. } = numbers;
         match message.filter(|_| next == seq) {
             Some(message) => {
                 self.order.passed_on(seq, is_first);
@@ -136,7 +135,7 @@ impl DeliveryOrder {
 
     /// Records a delivery. Returns the sequence number from which the stream must be read before it; that is the message's own
     /// when nothing can be missing.
-    fn delivered(&mut self, message: Numbered) -> u64 {
+    fn delivered(&mut self, message: DeliveryNumbers) -> u64 {
         if message.delivery != self.last_delivery + 1 {
             (self.in_sync, self.missed) = (false, true);
         }
@@ -184,7 +183,7 @@ mod tests {
                 let index = if is_first { sent } else { random.usize(..sent) };
                 sent += usize::from(is_first);
                 let Some(&seq) = stream.get(index).filter(|_| random.u8(..4) > 0) else { continue };
-                let from = order.delivered(Numbered { seq, delivery, is_first });
+                let from = order.delivered(DeliveryNumbers { seq, delivery, is_first });
                 // A lagging stream leader may not show the end of the range yet.
                 let end = if from < seq && random.u8(..8) == 0 { random.u64(from..seq) } else { seq };
                 for &read in stream.iter().filter(|read| (from..=end).contains(read)) {
@@ -202,7 +201,7 @@ mod tests {
     fn consecutive_first_deliveries_need_no_read() {
         let mut order = DeliveryOrder::new(1, 10);
         let mut deliver = |seq, delivery, is_first| {
-            let from = order.delivered(Numbered { seq, delivery, is_first });
+            let from = order.delivered(DeliveryNumbers { seq, delivery, is_first });
             order.passed_on(seq, is_first);
             from
         };

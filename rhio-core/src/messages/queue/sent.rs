@@ -24,23 +24,21 @@ const MAX_RANGES: usize = 4096;
 
 /// What a pull asks for.
 #[derive(Clone, Debug)]
-// rename: RequestedPayloads
-pub struct Wanted {
-    pub subjects: Subjects,
+pub struct RequestedPayloads {
+    pub subjects: SubscribedSubjects,
     /// The watermarks up to which it wants no payloads.
     watermarks: Vec<Position>,
 }
 
 /// The subjects that a subscription writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: SubscribedSubjects
-pub struct Subjects {
+pub struct SubscribedSubjects {
     pub filter: Filter,
     /// What it leaves to an overlapping subscription.
     except: Vec<Filter>,
 }
 
-impl Subjects {
+impl SubscribedSubjects {
     pub(super) fn matches(&self, subject: &[u8]) -> bool {
         self.filter.matches(subject) && !self.except.iter().any(|except| except.matches(subject))
     }
@@ -51,7 +49,7 @@ impl Subjects {
     }
 }
 
-impl Wanted {
+impl RequestedPayloads {
     /// `None` for a pull that only reads operations.
     pub fn new(filter: &Filter, requested: &[Floor]) -> Option<Self> {
         let forever = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
@@ -59,18 +57,20 @@ impl Wanted {
         let except: Vec<_> = except.into_iter().map(|watermark| watermark.filter.clone()).collect();
         let watermarks = finite.into_iter().map(|watermark| watermark.through).collect();
         let has_payloads = !except.iter().any(|except| except.covers(filter));
-        has_payloads.then(|| Self { subjects: Subjects { filter: filter.clone(), except }, watermarks })
+        has_payloads.then(|| Self { subjects: SubscribedSubjects { filter: filter.clone(), except }, watermarks })
     }
 
     /// Classifies the slots of a batch. The queue holds nothing before `first`.
-    pub fn payloads(&self, operation: &Operation, selected: &[Selected], first: SourceSeq) -> Vec<Payload> {
+    pub fn payloads(&self, operation: &Operation, selected: &[Selected], first: SourceSeq) -> Vec<PayloadStatus> {
         let classify = |(position, slot): (Position, &Selected)| match slot {
-            Selected::Record(_) => Payload::Sent,
-            Selected::Gone | Selected::Dropped => Payload::Gone,
+            Selected::Record(_) => PayloadStatus::Sent,
+            Selected::Gone | Selected::Dropped => PayloadStatus::Gone,
             // Under a narrow filter, a purged message looks like one with another subject.
-            Selected::Outside if position.seq < first => Payload::Gone,
-            Selected::LeftOut if self.watermarks.iter().any(|mark| precedes(position, *mark)) => Payload::Withheld,
-            Selected::LeftOut | Selected::Outside | Selected::Proven(_) => Payload::Unwanted,
+            Selected::Outside if position.seq < first => PayloadStatus::Gone,
+            Selected::LeftOut if self.watermarks.iter().any(|mark| precedes(position, *mark)) => {
+                PayloadStatus::Withheld
+            }
+            Selected::LeftOut | Selected::Outside | Selected::Proven(_) => PayloadStatus::Unwanted,
         };
         operation.records().iter().map(|entry| entry.position).zip(selected).map(classify).collect()
     }
@@ -78,8 +78,7 @@ impl Wanted {
 
 /// What a batch carries for one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: PayloadStatus
-pub enum Payload {
+pub enum PayloadStatus {
     /// Its payload.
     Sent,
     /// Nothing, because the subscription does not write its subject.
@@ -133,7 +132,7 @@ impl Sent {
     ///
     /// Operations before it that have no record came from a replica, or from a release that keeps no records. `is_only_reader`
     /// rules out the replica, and then the subscriber was sent all that its watermarks do not cover.
-    pub fn resume(&mut self, next: OpSeq, wanted: &Wanted, is_only_reader: bool) {
+    pub fn resume(&mut self, next: OpSeq, wanted: &RequestedPayloads, is_only_reader: bool) {
         if is_only_reader && next.0 > self.next {
             self.inferred.insert(self.next..next.0);
             self.inferred.keep_highest(MAX_HISTORY_RANGES);
@@ -145,11 +144,11 @@ impl Sent {
     }
 
     /// Records a batch. The queue holds nothing before `first`.
-    pub fn add(&mut self, operation: &Operation, payloads: &[Payload], first: SourceSeq) {
+    pub fn add(&mut self, operation: &Operation, payloads: &[PayloadStatus], first: SourceSeq) {
         let messages = operation.records().iter().map(|entry| entry.position).zip(payloads);
         if operation.seq().0 < self.next {
             // The subscriber may never have stored the earlier batch, and now passes these.
-            let gone = messages.filter(|(_, payload)| **payload == Payload::Gone);
+            let gone = messages.filter(|(_, payload)| **payload == PayloadStatus::Gone);
             self.sequences = self.sequences.minus(&gone.map(|(at, _)| at.seq.0..at.seq.0 + 1).collect());
         } else {
             // A later log may list a message that this one passes over, so a range must not span it.
@@ -157,7 +156,7 @@ impl Sent {
             let mut is_open = operation.seq().0 == self.next && self.sequences.contains(self.last);
             for (Position { seq: SourceSeq(seq), time }, payload) in messages {
                 let start = if is_open && may_span { seq.min(self.last + 1) } else { seq };
-                is_open = matches!(payload, Payload::Sent | Payload::Unwanted);
+                is_open = matches!(payload, PayloadStatus::Sent | PayloadStatus::Unwanted);
                 if is_open {
                     self.sequences.insert(start..seq + 1);
                     self.times = (self.times.0.min(time), self.times.1.max(time));
@@ -183,7 +182,7 @@ impl Sent {
 
     /// Narrows a record of all that a log lists to what a pull's watermarks cover.
     #[must_use]
-    pub fn below_watermarks(self, wanted: &Wanted) -> Self {
+    pub fn below_watermarks(self, wanted: &RequestedPayloads) -> Self {
         let end = wanted.watermarks.iter().map(|mark| mark.seq.0.saturating_add(1)).max().unwrap_or_default();
         Self { sequences: self.sequences.within(0..end), ..self }
     }

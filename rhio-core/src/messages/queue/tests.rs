@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use p2panda_core::SigningKey;
 
-use super::sent::{Payload, Sent, Wanted};
+use super::sent::{PayloadStatus, RequestedPayloads, Sent};
 use super::*;
 use crate::id::LogId;
 use crate::log::body::Body;
@@ -25,10 +25,10 @@ fn key() -> SigningKey {
     SigningKey::from_bytes(&[7; 32])
 }
 
-fn wanted(filter: &str, watermark: Option<u64>) -> Wanted {
+fn wanted(filter: &str, watermark: Option<u64>) -> RequestedPayloads {
     let filter = Filter::parse(filter).unwrap();
     let floor = watermark.map(|seq| Floor { filter: filter.clone(), through: at(seq) });
-    Wanted::new(&filter, floor.as_slice()).unwrap()
+    RequestedPayloads::new(&filter, floor.as_slice()).unwrap()
 }
 
 fn nothing_sent() -> Sent {
@@ -37,7 +37,7 @@ fn nothing_sent() -> Sent {
 }
 
 /// Sends operation 0, which lists the messages from 1 on.
-fn send(mut sent: Sent, payloads: &[Payload]) -> Sent {
+fn send(mut sent: Sent, payloads: &[PayloadStatus]) -> Sent {
     let digest = CanonicalRecord::encode("q.a", b"", b"").unwrap().digest();
     let entries = (1..=payloads.len() as u64).map(|seq| ManifestEntry { position: at(seq), digest });
     let body = Body { before: Default::default(), content: Manifest::new(10, entries.collect()).unwrap().into() };
@@ -45,11 +45,11 @@ fn send(mut sent: Sent, payloads: &[Payload]) -> Sent {
     sent
 }
 
-fn acknowledged(filter: &str, offset: LogOffset, sent: Sent, skipped: u64) -> Committed {
-    let mut committed = Committed::default();
+fn acknowledged(filter: &str, offset: LogOffset, sent: Sent, skipped: u64) -> SubscriberAcks {
+    let mut committed = SubscriberAcks::default();
     let subjects = wanted(filter, None).subjects;
     let peer = key().verifying_key().into();
-    committed.record(Acknowledged {
+    committed.record(SubscriberAck {
         peer,
         subjects,
         offset,
@@ -61,11 +61,11 @@ fn acknowledged(filter: &str, offset: LogOffset, sent: Sent, skipped: u64) -> Co
 }
 
 /// The commit of a subscriber that was sent everything.
-fn committed(filter: &str, offset: LogOffset) -> Committed {
-    acknowledged(filter, offset, send(nothing_sent(), &[Payload::Sent; 9]), 0)
+fn committed(filter: &str, offset: LogOffset) -> SubscriberAcks {
+    acknowledged(filter, offset, send(nothing_sent(), &[PayloadStatus::Sent; 9]), 0)
 }
 
-fn three_signed() -> Ledger<u64> {
+fn three_signed() -> AckLedger<u64> {
     let mut ledger = ledger(&[(1, "q.a"), (2, "q.a"), (3, "q.a")]);
     ledger.signed([1, 2, 3].map(at), offset(1, 0));
     ledger
@@ -75,8 +75,8 @@ fn released(sent: Sent, skipped: u64) -> Vec<u64> {
     three_signed().release(&acknowledged("q.>", offset(1, 0), sent, skipped), 0)
 }
 
-fn ledger(messages: &[(u64, &str)]) -> Ledger<u64> {
-    let mut ledger = Ledger::new(1, SourceSeq(1), 0);
+fn ledger(messages: &[(u64, &str)]) -> AckLedger<u64> {
+    let mut ledger = AckLedger::new(1, SourceSeq(1), 0);
     messages.iter().for_each(|(seq, subject)| ledger.delivered(at(*seq), subject.as_bytes(), *seq));
     ledger
 }
@@ -111,7 +111,7 @@ fn a_release_needs_a_commit_of_that_operation_under_a_matching_filter() {
     assert_eq!(ledger.release(&committed("q.a", offset(1, 5)), 0), [1]);
     assert_eq!(ledger.release(&committed("q.a", offset(2, 0)), 0), [3]);
     assert_eq!(ledger.stall(STALL_MS - 1), None);
-    assert_eq!(ledger.stall(STALL_MS), Some(Stall { count: 1, oldest: SourceSeq(2), subject: b"q.b" }));
+    assert_eq!(ledger.stall(STALL_MS), Some(QueueStall { count: 1, oldest: SourceSeq(2), subject: b"q.b" }));
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_lookup_releases_only_signed_and_restored_messages() {
 
 #[test]
 fn a_position_releases_only_payloads_that_were_sent_and_not_skipped() {
-    use Payload::{Gone, Sent, Withheld};
+    use PayloadStatus::{Gone, Sent, Withheld};
     assert_eq!(released(nothing_sent(), 0), [0; 0]);
     assert_eq!(released(send(nothing_sent(), &[Sent, Withheld, Sent]), 0), [1, 3]);
     assert_eq!(released(send(nothing_sent(), &[Sent; 3]), 2), [3]);
@@ -166,7 +166,7 @@ fn stranded_messages_are_reported_until_they_are_confirmed_or_deleted() {
     assert_eq!(ledger.release(&committed, STALL_MS), [1, 3]);
     assert_eq!(
         ledger.poll_stranded(&committed, STALL_MS),
-        Some(Stall { count: 1, oldest: SourceSeq(2), subject: b"q.a" })
+        Some(QueueStall { count: 1, oldest: SourceSeq(2), subject: b"q.a" })
     );
     ledger.deleted(at(2));
     assert_eq!(ledger.poll_stranded(&committed, STALL_MS), None);
@@ -179,7 +179,7 @@ fn a_purged_message_does_not_count_as_drained() {
     ledger.truncate(SourceSeq(4));
     let stored = Drained::default().extended(&ledger.drained(u64::MAX)).unwrap();
     // Message 4 left while no process ran.
-    let mut restarted = Ledger::<u64>::new(1, SourceSeq(5), 0);
+    let mut restarted = AckLedger::<u64>::new(1, SourceSeq(5), 0);
     restarted.truncate(SourceSeq(6));
     let stored = stored.extended(&restarted.drained(u64::MAX)).unwrap();
     assert_eq!((1..9).filter(|seq| stored.contains(at(*seq))).collect::<Vec<_>>(), [1, 5]);

@@ -23,8 +23,7 @@ impl Usage {
 
 /// The destination when a resync starts.
 #[derive(Clone, Copy, Debug, Default)]
-// rename: DestinationUsage
-pub struct Retained {
+pub struct DestinationUsage {
     /// Against `max_msgs`.
     pub messages: Usage,
     /// Against `max_bytes`.
@@ -36,17 +35,16 @@ pub struct Retained {
 
 /// The budget of one resync.
 #[derive(Debug)]
-// rename: BackfillBudget
-pub struct Backfill {
+pub struct BackfillBudget {
     /// Older messages would have been removed by the stream's limits.
     pub not_before: u64,
     messages: u64,
     bytes: u64,
 }
 
-impl Backfill {
+impl BackfillBudget {
     /// An empty stream is refilled in order, so its limits may evict as they did the first time.
-    pub fn new(stream: Retained, now: u64) -> Self {
+    pub fn new(stream: DestinationUsage, now: u64) -> Self {
         let expired = stream.max_age.map_or(0, |age| now.saturating_sub(age).min(stream.oldest.unwrap_or(u64::MAX)));
         let evicted = stream.oldest.filter(|_| stream.messages.is_nearly_full() || stream.bytes.is_nearly_full());
         let free = |usage: Usage| if stream.messages.used == 0 { u64::MAX } else { usage.free() };
@@ -68,21 +66,25 @@ impl Backfill {
 mod tests {
     use super::*;
 
-    fn holding(used: u64) -> Retained {
-        Retained { messages: Usage { used, max: Some(100) }, oldest: (used > 0).then_some(500), ..Retained::default() }
+    fn holding(used: u64) -> DestinationUsage {
+        DestinationUsage {
+            messages: Usage { used, max: Some(100) },
+            oldest: (used > 0).then_some(500),
+            ..DestinationUsage::default()
+        }
     }
 
     #[test]
     fn messages_removed_by_limits_are_not_restored() {
-        assert_eq!(Backfill::new(holding(99), 1_000).not_before, 500);
-        assert_eq!(Backfill::new(holding(50), 1_000).not_before, 0);
-        assert_eq!(Backfill::new(Retained { max_age: Some(700), ..holding(50) }, 1_000).not_before, 300);
+        assert_eq!(BackfillBudget::new(holding(99), 1_000).not_before, 500);
+        assert_eq!(BackfillBudget::new(holding(50), 1_000).not_before, 0);
+        assert_eq!(BackfillBudget::new(DestinationUsage { max_age: Some(700), ..holding(50) }, 1_000).not_before, 300);
     }
 
     #[test]
     fn old_messages_never_evict_newer_ones() {
         let admitted = |used| {
-            let mut backfill = Backfill::new(holding(used), 1_000);
+            let mut backfill = BackfillBudget::new(holding(used), 1_000);
             (0..500).filter(|_| backfill.admit(10)).count()
         };
         assert_eq!([admitted(60), admitted(0)], [40, 500]);

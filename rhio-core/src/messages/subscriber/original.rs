@@ -46,15 +46,14 @@ pub fn fingerprint(subject: &[u8], block: &[u8], payload: &[u8]) -> u64 {
 
 /// Which source timestamps can have a copy.
 #[derive(Clone, Copy, Debug)]
-// rename: MigrationHorizon
-pub struct Horizon {
+pub struct MigrationHorizon {
     /// When the author's first log began. The original had stopped by then.
     pub migrated: u64,
     /// When the newest copy was stored.
     pub newest: u64,
 }
 
-impl Horizon {
+impl MigrationHorizon {
     /// Whether a record with this timestamp can have one.
     pub fn includes(self, time: u64) -> bool {
         let skew = if time < self.migrated { MAX_SKEW } else { 0 };
@@ -78,7 +77,7 @@ pub struct Record<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Streams {
     /// Which records can have a copy.
-    pub horizon: Horizon,
+    pub horizon: MigrationHorizon,
     pub source_created: u64,
     /// How many messages the destination has dropped from its start.
     pub dropped: u64,
@@ -120,8 +119,7 @@ impl Stored {
 
 /// Matches a log's records, in their order, against a sliding window of copies.
 #[derive(Debug)]
-// rename: LegacyCopyMatcher
-pub struct Matcher {
+pub struct LegacyCopyMatcher {
     streams: Streams,
     capacity: usize,
     /// Sorted while `median` is set.
@@ -140,7 +138,7 @@ pub struct Matcher {
     counts: Counts,
 }
 
-impl Matcher {
+impl LegacyCopyMatcher {
     /// The window holds `capacity` copies.
     pub fn new(streams: Streams, capacity: usize) -> Self {
         Self {
@@ -171,8 +169,7 @@ impl Matcher {
     }
 
     /// Whether the window takes another copy.
-    // rename: has_capacity
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.window.len() < self.capacity
     }
 
@@ -182,9 +179,8 @@ impl Matcher {
     }
 
     /// Ends a refill. Spare capacity means that no copies follow.
-    // rename: end_refill
-    pub fn seal(&mut self) {
-        self.is_complete = self.has_room();
+    pub fn end_refill(&mut self) {
+        self.is_complete = self.has_capacity();
         let middle = self.window.len() / 2;
         self.median = Some(match self.is_complete {
             true => 0,

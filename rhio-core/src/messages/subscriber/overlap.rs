@@ -57,8 +57,7 @@ impl Entry<'_> {
 
 /// The subjects that a subscription writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: SubscriptionScope
-pub struct Scope {
+pub struct SubscriptionScope {
     /// What it subscribes to.
     pub filter: Filter,
     /// The filters of the subscriptions that write a part of that in its place.
@@ -66,7 +65,7 @@ pub struct Scope {
 }
 
 /// The scope of each entry. They are one author's subscriptions into one stream, without conflicts.
-pub fn scopes(entries: &[Entry<'_>]) -> Vec<Scope> {
+pub fn scopes(entries: &[Entry<'_>]) -> Vec<SubscriptionScope> {
     let mut ranked: Vec<_> = entries.iter().enumerate().collect();
     ranked.sort_by_cached_key(|(_, entry)| entry.rank());
     let mut writers = Vec::<&Entry<'_>>::new();
@@ -78,13 +77,13 @@ pub fn scopes(entries: &[Entry<'_>]) -> Vec<Scope> {
             Some(covering) => primaries = vec![primaries.swap_remove(covering)],
             None => writers.push(entry),
         }
-        scopes.push((index, Scope { filter: entry.filter.clone(), primaries }));
+        scopes.push((index, SubscriptionScope { filter: entry.filter.clone(), primaries }));
     }
     scopes.sort_unstable_by_key(|(index, _)| *index);
     scopes.into_iter().map(|(_, scope)| scope).collect()
 }
 
-impl Scope {
+impl SubscriptionScope {
     /// Reads what [`Display`](fmt::Display) has written.
     pub fn parse(text: &str) -> Option<Self> {
         let mut filters = text.split(' ').map(|filter| Filter::parse(filter).ok());
@@ -103,8 +102,7 @@ impl Scope {
     }
 
     /// Watermarks that leave out everything that the primaries write.
-    // rename: watermarks
-    pub fn floors(&self) -> impl Iterator<Item = Floor> {
+    pub fn watermarks(&self) -> impl Iterator<Item = Floor> {
         let through = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
         self.primaries.iter().filter_map(move |of| Some(Floor { filter: of.intersection(&self.filter)?, through }))
     }
@@ -116,7 +114,7 @@ impl Scope {
 }
 
 /// The filter and then the primaries, separated by spaces. Checkpoints are named after it.
-impl fmt::Display for Scope {
+impl fmt::Display for SubscriptionScope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.filter)?;
         self.primaries.iter().try_for_each(|primary| write!(f, " {primary}"))
@@ -127,7 +125,7 @@ impl fmt::Display for Scope {
 mod tests {
     use super::*;
 
-    fn of(entries: &[(&str, Start)]) -> Vec<Scope> {
+    fn of(entries: &[(&str, Start)]) -> Vec<SubscriptionScope> {
         let filters: Vec<_> = entries.iter().map(|(filter, _)| Filter::parse(filter).unwrap()).collect();
         let subjects = &SubjectMap::default();
         let entries = filters.iter().zip(entries).map(|(filter, &(_, start))| Entry { filter, subjects, start });
@@ -136,7 +134,8 @@ mod tests {
 
     #[test]
     fn the_earlier_start_and_then_the_wider_filter_is_the_primary() {
-        let texts = |entries: &[(&str, Start)]| of(entries).iter().map(Scope::to_string).collect::<Vec<_>>();
+        let texts =
+            |entries: &[(&str, Start)]| of(entries).iter().map(SubscriptionScope::to_string).collect::<Vec<_>>();
         assert_eq!(texts(&[("a.b", Start::All), ("a.*", Start::All), ("c", Start::All)]), ["a.b a.*", "a.*", "c"]);
         assert_eq!(texts(&[("a.b", Start::All), ("a.*", Start::New)]), ["a.b", "a.* a.b"]);
         assert_eq!(texts(&[("a.*", Start::New), ("*.b", Start::New)]), ["a.* *.b", "*.b"]);
@@ -151,12 +150,13 @@ mod tests {
             let scopes = of(&entries);
             for subject in ["a", "a.a", "a.b", "b.a", "b.b", "a.a.a", "b.a.b"] {
                 let wanted: Vec<_> = scopes.iter().filter(|scope| scope.filter.matches(subject)).collect();
-                let writers = wanted.iter().filter(|scope| !scope.floors().any(|floor| floor.filter.matches(subject)));
+                let writers =
+                    wanted.iter().filter(|scope| !scope.watermarks().any(|floor| floor.filter.matches(subject)));
                 assert_eq!(writers.count(), wanted.len().min(1), "{subject} in {entries:?}");
             }
             for (index, scope) in scopes.iter().enumerate() {
                 assert!(!scopes[..index].iter().any(|other| other.shares_subjects(scope)), "{entries:?}");
-                assert_eq!(Scope::parse(&scope.to_string()).as_ref(), Some(scope));
+                assert_eq!(SubscriptionScope::parse(&scope.to_string()).as_ref(), Some(scope));
             }
         }
     }

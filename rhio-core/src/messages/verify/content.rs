@@ -48,25 +48,23 @@ fn split_size(block: &[u8]) -> Option<(Vec<u8>, u64)> {
 }
 
 /// Whether a subject is a key of a KV bucket.
-// rename: is_kv_key
-pub fn is_key(subject: &[u8]) -> bool {
+pub fn is_kv_key(subject: &[u8]) -> bool {
     subject.starts_with(b"$KV.")
 }
 
 /// Whether only a subject's last message counts: it is a key, or an object's metadata.
 pub fn is_versioned(subject: &[u8]) -> bool {
-    is_key(subject) || subject.starts_with(b"$O.") && subject.split(|byte| *byte == b'.').nth(2) == Some(b"M")
+    is_kv_key(subject) || subject.starts_with(b"$O.") && subject.split(|byte| *byte == b'.').nth(2) == Some(b"M")
 }
 
 /// Whether a server wrote the message to mark an emptied subject. Each site's server writes its own.
-// rename: is_server_marker
-pub fn is_marker(block: &[u8]) -> bool {
+pub fn is_server_marker(block: &[u8]) -> bool {
     headers::get(block, "Nats-Marker-Reason").is_some()
 }
 
 /// Whether the message deletes its key.
 pub fn is_tombstone(block: &[u8]) -> bool {
-    is_marker(block) || matches!(headers::get(block, "KV-Operation"), Some(b"DEL" | b"PURGE"))
+    is_server_marker(block) || matches!(headers::get(block, "KV-Operation"), Some(b"DEL" | b"PURGE"))
 }
 
 /// Whether the message has a TTL at its source, whether or not the destination applies it.

@@ -16,19 +16,17 @@ const GENERATION: usize = 100_000;
 /// [`MatchedSequences`] has reached its memory limit.
 #[derive(Debug, Error)]
 #[error("the destination's messages span too many sequences to compare within the memory limit")]
-// rename: TooManySequences
-pub struct TooMany;
+pub struct TooManySequences;
 
 /// A sparse bitmap of local sequences.
 #[derive(Debug, Default)]
-// rename: MatchedSequences
-pub struct Matches(BTreeMap<u64, u128>);
+pub struct MatchedSequences(BTreeMap<u64, u128>);
 
-impl Matches {
+impl MatchedSequences {
     /// Adds a sequence. Returns whether it is new, or fails at the memory limit.
-    pub fn insert(&mut self, seq: u64) -> Result<bool, TooMany> {
+    pub fn insert(&mut self, seq: u64) -> Result<bool, TooManySequences> {
         if self.0.len() > MAX_CHUNKS {
-            return Err(TooMany);
+            return Err(TooManySequences);
         }
         let chunk = self.0.entry(seq / 128).or_default();
         let bit = 1_u128 << (seq % 128);
@@ -44,13 +42,12 @@ impl Matches {
 
 /// Finds where the destination's order departs from the source's.
 #[derive(Debug, Default)]
-// rename: OrderCheck
-pub struct Order {
+pub struct OrderCheck {
     hasher: RandomState,
     last: [HashMap<u64, Position>; 2],
 }
 
-impl Order {
+impl OrderCheck {
     /// Takes the next message in local order. Returns whether the previous one of the same `writer` is later at the source. KV
     /// buckets and object stores are ordered only within a subject.
     pub fn is_late(&mut self, writer: Option<usize>, subject: &[u8], position: Position) -> bool {
@@ -73,7 +70,7 @@ mod tests {
 
     #[test]
     fn the_bitmap_holds_exactly_what_was_added() {
-        let mut matches = Matches::default();
+        let mut matches = MatchedSequences::default();
         assert_eq!([127, 128, u64::MAX, 127].map(|seq| matches.insert(seq).unwrap()), [true, true, true, false]);
         assert_eq!((0..300).filter(|seq| matches.contains(*seq)).collect::<Vec<_>>(), [127, 128]);
     }
@@ -81,7 +78,7 @@ mod tests {
     #[test]
     fn a_displaced_message_counts_once_and_keys_are_independent() {
         let late = |messages: &[(&str, u64)]| {
-            let (mut order, mut late) = (Order::default(), Vec::new());
+            let (mut order, mut late) = (OrderCheck::default(), Vec::new());
             for &(subject, seq) in messages {
                 if order.is_late(None, subject.as_bytes(), Position { seq: SourceSeq(seq), time: seq }) {
                     late.push(seq);

@@ -45,8 +45,7 @@ pub enum Query {
 
 /// A message in a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: FingerprintEntry
-pub struct Listed {
+pub struct FingerprintEntry {
     /// Where the source stores it.
     pub seq: u64,
     /// Where it is published. After a failback, this is a position in an earlier stream.
@@ -56,8 +55,7 @@ pub struct Listed {
 
 /// A message that the source holds and publishes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: PublishedMessage
-pub struct Held {
+pub struct PublishedMessage {
     /// The timestamp of its published position.
     pub time: u64,
     /// It deletes a key.
@@ -74,9 +72,9 @@ pub enum Response {
     /// The stream has another incarnation.
     Recreated,
     /// The last sequence that the page covers, and its entries.
-    Page(u64, Vec<Listed>),
+    Page(u64, Vec<FingerprintEntry>),
     /// Answers [`Query::Check`].
-    Checked(Vec<Option<Held>>),
+    Checked(Vec<Option<PublishedMessage>>),
     /// Answers [`Query::Keys`].
     Present(Vec<bool>),
 }
@@ -165,22 +163,22 @@ impl Response {
     }
 }
 
-fn put_listed(out: &mut Vec<u8>, listed: &Listed) {
+fn put_listed(out: &mut Vec<u8>, listed: &FingerprintEntry) {
     put_varint(out, listed.seq);
     put_varint(out, listed.position.seq.0);
     out.put_u64(listed.position.time);
     out.put_u64(listed.fingerprint);
 }
 
-fn read_listed(input: &mut Decoder) -> Result<Listed, DecodeError> {
-    Ok(Listed {
+fn read_listed(input: &mut Decoder) -> Result<FingerprintEntry, DecodeError> {
+    Ok(FingerprintEntry {
         seq: input.varint("sequence")?,
         position: Position { seq: SourceSeq(input.varint("position")?), time: input.u64("time")? },
         fingerprint: input.u64("fingerprint")?,
     })
 }
 
-fn put_held(out: &mut Vec<u8>, held: Option<&Held>) {
+fn put_held(out: &mut Vec<u8>, held: Option<&PublishedMessage>) {
     out.put_u8(held.is_some().into());
     if let Some(held) = held {
         out.put_u64(held.time);
@@ -189,11 +187,15 @@ fn put_held(out: &mut Vec<u8>, held: Option<&Held>) {
     }
 }
 
-fn read_held(input: &mut Decoder) -> Result<Option<Held>, DecodeError> {
+fn read_held(input: &mut Decoder) -> Result<Option<PublishedMessage>, DecodeError> {
     if !input.flag("flag")? {
         return Ok(None);
     }
-    Ok(Some(Held { time: input.u64("time")?, is_tombstone: input.flag("flag")?, subject: read_subject(input)? }))
+    Ok(Some(PublishedMessage {
+        time: input.u64("time")?,
+        is_tombstone: input.flag("flag")?,
+        subject: read_subject(input)?,
+    }))
 }
 
 fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {

@@ -36,8 +36,7 @@ pub enum Verdict {
 
 /// What a member knows about a copy before it reads its bucket.
 #[derive(Clone, Copy, Debug)]
-// rename: LocalCopyState
-pub struct Holding {
+pub struct LocalCopyState {
     /// It has replicated the requested version.
     pub is_stored: bool,
     /// A delete from an earlier configuration may still take effect.
@@ -47,10 +46,10 @@ pub struct Holding {
 impl Verdict {
     /// A member's verdict from its state. Only [`Stored`](Self::Stored) is worth verifying. A pin does not count: it is
     /// no promise to the group.
-    pub fn of(shard: &Shard, me: &PublicKey, key: &str, holding: Holding) -> Self {
+    pub fn of(shard: &Shard, me: &PublicKey, key: &str, holding: LocalCopyState) -> Self {
         match holding {
             _ if !shard.owns(me, key) => Self::NotOwner,
-            Holding { is_stored: true, is_deleting: false } => Self::Stored,
+            LocalCopyState { is_stored: true, is_deleting: false } => Self::Stored,
             _ => Self::Pending,
         }
     }
@@ -67,13 +66,12 @@ impl Verdict {
 
 /// One attempt to hand over one copy. It is never stored, so a restart asks again.
 #[derive(Clone, Debug)]
-// rename: HandoverRound
-pub struct Round {
+pub struct HandoverRound {
     generation: u64,
     verdicts: Vec<(PublicKey, Option<Verdict>)>,
 }
 
-impl Round {
+impl HandoverRound {
     /// `None` if the member keeps the copy. `generation` changes with its shard configuration and its pins.
     pub fn begin(shard: &Shard, me: &PublicKey, key: &str, is_pinned: bool, generation: u64) -> Option<Self> {
         let owners = shard.owners(key);

@@ -13,30 +13,28 @@ const MAX_KEYS: usize = 10_000;
 
 /// The large objects that have been attempted and are not up to date: the last catalog entry, and how many came before it.
 #[derive(Debug, Default)]
-// rename: ReplacementTracker
-pub struct Churn(HashMap<ObjectKey, (u64, u32)>);
+pub struct ReplacementTracker(HashMap<ObjectKey, (u64, u32)>);
 
 /// A transfer of one version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: VersionAttempt
-pub struct Attempt {
+pub struct VersionAttempt {
     size: u64,
     /// Versions that were attempted since the object was last up to date.
     replaced: u32,
 }
 
-impl Churn {
+impl ReplacementTracker {
     /// A transfer starts.
-    pub fn begin(&mut self, key: &ObjectKey, entry: u64, size: u64) -> Attempt {
+    pub fn begin(&mut self, key: &ObjectKey, entry: u64, size: u64) -> VersionAttempt {
         if size <= MAX_SMALL_OBJECT_SIZE {
-            return Attempt { size, replaced: 0 };
+            return VersionAttempt { size, replaced: 0 };
         }
         if self.0.len() >= MAX_KEYS {
             self.0.clear();
         }
         let (last, replaced) = self.0.entry(key.clone()).or_insert((entry, 0));
         *replaced = replaced.saturating_add(u32::from(std::mem::replace(last, entry) != entry));
-        Attempt { size, replaced: *replaced }
+        VersionAttempt { size, replaced: *replaced }
     }
 
     /// The latest version has arrived, or the object is deleted.
@@ -45,7 +43,7 @@ impl Churn {
     }
 }
 
-impl Attempt {
+impl VersionAttempt {
     /// Whether the transfer continues although a version of this size has replaced it. A much smaller one has a better
     /// chance.
     pub fn continues(self, new_size: u64) -> bool {
@@ -67,7 +65,7 @@ mod tests {
 
     #[test]
     fn only_repeated_replacement_lets_a_large_transfer_continue() {
-        let (mut churn, key) = (Churn::default(), ObjectKey::new("k").unwrap());
+        let (mut churn, key) = (ReplacementTracker::default(), ObjectKey::new("k").unwrap());
         let mut begin = |entry| {
             let attempt = churn.begin(&key, entry, SIZE);
             (attempt.continues(SIZE), attempt.continues(SIZE / 3), attempt.needs_single_request())

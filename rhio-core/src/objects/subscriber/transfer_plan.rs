@@ -47,7 +47,7 @@ use renames::Renames;
 use screening::Admission;
 use screening::Screening;
 #[cfg(feature = "unstable")]
-pub use screening::{Admission, Screened};
+pub use screening::{Admission, AdmissionCounts};
 use selection::Selection;
 #[cfg(feature = "unstable")]
 pub use selection::Selector;

@@ -6,8 +6,12 @@ mod precondition;
 mod recheck;
 mod side_file;
 
-pub use capabilities::{BucketCapabilities, Observations, WriteAttempts, WriteStrategy};
-pub use existing::{Check, Evidence, Existing, Origin, PutAction, Verification, is_folder_marker};
+pub use capabilities::{BucketCapabilities, WriteAttempts, WriteObservations, WriteStrategy};
+pub use existing::{
+    DestinationObject, ObjectCheck, ObjectCheckResults, ObjectOrigin, PutAction, Verification, is_folder_marker,
+};
 pub use precondition::{Enforcement, Precondition};
-pub use recheck::{Damage, Expected, KeyId, Mutation, RECHECK_WINDOW_MS, Recheck, Rechecks, Suspects};
+pub use recheck::{
+    ExpectedEntry, KeyId, LateWriteDamage, Mutation, RECHECK_WINDOW_MS, Recheck, RecheckSchedule, Suspects,
+};
 pub use side_file::SideFile;

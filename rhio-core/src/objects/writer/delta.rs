@@ -25,8 +25,7 @@ const MAX_REQUESTS: usize = 32;
 
 /// What to do with the next blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: DeltaStep
-pub enum Step {
+pub enum DeltaStep {
     /// Fetch them all.
     Fetch(Range<u64>),
     /// Read them from the copy, and fetch [what differs](requests).
@@ -42,8 +41,7 @@ pub enum Step {
 
 /// The plan for one object. Its parts share it.
 #[derive(Clone, Copy, Debug)]
-// rename: DeltaPlanner
-pub struct Planner {
+pub struct DeltaPlanner {
     /// Leading blocks of the new version for which the copy has all bytes.
     overlap: u64,
     /// Steps in a row without a match.
@@ -51,7 +49,7 @@ pub struct Planner {
     failures: u32,
 }
 
-impl Planner {
+impl DeltaPlanner {
     /// Takes sizes in bytes. `None` if there is too little to gain.
     pub fn new(old_size: u64, new_size: u64, block: u64) -> Option<Self> {
         let overlap = if new_size <= old_size { new_size.div_ceil(block) } else { old_size / block };
@@ -65,15 +63,15 @@ impl Planner {
     }
 
     /// The step for the front of a range that is not empty. Only [`DeltaStep::Fetch`] can leave a window.
-    pub fn step(&self, Range { start, end }: Range<u64>) -> Step {
+    pub fn step(&self, Range { start, end }: Range<u64>) -> DeltaStep {
         if start >= self.overlap || self.failures >= MAX_FAILURES {
-            return Step::Fetch(start..end);
+            return DeltaStep::Fetch(start..end);
         }
         let span = start..end.min(self.window(start).end).min(start + MAX_SPAN);
         match self.misses {
-            0 => Step::Compare(first_segment(span)),
-            1..=MAX_MISSES => Step::Sample { samples: samples(&span, MIN_SAMPLES), span },
-            _ => Step::Sample { samples: samples(&span, 1), span },
+            0 => DeltaStep::Compare(first_segment(span)),
+            1..=MAX_MISSES => DeltaStep::Sample { samples: samples(&span, MIN_SAMPLES), span },
+            _ => DeltaStep::Sample { samples: samples(&span, 1), span },
         }
     }
 
@@ -138,7 +136,7 @@ mod tests {
 
     /// Runs a transfer in parts, and checks that every block comes once, in order, and from the copy only if it is equal.
     fn transfer(old_size: u64, new_size: u64, part: u64, is_equal: impl Fn(u64) -> bool) -> Cost {
-        let (mut planner, mut cost) = (Planner::new(old_size, new_size, BLOCK).unwrap(), Cost::default());
+        let (mut planner, mut cost) = (DeltaPlanner::new(old_size, new_size, BLOCK).unwrap(), Cost::default());
         let (count, mut at) = (new_size.div_ceil(BLOCK), 0);
         while at < count {
             let end = (at + 1).next_multiple_of(part).min(count);
@@ -148,9 +146,9 @@ mod tests {
                 is_equal(block)
             };
             let (blocks, is_compared) = match planner.step(at..end) {
-                Step::Fetch(blocks) => (blocks, false),
-                Step::Compare(blocks) => (blocks, true),
-                Step::Sample { span, samples } => match samples.into_iter().filter(|block| read(*block)).count() {
+                DeltaStep::Fetch(blocks) => (blocks, false),
+                DeltaStep::Compare(blocks) => (blocks, true),
+                DeltaStep::Sample { span, samples } => match samples.into_iter().filter(|block| read(*block)).count() {
                     0 => (span, false),
                     _ => (first_segment(span), true),
                 },
@@ -222,10 +220,10 @@ mod tests {
 
     #[test]
     fn small_or_unreadable_copies_are_not_used() {
-        assert!(Planner::new(MIN_OVERLAP - 1, 1 << 30, BLOCK).is_none());
-        assert!(Planner::new(1 << 30, MIN_OVERLAP - 1, BLOCK).is_none());
-        let mut planner = Planner::new(1 << 30, 1 << 30, BLOCK).unwrap();
+        assert!(DeltaPlanner::new(MIN_OVERLAP - 1, 1 << 30, BLOCK).is_none());
+        assert!(DeltaPlanner::new(1 << 30, MIN_OVERLAP - 1, BLOCK).is_none());
+        let mut planner = DeltaPlanner::new(1 << 30, 1 << 30, BLOCK).unwrap();
         (0..MAX_FAILURES).for_each(|_| planner.read(false));
-        assert_eq!(planner.step(0..9000), Step::Fetch(0..9000));
+        assert_eq!(planner.step(0..9000), DeltaStep::Fetch(0..9000));
     }
 }

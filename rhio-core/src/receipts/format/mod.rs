@@ -8,5 +8,5 @@ mod proof;
 mod receipt;
 
 pub use numbers::NumberSet;
-pub use proof::{Binding, Item, MAX_CHAIN_LEN, MAX_PROOF_LEN, Proof, ProofError, Selector, Signer};
-pub use receipt::{Claim, MAX_RECEIPT_LEN, Receipt, ReceiptError, Scope};
+pub use proof::{Item, ItemSelector, MAX_CHAIN_LEN, MAX_PROOF_LEN, Proof, ProofError, ReceiptBinding, Signer};
+pub use receipt::{MAX_RECEIPT_LEN, Receipt, ReceiptClaim, ReceiptError, ReceiptScope};

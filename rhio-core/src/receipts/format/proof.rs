@@ -14,7 +14,7 @@ use crate::log::descriptor::{LogDescriptor, MAX_DESCRIPTOR_LEN};
 use crate::log::manifest::ManifestEntry;
 use crate::log::operation::{MAX_HEADER_LEN, MAX_OPERATION_LEN, Operation, OperationError};
 use crate::log::record::SubjectProof;
-use crate::receipts::format::receipt::{Claim, Excerpt, MAX_EXCERPT_LEN, Receipt, ReceiptError, Scope};
+use crate::receipts::format::receipt::{Excerpt, MAX_EXCERPT_LEN, Receipt, ReceiptClaim, ReceiptError, ReceiptScope};
 use crate::statement::{self, Signed, Statement, StatementError};
 use crate::subject::{MAX_SUBJECT_LEN, check_subject};
 
@@ -51,8 +51,7 @@ pub enum ProofError {
 
 /// Picks an item of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ItemSelector
-pub struct Selector {
+pub struct ItemSelector {
     /// The item's index in the operation.
     pub index: usize,
     /// A message's subject with the hash of its other fields, if the message is still available.
@@ -78,8 +77,7 @@ pub enum Item {
 
 /// How a receipt is tied to the item's operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-// rename: ReceiptBinding
-pub enum Binding {
+pub enum ReceiptBinding {
     /// Hashes link the receipt's head to the operation, so the signer saw exactly this item.
     Chain,
     /// Only the log and the item's number match. An author that signs two histories could have shown the signer another item.
@@ -90,8 +88,8 @@ pub enum Binding {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signer {
     pub key: PublicKey,
-    pub claim: Claim,
-    pub binding: Binding,
+    pub claim: ReceiptClaim,
+    pub binding: ReceiptBinding,
 }
 
 /// The exporter's statement. The contents are opaque here, so that they are parsed only after the signature check.
@@ -138,7 +136,7 @@ impl Published {
     fn new(
         descriptor: LogDescriptor,
         operation: Operation,
-        selector: &Selector,
+        selector: &ItemSelector,
         headers: &[Bytes],
     ) -> Result<Self, ProofError> {
         if operation.author() != descriptor.author {
@@ -176,17 +174,17 @@ impl Published {
     }
 
     /// How many operations the receipt's head is after the item's.
-    fn distance(&self, claim: &Claim) -> Option<u64> {
+    fn distance(&self, claim: &ReceiptClaim) -> Option<u64> {
         claim.head?.seq.0.checked_sub(self.operation.seq().0)
     }
 
     /// Checks that a receipt covers the item.
-    fn bind(&self, excerpt: &Excerpt) -> Result<Binding, ProofError> {
+    fn bind(&self, excerpt: &Excerpt) -> Result<ReceiptBinding, ProofError> {
         let claim = excerpt.claim();
         let in_scope = match (&claim.scope, &self.item) {
-            (Scope::Objects, Item::Object { .. }) => true,
-            (Scope::Messages(filter), Item::Message { subject: Some(subject), .. }) => filter.matches(subject),
-            (Scope::Messages(filter), Item::Message { subject: None, .. }) => {
+            (ReceiptScope::Objects, Item::Object { .. }) => true,
+            (ReceiptScope::Messages(filter), Item::Message { subject: Some(subject), .. }) => filter.matches(subject),
+            (ReceiptScope::Messages(filter), Item::Message { subject: None, .. }) => {
                 self.descriptor.filter().is_some_and(|published| filter.covers(published))
             }
             _ => false,
@@ -195,14 +193,14 @@ impl Published {
         let distance = self.distance(claim).filter(|_| same_log && in_scope && excerpt.contains(self.number()));
         let distance = distance.ok_or(ProofError::NotCovered(excerpt.signer()))?;
         match usize::try_from(distance).ok().and_then(|distance| self.hashes.get(distance)) {
-            None => Ok(Binding::Position),
-            Some(hash) if claim.head.is_some_and(|head| head.hash == *hash) => Ok(Binding::Chain),
+            None => Ok(ReceiptBinding::Position),
+            Some(hash) if claim.head.is_some_and(|head| head.hash == *hash) => Ok(ReceiptBinding::Chain),
             Some(_) => Err(ProofError::Fork(excerpt.signer())),
         }
     }
 }
 
-fn select(operation: &Operation, selector: &Selector) -> Result<Item, ProofError> {
+fn select(operation: &Operation, selector: &ItemSelector) -> Result<Item, ProofError> {
     if let Some(record) = operation.records().get(selector.index) {
         let matches = |(subject, rest): &(Bytes, SubjectProof)| {
             check_subject(subject).is_ok() && rest.digest(subject) == record.digest
@@ -226,7 +224,7 @@ fn header_of(operation: &Operation) -> Result<Bytes, DecodeError> {
     reader.bytes16(MAX_HEADER_LEN, "header")
 }
 
-fn put_selector(out: &mut BytesMut, selector: &Selector) {
+fn put_selector(out: &mut BytesMut, selector: &ItemSelector) {
     out.put_u16(selector.index as u16);
     match &selector.subject {
         Some((subject, rest)) => {
@@ -237,13 +235,13 @@ fn put_selector(out: &mut BytesMut, selector: &Selector) {
     }
 }
 
-fn read_selector(reader: &mut Decoder) -> Result<Selector, DecodeError> {
+fn read_selector(reader: &mut Decoder) -> Result<ItemSelector, DecodeError> {
     let index = usize::from(reader.u16("item index")?);
     let subject = reader.bytes16(MAX_SUBJECT_LEN, "subject")?;
     if subject.is_empty() {
-        return Ok(Selector { index, subject: None });
+        return Ok(ItemSelector { index, subject: None });
     }
-    Ok(Selector { index, subject: Some((subject, SubjectProof::from_bytes(reader.array32("content hash")?))) })
+    Ok(ItemSelector { index, subject: Some((subject, SubjectProof::from_bytes(reader.array32("content hash")?))) })
 }
 
 /// A proof that has passed every check.
@@ -269,7 +267,7 @@ impl Proof {
         time: u64,
         descriptor: &LogDescriptor,
         operation: &Operation,
-        selector: &Selector,
+        selector: &ItemSelector,
         following: &[Operation],
         receipts: &[Receipt],
     ) -> Result<Self, ProofError> {
@@ -281,7 +279,7 @@ impl Proof {
         bound.sort_by_key(|(binding, excerpt)| (excerpt.signer(), *binding, Reverse(excerpt.claim().version)));
         bound.dedup_by_key(|(_, excerpt)| excerpt.signer());
         bound.truncate(MAX_SIGNERS);
-        let chained = bound.iter().filter(|(binding, _)| *binding == Binding::Chain);
+        let chained = bound.iter().filter(|(binding, _)| *binding == ReceiptBinding::Chain);
         let needed = chained.filter_map(|(_, excerpt)| published.distance(excerpt.claim())).max();
         headers.truncate(needed.unwrap_or(0) as usize);
 

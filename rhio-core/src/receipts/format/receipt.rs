@@ -36,8 +36,7 @@ pub enum ReceiptError {
 
 /// What the numbers of a receipt stand for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ReceiptScope
-pub enum Scope {
+pub enum ReceiptScope {
     /// Source sequences. Only messages that the log lists and that match the filter are covered.
     Messages(Filter),
     /// Catalog entry numbers. Only `Put` entries are covered.
@@ -46,8 +45,7 @@ pub enum Scope {
 
 /// Everything that a receipt states besides its numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ReceiptClaim
-pub struct Claim {
+pub struct ReceiptClaim {
     pub author: PublicKey,
     pub log: LogId,
     /// Distinguishes the signer's subscriptions to one log.
@@ -58,13 +56,13 @@ pub struct Claim {
     pub time: u64,
     /// The last operation that the receipt is about. Without one it covers nothing.
     pub head: Option<Head>,
-    pub scope: Scope,
+    pub scope: ReceiptScope,
 }
 
 /// The signed part of a receipt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Commitment {
-    claim: Claim,
+    claim: ReceiptClaim,
     root: merkle::Hash,
 }
 
@@ -85,11 +83,11 @@ impl Statement for Commitment {
             out.put_slice(head.hash.as_bytes());
         }
         match &claim.scope {
-            Scope::Messages(filter) => {
+            ReceiptScope::Messages(filter) => {
                 out.put_u8(Kind::Messages.byte());
                 put_string16(out, filter.as_str());
             }
-            Scope::Objects => out.put_u8(Kind::Bucket.byte()),
+            ReceiptScope::Objects => out.put_u8(Kind::Bucket.byte()),
         }
         out.put_slice(&self.root);
     }
@@ -107,14 +105,14 @@ impl Statement for Commitment {
             None
         };
         let scope = match Kind::read(reader, "kind")? {
-            Kind::Messages => Scope::Messages(reader.filter()?),
-            Kind::Bucket => Scope::Objects,
+            Kind::Messages => ReceiptScope::Messages(reader.filter()?),
+            Kind::Bucket => ReceiptScope::Objects,
         };
         let root = reader.array32("root")?;
         if head.is_none() && root != merkle::Hash::default() {
             return Err(DecodeError::Invalid("root"));
         }
-        Ok(Self { claim: Claim { author, log, subscription, version, time, head, scope }, root })
+        Ok(Self { claim: ReceiptClaim { author, log, subscription, version, time, head, scope }, root })
     }
 }
 
@@ -132,16 +130,16 @@ pub struct Receipt {
 
 impl Receipt {
     /// Signs for `numbers`, less the highest ones if they do not fit [`MAX_RECEIPT_LEN`].
-    pub fn sign(key: &SigningKey, claim: Claim, numbers: NumberSet) -> Self {
+    pub fn sign(key: &SigningKey, claim: ReceiptClaim, numbers: NumberSet) -> Self {
         Self::sign_within(key, claim, numbers, MAX_RECEIPT_LEN)
     }
 
     /// Signs for `numbers`, less the highest ones if they do not fit `max_len` bytes. The statement itself is never cut:
     /// it takes about 260 bytes and the filter.
-    pub fn sign_within(key: &SigningKey, claim: Claim, mut numbers: NumberSet, max_len: usize) -> Self {
+    pub fn sign_within(key: &SigningKey, claim: ReceiptClaim, mut numbers: NumberSet, max_len: usize) -> Self {
         let filter_len = match &claim.scope {
-            Scope::Messages(filter) => filter.as_str().len(),
-            Scope::Objects => 0,
+            ReceiptScope::Messages(filter) => filter.as_str().len(),
+            ReceiptScope::Objects => 0,
         };
         let overhead = 2 + MAX_STATEMENT_LEN - MAX_SUBJECT_LEN + filter_len;
         numbers.truncate(claim.head.map_or(0, |_| max_len.min(MAX_RECEIPT_LEN).saturating_sub(overhead)));
@@ -173,7 +171,7 @@ impl Receipt {
         self.statement.by()
     }
 
-    pub fn claim(&self) -> &Claim {
+    pub fn claim(&self) -> &ReceiptClaim {
         &self.statement.statement().claim
     }
 
@@ -194,12 +192,12 @@ impl Receipt {
 
     /// Whether it covers a `Put` entry that the log lists up to the receipt's head.
     pub fn covers_entry(&self, entry: u64) -> bool {
-        self.claim().scope == Scope::Objects && self.numbers.contains(entry)
+        self.claim().scope == ReceiptScope::Objects && self.numbers.contains(entry)
     }
 
     /// Whether it covers a message that the log lists up to the receipt's head.
     pub fn covers_message(&self, sequence: SourceSeq, subject: &[u8]) -> bool {
-        matches!(&self.claim().scope, Scope::Messages(filter) if filter.matches(subject))
+        matches!(&self.claim().scope, ReceiptScope::Messages(filter) if filter.matches(subject))
             && self.numbers.contains(sequence.0)
     }
 
@@ -224,7 +222,7 @@ impl Excerpt {
         self.statement.by()
     }
 
-    pub(crate) fn claim(&self) -> &Claim {
+    pub(crate) fn claim(&self) -> &ReceiptClaim {
         &self.statement.statement().claim
     }
 

@@ -25,8 +25,7 @@ pub(super) const MAX_ENTRIES: usize = 4096;
 
 /// How much of what a subscriber wants another subscriber has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: ReplicaCoverage
-pub enum Coverage {
+pub enum ReplicaCoverage {
     /// Enough to serve it.
     Enough,
     /// Not all objects. It is usable while it keeps fetching.
@@ -38,7 +37,7 @@ pub enum Coverage {
     Lacking,
 }
 
-impl Coverage {
+impl ReplicaCoverage {
     /// Of a stream with `whole` messages, by the replica's advertisement.
     pub fn of_stream(advertised: Option<Total>, whole: Total) -> Self {
         let lag = advertised.map(|held| whole.items.saturating_sub(held.items));
@@ -57,18 +56,16 @@ impl Coverage {
 
 /// A peer that reads the log from the author now.
 #[derive(Clone, Copy, Debug)]
-// rename: ReplicaCandidate
-pub struct Candidate {
+pub struct ReplicaCandidate {
     pub peer: PublicKey,
     /// It has offered, on its current connection, to forward the author's data.
     pub forwards: bool,
-    pub coverage: Coverage,
+    pub coverage: ReplicaCoverage,
 }
 
 /// A subscriber that asks the author for data.
 #[derive(Clone, Copy, Debug)]
-// rename: RedirectRequest
-pub struct Request<'a> {
+pub struct RedirectRequest<'a> {
     pub subscriber: PublicKey,
     /// Its subject filter; empty for a bucket.
     pub scope: &'a str,
@@ -80,8 +77,7 @@ pub struct Request<'a> {
 
 /// The answer to a request for an object's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: ContentDecision
-pub enum Content {
+pub enum ContentDecision {
     Serve,
     /// Send it, because the replicas have not delivered it in time.
     TimedOut,
@@ -127,8 +123,8 @@ impl Redirects {
     /// subscriber that is not listed comes last.
     pub fn replicas(
         &mut self,
-        request: Request<'_>,
-        subscribers: impl IntoIterator<Item = Candidate>,
+        request: RedirectRequest<'_>,
+        subscribers: impl IntoIterator<Item = ReplicaCandidate>,
         now: u64,
     ) -> Vec<PublicKey> {
         self.direct.retain(|_, until| now < *until);
@@ -159,16 +155,16 @@ impl Redirects {
         replicas
     }
 
-    fn is_usable(&mut self, Candidate { peer, forwards, coverage }: Candidate, now: u64) -> bool {
+    fn is_usable(&mut self, ReplicaCandidate { peer, forwards, coverage }: ReplicaCandidate, now: u64) -> bool {
         match coverage {
             _ if !forwards => false,
-            Coverage::Enough => {
+            ReplicaCoverage::Enough => {
                 // It has the idle timeout to react to the next object.
                 self.activity.entry(peer).or_default().last = now;
                 true
             }
-            Coverage::Behind { session_age } => session_age < IDLE_TIMEOUT || self.activity.contains_key(&peer),
-            Coverage::Lacking => false,
+            ReplicaCoverage::Behind { session_age } => session_age < IDLE_TIMEOUT || self.activity.contains_key(&peer),
+            ReplicaCoverage::Lacking => false,
         }
     }
 
@@ -194,33 +190,33 @@ impl Redirects {
     /// transfer, so the subscriber [defers](super::Referral) them itself.
     pub fn content(
         &mut self,
-        request: Request<'_>,
+        request: RedirectRequest<'_>,
         object: (BlobHash, u64),
-        subscribers: impl IntoIterator<Item = Candidate>,
+        subscribers: impl IntoIterator<Item = ReplicaCandidate>,
         now: u64,
-    ) -> Content {
+    ) -> ContentDecision {
         let (hash, size) = object;
         if size < LARGE_CONTENT {
-            return Content::Serve;
+            return ContentDecision::Serve;
         }
         self.waits.retain(|_, wait| now < wait.last_request.saturating_add(FALLBACK_TTL));
         let key = (request.subscriber, hash);
         let has_replicas = !self.replicas(request, subscribers, now).is_empty();
         if !self.waits.contains_key(&key) && (!has_replicas || self.waits.len() >= MAX_ENTRIES) {
-            return Content::Serve;
+            return ContentDecision::Serve;
         }
         let timeout = BASE_CONTENT_TIMEOUT.saturating_add(size / MIN_BYTES_PER_MS).min(MAX_CONTENT_TIMEOUT);
         let new = Wait { deadline: Some(now.saturating_add(timeout)), last_request: now };
         let wait = self.waits.entry(key).or_insert(new);
         wait.last_request = now;
         if has_replicas && wait.deadline.is_some_and(|deadline| now < deadline) {
-            return Content::Redirect;
+            return ContentDecision::Redirect;
         }
         if wait.deadline.take().is_none() || !has_replicas {
-            return Content::Serve;
+            return ContentDecision::Serve;
         }
         self.serve_until((request.subscriber, request.scope.to_owned()), now.saturating_add(SLOW_REPLICA_TTL));
-        Content::TimedOut
+        ContentDecision::TimedOut
     }
 
     /// A subscriber requests content, which shows that it is not paused.

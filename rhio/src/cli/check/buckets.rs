@@ -9,7 +9,7 @@ use rhio_blobs::bucket::s3::S3Server;
 use rhio_blobs::bucket::{Bucket, BucketError};
 use rhio_config::{S3, S3Endpoint};
 use rhio_core::objects::keys::KeyFilter;
-use rhio_core::objects::writer::bucket::{BucketCapabilities, Observations};
+use rhio_core::objects::writer::bucket::{BucketCapabilities, WriteObservations};
 use rhio_core::shell::quoted;
 use rhio_router::ErrorCode;
 use tokio::task::JoinError;
@@ -156,7 +156,8 @@ async fn with_writes(
         let detected =
             running.find(|one| one.bucket.as_ref() == Some(&entry.bucket) && one.local_scope() == entry.keys.prefix);
         let writes = detected.and_then(|entry| entry.write_strategy.clone());
-        let writes = writes.unwrap_or_else(|| format!("{}; {unprobed}", unprobed.strategy(Observations::default())));
+        let writes =
+            writes.unwrap_or_else(|| format!("{}; {unprobed}", unprobed.strategy(WriteObservations::default())));
         result.detail = format!("{}; write not tested (writes: {writes})", result.detail);
     }
     result

@@ -94,7 +94,7 @@ async fn stream(inspector: &AccountInspector, name: String, prefix: String) -> R
 fn reported(collection: &CollectionStatus) -> CheckResult {
     match collection_status::conditions(collection).next() {
         Some((_, problem)) => {
-            let is_failure = matches!(problem.cause(), ErrorCode::CollectionFailed | ErrorCode::CollectionFull);
+            let is_failure = matches!(problem.error_code(), ErrorCode::CollectionFailed | ErrorCode::CollectionFull);
             let outcome = if is_failure { Outcome::Fail } else { Outcome::Warn };
             CheckResult { outcome, detail: problem.to_string(), remedy: Some(problem.remedy().to_owned()) }
         }

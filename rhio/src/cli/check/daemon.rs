@@ -86,9 +86,9 @@ pub(super) fn problems(status: &NodeStatus) -> Vec<(Item, CheckResult)> {
 }
 
 fn has_own_check(status: &NodeStatus, problem: &Problem) -> bool {
-    use ErrorCode::{ConnectionLost, NoAddress, NoLeader, NotConnected, PeerNotJoined, RefusesUs};
+    use ErrorCode::{ConnectionLost, NoAddress, NoLeader, NotConnected, PeerNotJoined, PeerRefusesConnection};
     let code = ErrorCode::find(&problem.code);
-    matches!(code, Some(NotConnected | NoAddress | RefusesUs | ConnectionLost | PeerNotJoined | NoLeader))
+    matches!(code, Some(NotConnected | NoAddress | PeerRefusesConnection | ConnectionLost | PeerNotJoined | NoLeader))
         || status.collections.iter().any(|collection| problem.what == format!("collection '{}'", collection.name))
 }
 

@@ -108,7 +108,7 @@ impl Environment {
         let bind = async {
             let identity = self.identity.as_ref().map_err(ToString::to_string)?;
             let transport = relay::transport(&self.config).map_err(|error| error.to_string())?;
-            let bound = Network::bind_as(&identity.key, &self.config.network_id, 0, &transport).await;
+            let bound = Network::bind_with_transport(&identity.key, &self.config.network_id, 0, &transport).await;
             // Dropping the receiver refuses incoming connections.
             bound.map(|(network, _)| network).map_err(|error| error.to_string())
         };

@@ -68,10 +68,10 @@ async fn account(env: &Environment) -> CheckResult {
     let account = match AccountInspector::new(client, REQUEST_TIMEOUT).account(&on_disk).await {
         Ok(account) => account,
         Err(AccountError::Disabled) => return disabled(),
-        Err(AccountError::Refused(reason)) => {
+        Err(AccountError::Rejected(reason)) => {
             return CheckResult::fail(reason, "grant this NATS user access to JetStream");
         }
-        Err(AccountError::Silent) => return account_timed_out(env, client).await,
+        Err(AccountError::NoResponse) => return account_timed_out(env, client).await,
     };
     let limit = |used: u64, limit: Option<u64>, unit: fn(u64) -> String| match limit {
         Some(max) => format!("{} of {}", unit(used), unit(max)),
@@ -98,7 +98,7 @@ fn disabled() -> CheckResult {
 /// The result when the account request times out. A user without that permission can still replicate.
 async fn account_timed_out(env: &Environment, client: &Client) -> CheckResult {
     let response = AccountInspector::new(client, REQUEST_TIMEOUT).stream(&env.config.nats.state.stream).await;
-    if !matches!(response, Err(StreamError::Silent(_))) {
+    if !matches!(response, Err(StreamError::NoResponse(_))) {
         return CheckResult::ok("enabled; account limits unknown (this user may not publish to $JS.API.INFO)");
     }
     CheckResult::fail(

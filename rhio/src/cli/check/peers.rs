@@ -244,7 +244,7 @@ fn connection(env: &Environment, status: &NodeStatus, peer: &Peer, author: bool)
     let reason = peer.last_error.as_deref().unwrap_or("reason unknown");
     if peer.wanted && !peer.addresses.is_empty() {
         let remedy = match peer.code.as_deref().and_then(ErrorCode::find) {
-            Some(cause @ ErrorCode::RefusesUs) => format!("{}: {}", cause.remedy(), status.public_key),
+            Some(cause @ ErrorCode::PeerRefusesConnection) => format!("{}: {}", cause.remedy(), status.public_key),
             _ => format!(
                 "check that the peer is running, its UDP port is open, and its 'nodes' lists {}",
                 status.public_key

@@ -224,7 +224,7 @@ async fn subscribed(env: &Environment, entry: &SubscribeSubject) -> CheckResult 
         Ok(Err(SinkError::NotCaptured { subjects, .. })) => {
             not_captured(&about, &entry.stream, &entry.subject, &subjects)
         }
-        Ok(Err(SinkError::Refused { reason, .. })) => {
+        Ok(Err(SinkError::Rejected { reason, .. })) => {
             CheckResult::fail(format!("{about}: {reason}, so it is read-only"), "use another destination stream")
         }
         Ok(Err(error)) => CheckResult::fail(format!("{about}: {error}"), ErrorCode::from(&error).remedy()),
@@ -308,7 +308,7 @@ fn sink_remarks(
 
 #[cfg(test)]
 mod tests {
-    use rhio_config::{Missing, PeerRef};
+    use rhio_config::{OnMissingMessage, PeerRef};
 
     use super::super::{Finding, Outcome};
     use super::*;
@@ -319,7 +319,7 @@ mod tests {
 
     fn entry(subject: &str) -> SubscribeSubject {
         let author = p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key().into();
-        let (subject, missing) = (Filter::parse(subject).unwrap(), Missing::default());
+        let (subject, missing) = (Filter::parse(subject).unwrap(), OnMissingMessage::default());
         SubscribeSubject {
             subject,
             stream: "S".into(),

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use rhio_api::times::rfc3339;
 use rhio_core::id::{BlobHash, Digest, LogId, OpHash, PublicKey};
 use rhio_core::log::descriptor::About;
-use rhio_core::receipts::format::{Binding, Item, Proof};
+use rhio_core::receipts::format::{Item, Proof, ReceiptBinding};
 use serde::Serialize;
 
 use crate::cli::output;
@@ -66,8 +66,8 @@ impl Report {
             public_key: signer.key,
             signed_at: time(Duration::from_millis(signer.claim.time)),
             binding: match signer.binding {
-                Binding::Chain => "chain",
-                Binding::Position => "position",
+                ReceiptBinding::Chain => "chain",
+                ReceiptBinding::Position => "position",
             },
         });
         let operation = proof.operation();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use rhio_core::id::{BlobHash, PublicKey};
-use rhio_core::receipts::format::{Binding, Item, MAX_PROOF_LEN, Proof};
+use rhio_core::receipts::format::{Item, MAX_PROOF_LEN, Proof, ReceiptBinding};
 
 use super::report::Report;
 use crate::cli::output;
@@ -65,7 +65,7 @@ fn verify(args: &Args) -> Result<Proof, String> {
     for required in &args.signer {
         let signer = proof.signers().iter().find(|signer| signer.key == *required);
         let signer = signer.ok_or_else(|| format!("the proof has no receipt of {required}"))?;
-        if args.require_chain && signer.binding != Binding::Chain {
+        if args.require_chain && signer.binding != ReceiptBinding::Chain {
             return Err(format!("the receipt of {required} is bound to the item by position only"));
         }
     }

@@ -1,7 +1,7 @@
 //! The entries of `subscribe.nats_subjects`.
 
 use rhio_core::messages::subject_map::SubjectMap;
-use rhio_core::settings::router::{ConsumerPatterns, Missing, Start, SubscribeSubject, WriteOptions};
+use rhio_core::settings::router::{ConsumerPatterns, OnMissingMessage, Start, SubscribeSubject, WriteOptions};
 use rhio_core::subject::Filter;
 use serde_json::json;
 use time::OffsetDateTime;
@@ -42,7 +42,7 @@ keys! {
     LOCAL_SUBJECT: Key<Filter> = key("subscribe.nats_subjects[].local_subject", &values::SUBJECT)
         .default_doc("`subject`");
     /// `wait` or `skip` when the author is unreachable and no replica has the next message.
-    MISSING: Key<Missing> = key("subscribe.nats_subjects[].missing", &GAP_POLICIES).default("wait");
+    MISSING: Key<OnMissingMessage> = key("subscribe.nats_subjects[].missing", &GAP_POLICIES).default("wait");
     /// Declares that only this node writes to the stream, which
     /// [enforces order and prevents duplicates](../guides/streams.md#order-and-duplicates). All subscriptions into the
     /// stream must agree.
@@ -127,7 +127,8 @@ fn subject_map(item: &Item, source: Option<&Filter>) -> Option<SubjectMap> {
 }
 
 const ENTRIES: Raw = Raw { expected: "a list of subjects", schema: |entry| array_of(with_author(entry)) };
-const GAP_POLICIES: Choice<Missing> = Choice(&[("wait", Missing::Wait), ("skip", Missing::Skip)]);
+const GAP_POLICIES: Choice<OnMissingMessage> =
+    Choice(&[("wait", OnMissingMessage::Wait), ("skip", OnMissingMessage::Skip)]);
 
 const POSITION: Text<Start> = Text {
     expected: "all, new, an RFC 3339 time such as 2026-01-31T12:00:00Z, or a sequence number from 1",

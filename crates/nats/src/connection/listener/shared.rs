@@ -125,7 +125,7 @@ impl SharedListener {
             let is_open =
                 |writer: &Option<WriteHalf>| writer.as_ref().is_some_and(|writer| writer.close_reason().is_none());
             let writer = current.wait_for(is_open).await.ok().and_then(|writer| writer.clone());
-            writer.ok_or(Lost::GivenUp)?.publish(reply).await
+            writer.ok_or(Lost::ClosedLocally)?.publish(reply).await
         };
         timeout(CONNECTION_TIMEOUT, send).await.map_err(|_| Lost::Closed)?
     }
@@ -165,7 +165,7 @@ impl Worker {
 
     fn log(&self, error: &AskError) {
         match error {
-            AskError::Connect(ConnectError::Crowded { .. }) => {
+            AskError::Connect(ConnectError::ConnectionLimit { .. }) => {
                 if let Some(again) = self.listener.servers.throttle(&error.to_string()) {
                     warn!(
                         code = "nats_service_connection_limit",

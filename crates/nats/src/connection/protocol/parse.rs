@@ -27,8 +27,7 @@ pub const MAX_MESSAGE: usize = 64 * 1024 * 1024 + 128 * 1024;
 pub enum ParseError {
     /// The line starts with no known operation.
     #[error("the server sent an unknown protocol operation")]
-    // rename: UnknownOperation
-    UnknownWord,
+    UnknownOperation,
     /// A line of more than [`MAX_LINE`] bytes, or [`MAX_INFO`].
     #[error("the server sent a control line that is too long")]
     LongLine,
@@ -145,7 +144,7 @@ impl Parser {
             let Some(end) = self.line(buffer)? else { return Ok(None) };
             let line = &buffer[..end - 2];
             let verb = line.split(|b| is_blank(*b)).next().unwrap_or_default();
-            let op = match Verb::of(verb).ok_or(ParseError::UnknownWord)? {
+            let op = match Verb::of(verb).ok_or(ParseError::UnknownOperation)? {
                 verb @ (Verb::Msg | Verb::Hmsg) => {
                     self.head = Some(Head::read(line, verb == Verb::Hmsg)?);
                     None
@@ -283,7 +282,7 @@ impl Verb {
             name[..common].eq_ignore_ascii_case(&line[..common])
                 && line.get(common).is_none_or(|b| is_blank(*b) || *b == b'\r')
         };
-        if Self::ALL.into_iter().any(fits) { Ok(()) } else { Err(ParseError::UnknownWord) }
+        if Self::ALL.into_iter().any(fits) { Ok(()) } else { Err(ParseError::UnknownOperation) }
     }
 }
 

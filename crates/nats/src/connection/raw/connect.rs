@@ -42,13 +42,11 @@ const SLOW_HANDSHAKE: &str = "TLS handshake timed out";
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum ConnectError {
     #[error("failed to authenticate to NATS at {servers}: {reason}")]
-    // rename: Unauthorized
-    Refused { servers: String, reason: String },
+    Unauthorized { servers: String, reason: String },
     #[error("failed to establish TLS with NATS at {servers}: {reason}")]
     Tls { servers: String, reason: String },
     #[error("NATS at {servers} is at its connection or subscription limit: {reason}")]
-    // rename: ConnectionLimit
-    Crowded { servers: String, reason: String },
+    ConnectionLimit { servers: String, reason: String },
     #[error("cannot connect to NATS at {servers}: {reason}")]
     Unreachable { servers: String, reason: String },
     /// The file that the configuration key `key` names is unusable.
@@ -67,7 +65,7 @@ impl handshake::Failure for ConnectError {
 
     fn is_from_tls_server(&self) -> bool {
         match self {
-            Self::Refused { .. } | Self::Crowded { .. } => true,
+            Self::Unauthorized { .. } | Self::ConnectionLimit { .. } => true,
             Self::Tls { reason, .. } => !is_plain_text(reason),
             Self::Unreachable { .. } | Self::File { .. } | Self::Auth(_) => false,
         }
@@ -261,9 +259,9 @@ fn summarize(failures: &[(&Endpoint, EndpointFailure)]) -> ConnectError {
     let servers = servers.join(", ");
     let reason = reasons.join("; ");
     match worst {
-        3 => ConnectError::Refused { servers, reason },
+        3 => ConnectError::Unauthorized { servers, reason },
         2 => ConnectError::Tls { servers, reason },
-        1 => ConnectError::Crowded { servers, reason },
+        1 => ConnectError::ConnectionLimit { servers, reason },
         _ => ConnectError::Unreachable { servers, reason },
     }
 }
@@ -538,7 +536,7 @@ mod tests {
         };
         let (writer, _reader) = search.try_addresses(&endpoint, found).await.unwrap().expect("the last server accepts");
         assert_eq!((writer.info().server_id.as_str(), search.failures.len()), ("N1", 3));
-        assert!(matches!(summarize(&search.failures), ConnectError::Crowded { .. }));
+        assert!(matches!(summarize(&search.failures), ConnectError::ConnectionLimit { .. }));
     }
 
     #[tokio::test]

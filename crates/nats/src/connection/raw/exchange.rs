@@ -118,8 +118,7 @@ impl Exchange {
     }
 
     /// An unused reply id.
-    // rename: next_reply_id
-    pub fn next_mark(&mut self) -> u64 {
+    pub fn next_reply_id(&mut self) -> u64 {
         self.last_reply_id += 1;
         self.last_reply_id
     }
@@ -141,8 +140,7 @@ impl Exchange {
     }
 
     /// The reply id of a response; `None` for any other message.
-    // rename: reply_id
-    pub fn reply_mark(message: &Message) -> Option<u64> {
+    pub fn reply_id(message: &Message) -> Option<u64> {
         match message.sid() {
             INBOX_SID => parse_reply_id(message.subject()),
             sid => sid.checked_sub(REPLY_SID_BASE),
@@ -188,14 +186,14 @@ impl Exchange {
                 self.writer.publish(&probe).await?;
             }
             // The server echoes this after the probes.
-            let reply_id = self.next_mark();
+            let reply_id = self.next_reply_id();
             self.writer.publish(&Publish { subject: self.reply_subject(reply_id).as_bytes(), ..probe }).await?;
             let deadline = Instant::now() + ROUND_TRIP_TIMEOUT;
             let mut returned = 0;
             loop {
                 let message = timeout_at(deadline, self.next_message()).await;
                 let message = message.map_err(|_| AskError::TimedOut(ROUND_TRIP_TIMEOUT))??;
-                if Self::reply_mark(&message) == Some(reply_id) {
+                if Self::reply_id(&message) == Some(reply_id) {
                     break;
                 }
                 returned += usize::from(message.sid() == sid && message.payload() == ours);
@@ -251,7 +249,7 @@ impl Exchange {
                 return Err(AskError::TimedOut(timeout));
             };
             let message = message?;
-            let slot = Self::reply_mark(&message).and_then(|reply_id| reply_id.checked_sub(first));
+            let slot = Self::reply_id(&message).and_then(|reply_id| reply_id.checked_sub(first));
             let slot = slot.and_then(|at| responses.get_mut(usize::try_from(at).ok()?));
             if let Some(slot @ None) = slot {
                 *slot = Some(message);
@@ -272,7 +270,7 @@ impl Exchange {
     /// Sends an empty request, and passes the payload of each response to `is_enough`, until that returns `true` or the
     /// timeout. Other messages are dropped meanwhile.
     pub async fn scatter_gather(&mut self, subject: &str, timeout: Duration, mut is_enough: impl FnMut(&[u8]) -> bool) {
-        let reply_id = self.next_mark();
+        let reply_id = self.next_reply_id();
         let reply = self.reply_subject(reply_id);
         let payload = Bytes::new();
         let request = Publish::new(subject, &payload).reply_to(&reply);
@@ -281,7 +279,7 @@ impl Exchange {
             return;
         }
         while let Ok(Ok(message)) = timeout_at(deadline, self.next_message()).await {
-            if Self::reply_mark(&message) == Some(reply_id)
+            if Self::reply_id(&message) == Some(reply_id)
                 && (is_no_responders(&message) || is_enough(message.payload()))
             {
                 return;

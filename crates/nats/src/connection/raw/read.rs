@@ -73,11 +73,11 @@ async fn read<S: AsyncRead + Unpin>(
                 Err(error) => return error.into(),
             }
             if batcher.bytes >= BATCH_BYTES && batcher.flush().await.is_none() {
-                return Lost::GivenUp;
+                return Lost::ClosedLocally;
             }
         }
         if batcher.flush().await.is_none() {
-            return Lost::GivenUp;
+            return Lost::ClosedLocally;
         }
         if buffer.capacity() - buffer.len() < MIN_SPARE {
             buffer.reserve(parser.missing(buffer).clamp(MIN_RESERVE, MAX_RESERVE));
@@ -106,7 +106,7 @@ async fn fill<S: AsyncRead + Unpin>(socket: &mut S, buffer: &mut BytesMut, share
     tokio::select! {
         biased;
         read = socket.read_buf(buffer) => read.map_err(|error| Lost::Io(error.to_string())),
-        () = keepalive => Err(Lost::Silent),
+        () = keepalive => Err(Lost::ReadTimeout),
     }
 }
 
@@ -122,7 +122,7 @@ fn handle(op: ServerOp, batcher: &mut Batcher, shared: &Shared) -> Result<(), Lo
         ServerOp::Pong => shared.pongs.send_modify(|pongs| *pongs = pongs.saturating_add(1)),
         ServerOp::Ok => {}
         ServerOp::Info(json) => {
-            let info = ServerInfo::read(&json).ok_or(Lost::Nonsense("the server sent a malformed INFO"))?;
+            let info = ServerInfo::read(&json).ok_or(Lost::Misbehavior("the server sent a malformed INFO"))?;
             shared.servers.discover(&info);
             let info = Arc::new(info);
             shared.info.send_replace(Arc::clone(&info));

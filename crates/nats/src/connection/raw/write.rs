@@ -59,6 +59,6 @@ async fn write_all<S: AsyncWrite + Unpin>(socket: &mut S, buffer: &WriteBuffer) 
 }
 
 async fn with_deadline<T>(write: impl Future<Output = std::io::Result<T>>) -> Result<T, Lost> {
-    let written = timeout(WRITE_DEADLINE, write).await.map_err(|_| Lost::Stuck)?;
+    let written = timeout(WRITE_DEADLINE, write).await.map_err(|_| Lost::WriteTimeout)?;
     written.map_err(|error| Lost::Io(error.to_string()))
 }

@@ -191,12 +191,12 @@ fn classify(config: &Nats, error: &async_nats::ConnectError) -> ConnectError {
     let mut causes = std::iter::successors(error.source(), |cause: &&(dyn StdError + 'static)| (*cause).source());
     match error.kind() {
         ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => {
-            ConnectError::Refused { servers, reason }
+            ConnectError::Unauthorized { servers, reason }
         }
         ConnectErrorKind::Tls => ConnectError::Tls { servers, reason },
         _ if causes.any(is_tls) => ConnectError::Tls { servers, reason },
-        _ if is_auth_error(&reason) => ConnectError::Refused { servers, reason },
-        _ if is_connection_limit(&reason) => ConnectError::Crowded { servers, reason },
+        _ if is_auth_error(&reason) => ConnectError::Unauthorized { servers, reason },
+        _ if is_connection_limit(&reason) => ConnectError::ConnectionLimit { servers, reason },
         _ => ConnectError::Unreachable { servers, reason },
     }
 }

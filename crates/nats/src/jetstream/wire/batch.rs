@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use rhio_core::codec::{decimal, put_decimal};
 use serde::Deserialize;
 
-use super::{AnswerError, ErrorBody};
+use super::{ErrorBody, ResponseError};
 use crate::connection::protocol::parse::Message;
 use crate::connection::protocol::reply::is_no_responders;
 
@@ -71,7 +71,7 @@ pub enum BatchReply<'a> {
     Rejected {
         /// The stream; empty if the reply names none.
         stream: Cow<'a, str>,
-        error: AnswerError,
+        error: ResponseError,
     },
     /// An application's reply, or a gap notice, which precedes [`Self::Ended`].
     Other,
@@ -95,7 +95,7 @@ struct Body<'a> {
 impl<'a> BatchReply<'a> {
     pub fn read(message: &'a Message) -> Self {
         if is_no_responders(message) {
-            return Self::Rejected { stream: Cow::default(), error: AnswerError::Nobody };
+            return Self::Rejected { stream: Cow::default(), error: ResponseError::NoResponders };
         }
         match serde_json::from_slice(message.payload()).unwrap_or_default() {
             Body { kind, stream, error: Some(error), .. } if kind == "err" || !stream.is_empty() => {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::{AnswerError, ErrorBody, check_responders};
+use super::{ErrorBody, ResponseError, check_responders};
 use crate::connection::protocol::headers::{self, CRLF, VERSION};
 use crate::connection::protocol::parse::Message;
 
@@ -63,21 +63,21 @@ struct GetMessage<'a> {
 
 impl StoredMessage {
     /// Parses a response from [`Api::get`](super::Api::get); `None` if there is no such message.
-    pub fn read(message: &Message) -> Result<Option<Self>, AnswerError> {
+    pub fn read(message: &Message) -> Result<Option<Self>, ResponseError> {
         const NO_MESSAGE: u32 = 10037;
         check_responders(message)?;
         let response: GetResponse<'_> =
-            serde_json::from_slice(message.payload()).map_err(|_| AnswerError::Unreadable)?;
+            serde_json::from_slice(message.payload()).map_err(|_| ResponseError::Unreadable)?;
         match (response.message, response.error) {
             (_, Some(error)) if error.err_code == NO_MESSAGE => Ok(None),
             (_, Some(error)) => Err(error.into()),
-            (None, None) => Err(AnswerError::Unreadable),
+            (None, None) => Err(ResponseError::Unreadable),
             (Some(found), None) => {
-                let decode = |text: &str| BASE64.decode(text.as_bytes()).map_err(|_| AnswerError::Unreadable);
+                let decode = |text: &str| BASE64.decode(text.as_bytes()).map_err(|_| ResponseError::Unreadable);
                 let exact = !found.subject.contains(char::REPLACEMENT_CHARACTER);
                 Ok(Some(Self {
                     seq: found.seq,
-                    time: parse_time(&found.time).ok_or(AnswerError::Unreadable)?,
+                    time: parse_time(&found.time).ok_or(ResponseError::Unreadable)?,
                     subject: if exact { Ok(found.subject.into_bytes()) } else { Err(found.subject) },
                     headers: decode(&found.hdrs)?,
                     payload: decode(&found.data)?,
@@ -88,7 +88,7 @@ impl StoredMessage {
 
     /// Parses a response from [`Api::direct_get`](super::Api::direct_get); `None` if there is no such message. The
     /// server sends the message itself, with four headers of its own appended.
-    pub fn read_direct(message: &Message) -> Result<Option<Self>, AnswerError> {
+    pub fn read_direct(message: &Message) -> Result<Option<Self>, ResponseError> {
         let block = message.headers();
         let Some((sent, [_, subject, seq, time])) = split_added(block) else {
             check_responders(message)?;
@@ -96,17 +96,17 @@ impl StoredMessage {
                 Some(status) if status.code == 404 => Ok(None),
                 Some(status) => {
                     let description = String::from_utf8_lossy(status.text).into_owned();
-                    Err(AnswerError::Server { code: status.code, err_code: 0, description })
+                    Err(ResponseError::Server { code: status.code, err_code: 0, description })
                 }
-                None => Err(AnswerError::Unreadable),
+                None => Err(ResponseError::Unreadable),
             };
         };
         let time = std::str::from_utf8(time).ok().and_then(parse_time);
         // A block without headers is the same as none.
         let headers = if sent == VERSION { Vec::new() } else { [sent, CRLF, CRLF].concat() };
         Ok(Some(Self {
-            seq: decimal(seq).ok_or(AnswerError::Unreadable)?,
-            time: time.ok_or(AnswerError::Unreadable)?,
+            seq: decimal(seq).ok_or(ResponseError::Unreadable)?,
+            time: time.ok_or(ResponseError::Unreadable)?,
             subject: Ok(subject.to_vec()),
             headers,
             payload: message.payload().to_vec(),

@@ -94,11 +94,11 @@ fn publish_acks_and_errors_are_parsed() {
     assert_eq!(parse_reply_id(stored.subject()), Some(17));
     assert_eq!(parse_reply_id(b"i.x"), None);
     let text = r#"{"error":{"code":503,"err_code":10077,"description":"maximum bytes exceeded"},"stream":"S","seq":0}"#;
-    let expected = AnswerError::Server { code: 503, err_code: 10077, description: "maximum bytes exceeded".into() };
+    let expected = ResponseError::Server { code: 503, err_code: 10077, description: "maximum bytes exceeded".into() };
     assert_eq!(PubAck::read(&received("i", "", "", text)), Err(expected));
-    assert_eq!(PubAck::read(&received("i", "", "NATS/1.0 503\r\n\r\n", "")), Err(AnswerError::Nobody));
+    assert_eq!(PubAck::read(&received("i", "", "NATS/1.0 503\r\n\r\n", "")), Err(ResponseError::NoResponders));
     for bad in ["", "{", "{}", r#"{"stream":"S"}"#, r#"{"seq":1}"#] {
-        assert_eq!(PubAck::read(&received("i", "", "", bad)), Err(AnswerError::Unreadable), "{bad}");
+        assert_eq!(PubAck::read(&received("i", "", "", bad)), Err(ResponseError::Unreadable), "{bad}");
     }
 }
 
@@ -118,7 +118,7 @@ fn a_single_message_is_read_with_its_bytes() {
     assert_eq!(parse_with("s.\u{FFFD}").subject, Err("s.\u{FFFD}".to_owned()));
     let none = r#"{"error":{"code":404,"err_code":10037,"description":"no message found"}}"#;
     assert_eq!(StoredMessage::read(&received("i", "", "", none)), Ok(None));
-    assert_eq!(StoredMessage::read(&received("i", "", "", "{}")), Err(AnswerError::Unreadable));
+    assert_eq!(StoredMessage::read(&received("i", "", "", "{}")), Err(ResponseError::Unreadable));
 }
 
 #[test]
@@ -137,9 +137,12 @@ fn direct_get_strips_the_servers_headers() {
     // A stored message that was itself a direct get's response.
     assert_eq!(headers_of(&format!("NATS/1.0\r\n{added}")), format!("NATS/1.0\r\n{added}\r\n"));
     assert_eq!(read("NATS/1.0 404 Message Not Found\r\n\r\n"), Ok(None));
-    assert!(matches!(read("NATS/1.0 408 Bad Request\r\n\r\n"), Err(AnswerError::Server { code: 408, .. })));
-    assert_eq!(read("NATS/1.0\r\n\r\n"), Err(AnswerError::Unreadable));
-    assert_eq!(StoredMessage::read_direct(&received("i", "", "NATS/1.0 503\r\n\r\n", "")), Err(AnswerError::Nobody));
+    assert!(matches!(read("NATS/1.0 408 Bad Request\r\n\r\n"), Err(ResponseError::Server { code: 408, .. })));
+    assert_eq!(read("NATS/1.0\r\n\r\n"), Err(ResponseError::Unreadable));
+    assert_eq!(
+        StoredMessage::read_direct(&received("i", "", "NATS/1.0 503\r\n\r\n", "")),
+        Err(ResponseError::NoResponders)
+    );
 }
 
 #[test]

@@ -118,8 +118,7 @@ impl Trace {
     }
 
     /// Whether an ordinary message may travel further: to a server without trace support, or into another account.
-    // rename: has_untraced_hops
-    pub fn is_cut(&self) -> bool {
+    pub fn has_untraced_hops(&self) -> bool {
         self.has_untraced_hops
     }
 }
@@ -148,7 +147,7 @@ mod tests {
                 assert!(!trace.is_complete(), "{order:?}");
                 trace.add(reports[index].as_bytes());
             }
-            assert!(trace.is_complete() && !trace.is_cut());
+            assert!(trace.is_complete() && !trace.has_untraced_hops());
             let far = TracedStream { name: "S".into(), domain: "far".into(), cluster: String::new(), last: Some(17) };
             assert_eq!(trace.streams(), [far]);
         }
@@ -159,7 +158,7 @@ mod tests {
         let old = r#"{"type":"eg","hop":"1","error":"Not delivered because remote does not support message tracing"}"#;
         let mut trace = Trace::default();
         trace.add(report("leaf", "", old).as_bytes());
-        assert!(trace.is_complete() && trace.is_cut());
+        assert!(trace.is_complete() && trace.has_untraced_hops());
         assert_eq!(
             ["2.9.25", "2.10.29", "", "2.11.0-RC.1", "3.0.0"].map(Trace::is_supported),
             [false, false, false, true, true]

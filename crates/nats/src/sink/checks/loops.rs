@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::control_line::SHORT_SUBJECT_LEN;
 use crate::connection::raw::exchange::AskError;
-use crate::jetstream::wire::{AnswerError, Trace, TracedStream};
+use crate::jetstream::wire::{ResponseError, Trace, TracedStream};
 use crate::sink::acks::{Acks, StreamId};
 use crate::sink::destination::Destination;
 use crate::sink::error::{Overlap, OverlapKind, SinkError};
@@ -69,7 +69,7 @@ impl LoopGuard {
         }
         let Some(earlier) = earlier else { return Ok(()) };
         let trace = self.trace(destination, acks, &earlier.subject, earlier.position).await?;
-        if trace.is_some_and(|trace| trace.is_complete() && !trace.is_cut()) {
+        if trace.is_some_and(|trace| trace.is_complete() && !trace.has_untraced_hops()) {
             return Ok(());
         }
         // Every stream that captures the subject rejects a probe, so count the rejections under the other stream's name.
@@ -78,7 +78,7 @@ impl LoopGuard {
         let mut pooled = destination.client.pool.checkout().await?;
         let mut probe = Probe::on_idle(&mut pooled, &subject, REQUEST_TIMEOUT);
         let rejections = probe.rejections(&earlier.other.name, expected).await?;
-        if rejections.iter().filter(|rejection| **rejection != AnswerError::Nobody).count() < expected {
+        if rejections.iter().filter(|rejection| **rejection != ResponseError::NoResponders).count() < expected {
             return Ok(());
         }
         if earlier.kind != OverlapKind::Unverified {
@@ -117,7 +117,8 @@ impl LoopGuard {
             traced.push(subject);
             let trace = Box::pin(self.trace(destination, acks, subject, record.position)).await?;
             // A leaf node with its own streams usually has a domain, so other servers need not wait.
-            self.awaits_foreign_acks = trace.as_ref().map_or(!destination.id.domain.is_empty(), Trace::is_cut);
+            self.awaits_foreign_acks =
+                trace.as_ref().map_or(!destination.id.domain.is_empty(), Trace::has_untraced_hops);
             if traced.len() == MAX_TRACED || self.awaits_foreign_acks || !trace.is_some_and(|trace| trace.is_complete())
             {
                 break;

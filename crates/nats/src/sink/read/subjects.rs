@@ -9,7 +9,7 @@ use rhio_core::subject::Filter;
 use crate::client::Client;
 use crate::jetstream::stream_info::StreamSummary;
 use crate::jetstream::wire::GetRequest;
-use crate::read::Scanned;
+use crate::read::ScannedMessage;
 use crate::read::single::{checkout, get_lossy, last_over};
 use crate::sink::error::SinkError;
 
@@ -37,14 +37,21 @@ impl Client {
     }
 
     /// The last message of a subject.
-    pub async fn last_stored(&self, stream: &str, subject: &str) -> Result<Option<Scanned>, SinkError> {
+    pub async fn last_stored(&self, stream: &str, subject: &str) -> Result<Option<ScannedMessage>, SinkError> {
         let mut pooled = checkout(self, stream).await?;
-        Ok(last_over(&mut pooled, self.jetstream.api(), stream, subject).await?.map(Scanned::from))
+        Ok(last_over(&mut pooled, self.jetstream.api(), stream, subject).await?.map(ScannedMessage::from))
     }
 
     /// The first message under a filter, at or after sequence `from`.
-    pub async fn next_stored(&self, stream: &str, filter: &Filter, from: u64) -> Result<Option<Scanned>, SinkError> {
-        Ok(get_lossy(self, stream, GetRequest { seq: from, filter: Some(filter.as_str()) }).await?.map(Scanned::from))
+    pub async fn next_stored(
+        &self,
+        stream: &str,
+        filter: &Filter,
+        from: u64,
+    ) -> Result<Option<ScannedMessage>, SinkError> {
+        Ok(get_lossy(self, stream, GetRequest { seq: from, filter: Some(filter.as_str()) })
+            .await?
+            .map(ScannedMessage::from))
     }
 }
 

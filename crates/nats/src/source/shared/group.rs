@@ -17,7 +17,7 @@ use futures_util::future::{OptionFuture, join_all};
 use futures_util::{FutureExt, StreamExt, stream};
 use rhio_core::budget::{Allotment, Budget};
 use rhio_core::id::PublicKey;
-use rhio_core::messages::publisher::ingest::sharing::{Waste, join_range, linger, pending_share};
+use rhio_core::messages::publisher::ingest::sharing::{UnwantedBytes, join_range, linger, pending_share};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
@@ -27,7 +27,7 @@ use super::routes::{Routes, covering};
 use crate::jetstream::wire::GetRequest;
 use crate::leader;
 use crate::read::single::get_all;
-use crate::read::{ReadError, Scanned, Start, StreamReader};
+use crate::read::{ReadError, ScannedMessage, Start, StreamReader};
 use crate::source::consumer::reader_names;
 use crate::source::{Delivered, SourceError, SourceStream, delivered};
 
@@ -106,7 +106,7 @@ pub(super) struct Group {
     members: Vec<Member>,
     routes: Routes,
     round: Round,
-    waste: Waste,
+    waste: UnwantedBytes,
     release_at: Instant,
     behind_since: Option<Instant>,
     is_lagging: bool,
@@ -129,7 +129,7 @@ impl Group {
             members: Vec::new(),
             routes: Routes::default(),
             round: Round::default(),
-            waste: Waste::default(),
+            waste: UnwantedBytes::default(),
             release_at: now,
             behind_since: None,
             is_lagging: false,
@@ -198,7 +198,7 @@ impl Group {
         }
     }
 
-    fn read_burst(&mut self, mut read: Result<Option<Scanned>, ReadError>) {
+    fn read_burst(&mut self, mut read: Result<Option<ScannedMessage>, ReadError>) {
         let limit = self.round_limit();
         let is_lingering = Instant::now() < self.release_at;
         for count in 1.. {
@@ -440,7 +440,7 @@ fn next_seq(reader: &StreamReader) -> u64 {
 }
 
 /// A delivery that holds none of the connection's buffers.
-fn detached(message: &Scanned) -> Delivered {
+fn detached(message: &ScannedMessage) -> Delivered {
     let mut delivered = delivered(message, 0, None);
     if let Some(stamped) = &mut delivered.stamped {
         for part in [&mut stamped.subject, &mut stamped.headers, &mut stamped.payload] {

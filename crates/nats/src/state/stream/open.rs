@@ -103,7 +103,7 @@ async fn try_open(jetstream: &JetStream, wanted: &StreamConfig) -> Result<Stream
         Ok(stream) => return Ok(stream),
         Err(error) => error.without_denial(),
     };
-    if error.fault() == ServerFault::Silent {
+    if error.fault() == ServerFault::NoResponse {
         return Err(diagnose(jetstream, &wanted.name, error, "CREATE").await);
     }
     // Another node that is starting may just have created it with its own subjects.
@@ -125,7 +125,7 @@ async fn get_or_create(jetstream: &JetStream, wanted: &StreamConfig) -> Result<S
 /// A denied request gets no response. So after a timeout, this tests the permissions for `STREAM.INFO` and `STREAM.<verb>`,
 /// and reports the one that is missing.
 async fn diagnose(jetstream: &JetStream, name: &str, error: Error, verb: &str) -> StateError {
-    if error.fault() == ServerFault::Silent {
+    if error.fault() == ServerFault::NoResponse {
         let requests = ["INFO", verb].map(|verb| format!("STREAM.{verb}.{name}"));
         if let Some(error) = jetstream.find_denial(&requests).await {
             return StateError::Request { stream: name.to_owned(), error };

@@ -91,7 +91,7 @@ async fn respond(cx: &Context, peer: &PublicKey, request: &Request) -> Result<Re
         [only] => only.clone(),
         _ => Filter::parse(">")?,
     };
-    let mut walk = stream.walk(&read_filter, (request.after.saturating_add(1), request.through), true);
+    let mut walk = stream.read_range(&read_filter, (request.after.saturating_add(1), request.through), true);
     let mut count = 0;
     while let Some(message) = walk.next().await? {
         count += u64::from(is_selected(&filters, &message.subject));

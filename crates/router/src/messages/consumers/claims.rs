@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::join_all;
 use rhio_api::model::ConsumerRole;
-use rhio_core::messages::consumers::ownership::Claim;
+use rhio_core::messages::consumers::ownership::ConsumerAction;
 use rhio_core::messages::consumers::roles::Role;
 use rhio_nats::client::inspector::AccountInspector;
 
@@ -63,18 +63,18 @@ fn claim(destination: &mut Destination<'_>, cache: &RoundCache, name: String) ->
         destination.ownership.claim(&name, local, source.as_ref().map(|it| it.site.role), other_owner.is_some());
     let is_unmovable = source.as_ref().is_some_and(|it| config::check_movable(&it.consumer.config).is_err());
     let (role, reason) = match claim {
-        Claim::Ignore => return None,
-        Claim::Taken if source.is_none() => return None,
-        Claim::Taken => {
+        ConsumerAction::Ignore => return None,
+        ConsumerAction::Taken if source.is_none() => return None,
+        ConsumerAction::Taken => {
             (ConsumerRole::Local, other_owner.map(|other_owner| format!("it belongs to subscription '{other_owner}'")))
         }
-        Claim::Deleted => {
+        ConsumerAction::Deleted => {
             let reason = "it was promoted and then deleted here; run 'rhio demote' here to follow it again";
             (ConsumerRole::Unsupported, Some(reason.to_owned()))
         }
-        Claim::Promoted => (ConsumerRole::Promoted, None),
-        Claim::Local if !is_unmovable => (ConsumerRole::Local, None),
-        Claim::Local | Claim::Follow => match adopt(destination, cache, &name, source.as_ref()) {
+        ConsumerAction::Promoted => (ConsumerRole::Promoted, None),
+        ConsumerAction::Local if !is_unmovable => (ConsumerRole::Local, None),
+        ConsumerAction::Local | ConsumerAction::Follow => match adopt(destination, cache, &name, source.as_ref()) {
             Ok(()) => (ConsumerRole::Following, None),
             // A paused consumer keeps its role, so that a promotion resumes it.
             Err(error) if is_resumable(cache, local, source.as_ref()) => {
@@ -87,7 +87,7 @@ fn claim(destination: &mut Destination<'_>, cache: &RoundCache, name: String) ->
         && source.as_ref().is_some_and(|source| {
             config::starts_at_end(&source.consumer.config) && check_copyable(destination, cache, source).is_ok()
         });
-    let has_other_owner = claim == Claim::Taken;
+    let has_other_owner = claim == ConsumerAction::Taken;
     let is_copy = local == Some(Role::Copy);
     Some(Outcome { name, role, reason, source, has_other_owner, is_copy, starts_at_end, ..Outcome::default() })
 }

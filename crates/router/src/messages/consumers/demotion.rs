@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use rhio_api::CommandError;
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
-use rhio_core::messages::consumers::roles::{PromotionKind, Relation, Role};
+use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation};
 use rhio_nats::consumers::{Change, ConsumerSnapshot};
 use tokio::time::timeout;
 use tracing::info;
@@ -107,15 +107,17 @@ fn note(destination: &Destination<'_>, source: Option<&Description>, name: &str)
     let candidate = site.and_then(|site| destination.candidate(name, site, true));
     let gives_up = format!("consumer '{name}' gives up its position at sequence {position}");
     Some(match candidate.map(|candidate| (candidate.relation(), candidate.yields(false))) {
-        Some((Relation::Follows, _)) if site.is_some_and(|site| site.promotion() == Some(PromotionKind::Forced)) => {
+        Some((SiteRelation::Follows, _))
+            if site.is_some_and(|site| site.promotion() == Some(PromotionKind::Forced)) =>
+        {
             format!(
                 "{gives_up}, and follows the other site's, which was promoted by force; if that was only a drill, no \
                  application has processed the messages from that sequence on"
             )
         }
-        Some((Relation::Follows, _)) => format!("{gives_up}, and follows the other site's"),
+        Some((SiteRelation::Follows, _)) => format!("{gives_up}, and follows the other site's"),
         Some((_, true)) => format!("{gives_up} once either site is promoted; 'rhio promote --force' here keeps it"),
-        Some((Relation::Diverged, _)) => format!(
+        Some((SiteRelation::Diverged, _)) => format!(
             "consumer '{name}' keeps its position, because the other site's is not its successor; {CONFLICT_REMEDY}"
         ),
         None if source.is_none() => {

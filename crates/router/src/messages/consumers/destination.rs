@@ -11,8 +11,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use rhio_api::CommandError;
 use rhio_api::model::Move;
 use rhio_core::messages::consumers::ownership::{Entry, MAX_ENTRIES, Ownership};
-use rhio_core::messages::consumers::promotion::Candidate;
-use rhio_core::messages::consumers::roles::{Role, Site};
+use rhio_core::messages::consumers::promotion::PromotionCandidate;
+use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role};
 use rhio_nats::consumers::{self, Change, ConsumerSnapshot, MINIMUM_VERSION, Mode};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::RecordGuard;
@@ -71,9 +71,9 @@ impl<'a> Destination<'a> {
     }
 
     /// The role and term of a local consumer.
-    pub fn site(&self, name: &str) -> Option<Site> {
+    pub fn site(&self, name: &str) -> Option<ConsumerAtSite> {
         let consumer = self.consumers.get(name)?;
-        Some(Site {
+        Some(ConsumerAtSite {
             role: self.ownership.role(name, consumer.is_standby),
             term: Some(self.ownership.term(name)),
             is_unused: consumer.is_unused(self.stream.extent().first),
@@ -81,9 +81,14 @@ impl<'a> Destination<'a> {
     }
 
     /// Pairs a local consumer with the source's. `source_replied` is false if `source` is from a cached snapshot.
-    pub fn candidate(&self, name: &str, source: Site, source_replied: bool) -> Option<Candidate> {
+    pub fn candidate(&self, name: &str, source: ConsumerAtSite, source_replied: bool) -> Option<PromotionCandidate> {
         let is_one_way = self.ownership.entries.get(name).is_some_and(|entry| entry.is_one_way);
-        Some(Candidate { local: self.site(name)?, source, is_shared: !is_one_way, is_fresh: source_replied })
+        Some(PromotionCandidate {
+            local: self.site(name)?,
+            source,
+            is_shared: !is_one_way,
+            is_source_current: source_replied,
+        })
     }
 
     /// Whether this site publishes the consumer, so that another site can follow it.

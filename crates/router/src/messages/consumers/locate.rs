@@ -13,12 +13,12 @@ use bytes::Bytes;
 use rhio_core::id::{LocalSeq, LogId, PublicKey, SourceSeq};
 use rhio_core::log::record::Position;
 use rhio_core::messages::consumers::cursor::Location;
-use rhio_core::messages::identity::index::Index;
+use rhio_core::messages::identity::index::DestinationIndex;
 use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::start::StartPosition;
 use rhio_core::settings::router::Start;
 use rhio_core::subject::Filter;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::subject::StateSubject;
 use rhio_net::protocol::service::LOCATE;
@@ -141,8 +141,8 @@ async fn locate(cx: &Context, publication: &Publication, request: &Request, loca
     let Some(source) = select_index(&mut indexes, (request.log, cx.server_id())) else { return Ok(()) };
     let all = Filter::parse(">")?;
     extend_index(source, &stream, &all).await?;
-    let read = |first: LocalSeq, last: LocalSeq| stream.walk(&all, (first.0, last.0), true);
-    let tag = |message: &Scanned| subject_hash(&String::from_utf8_lossy(&message.subject));
+    let read = |first: LocalSeq, last: LocalSeq| stream.read_range(&all, (first.0, last.0), true);
+    let tag = |message: &ScannedMessage| subject_hash(&String::from_utf8_lossy(&message.subject));
     let mut queries: Vec<_> = request.messages.iter().zip(locations).collect();
     queries.sort_by_key(|(query, _)| query.time);
     for (query, location) in queries {
@@ -165,7 +165,7 @@ fn select_index(indexes: &mut Vec<SourceIndex>, key: (LogId, String)) -> Option<
     }
     let selected = match indexes.iter().position(|known| known.key == key) {
         Some(at) => indexes.remove(at),
-        None => SourceIndex { key, index: Index::default(), indexed_through: 0 },
+        None => SourceIndex { key, index: DestinationIndex::default(), indexed_through: 0 },
     };
     if indexes.len() >= MAX_INDEXES {
         indexes.remove(0);
@@ -177,11 +177,11 @@ fn select_index(indexes: &mut Vec<SourceIndex>, key: (LogId, String)) -> Option<
 async fn extend_index(source: &mut SourceIndex, stream: &SourceStream, all: &Filter) -> Result<()> {
     let last = stream.extent().last;
     if last < source.indexed_through {
-        (source.index, source.indexed_through) = (Index::default(), 0);
+        (source.index, source.indexed_through) = (DestinationIndex::default(), 0);
     }
-    let mut walk = stream.walk(all, (source.indexed_through + 1, last), true);
+    let mut walk = stream.read_range(all, (source.indexed_through + 1, last), true);
     while let Some(message) = walk.next().await? {
-        source.index.survey(LocalSeq(message.seq), source_position(&message));
+        source.index.add_to_zone_map(LocalSeq(message.seq), source_position(&message));
         source.indexed_through = message.seq;
     }
     source.indexed_through = last;

@@ -5,9 +5,9 @@
 
 use anyhow::{Context as _, Result};
 use rhio_api::model::ConsumerRole;
-use rhio_core::messages::consumers::cursor::Cursor;
-use rhio_core::messages::consumers::promotion::Candidate;
-use rhio_core::messages::consumers::roles::{Relation, Site};
+use rhio_core::messages::consumers::cursor::ConsumerCursor;
+use rhio_core::messages::consumers::promotion::PromotionCandidate;
+use rhio_core::messages::consumers::roles::{ConsumerAtSite, SiteRelation};
 use rhio_nats::consumers::ConsumerSnapshot;
 
 use crate::messages::consumer_state::{BackwardScan, RoundCache};
@@ -19,7 +19,7 @@ pub struct SourceConsumer {
     /// Its stream's index in the snapshot.
     pub stream: usize,
     pub consumer: ConsumerSnapshot,
-    pub site: Site,
+    pub site: ConsumerAtSite,
 }
 
 impl SourceConsumer {
@@ -42,19 +42,19 @@ pub struct Outcome {
     pub starts_at_end: bool,
     pub source: Option<SourceConsumer>,
     /// Its role at each site after the round, if it exists at both.
-    pub candidate: Option<Candidate>,
+    pub candidate: Option<PromotionCandidate>,
     /// The forward scan, if the copy was moved to its position.
-    pub cursor: Option<Cursor>,
+    pub cursor: Option<ConsumerCursor>,
     pub backward: Option<BackwardScan>,
 }
 
 impl Outcome {
     /// The forward scan, if it has passed everything that the source has acknowledged.
-    pub fn completed(&self) -> Option<&Cursor> {
+    pub fn completed(&self) -> Option<&ConsumerCursor> {
         self.cursor.as_ref().filter(|cursor| cursor.is_complete())
     }
 
-    pub fn relation(&self) -> Option<Relation> {
+    pub fn relation(&self) -> Option<SiteRelation> {
         self.candidate.map(|candidate| candidate.relation())
     }
 }
@@ -64,7 +64,7 @@ pub const CONFLICT_REMEDY: &str =
     "run 'rhio demote' at the site whose position is wrong, then 'rhio promote --force' at the other";
 
 /// How to end the state in which both sites are active.
-pub fn both_active_remedy(Candidate { local, source, .. }: &Candidate) -> &'static str {
+pub fn both_active_remedy(PromotionCandidate { local, source, .. }: &PromotionCandidate) -> &'static str {
     if local.is_drill() && !source.is_drill() {
         "to end this site's drill, run 'rhio demote' here"
     } else if source.is_drill() && !local.is_drill() {

@@ -15,8 +15,8 @@ use std::time::Duration;
 use anyhow::Result;
 use rhio_api::CommandError;
 use rhio_api::model::{ConsumerRole, Move, Verification};
-use rhio_core::messages::consumers::promotion::Plan;
-use rhio_core::messages::consumers::roles::{Relation, Role};
+use rhio_core::messages::consumers::promotion::PromotionPlan;
+use rhio_core::messages::consumers::roles::{Role, SiteRelation};
 use rhio_nats::consumers::{Change, ConsumerSnapshot, Mode};
 use tokio::time::{Instant, sleep};
 use tracing::info;
@@ -279,7 +279,7 @@ impl<'a> Promotion<'a> {
             )));
         }
         let message = format!("{error}; to promote without the source, use --force");
-        if error.cause() == ErrorCode::PeerLacksFeature || self.replied_at.elapsed() >= UNREACHABLE_TIMEOUT {
+        if error.error_code() == ErrorCode::PeerLacksFeature || self.replied_at.elapsed() >= UNREACHABLE_TIMEOUT {
             self.fatal_error = Some(CommandError::unavailable(message.clone()));
         }
         Ok(Some(message))
@@ -316,8 +316,9 @@ impl<'a> Promotion<'a> {
             Some(_) => BacklogSource::Counted,
             None => BacklogSource::Reported,
         };
-        let is_compared =
-            |check: &&ConsumerCheck<'_>| check.plan().is_some() && check.outcome.relation() != Some(Relation::Leads);
+        let is_compared = |check: &&ConsumerCheck<'_>| {
+            check.plan().is_some() && check.outcome.relation() != Some(SiteRelation::Leads)
+        };
         let compared: Vec<&Outcome> = checks.iter().filter(is_compared).map(|check| check.outcome).collect();
         // A forced move does not wait long for its report.
         let deadline = Instant::now() + if force { SCAN_BUDGET } else { self.remaining() };
@@ -367,7 +368,9 @@ impl<'a> Promotion<'a> {
             _ if force || self.is_committed || !checks.iter().all(is_left) => return None,
             _ if checks.iter().any(|check| check.blocker(dry_run).is_some()) => return None,
             _ if dry_run => "every selected consumer is active here; run the check at the standby".to_owned(),
-            _ if checks.iter().any(is_done) && checks.iter().all(|it| it.plan() != Some(Plan::RefuseForced)) => {
+            _ if checks.iter().any(is_done)
+                && checks.iter().all(|it| it.plan() != Some(PromotionPlan::RefuseForced)) =>
+            {
                 return None;
             }
             _ => checks.iter().filter_map(|check| check.note(force)).take(MAX_LISTED).collect::<Vec<_>>().join("; "),
@@ -387,7 +390,8 @@ impl<'a> Promotion<'a> {
         // A consumer without a leader is missing from the snapshot, so no check shows that it needs a drain.
         let awaited = if checks.iter().any(needs_drain) { drain_blockers } else { leaderless.as_slice() };
         let mut blockers: Vec<_> = awaited.iter().map(|text| Blocker { text: text.clone(), is_final: false }).collect();
-        let is_decidable = |check: &&ConsumerCheck<'_>| drain_blockers.is_empty() || check.plan() != Some(Plan::Prove);
+        let is_decidable =
+            |check: &&ConsumerCheck<'_>| drain_blockers.is_empty() || check.plan() != Some(PromotionPlan::Prove);
         blockers.extend(checks.iter().filter(is_decidable).filter_map(|check| check.blocker(self.options.dry_run)));
         blockers
     }
@@ -436,7 +440,7 @@ fn leaderless(cache: &RoundCache) -> Option<String> {
 
 /// Whether the consumer may move only while the source is idle.
 fn needs_drain(check: &ConsumerCheck<'_>) -> bool {
-    check.plan() == Some(Plan::Prove) || check.outcome.starts_at_end
+    check.plan() == Some(PromotionPlan::Prove) || check.outcome.starts_at_end
 }
 
 fn check_consumer<'a>(destination: &'a Destination<'_>, cache: &RoundCache, outcome: &'a Outcome) -> ConsumerCheck<'a> {

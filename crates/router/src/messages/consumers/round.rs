@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use rhio_api::model::ConsumerRole;
-use rhio_core::messages::consumers::cursor::{Cursor, Stop, Visitor};
-use rhio_core::messages::consumers::roles::{Relation, Role};
+use rhio_core::messages::consumers::cursor::{ConsumerCursor, DestinationVisitor, StopReason};
+use rhio_core::messages::consumers::roles::{Role, SiteRelation};
 use rhio_nats::consumers::{Change, Mode};
 use tokio::time::Instant;
 
@@ -126,14 +126,14 @@ async fn start(
     backward: Option<BackwardScan>,
     options: Options<'_>,
     deadline: Instant,
-) -> Result<Option<(Cursor, Option<BackwardScan>)>> {
+) -> Result<Option<(ConsumerCursor, Option<BackwardScan>)>> {
     let name = source.consumer.name.as_str();
     let floor = source.consumer.floor();
     let had_own_position = destination.own(name)?.is_demoted;
     if let Some(candidate) = destination.candidate(name, source.site, options.source_replied) {
         let promotion = options.promotion.filter(|it| it.consumer.is_none_or(|only| only == name));
         // An old snapshot may advance a copy, but only a command lets it replace an application's position.
-        let follows = candidate.relation() == Relation::Follows && (options.source_replied || !had_own_position);
+        let follows = candidate.relation() == SiteRelation::Follows && (options.source_replied || !had_own_position);
         if !follows && !promotion.is_some_and(|promotion| candidate.yields(promotion.force)) {
             return Ok(None);
         }
@@ -184,7 +184,7 @@ async fn prepare(
     stream: &DescribedStream,
     SourceConsumer { consumer: source, site, .. }: &SourceConsumer,
     source_replied: bool,
-) -> Result<(Cursor, bool)> {
+) -> Result<(ConsumerCursor, bool)> {
     let name = source.name.as_str();
     let wanted = destination.wanted_config(source)?;
     let filters = config::filters(&wanted)?;
@@ -216,7 +216,7 @@ async fn prepare(
         destination.own(name)?.source =
             (site.role == Role::Active).then(|| (stream.incarnation.clone(), source.floor()));
     }
-    let mut cursor = Cursor::new(filters, source.floor(), next);
+    let mut cursor = ConsumerCursor::new(filters, source.floor(), next);
     cursor.base = base;
     Ok((cursor, needs_reset || needs_config))
 }
@@ -229,8 +229,10 @@ async fn move_copy(destination: &mut Destination<'_>, outcome: &mut Outcome) -> 
     let Some(cursor) = &outcome.cursor else { return Ok(()) };
     let next = cursor.next;
     outcome.reason = match cursor.stop {
-        Some(Stop::Absent) => Some(format!("the source does not have the message at sequence {next}")),
-        Some(Stop::Unknown) => Some(format!("waiting for the source to locate the messages from sequence {next}")),
+        Some(StopReason::Absent) => Some(format!("the source does not have the message at sequence {next}")),
+        Some(StopReason::Unknown) => {
+            Some(format!("waiting for the source to locate the messages from sequence {next}"))
+        }
         _ if !cursor.is_done() => Some(format!("scanning the stream from sequence {next}")),
         _ => None,
     };

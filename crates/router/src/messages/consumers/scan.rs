@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::Result;
 use bytes::Bytes;
 use rhio_core::id::LogId;
-use rhio_core::messages::consumers::cursor::{Cursor, Location, Visitor};
+use rhio_core::messages::consumers::cursor::{ConsumerCursor, DestinationVisitor, Location};
 use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::read::range::RangeReader;
 use tokio::time::Instant;
 
@@ -66,7 +66,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Scans for about `budget`. Each group of nearby cursors gets a share, so that a distant one delays no other.
-    pub async fn advance<V: Visitor>(&self, mut cursors: Vec<&mut V>, budget: Duration) -> Result<()> {
+    pub async fn advance<V: DestinationVisitor>(&self, mut cursors: Vec<&mut V>, budget: Duration) -> Result<()> {
         cursors.retain(|cursor| !cursor.is_done());
         cursors.sort_by_key(|cursor| std::cmp::Reverse(cursor.start()));
         let groups: Vec<_> = cursors.chunk_by_mut(|a, b| a.start() - b.start() <= MAX_GAP).collect();
@@ -79,12 +79,12 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    async fn advance_group<V: Visitor>(&self, cursors: &mut [&mut V], budget: Duration) -> Result<()> {
+    async fn advance_group<V: DestinationVisitor>(&self, cursors: &mut [&mut V], budget: Duration) -> Result<()> {
         let stream = &self.destination.stream;
         let started = Instant::now();
         let first = cursors.iter().map(|cursor| cursor.start()).min().unwrap_or(1);
         let last = stream.extent().last;
-        let mut walk = stream.walk(&Filter::parse(">")?, (first, last), true);
+        let mut walk = stream.read_range(&Filter::parse(">")?, (first, last), true);
         let mut len = FIRST_BATCH;
         loop {
             let mut batch = self.read(&mut walk, len).await?;
@@ -106,7 +106,7 @@ impl<'a> Scanner<'a> {
     pub async fn scan_backward(
         &self,
         backward: &mut BackwardScan,
-        cursor: &mut Cursor,
+        cursor: &mut ConsumerCursor,
         deadline: Instant,
     ) -> Result<()> {
         let start = self.destination.stream.extent().first.max(1);
@@ -123,11 +123,11 @@ impl<'a> Scanner<'a> {
     }
 
     /// Extends a backward scan to sequence `first`. Returns whether the source has located every message.
-    async fn check_window(&self, first: u64, backward: &mut BackwardScan, cursor: &mut Cursor) -> Result<bool> {
-        let mut walk = self.destination.stream.walk(&Filter::parse(">")?, (first, backward.checked - 1), true);
+    async fn check_window(&self, first: u64, backward: &mut BackwardScan, cursor: &mut ConsumerCursor) -> Result<bool> {
+        let mut walk = self.destination.stream.read_range(&Filter::parse(">")?, (first, backward.checked - 1), true);
         // Messages outside the consumer's filters also show where the ack floor is.
-        let mut all = Cursor::new(Vec::new(), cursor.floor, first);
-        let selected = Cursor::new(cursor.filters.clone(), cursor.floor, first);
+        let mut all = ConsumerCursor::new(Vec::new(), cursor.floor, first);
+        let selected = ConsumerCursor::new(cursor.filters.clone(), cursor.floor, first);
         let mut is_acknowledged = true;
         loop {
             let mut batch = self.read(&mut walk, MAX_MESSAGES).await?;
@@ -175,14 +175,14 @@ impl<'a> Scanner<'a> {
     }
 
     /// The source sequence of a message that this subscription has replicated from the described stream.
-    fn sequence_in_header(&self, message: &Scanned) -> Option<u64> {
+    fn sequence_in_header(&self, message: &ScannedMessage) -> Option<u64> {
         let position = position_in(message, &self.author, &self.source.incarnation)?;
         let is_comparable = position.time > self.comparable_after
             && self.destination.subscription.local_filter.matches(&message.subject);
         is_comparable.then_some(position.seq.0)
     }
 
-    fn query(&self, message: &Scanned) -> Option<Query> {
+    fn query(&self, message: &ScannedMessage) -> Option<Query> {
         let subject = self.destination.subscription.subjects.to_source(&message.subject)?;
         let author = match headers::get(&message.headers, headers::PUBLIC_KEY) {
             Some(key) => String::from_utf8_lossy(key.get(..self.author.len())?).into_owned(),
@@ -198,7 +198,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// Requests from the source the locations that a cursor needs. Without a response they stay unknown.
-    async fn locate<V: Visitor>(&self, batch: &mut [Message], cursors: &[&mut V]) {
+    async fn locate<V: DestinationVisitor>(&self, batch: &mut [Message], cursors: &[&mut V]) {
         let mut queries = Vec::new();
         let mut slots = Vec::new();
         for message in batch {

@@ -5,8 +5,8 @@
 //! that it cannot pass, because the source does not have it or has not located it yet.
 
 use rhio_api::model::{ActiveSite, ConsumerRole, FollowedConsumer};
-use rhio_core::messages::consumers::cursor::Stop;
-use rhio_core::messages::consumers::roles::{Relation, Role};
+use rhio_core::messages::consumers::cursor::StopReason;
+use rhio_core::messages::consumers::roles::{Role, SiteRelation};
 use rhio_core::settings::router::ConsumerPatterns;
 use rhio_nats::consumers::ConsumerSnapshot;
 
@@ -72,7 +72,7 @@ impl Round<'_> {
         let local = self.destination.consumers.get(&outcome.name);
         let active = self.active(outcome);
         let is_compared = self.source_replied && !outcome.has_other_owner && outcome.role != ConsumerRole::Unsupported;
-        let is_diverged = is_compared && outcome.relation() == Some(Relation::Diverged);
+        let is_diverged = is_compared && outcome.relation() == Some(SiteRelation::Diverged);
         let last_shortfall = earlier.and_then(|row| row.shortfall);
         let (shortfall, missing) = match self.shortfall(outcome) {
             Some(count) => (Some(count), Some(if last_shortfall > Some(0) { count } else { 0 })),
@@ -95,7 +95,10 @@ impl Round<'_> {
             ConsumerRole::Following => Some(outcome.candidate.is_some()),
             ConsumerRole::Local | ConsumerRole::Promoted => None,
         };
-        let pin = outcome.cursor.as_ref().filter(|cursor| matches!(cursor.stop, Some(Stop::Absent | Stop::Unknown)));
+        let pin = outcome
+            .cursor
+            .as_ref()
+            .filter(|cursor| matches!(cursor.stop, Some(StopReason::Absent | StopReason::Unknown)));
         let consumer = FollowedConsumer {
             name: outcome.name.clone(),
             role: outcome.role,
@@ -153,7 +156,7 @@ impl Round<'_> {
 
     /// The time of the last snapshot that was fully applied.
     fn applied(&self, outcome: &Outcome, before: Option<u64>) -> Option<u64> {
-        let keeps_position = outcome.role == ConsumerRole::Following && outcome.relation() == Some(Relation::Leads);
+        let keeps_position = outcome.role == ConsumerRole::Following && outcome.relation() == Some(SiteRelation::Leads);
         match outcome.completed() {
             Some(cursor) if cursor.is_held_back() => before.or(self.time),
             Some(_) => self.time.or(before),

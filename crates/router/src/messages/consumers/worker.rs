@@ -83,7 +83,7 @@ async fn poll(cx: &Context, subscription: &Subscription, follower: &Follower, pe
     let mut view = follower.view.lock();
     let since = view.failure.as_ref().map_or_else(now_millis, |(since, _)| *since);
     view.failure = error.map(|error| (since, error));
-    let lacks_feature = fetch_error.filter(|error| error.cause() == ErrorCode::PeerLacksFeature);
+    let lacks_feature = fetch_error.filter(|error| error.error_code() == ErrorCode::PeerLacksFeature);
     view.problem = lacks_feature.or_else(|| cache.snapshot.as_ref().and_then(snapshot::problem));
 }
 

@@ -15,7 +15,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::SourceRecord;
 use rhio_core::messages::publisher::signer::{SignedBatch, Tail};
-use rhio_core::messages::queue::{Acknowledged, Committed};
+use rhio_core::messages::queue::{SubscriberAck, SubscriberAcks};
 use rhio_core::wire::batch::TARGET_BATCH_LEN;
 use rhio_nats::source::SourceStream;
 use tokio::sync::{Notify, watch};
@@ -142,7 +142,7 @@ pub struct LiveLog {
     ring: Mutex<Ring>,
     pace: Mutex<Option<Pace>>,
     paced: Notify,
-    committed: watch::Sender<Committed>,
+    committed: watch::Sender<SubscriberAcks>,
     /// For a queue: a subscriber has committed every record of the operations before this one.
     delivered: AtomicU64,
     /// The source sequence up to which every message is skipped, signed or being signed.
@@ -272,7 +272,7 @@ impl LiveLog {
     }
 
     /// Records that a subscriber has committed an operation of this log, or of a closed one before it.
-    pub fn record_commit(&self, commit: Acknowledged) {
+    pub fn record_commit(&self, commit: SubscriberAck) {
         let filter = &commit.subjects.filter;
         let offset = commit.offset;
         if offset.epoch == self.descriptor.epoch && self.descriptor.filter().is_some_and(|all| filter.covers(all)) {
@@ -281,7 +281,7 @@ impl LiveLog {
         self.committed.send_modify(|committed| committed.record(commit));
     }
 
-    pub fn committed(&self) -> watch::Receiver<Committed> {
+    pub fn committed(&self) -> watch::Receiver<SubscriberAcks> {
         self.committed.subscribe()
     }
 }

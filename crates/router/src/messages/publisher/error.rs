@@ -1,7 +1,7 @@
 //! The errors that stop the task which signs a source stream into a log, and their error codes. The task then restarts.
 //! The *state stream* is the JetStream stream in which rhio stores that log.
 
-use rhio_core::messages::publisher::ingest::recovery::Recovery;
+use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
 use rhio_nats::source::SourceError;
 use rhio_nats::state::StateError;
 use thiserror::Error;
@@ -25,7 +25,7 @@ pub enum PublishError {
     ConsumersOnQueue(String),
     /// The end of the log has to be determined again, for example after a NATS restart.
     #[error(transparent)]
-    Recover(#[from] Recovery),
+    Recover(#[from] RecoveryCause),
 }
 
 impl From<&PublishError> for ErrorCode {
@@ -33,8 +33,8 @@ impl From<&PublishError> for ErrorCode {
         match error {
             PublishError::Source(error) => error.into(),
             PublishError::State(error) => error.into(),
-            PublishError::OtherWriter => Self::SameKey,
-            PublishError::AckTimeout => Self::NatsSilent,
+            PublishError::OtherWriter => Self::PrivateKeyInUse,
+            PublishError::AckTimeout => Self::NatsTimeout,
             PublishError::ConsumersOnQueue(_) => Self::ConsumersOnQueue,
             PublishError::Recover(..) => Self::StateFailed,
         }

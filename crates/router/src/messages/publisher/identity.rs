@@ -10,7 +10,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
 use rhio_core::messages::headers;
-use rhio_core::messages::identity::source::{Listing, SourceEvidence, fits_before, precedes};
+use rhio_core::messages::identity::source::{ListedInLog, SourceEvidence, fits_before, precedes};
 use rhio_core::subject::Filter;
 use rhio_nats::source::{SourceError, SourceStream};
 use tracing::info;
@@ -58,7 +58,7 @@ impl StreamHead {
     pub async fn read(source: &SourceStream, filter: &Filter, me: PublicKey) -> Result<Self, SourceError> {
         let mut head = Self::default();
         let me = me.to_string();
-        let mut walk = source.walk(filter, (1, source.range().1.0), true);
+        let mut walk = source.read_range(filter, (1, source.range().1.0), true);
         for _ in 0..HEAD_LEN {
             let Some(message) = walk.next().await? else { break };
             match headers::get(&message.headers, headers::PUBLIC_KEY) {
@@ -146,7 +146,7 @@ async fn compare(
     let oldest = oldest.and_then(|operations| operations.into_iter().next());
     for listed in [tail].into_iter().chain(oldest.as_ref().map(Operation::first)) {
         if (first..=last).contains(&listed.seq) && source.time_of(listed.seq).await? == Some(listed.time) {
-            evidence.samples.push(Listing::Listed);
+            evidence.samples.push(ListedInLog::Listed);
             return Ok(evidence);
         }
     }
@@ -155,16 +155,18 @@ async fn compare(
     evidence.has_returned = head.has_returned;
     for message in head.local.into_iter().filter(|message| precedes(*message, tail)) {
         if oldest.as_ref().is_none_or(|oldest| oldest.seq().0 > 0 && message.seq < oldest.first().seq) {
-            evidence.samples.push(Listing::Pruned);
+            evidence.samples.push(ListedInLog::Pruned);
             continue;
         }
         let found = cx.state.find_by(&subject, |operation| operation.through().seq >= message.seq).await?;
         let operations = found.map(|stored| stored.operations(&cx.state)).transpose()?.unwrap_or_default();
         let mut listed = operations.iter().flat_map(Operation::records).map(|entry| entry.position);
         evidence.samples.push(match listed.find(|next| next.seq >= message.seq) {
-            Some(next) if next == message => Listing::Listed,
-            Some(next) if source.info().replaces && fits_before(message, next, log.stream_id()) => Listing::Replaced,
-            _ => Listing::Unlisted,
+            Some(next) if next == message => ListedInLog::Listed,
+            Some(next) if source.info().replaces && fits_before(message, next, log.stream_id()) => {
+                ListedInLog::Replaced
+            }
+            _ => ListedInLog::Unlisted,
         });
     }
     Ok(evidence)

@@ -138,7 +138,7 @@ async fn has_gap(source: &SourceStream, filter: &Filter, previous: Tail, next: P
     };
     let between = (covered.seq.next().0, next.seq.0.saturating_sub(1));
     // A later timestamp is that of a reused sequence number.
-    Ok(source.walk(filter, between, true).next().await?.is_some_and(|message| message.time <= next.time))
+    Ok(source.read_range(filter, between, true).next().await?.is_some_and(|message| message.time <= next.time))
 }
 
 /// This node's logs under the publication's filter, from the subscribers that respond in time.

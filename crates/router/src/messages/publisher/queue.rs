@@ -10,11 +10,11 @@ use rhio_core::id::{LogId, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_core::messages::publisher::ingest::recovery::Recovery;
+use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
 use rhio_core::messages::queue::drained::Drained;
-use rhio_core::messages::queue::lookup::Evidence;
-use rhio_core::messages::queue::{Ledger, Stall};
-use rhio_core::receipts::format::{Receipt, Scope};
+use rhio_core::messages::queue::lookup::LookupReads;
+use rhio_core::messages::queue::{AckLedger, QueueStall};
+use rhio_core::receipts::format::{Receipt, ReceiptScope};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateReader, StateStore};
 use tracing::debug;
@@ -33,7 +33,7 @@ pub(super) struct QueueLookup {
     pub live: Arc<LiveLog>,
 }
 
-impl Evidence for QueueLookup {
+impl LookupReads for QueueLookup {
     type Error = PublishError;
     type Cursor = StateReader;
 
@@ -45,11 +45,11 @@ impl Evidence for QueueLookup {
     async fn seek(&self, log: LogId, seq: SourceSeq) -> Result<StateReader, PublishError> {
         let subject = self.state.own_subject(log);
         let start = self.state.find_by(&subject, |last| last.through().seq >= seq).await?;
-        Ok(self.state.read(&subject, start.ok_or(Recovery::LogTruncated)?.seq).await?)
+        Ok(self.state.read(&subject, start.ok_or(RecoveryCause::LogTruncated)?.seq).await?)
     }
 
     async fn next(&self, reader: &mut StateReader) -> Result<Vec<Operation>, PublishError> {
-        Ok(reader.next().await?.ok_or(Recovery::LogTruncated)?.operations(&self.state)?)
+        Ok(reader.next().await?.ok_or(RecoveryCause::LogTruncated)?.operations(&self.state)?)
     }
 
     async fn time_of(&self, seq: SourceSeq) -> Result<Option<u64>, PublishError> {
@@ -78,18 +78,18 @@ pub(super) async fn store_drained(state: &StateStore, log: &LogDescriptor, seen:
     }
 }
 
-pub(super) fn diagnose(stall: Stall<'_>) -> Diagnostic {
-    let Stall { count, oldest, subject } = stall;
+pub(super) fn diagnose(stall: QueueStall<'_>) -> Diagnostic {
+    let QueueStall { count, oldest, subject } = stall;
     let subject = String::from_utf8_lossy(subject);
     let message = format!(
         "{count} queued messages are waiting for a subscriber and block the messages after them; the oldest is \
          message {oldest} ('{subject}')"
     );
-    Diagnostic::new(ErrorCode::QueueHeldUp, message)
+    Diagnostic::new(ErrorCode::QueueBlocked, message)
 }
 
-pub(super) fn diagnose_stranded(stall: Stall<'_>) -> Diagnostic {
-    let Stall { count, oldest, subject } = stall;
+pub(super) fn diagnose_stranded(stall: QueueStall<'_>) -> Diagnostic {
+    let QueueStall { count, oldest, subject } = stall;
     let subject = String::from_utf8_lossy(subject);
     let message = format!(
         "{count} messages stay queued because subscribers have passed them and none is known to have stored them; the \
@@ -140,10 +140,10 @@ impl StrandedCheck {
         Ok(check)
     }
 
-    pub fn apply<A>(self, ledger: &mut Ledger<A>) {
+    pub fn apply<A>(self, ledger: &mut AckLedger<A>) {
         self.deleted.into_iter().for_each(|position| ledger.deleted(position));
         for (epoch, receipt) in self.receipts {
-            let (Scope::Messages(filter), Some(head)) = (&receipt.claim().scope, receipt.claim().head) else {
+            let (ReceiptScope::Messages(filter), Some(head)) = (&receipt.claim().scope, receipt.claim().head) else {
                 continue;
             };
             ledger.confirm(|offset, seq, subject| {

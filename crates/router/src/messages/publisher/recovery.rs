@@ -10,7 +10,7 @@ use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::record::Position;
-use rhio_core::messages::publisher::ingest::recovery::Recovery;
+use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
 use rhio_core::messages::publisher::signer::{
     self, KnownLog, Origin, OwnLog, OwnLogs, ReclaimOutcome, RolloverReason, SourceEnd, Tail, TailRecord,
 };
@@ -36,7 +36,7 @@ pub async fn find_log(
     cx: &Context,
     publication: &Publication,
     source: &SourceStream,
-    reason: Recovery,
+    reason: RecoveryCause,
 ) -> Result<Recovered, PublishError> {
     let about = Source { stream: publication.stream.clone(), created: source.id(), filter: publication.filter.clone() };
     let is_rolled_back = has_replaced_values_again(cx, source, &about).await?;
@@ -179,7 +179,11 @@ async fn has_revoked_access(cx: &Context, publication: &Publication) -> bool {
 
 /// The known peers that may read the publication.
 pub(super) fn subscribers(cx: &Context, publication: &Publication) -> impl Iterator<Item = PublicKey> {
-    cx.replication.links.known().into_iter().filter(|peer| *peer != cx.me && publication.readership.admits(peer))
+    cx.replication
+        .links
+        .configured_peers()
+        .into_iter()
+        .filter(|peer| *peer != cx.me && publication.readership.admits(peer))
 }
 
 /// Requests from every subscriber the operations that this node has signed and lost, and appends them again. Returns

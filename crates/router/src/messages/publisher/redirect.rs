@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::peers::limits::REDIRECT_INTERVAL;
-use rhio_core::sources::redirect::{Coverage, Request};
+use rhio_core::sources::redirect::{RedirectRequest, ReplicaCoverage};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Frame};
 use rhio_net::links::Incoming;
@@ -97,10 +97,11 @@ fn replicas(
     let readership = &publication.readership;
     let readers = candidates(&cx.replication, readership, live.log, |other, advertised| {
         let covers = [filter, &publication.filter].into_iter().any(|wanted| readership.covers(&other.peer, wanted));
-        if covers { Coverage::of_stream(advertised, whole) } else { Coverage::Lacking }
+        if covers { ReplicaCoverage::of_stream(advertised, whole) } else { ReplicaCoverage::Lacking }
     });
     let is_granted = publication.grant().is_some_and(|grant| grant.statement().admits(&subscriber, now_millis()));
-    let request = Request { subscriber, scope: filter.as_str(), is_granted, max_direct: publication.max_direct() };
+    let request =
+        RedirectRequest { subscriber, scope: filter.as_str(), is_granted, max_direct: publication.max_direct() };
     let replicas = publication.redirects.with(|policy, now| policy.replicas(request, readers, now));
     (!replicas.is_empty()).then_some((live.log, replicas))
 }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use rhio_core::id::{OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::queue::sent::{Payload, Sent, Wanted};
-use rhio_core::messages::queue::{Acknowledged, LogOffset};
+use rhio_core::messages::queue::sent::{PayloadStatus, RequestedPayloads, Sent};
+use rhio_core::messages::queue::{LogOffset, SubscriberAck};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::subject::{StatePattern, StateSubject};
 use rhio_nats::state::{RecordHandle, StateError, StateStore};
@@ -24,7 +24,7 @@ use crate::messages::context::Context;
 use crate::messages::publication::Publication;
 use crate::messages::records;
 use crate::replication::logs::format1;
-use crate::replication::server::Prepared;
+use crate::replication::server::PreparedBatch;
 
 /// The number of write conflicts after which the pull ends. Another pull of the same subscriber causes them.
 const MAX_CONFLICTS: u32 = 8;
@@ -34,7 +34,7 @@ pub(super) struct Request<'a> {
     pub peer: PublicKey,
     pub connection: &'a Connection,
     pub next: OpSeq,
-    pub wanted: Option<Wanted>,
+    pub wanted: Option<RequestedPayloads>,
 }
 
 /// Records what a queue's logs in the old storage format 1 list, before a new log replaces them.
@@ -72,7 +72,7 @@ pub(super) struct SentStore {
     state: Arc<StateStore>,
     source: SourceStream,
     peer: PublicKey,
-    wanted: Wanted,
+    wanted: RequestedPayloads,
     /// No other node can have forwarded the log.
     is_only_subscriber: bool,
     /// For a subscriber that cannot report skipped messages: where this pull started. Earlier ones need a receipt.
@@ -140,13 +140,13 @@ impl SentStore {
     }
 
     /// Records consecutive batches. None may be sent before this succeeds.
-    pub async fn add(&self, group: &[Prepared]) -> Result<(), StateError> {
+    pub async fn add(&self, group: &[PreparedBatch]) -> Result<(), StateError> {
         let first = self.source.polled_first().unwrap_or(SourceSeq(0));
         let mut batches = Vec::new();
         let mut is_urgent = false;
         for (operation, batch) in group {
             let payloads = self.wanted.payloads(operation, &batch.selected, first);
-            is_urgent |= operation.seq().0 == 0 || payloads.iter().any(|payload| *payload != Payload::Unwanted);
+            is_urgent |= operation.seq().0 == 0 || payloads.iter().any(|payload| *payload != PayloadStatus::Unwanted);
             batches.push((operation, payloads));
         }
         let add =
@@ -190,9 +190,9 @@ impl SentStore {
     }
 
     /// The subscriber's acknowledgement, with what it was sent.
-    pub fn acknowledged(&self, offset: LogOffset, skipped: Position) -> Acknowledged {
+    pub fn acknowledged(&self, offset: LogOffset, skipped: Position) -> SubscriberAck {
         let sent = std::iter::once(&*self.current.borrow()).chain(&self.earlier).cloned().collect();
-        Acknowledged {
+        SubscriberAck {
             peer: self.peer,
             subjects: self.wanted.subjects.clone(),
             offset,

@@ -18,7 +18,7 @@ use rhio_core::log::record::{Position, SourceRecord};
 use rhio_core::log::session::Mismatch;
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::messages::queue::LogOffset;
-use rhio_core::messages::queue::sent::Wanted;
+use rhio_core::messages::queue::sent::RequestedPayloads;
 use rhio_core::messages::select::{Selected, Selection};
 use rhio_core::messages::subscriber::applier::Lost;
 use rhio_core::subject::Filter;
@@ -37,7 +37,7 @@ use crate::messages::publication::lineage::Returned;
 use crate::messages::publication::live_log::{LiveLog, LogProgress};
 use crate::messages::publication::{Logs, Publication};
 use crate::replication::server::readership::Readership;
-use crate::replication::server::{CATCH_UP_PRIORITY, EncodedBatch, LogAccess, Prepared, ServedLog};
+use crate::replication::server::{CATCH_UP_PRIORITY, EncodedBatch, LogAccess, PreparedBatch, ServedLog};
 use crate::replication::session_error::SessionError;
 use crate::status::diagnostic::Diagnostic;
 use crate::status::traces::Traces;
@@ -146,7 +146,7 @@ impl ServedMessages {
         let logs = publication.logs().borrow().clone();
         let is_new = next == OpSeq(0) && floors.is_empty();
         let is_shared = publication.is_shared();
-        let request = Request { peer, connection, next, wanted: Wanted::new(&filter, &floors) };
+        let request = Request { peer, connection, next, wanted: RequestedPayloads::new(&filter, &floors) };
         let removes = |source: &SourceStream| source.info().replaces || source.is_queue() && is_shared;
         let live = logs.live.clone().filter(|live| live.log == log);
         let LogSource { descriptor, filter: covered, progress, source, returned } = match &live {
@@ -371,7 +371,7 @@ impl ServedLog for ServedMessages {
     }
 
     /// The ring holds the bytes that were hashed, so they need no verification.
-    fn cached(&self, next: OpSeq, connected: Instant) -> Option<Prepared> {
+    fn cached(&self, next: OpSeq, connected: Instant) -> Option<PreparedBatch> {
         let live = self.live.as_ref()?;
         live.record_sent(next);
         let recent = live.sendable(next, connected)?;
@@ -386,7 +386,7 @@ impl ServedLog for ServedMessages {
         Ok(Box::pin(sent.resume(next)).await?)
     }
 
-    async fn sending(&self, group: &[Prepared]) -> Result<(), SessionError> {
+    async fn sending(&self, group: &[PreparedBatch]) -> Result<(), SessionError> {
         let Some(sent) = &self.sent else { return Ok(()) };
         Ok(Box::pin(sent.add(group)).await?)
     }

@@ -10,7 +10,7 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::headers;
 use rhio_core::messages::subscriber::original;
 use rhio_core::subject::Filter;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::source::{SourceError, SourceStream};
 
 use super::error::PublishError;
@@ -36,7 +36,7 @@ impl CopiedHeaderDetector {
         cx: &Context,
         publication: &Publication,
         source: &SourceStream,
-        message: &Scanned,
+        message: &ScannedMessage,
     ) -> Result<bool, PublishError> {
         // Restores, mirrors and NATS sources bring messages that were replicated elsewhere.
         if message.time < source.created() || source.is_derived() {
@@ -53,8 +53,11 @@ impl CopiedHeaderDetector {
         }
         let Some(earlier) = self.remember(stamped.position, message.seq) else { return Ok(false) };
         // rhio writes a message again when it was out of order, but with the same content.
-        let earlier =
-            source.walk(&publication.filter, (earlier, earlier), false).next().await.map_err(SourceError::from)?;
+        let earlier = source
+            .read_range(&publication.filter, (earlier, earlier), false)
+            .next()
+            .await
+            .map_err(SourceError::from)?;
         Ok(earlier.is_some_and(|earlier| earlier.subject != message.subject || earlier.payload != message.payload))
     }
 

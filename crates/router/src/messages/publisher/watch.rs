@@ -89,8 +89,9 @@ async fn run(
         let progress = admitted.iter().filter_map(|of| Some(of.logs().borrow().live.as_ref()?.progress())).collect();
         let logs = states(&admitted);
         let is_idle = sent_logs.as_ref() == Some(&logs) && logs.iter().all(|log| log.closed || log.pending == Some(0));
-        let may_delay =
-            |sent_logs: &Vec<_>| incoming.writer.is_metered() && may_delay_list(sent_logs, &logs, sent_at.elapsed());
+        let may_delay = |sent_logs: &Vec<_>| {
+            incoming.writer.is_compression_worthwhile() && may_delay_list(sent_logs, &logs, sent_at.elapsed())
+        };
         // Each list restarts the timeout after which a subscriber without an open log warns that nothing is published.
         let needs_keepalive = opened.elapsed() < STARTUP_GRACE
             && logs.iter().all(|log| log.closed)
@@ -147,7 +148,7 @@ async fn refuse(
              to 'nodes' or to the publication's 'allow' (for a collection, to its 'members')"
         );
     }
-    let is_collection = matching.iter().any(|publication| publication.status.is_repaired());
+    let is_collection = matching.iter().any(|publication| publication.status.is_collection());
     let list = if is_collection { "the collection's 'members'" } else { "'nodes' or 'allow'" };
     let reason =
         format!("{peer} is not allowed to read '{}'; the author must add this key to {list}", names.join(", "));

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use rhio_core::messages::publisher::ingest::losses::LossHistory;
-use rhio_core::messages::publisher::ingest::recovery::Recovery;
+use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
 use rhio_nats::source::SourceError;
 
 use super::error::PublishError;
@@ -18,14 +18,14 @@ use crate::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worke
 pub fn run(cx: Arc<Context>, publication: Arc<Publication>) -> BoxedTask {
     let losses = LossHistory::default();
     let conflicts = WriteConflicts::default();
-    Box::pin(supervisor::run(MessagePublisher { cx, publication, reason: Recovery::Start, losses, conflicts }))
+    Box::pin(supervisor::run(MessagePublisher { cx, publication, reason: RecoveryCause::Start, losses, conflicts }))
 }
 
 struct MessagePublisher {
     cx: Arc<Context>,
     publication: Arc<Publication>,
     /// Why the next attempt has to find the end of the log.
-    reason: Recovery,
+    reason: RecoveryCause,
     losses: LossHistory,
     conflicts: WriteConflicts,
 }
@@ -38,7 +38,7 @@ impl Worker for MessagePublisher {
     }
 
     async fn attempt(&mut self) -> Result<Infallible, PublishError> {
-        let reason = std::mem::replace(&mut self.reason, Recovery::Start);
+        let reason = std::mem::replace(&mut self.reason, RecoveryCause::Start);
         let (session, follower) = Session::open(&self.cx, &self.publication, reason, self.losses).await?;
         let mut session = Box::new(session);
         let Err(error) = session.run(follower).await;

@@ -6,11 +6,11 @@
 use anyhow::Result;
 use rhio_core::id::{LocalSeq, OpSeq};
 use rhio_core::log::record::Position;
-use rhio_core::messages::identity::index::Index;
+use rhio_core::messages::identity::index::DestinationIndex;
 use rhio_core::ranges::Ranges;
-use rhio_core::receipts::coverage::{Audit, MAX_RANGES, Spans, has_losses};
+use rhio_core::receipts::coverage::{Audit, MAX_RANGES, StoredRangeBuilder, has_losses};
 use rhio_core::subject::Filter;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
 
@@ -18,7 +18,7 @@ use crate::messages::provenance::{find_by_position, position_in, source_position
 use crate::replication::logs::replica::LogReplica;
 
 /// Reads the source position of a message that was replicated from this log's source stream.
-pub fn position_reader(replica: &LogReplica) -> impl Fn(&Scanned) -> Option<Position> + use<> {
+pub fn position_reader(replica: &LogReplica) -> impl Fn(&ScannedMessage) -> Option<Position> + use<> {
     let author = replica.descriptor.author.to_string();
     let incarnation = replica.descriptor.incarnation();
     move |message| position_in(message, &author, &incarnation)
@@ -51,12 +51,12 @@ pub async fn run(
     });
     let is_pruned =
         |at: &Position| pruned_end.is_some_and(|(seq, time)| at.seq.0 < seq && at.time <= time && at.time > since);
-    let mut index = Index::default();
+    let mut index = DestinationIndex::default();
     let position_of = position_reader(replica);
     let mut previous = LocalSeq(0);
-    let mut walk = stream.walk(filter, (from.local + 1, stream.extent().last), true);
+    let mut walk = stream.read_range(filter, (from.local + 1, stream.extent().last), true);
     while let Some(message) = walk.next().await? {
-        index.survey(LocalSeq(message.seq), source_position(&message));
+        index.add_to_zone_map(LocalSeq(message.seq), source_position(&message));
         if let Some(position) = position_of(&message).filter(is_pruned) {
             is_ordered &= stored.bounds().is_none_or(|(_, last)| last <= position.seq.0);
             previous = LocalSeq(message.seq);
@@ -68,8 +68,8 @@ pub async fn run(
         return Ok((stored, true));
     }
     let mut commits = state.read(&replica.subject, first.seq).await?;
-    let read = |first: LocalSeq, last: LocalSeq| stream.walk(filter, (first.0, last.0), true);
-    let mut spans = Spans::default();
+    let read = |first: LocalSeq, last: LocalSeq| stream.read_range(filter, (first.0, last.0), true);
+    let mut spans = StoredRangeBuilder::default();
     let mut next = OpSeq(from.operation);
     while let Some(commit) = commits.next().await? {
         for operation in commit.operations(state)? {

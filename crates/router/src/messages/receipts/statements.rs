@@ -1,7 +1,7 @@
 //! The task that keeps a subscription's *receipts* up to date: its signed statements of which source messages it stores.
 //!
 //! For each of the author's logs it tracks a [`Coverage`], the source sequences that the destination stream holds, and
-//! *posts* that to be signed. Each checkpoint adds a [`Delta`], and the stream's [`Extent`] (bounds and message count)
+//! *posts* that to be signed. Each checkpoint adds a [`CoverageDelta`], and the stream's [`Extent`] (bounds and message count)
 //! reveals removals. When those are inconclusive, an *audit* scans the stream.
 
 use std::collections::HashMap;
@@ -11,11 +11,11 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use rhio_core::id::OpSeq;
 use rhio_core::log::operation::Head;
-use rhio_core::receipts::coverage::{Coverage, Delta, Extent};
-use rhio_core::receipts::format::Scope;
+use rhio_core::receipts::coverage::{Coverage, CoverageDelta, Extent};
+use rhio_core::receipts::format::ReceiptScope;
 use rhio_core::receipts::replay::Replay;
 use rhio_core::subject::Filter;
-use rhio_nats::source::deliveries::Unlisted;
+use rhio_nats::source::deliveries::ListConsumersError;
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
@@ -215,7 +215,7 @@ impl Task<'_> {
     }
 
     /// Applies the deltas, and removes what the destination has lost. An error may drop the deltas.
-    async fn check(&mut self, ends: Vec<Option<Head>>, mut deltas: HashMap<String, Vec<Delta>>) -> Result<()> {
+    async fn check(&mut self, ends: Vec<Option<Head>>, mut deltas: HashMap<String, Vec<CoverageDelta>>) -> Result<()> {
         let cx = self.cx;
         let subscription = self.subscription;
         let stream = SourceStream::open(&cx.client, &subscription.stream, &Filter::parse(">")?).await?;
@@ -265,8 +265,8 @@ impl Task<'_> {
         }
         match stream.deliveries().await {
             Ok(deliveries) => self.is_purged |= consumption.is_purged(removed(extent), deliveries),
-            Err(Unlisted::Incomplete) => {}
-            Err(Unlisted::Denied) => {
+            Err(ListConsumersError::Incomplete) => {}
+            Err(ListConsumersError::Denied) => {
                 self.consumption = None;
                 info!(
                     parent: self.subscription.status.span(),
@@ -281,7 +281,7 @@ impl Task<'_> {
     /// For the author's wait, checks for losses that the destination's state does not show.
     async fn confirm(&mut self, stream: &SourceStream) -> Result<()> {
         if let State::Waiting(why) = self.subscription.status.report().state
-            && why.cause() == ErrorCode::StreamIsSource
+            && why.error_code() == ErrorCode::StreamIsSource
         {
             bail!("{why}");
         }
@@ -303,7 +303,7 @@ impl Task<'_> {
         let statement = |log: &Log| Statement {
             log: log.replica.log,
             head: log.head,
-            scope: Scope::Messages(self.subscription.filter.clone()),
+            scope: ReceiptScope::Messages(self.subscription.filter.clone()),
             numbers: log.coverage.stored().iter().filter(|_| log.head.is_some()).collect(),
         };
         self.next_post =

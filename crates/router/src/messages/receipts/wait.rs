@@ -12,8 +12,8 @@ use rhio_core::messages::headers;
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::ranges::Ranges;
 use rhio_core::receipts::format::Receipt;
-use rhio_core::receipts::messages::{MessageBarrier, Unlisted};
-use rhio_core::receipts::missing::{Reason, Tally};
+use rhio_core::receipts::messages::{MessageBarrier, UnlistedMessage};
+use rhio_core::receipts::missing::{MissingItems, Reason};
 use rhio_core::subject::Filter;
 use rhio_nats::source::SourceStream;
 
@@ -78,7 +78,7 @@ impl StreamWait {
                 present.within(first..last + 1).minus(&holes.into_iter().map(|seq| seq..seq + 1).collect())
             } else {
                 let mut found = Ranges::default();
-                let mut walk = source.walk(&Filter::parse(">")?, (whole.start, snapshot.last), true);
+                let mut walk = source.read_range(&Filter::parse(">")?, (whole.start, snapshot.last), true);
                 while let Some(message) = walk.next().await? {
                     found.insert_one(message.seq);
                 }
@@ -92,7 +92,7 @@ impl StreamWait {
     }
 
     /// What `nodes` lack of the whole stream.
-    pub async fn evaluate(&mut self, cx: &Context, nodes: &[PublicKey], audits: &Audits) -> Result<Tally> {
+    pub async fn evaluate(&mut self, cx: &Context, nodes: &[PublicKey], audits: &Audits) -> Result<MissingItems> {
         let mut publications = cx.registry.publications();
         publications.retain(|publication| publication.stream == self.stream);
         let any = publications.first().context("the stream is not published any more")?;
@@ -101,7 +101,7 @@ impl StreamWait {
         let unclassified =
             self.barrier.unclassified(&listed, publications.iter().map(|of| read_through(of)).min().unwrap_or(0));
         if let Some(bounds) = unclassified.bounds() {
-            let mut walk = source.walk(&Filter::parse(">")?, bounds, true);
+            let mut walk = source.read_range(&Filter::parse(">")?, bounds, true);
             while let Some(message) = walk.next().await? {
                 if !unclassified.contains(message.seq) {
                     continue;
@@ -109,11 +109,11 @@ impl StreamWait {
                 let author = headers::get(&message.headers, headers::PUBLIC_KEY);
                 let is_stamped = author.is_some_and(|author| author != cx.me.to_string().as_bytes());
                 let kind = if is_stamped && !self.copied_headers.is_copied(cx, any, &source, &message).await? {
-                    Unlisted::Foreign
+                    UnlistedMessage::Foreign
                 } else if publications.iter().any(|publication| publication.filter.matches(&message.subject)) {
-                    Unlisted::Own
+                    UnlistedMessage::Own
                 } else {
-                    Unlisted::Unpublished
+                    UnlistedMessage::Unpublished
                 };
                 self.barrier.classify(message.seq, kind);
             }
@@ -129,10 +129,10 @@ impl StreamWait {
     }
 
     /// What `nodes` lack of the messages that one publication has signed.
-    pub async fn lacking(&mut self, cx: &Context, of: &Arc<Publication>, nodes: &[PublicKey]) -> Result<Tally> {
+    pub async fn lacking(&mut self, cx: &Context, of: &Arc<Publication>, nodes: &[PublicKey]) -> Result<MissingItems> {
         let source = open(cx, &self.stream).await?;
         let (listed, signed) = self.compare(cx, &source, std::slice::from_ref(of), nodes, &Audits::default()).await?;
-        let mut tally = Tally::default();
+        let mut tally = MissingItems::default();
         for (node, signed) in signed.iter().enumerate() {
             tally.add_sequences(Some(node), Reason::NoReceipt, &listed.minus(signed));
         }

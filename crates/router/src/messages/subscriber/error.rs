@@ -99,8 +99,7 @@ pub enum ApplyError {
     Halted,
     /// The destination's configuration or leader has changed, which may change the write strategy.
     #[error("the destination stream was reconfigured or replaced; restarting the subscription")]
-    // rename: DestinationChanged
-    Changed,
+    DestinationChanged,
     #[error("the destination stream was deleted and recreated; restarting the subscription")]
     Recreated,
     /// Another message has taken the sequence of a checkpointed one.
@@ -149,16 +148,18 @@ impl ApplyError {
 
     /// Whether the state stream has refused a write. Unlike a timeout, that casts no doubt on the destination.
     pub(super) fn is_checkpoint_refused(&self) -> bool {
-        use ServerFault::{Forbidden, Full, Overrun, ReadOnly};
+        use ServerFault::{Forbidden, Full, IngestQueueFull, ReadOnly};
         let Self::State(StateError::Nats { source, .. }) = self else { return false };
-        matches!(source.fault(), Full(_) | Forbidden | Overrun | ReadOnly)
+        matches!(source.fault(), Full(_) | Forbidden | IngestQueueFull | ReadOnly)
     }
 
     /// What the error means for the messages that the destination has acknowledged.
     pub(super) fn session_end(&self, has_uncommitted: bool) -> SessionEnd {
-        use SinkError::{Denied, Overlap, Refused, TooLarge, TooLong};
+        use SinkError::{Denied, Overlap, Rejected, SubjectTooLong, TooLarge};
         match self {
-            Self::Sink(Refused { .. } | TooLarge { .. } | TooLong(_) | Denied(_) | Overlap(_)) => SessionEnd::Rejected,
+            Self::Sink(Rejected { .. } | TooLarge { .. } | SubjectTooLong(_) | Denied(_) | Overlap(_)) => {
+                SessionEnd::Rejected
+            }
             _ if self.is_checkpoint_refused() => SessionEnd::Rejected,
             // In a cluster, the state stream holds elections of its own.
             Self::State(_) => SessionEnd::Interrupted { has_uncommitted },
@@ -170,12 +171,15 @@ impl ApplyError {
 
 impl DestinationError for ApplyError {
     fn is_rejection(&self) -> bool {
-        use SinkError::{Denied, Refused, TooLarge, TooLong};
-        matches!(self, Self::Sink(Refused { .. } | Denied(_) | TooLarge { .. } | TooLong(_)) | Self::OutOfOrder(_))
+        use SinkError::{Denied, Rejected, SubjectTooLong, TooLarge};
+        matches!(
+            self,
+            Self::Sink(Rejected { .. } | Denied(_) | TooLarge { .. } | SubjectTooLong(_)) | Self::OutOfOrder(_)
+        )
     }
 
     fn is_no_responders(&self) -> bool {
-        matches!(self, Self::Sink(SinkError::Refused { fault: ServerFault::Missing, .. }))
+        matches!(self, Self::Sink(SinkError::Rejected { fault: ServerFault::Missing, .. }))
     }
 }
 
@@ -186,7 +190,7 @@ impl From<WriteError> for ApplyError {
             WriteError::Leaderless => Self::Leaderless,
             WriteError::Dropped => Self::IngestOverflow,
             WriteError::Shared => Self::OtherWriter,
-            WriteError::Changed => Self::Changed,
+            WriteError::Changed => Self::DestinationChanged,
             WriteError::Recreated => Self::Recreated,
         }
     }
@@ -196,23 +200,23 @@ impl From<&ApplyError> for ErrorCode {
     fn from(error: &ApplyError) -> Self {
         match error {
             ApplyError::Sink(error) => error.into(),
-            ApplyError::NotCreated(diagnostic) => diagnostic.cause(),
+            ApplyError::NotCreated(diagnostic) => diagnostic.error_code(),
             ApplyError::NoInterest(_) => Self::StreamWithoutConsumers,
             ApplyError::State(error) => error.into(),
             ApplyError::Stream(error) => error.into(),
             ApplyError::Violation(_) => Self::Violation,
             ApplyError::Stalled | ApplyError::PeerTimeout(PeerTimeout) | ApplyError::ReplicaSlow(_) => Self::NoProgress,
             ApplyError::NothingPublished => Self::NothingPublished,
-            ApplyError::ReplicaGap { .. } => Self::HeldByNobody,
+            ApplyError::ReplicaGap { .. } => Self::NoReplicaHasData,
             ApplyError::ReplicaExhausted(_) | ApplyError::ReplicaBehind(_) | ApplyError::Halted => {
                 Self::PeerUnavailable
             }
-            ApplyError::Unacknowledged => Self::NatsSilent,
+            ApplyError::Unacknowledged => Self::NatsTimeout,
             ApplyError::Leaderless => Self::StreamLeaderless,
             ApplyError::IngestOverflow => Self::NatsOverrun,
             ApplyError::PrimaryBehind(_) => Self::OverlapBehind,
             ApplyError::OtherWriter
-            | ApplyError::Changed
+            | ApplyError::DestinationChanged
             | ApplyError::ControlChanged
             | ApplyError::Recheck(_)
             | ApplyError::Overwritten(_)

@@ -28,7 +28,8 @@ async fn compare(cx: &Context, subscription: &Subscription, replica_logs: &mut L
     let author = subscription.author;
     let interest = Interest::Messages(subscription.filter.clone());
     let connection = cx.replication.links.wait(&author).await;
-    let mut watch = LogWatch::listen::<ApplyError>(&cx.replication, &connection, author, interest).await?;
+    let mut watch =
+        LogWatch::open_without_redirect::<ApplyError>(&cx.replication, &connection, author, interest).await?;
     let mut newest = None;
     loop {
         let author_logs = match newest.take() {

@@ -9,11 +9,11 @@ use std::collections::HashSet;
 use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
-use rhio_core::messages::identity::index::Index;
+use rhio_core::messages::identity::index::DestinationIndex;
 use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::applier::{Applier, Cursor, FoundRecords, Write};
-use rhio_core::messages::subscriber::backfill::{Backfill, Retained, Usage};
-use rhio_core::messages::verify::content::is_marker;
+use rhio_core::messages::subscriber::backfill::{BackfillBudget, DestinationUsage, Usage};
+use rhio_core::messages::verify::content::is_server_marker;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
 use rhio_nats::jetstream::facts::StreamFacts;
@@ -61,9 +61,9 @@ struct Resync<'a> {
     end: OpSeq,
     writer: StreamWriter<'a>,
     /// The destination's messages when the resync started.
-    index: Index,
+    index: DestinationIndex,
     /// What still fits into the destination without evicting newer messages.
-    budget: Backfill,
+    budget: BackfillBudget,
     /// The source positions up to which `start` and the destination's `max_age` exclude messages.
     floors: Vec<Floor>,
     /// Recognises the messages that the earlier rhio implementation has delivered. They are not in the index.
@@ -101,7 +101,7 @@ pub async fn run(
         Box::pin(Exclusive::open(cx, subscription, &log.descriptor, target.destination.id, &mut sink)).await?;
     sink.drain_ingest_queue(&subscription.local_filter).await?;
     let (index, retained) = index_destination(&sink, &subscription.local_filter).await?;
-    let budget = Backfill::new(retained, now_nanos());
+    let budget = BackfillBudget::new(retained, now_nanos());
     let expired = budget.not_before.checked_sub(1).map(|time| Position { seq: SourceSeq(u64::MAX), time });
     let floor = |through| Floor { filter: subscription.filter.clone(), through };
     let floors = target.start.into_iter().chain(expired).map(floor).collect();
@@ -113,7 +113,7 @@ pub async fn run(
         is_from_queue: false,
         connection: target.connection,
         destination: target.destination.id,
-        floors: target.start.into_iter().map(floor).chain(subscription.scope.floors()).collect(),
+        floors: target.start.into_iter().map(floor).chain(subscription.scope.watermarks()).collect(),
         is_resync: true,
     };
     let mut resync = Resync {
@@ -149,21 +149,21 @@ pub async fn run(
     Ok(ResyncReport { has_compared: true, ..resync.report })
 }
 
-async fn index_destination(sink: &Sink, filter: &Filter) -> Result<(Index, Retained), SinkError> {
-    let mut index = Index::default();
+async fn index_destination(sink: &Sink, filter: &Filter) -> Result<(DestinationIndex, DestinationUsage), SinkError> {
+    let mut index = DestinationIndex::default();
     let mut oldest = None;
     let mut walk = sink.read_headers(filter, LocalSeq(1), sink.last_seq().await?);
     while let Some(message) = walk.next().await? {
         let position = source_position(&message);
-        index.survey(LocalSeq(message.seq), position);
+        index.add_to_zone_map(LocalSeq(message.seq), position);
         oldest = Some(position.time.min(oldest.unwrap_or(u64::MAX)));
     }
     Ok((index, retained(&sink.info(), oldest)))
 }
 
 /// A destination's limits and usage. `oldest` is the oldest source timestamp in it.
-pub fn retained(stream: &StreamFacts, oldest: Option<u64>) -> Retained {
-    Retained {
+pub fn retained(stream: &StreamFacts, oldest: Option<u64>) -> DestinationUsage {
+    DestinationUsage {
         messages: Usage { used: stream.messages, max: stream.max_messages },
         bytes: Usage { used: stream.bytes, max: stream.max_bytes },
         max_age: stream.max_age.map(|age| u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)),
@@ -227,7 +227,7 @@ impl Resync<'_> {
         let head = gap.seq().0.checked_sub(1).zip(gap.backlink()).map(|(seq, hash)| Head { seq: OpSeq(seq), hash });
         let cursor = Cursor { head, total: gap.before(), ..Cursor::default() };
         let chain = (subscription.author, gap.log(), filter);
-        let floors = self.floors.iter().cloned().chain(subscription.scope.floors()).collect();
+        let floors = self.floors.iter().cloned().chain(subscription.scope.watermarks()).collect();
         let mut applier = Applier::new(chain, subscription.filter.clone(), floors, cursor, FoundRecords::default());
         let (mut acks, mut reader) = client::pull::<ApplyError>(connection, applier.pull(), None).await?;
         let mut needed_at = 0;
@@ -264,7 +264,7 @@ impl Resync<'_> {
     async fn skip_superseded(&mut self, write: &mut Write, keys: KeyPolicy) -> Result<(), ApplyError> {
         let mut newest_first = Vec::new();
         for record in write.records.iter().rev() {
-            if keys.is_conditional(record) && !is_marker(&record.parts.headers) {
+            if keys.is_conditional(record) && !is_server_marker(&record.parts.headers) {
                 newest_first.push((record.index, record.parts.subject.to_vec(), record.position));
             }
         }

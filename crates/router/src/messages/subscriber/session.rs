@@ -277,7 +277,7 @@ impl Session<'_> {
                     if let Some(head) = advanced? {
                         failures.clear();
                         // A queue releases its messages on the acknowledgement.
-                        let may_delay = self.acks.is_metered() && logs.borrow().iter().all(|state| !state.consumed);
+                        let may_delay = self.acks.is_compression_worthwhile() && logs.borrow().iter().all(|state| !state.consumed);
                         if ack.committed(head, self.applier.durable().total.bytes, may_delay) {
                             client::acknowledge::<ApplyError>(&mut self.acks, head).await?;
                         }
@@ -451,7 +451,7 @@ impl Session<'_> {
             journal.polled(&stream);
             // Some NATS versions keep the Created time when an older backup is restored.
             if !stream.is_unchanged || stream.last < local {
-                return Err(ApplyError::Changed);
+                return Err(ApplyError::DestinationChanged);
             }
             if prune {
                 checkpoint::prune(&state, stream, &subject, last, total.items).await?;

@@ -3,10 +3,10 @@
 
 use rhio_core::log::record::Position;
 use rhio_core::messages::headers::{self, HeaderFlags};
-use rhio_core::messages::verify::content::{is_marker, is_versioned};
+use rhio_core::messages::verify::content::{is_server_marker, is_versioned};
 use rhio_core::subject::Filter;
 use rhio_nats::jetstream::facts::StreamFacts;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::{SinkError, is_queryable};
 
 use crate::messages::context::Context;
@@ -18,9 +18,9 @@ pub fn literal_filter(subject: &[u8]) -> Option<Filter> {
 }
 
 /// Whether an application wrote the message to a subject that this node only subscribes to.
-pub fn is_local_write(cx: &Context, stream: &str, message: &Scanned) -> bool {
+pub fn is_local_write(cx: &Context, stream: &str, message: &ScannedMessage) -> bool {
     !HeaderFlags::of(&message.headers).came_through_rhio
-        && !is_marker(&message.headers)
+        && !is_server_marker(&message.headers)
         && !cx.registry.publications().iter().any(|own| own.stream == stream && own.filter.matches(&message.subject))
 }
 
@@ -30,7 +30,7 @@ pub async fn is_evicted(
     cx: &Context,
     stream: &StreamFacts,
     subject: &Filter,
-    precedes: &(dyn Fn(&Scanned) -> bool + Sync),
+    precedes: &(dyn Fn(&ScannedMessage) -> bool + Sync),
 ) -> Result<bool, SinkError> {
     let first = cx.client.next_stored(&stream.name, subject, 1).await?;
     let Some(first) = first.filter(|first| !precedes(first)) else { return Ok(false) };
@@ -55,7 +55,8 @@ pub async fn is_lost(
         let last = cx.client.last_stored(&stream.name, filter.as_str()).await?;
         return Ok(last.is_some_and(|last| is_local_write(cx, &stream.name, &last)));
     }
-    let precedes =
-        |first: &Scanned| is_from(first, author) && source_header(first).is_some_and(|(_, stored)| stored < position);
+    let precedes = |first: &ScannedMessage| {
+        is_from(first, author) && source_header(first).is_some_and(|(_, stored)| stored < position)
+    };
     Ok(!is_evicted(cx, stream, &filter, &precedes).await?)
 }

@@ -35,7 +35,7 @@ use crate::messages::context::Context;
 use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::replication::client::log_watch::LogWatch;
 use crate::replication::client::source_selection::Provider;
-use crate::replication::client::{self, Compared, Fault, LogConsumer, Subscriber};
+use crate::replication::client::{self, Fault, LastCompared, LogConsumer, Subscriber};
 use crate::replication::control::{Control, DRAIN_TIMEOUT, Requests};
 use crate::replication::logs::replica::LogReplicas;
 use crate::runtime::clock::now_nanos;
@@ -189,7 +189,7 @@ impl LogConsumer for MessageSubscriber<'_> {
             ApplyError::Halted => Fault::Transient,
             ApplyError::PeerTimeout(_) => Fault::PeerTimeout,
             ApplyError::OtherWriter
-            | ApplyError::Changed
+            | ApplyError::DestinationChanged
             | ApplyError::ControlChanged
             | ApplyError::Recheck(_)
             | ApplyError::Overwritten(_)
@@ -332,13 +332,13 @@ impl MessageSubscriber<'_> {
         let logs = watch::Sender::new(first);
         let mut running = HashSet::new();
         let mut done = HashMap::new();
-        let mut compared = Compared::new();
+        let mut compared = LastCompared::new();
         let mut behind = Box::pin(replica_lag::falls_behind(cx, subscription, logs.subscribe()));
         let mut discards = Box::pin(discards::watch(cx, subscription, logs.subscribe()));
         loop {
             let list = logs.borrow().clone();
             let Subscription { status, replicas, .. } = &**subscription;
-            client::compare(&cx.replication, status, provider, replicas, &list, &mut compared).await;
+            client::compare_heads(&cx.replication, status, provider, replicas, &list, &mut compared).await;
             let is_listed = |log: &LogId| list.iter().any(|state| state.descriptor.id() == *log);
             if running.iter().any(|log| !done.contains_key(log) && !is_listed(log)) {
                 // Its messages may arrive through another log, which must start where this one ends.

@@ -5,7 +5,7 @@
 
 use anyhow::{Result, ensure};
 use rhio_api::model::Verification;
-use rhio_core::messages::verify::matches::Matches;
+use rhio_core::messages::verify::matches::MatchedSequences;
 use rhio_nats::source::SourceStream;
 
 use super::{destination_pass, source, source_pass};
@@ -47,7 +47,7 @@ async fn compare(
         ensure!(!is_source, "the destination is the source stream itself, so there is no copy to compare");
     }
 
-    let mut matches = Matches::default();
+    let mut matches = MatchedSequences::default();
     for (source, committed) in sources.iter().zip(committed) {
         let awaited =
             Box::pin(source_pass::run(source, &destination, committed, &mut matches, report, progress)).await?;

@@ -5,7 +5,7 @@
 
 use anyhow::Result;
 use rhio_core::messages::verify::content::Fingerprinter;
-use rhio_core::messages::verify::matches::Matches;
+use rhio_core::messages::verify::matches::MatchedSequences;
 use rhio_nats::source::SourceStream;
 use rhio_net::protocol::service::DIGESTS;
 
@@ -42,9 +42,9 @@ pub async fn lacks_covered(
     Ok(false)
 }
 
-async fn stored_sequences(source: &Source<'_>, destination: &SourceStream) -> Result<Matches> {
-    let mut stored = Matches::default();
-    let mut walk = destination.walk(&source.local_filter, (1, destination.extent().last), true);
+async fn stored_sequences(source: &Source<'_>, destination: &SourceStream) -> Result<MatchedSequences> {
+    let mut stored = MatchedSequences::default();
+    let mut walk = destination.read_range(&source.local_filter, (1, destination.extent().last), true);
     while let Some(message) = walk.next().await? {
         if source.is_origin_of(&message) {
             stored.insert(source_position(&message).seq.0)?;

@@ -1,6 +1,6 @@
 //! The second pass of `rhio verify`: scans the destination stream for extra and reordered messages, and locally changed keys.
 //!
-//! The first pass has put the messages that the source listed into [`Matches`]. Any other is *excused* if retention, another
+//! The first pass has put the messages that the source listed into [`MatchedSequences`]. Any other is *excused* if retention, another
 //! writer or a *seed* (an initial backup or mirror of the source) explains it. Both streams keep changing, so a *suspect*
 //! is confirmed with the publishing node (the *author*) before it is reported.
 
@@ -10,10 +10,10 @@ use anyhow::Result;
 use rhio_api::model::{Difference, DifferenceKind, Verification};
 use rhio_core::log::record::Position;
 use rhio_core::messages::verify::content::{has_ttl, is_tombstone, is_versioned};
-use rhio_core::messages::verify::matches::{Matches, Order};
+use rhio_core::messages::verify::matches::{MatchedSequences, OrderCheck};
 use rhio_core::messages::verify::wire::MAX_BATCH;
 use rhio_core::subject::Filter;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::source::SourceStream;
 use serde_json::Value;
 
@@ -55,7 +55,7 @@ pub async fn run(
     sources: &[Source<'_>],
     streams: &[DescribedStream],
     destination: &SourceStream,
-    matches: &Matches,
+    matches: &MatchedSequences,
     report: &mut Verification,
     progress: &Progress,
 ) -> Result<()> {
@@ -77,15 +77,16 @@ pub async fn run(
     Ok(())
 }
 
-fn difference(kind: DifferenceKind, message: &Scanned, source_sequence: Option<u64>) -> Difference {
+fn difference(kind: DifferenceKind, message: &ScannedMessage, source_sequence: Option<u64>) -> Difference {
     let name = Some(String::from_utf8_lossy(&message.subject).into_owned());
     Difference { kind, name, source_sequence, local_sequence: Some(message.seq) }
 }
 
 impl Pass<'_> {
-    async fn walk(&mut self, matches: &Matches, progress: &Progress) -> Result<()> {
-        let mut order = Order::default();
-        let mut walk = self.destination.walk(&self.source.local_filter, (1, self.destination.extent().last), true);
+    async fn walk(&mut self, matches: &MatchedSequences, progress: &Progress) -> Result<()> {
+        let mut order = OrderCheck::default();
+        let mut walk =
+            self.destination.read_range(&self.source.local_filter, (1, self.destination.extent().last), true);
         while let Some(message) = walk.next().await? {
             let is_replicated = self.source.is_origin_of(&message);
             self.is_past_seed |= is_replicated;
@@ -103,7 +104,7 @@ impl Pass<'_> {
         Box::pin(self.confirm()).await
     }
 
-    fn check_order(&mut self, order: &mut Order, message: &Scanned) {
+    fn check_order(&mut self, order: &mut OrderCheck, message: &ScannedMessage) {
         let subscription = self.source.subscription;
         let position = source_position(message);
         let subject = subscription.subjects.to_source(&message.subject).unwrap_or_default();
@@ -114,7 +115,7 @@ impl Pass<'_> {
     }
 
     /// Classifies a message that did not come from this source.
-    async fn check_foreign(&mut self, message: &Scanned) -> Result<()> {
+    async fn check_foreign(&mut self, message: &ScannedMessage) -> Result<()> {
         let kind = if !is_local_write(self.source.cx, &self.source.subscription.stream, message) {
             None
         } else if let Some(key) = literal_filter(&message.subject).filter(|_| is_versioned(&message.subject)) {
@@ -130,7 +131,7 @@ impl Pass<'_> {
     }
 
     /// Whether a message may be from a backup or mirror of the source, which keeps sequences and timestamps.
-    async fn is_seeded(&mut self, message: &Scanned) -> Result<bool> {
+    async fn is_seeded(&mut self, message: &ScannedMessage) -> Result<bool> {
         if message.time < self.destination.created() {
             return Ok(true);
         }
@@ -152,7 +153,7 @@ impl Pass<'_> {
     }
 
     /// Classifies a KV or object revision that the source does not have.
-    async fn classify_key(&mut self, key: &Filter, message: &Scanned) -> Result<Option<DifferenceKind>> {
+    async fn classify_key(&mut self, key: &Filter, message: &ScannedMessage) -> Result<Option<DifferenceKind>> {
         let source = self.source;
         if !std::mem::replace(&mut self.has_waited, true) {
             // The successor of a seeded revision may be in flight.
@@ -176,7 +177,7 @@ impl Pass<'_> {
     }
 
     /// Classifies a replicated message that the source did not list, or a second copy of one.
-    fn check_unmatched(&mut self, message: &Scanned) {
+    fn check_unmatched(&mut self, message: &ScannedMessage) {
         let position = source_position(message);
         let seq = position.seq.0;
         if seq > self.source.stream.last_seq && seq <= self.current.last_seq {

@@ -2,9 +2,9 @@
 //! `rhio verify` reports them, and `rhio resync --prune` removes them. A [`Source`] queries the publishing node.
 
 use anyhow::Result;
-use rhio_core::messages::verify::content::{is_key, is_tombstone};
+use rhio_core::messages::verify::content::{is_kv_key, is_tombstone};
 use rhio_core::subject::Filter;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 
 use super::source::Source;
 use crate::messages::provenance::source_position;
@@ -27,9 +27,9 @@ pub async fn is_current(source: &Source<'_>, key: &Filter, seq: u64) -> Result<b
 
 impl Revision {
     /// `None` unless the message is a value that came from a KV bucket at `source`.
-    pub fn of(source: &Source<'_>, message: &Scanned) -> Option<Self> {
+    pub fn of(source: &Source<'_>, message: &ScannedMessage) -> Option<Self> {
         let source_key = source.subscription.subjects.to_source(&message.subject)?;
-        let is_value = is_key(&source_key) && is_key(&message.subject) && !is_tombstone(&message.headers);
+        let is_value = is_kv_key(&source_key) && is_kv_key(&message.subject) && !is_tombstone(&message.headers);
         if !is_value || !source.is_origin_of(message) {
             return None;
         }

@@ -13,10 +13,10 @@ use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::log::record::Position;
 use rhio_core::messages::headers::{self, HeaderFlags};
 use rhio_core::messages::signed::Signatures;
-use rhio_core::messages::verify::content::{Fingerprinter, is_marker, is_tombstone};
-use rhio_core::messages::verify::wire::{Held, Listed, MAX_PAGE, Query, Request, Response};
+use rhio_core::messages::verify::content::{Fingerprinter, is_server_marker, is_tombstone};
+use rhio_core::messages::verify::wire::{FingerprintEntry, MAX_PAGE, PublishedMessage, Query, Request, Response};
 use rhio_core::subject::{Filter, check_subject};
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::is_queryable;
 use rhio_nats::source::SourceStream;
 use tokio::time::Instant;
@@ -85,7 +85,7 @@ struct Reader<'a> {
 impl Reader<'_> {
     /// The position at which a message is published. One that was replicated here has none, unless it is this node's own
     /// and a failback has copied it back (`returned`).
-    fn position(&self, message: &Scanned) -> Option<Position> {
+    fn position(&self, message: &ScannedMessage) -> Option<Position> {
         let flags = HeaderFlags::of(&message.headers);
         if !flags.came_through_rhio {
             return (!flags.is_schedule).then(|| message.position());
@@ -97,12 +97,12 @@ impl Reader<'_> {
 
     /// Lists a range without checking signatures. That needs the payload, so [`Self::check`] does it.
     async fn list(&self, range: (u64, u64), fingerprinter: Fingerprinter) -> Result<Response> {
-        let mut walk = self.source.walk(&self.request.filter, range, !fingerprinter.deep);
+        let mut walk = self.source.read_range(&self.request.filter, range, !fingerprinter.deep);
         let mut entries = Vec::new();
         while let Some(message) = walk.next().await? {
             if let Some(position) = self.position(&message) {
                 let fingerprint = fingerprinter.of(&message.subject, &message.headers, walk.payload(&message));
-                entries.push(Listed { seq: message.seq, position, fingerprint });
+                entries.push(FingerprintEntry { seq: message.seq, position, fingerprint });
             }
             if entries.len() == MAX_PAGE || Instant::now() >= self.deadline {
                 return Ok(Response::Page(message.seq, entries));
@@ -138,7 +138,7 @@ impl Reader<'_> {
     }
 
     /// `None` if single reads are faster.
-    async fn read_nearby(&self, sequences: &[u64]) -> Result<Option<HashMap<u64, (Held, HeaderFlags)>>> {
+    async fn read_nearby(&self, sequences: &[u64]) -> Result<Option<HashMap<u64, (PublishedMessage, HeaderFlags)>>> {
         let first = sequences.iter().min().copied().unwrap_or_default();
         let last = sequences.iter().max().copied().unwrap_or_default();
         if last - first >= MAX_STRIDE * sequences.len() as u64 {
@@ -147,8 +147,12 @@ impl Reader<'_> {
         Ok(Some(self.read(sequences, (first, last)).await?))
     }
 
-    async fn read(&self, sequences: &[u64], range: (u64, u64)) -> Result<HashMap<u64, (Held, HeaderFlags)>> {
-        let mut walk = self.source.walk(&self.request.filter, range, true);
+    async fn read(
+        &self,
+        sequences: &[u64],
+        range: (u64, u64),
+    ) -> Result<HashMap<u64, (PublishedMessage, HeaderFlags)>> {
+        let mut walk = self.source.read_range(&self.request.filter, range, true);
         let mut found = HashMap::new();
         while let Some(message) = walk.next().await? {
             if sequences.contains(&message.seq) {
@@ -159,12 +163,12 @@ impl Reader<'_> {
     }
 
     /// `None` for a message that no subscriber has to hold.
-    fn describe(&self, message: &Scanned) -> Option<(Held, HeaderFlags)> {
+    fn describe(&self, message: &ScannedMessage) -> Option<(PublishedMessage, HeaderFlags)> {
         check_subject(&message.subject).ok()?;
-        let time = self.position(message).filter(|_| !is_marker(&message.headers))?.time;
+        let time = self.position(message).filter(|_| !is_server_marker(&message.headers))?.time;
         let is_tombstone = is_tombstone(&message.headers);
         let subject = Bytes::copy_from_slice(&message.subject);
-        Some((Held { time, is_tombstone, subject }, HeaderFlags::of(&message.headers)))
+        Some((PublishedMessage { time, is_tombstone, subject }, HeaderFlags::of(&message.headers)))
     }
 
     /// Whether the publication's signature policy lets a message through.

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use rhio_core::messages::verify::content::Fingerprinter;
-use rhio_core::messages::verify::wire::{Held, Listed, Query, Request, Response};
+use rhio_core::messages::verify::wire::{FingerprintEntry, PublishedMessage, Query, Request, Response};
 use rhio_core::subject::Filter;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_net::protocol::service::DIGESTS;
 use tokio::time::{Instant, sleep};
 
@@ -116,7 +116,7 @@ impl Source<'_> {
     }
 
     /// Whether a destination message was replicated from this publication and incarnation.
-    pub fn is_origin_of(&self, message: &Scanned) -> bool {
+    pub fn is_origin_of(&self, message: &ScannedMessage) -> bool {
         self.local_filter.matches(&message.subject)
             && position_in(message, &self.author, &self.stream.incarnation).is_some()
     }
@@ -142,7 +142,7 @@ impl Source<'_> {
     }
 
     /// The page after a sequence, and the last sequence that it covers.
-    pub async fn list(&self, after: u64, fingerprinter: Fingerprinter) -> Result<(u64, Vec<Listed>)> {
+    pub async fn list(&self, after: u64, fingerprinter: Fingerprinter) -> Result<(u64, Vec<FingerprintEntry>)> {
         let from = after + 1;
         let through = self.stream.last_seq;
         match self.query(Query::List { from, through, fingerprinter }).await? {
@@ -152,7 +152,7 @@ impl Source<'_> {
     }
 
     /// What the source holds at each sequence now.
-    pub async fn check(&self, mut sequences: Vec<u64>) -> Result<Vec<Option<Held>>> {
+    pub async fn check(&self, mut sequences: Vec<u64>) -> Result<Vec<Option<PublishedMessage>>> {
         let mut all = Vec::new();
         while !sequences.is_empty() {
             let Response::Checked(results) = self.query(Query::Check(sequences.clone())).await? else {

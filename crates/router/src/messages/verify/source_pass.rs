@@ -8,15 +8,15 @@ use anyhow::{Context as _, Result, ensure};
 use rhio_api::model::{Difference, DifferenceKind, Verification};
 use rhio_core::id::LocalSeq;
 use rhio_core::log::record::Position;
-use rhio_core::messages::identity::index::{Entry, Index, Lookup};
+use rhio_core::messages::identity::index::{DestinationIndex, IndexLookup, IndexedMessage};
 use rhio_core::messages::identity::source::precedes;
-use rhio_core::messages::subscriber::backfill::Backfill;
+use rhio_core::messages::subscriber::backfill::BackfillBudget;
 use rhio_core::messages::subscriber::original;
 use rhio_core::messages::verify::content::{Fingerprinter, is_versioned};
-use rhio_core::messages::verify::matches::Matches;
-use rhio_core::messages::verify::wire::{Listed, MAX_BATCH};
+use rhio_core::messages::verify::matches::MatchedSequences;
+use rhio_core::messages::verify::wire::{FingerprintEntry, MAX_BATCH};
 use rhio_nats::jetstream::facts::StreamFacts;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::source::SourceStream;
 
 use super::source::Source;
@@ -32,7 +32,7 @@ struct Pass<'a> {
     destination: &'a SourceStream,
     report: &'a mut Verification,
     /// An entry's `origin` is its fingerprint.
-    index: Index,
+    index: DestinationIndex,
     fingerprinter: Fingerprinter,
     retention: Retention<'a>,
     /// The subscription's `start` skips the messages up to here.
@@ -47,7 +47,7 @@ pub async fn run(
     source: &Source<'_>,
     destination: &SourceStream,
     committed: u64,
-    matches: &mut Matches,
+    matches: &mut MatchedSequences,
     report: &mut Verification,
     progress: &Progress,
 ) -> Result<u64> {
@@ -72,17 +72,17 @@ pub async fn run(
     Ok(pass.last_in_flight)
 }
 
-async fn build_index(source: &Source<'_>, destination: &SourceStream, progress: &Progress) -> Result<Index> {
+async fn build_index(source: &Source<'_>, destination: &SourceStream, progress: &Progress) -> Result<DestinationIndex> {
     progress.phase("indexing the destination", None);
-    let mut index = Index::default();
+    let mut index = DestinationIndex::default();
     let author = source.subscription.author.to_string();
-    let mut walk = destination.walk(&source.local_filter, (1, destination.extent().last), true);
+    let mut walk = destination.read_range(&source.local_filter, (1, destination.extent().last), true);
     while let Some(message) = walk.next().await? {
         ensure!(
             original::author(&message.headers) != Some(author.as_bytes()),
             "the destination holds messages from the original rhio, which do not name their source sequence"
         );
-        index.survey(LocalSeq(message.seq), source_position(&message));
+        index.add_to_zone_map(LocalSeq(message.seq), source_position(&message));
         progress.add(1);
     }
     Ok(index)
@@ -90,7 +90,11 @@ async fn build_index(source: &Source<'_>, destination: &SourceStream, progress: 
 
 impl Pass<'_> {
     /// Returns the entries that the destination lacks.
-    async fn compare(&mut self, mut page: Vec<Listed>, matches: &mut Matches) -> Result<Vec<Listed>> {
+    async fn compare(
+        &mut self,
+        mut page: Vec<FingerprintEntry>,
+        matches: &mut MatchedSequences,
+    ) -> Result<Vec<FingerprintEntry>> {
         // The index reloads whenever a lookup goes back in time.
         page.sort_by_key(|listed| listed.position.time);
         let mut absent = Vec::new();
@@ -109,22 +113,22 @@ impl Pass<'_> {
         Ok(absent)
     }
 
-    async fn find(&mut self, position: Position) -> Result<Option<Entry>> {
+    async fn find(&mut self, position: Position) -> Result<Option<IndexedMessage>> {
         loop {
             match self.index.lookup(position) {
-                Lookup::Load(first, last) => Box::pin(self.load((first.0, last.0))).await?,
-                Lookup::Found(entry) => return Ok(Some(entry)),
-                Lookup::Absent => return Ok(None),
+                IndexLookup::Load(first, last) => Box::pin(self.load((first.0, last.0))).await?,
+                IndexLookup::Found(entry) => return Ok(Some(entry)),
+                IndexLookup::Absent => return Ok(None),
             }
         }
     }
 
     async fn load(&mut self, range: (u64, u64)) -> Result<()> {
-        let mut walk = self.destination.walk(&self.source.local_filter, range, !self.fingerprinter.deep);
+        let mut walk = self.destination.read_range(&self.source.local_filter, range, !self.fingerprinter.deep);
         while let Some(message) = walk.next().await? {
             let subject = self.source.subscription.subjects.to_source(&message.subject).unwrap_or_default();
             let origin = self.fingerprinter.of(&subject, &message.headers, walk.payload(&message)) as usize;
-            self.index.insert(source_position(&message), Entry { local: LocalSeq(message.seq), origin });
+            self.index.insert(source_position(&message), IndexedMessage { local: LocalSeq(message.seq), origin });
         }
         Ok(())
     }
@@ -135,14 +139,14 @@ impl Pass<'_> {
         let at = self.report.differences.len();
         self.report.record(Difference { kind, name: None, source_sequence: Some(seq), local_sequence: Some(local) });
         if let Some(difference) = self.report.differences.get_mut(at) {
-            let message = self.destination.walk(&self.source.local_filter, (local, local), true).next().await?;
+            let message = self.destination.read_range(&self.source.local_filter, (local, local), true).next().await?;
             difference.name = message.map(|message| String::from_utf8_lossy(&message.subject).into_owned());
         }
         Ok(())
     }
 
     /// Counts each absent message as excused, in flight or missing.
-    async fn explain(&mut self, mut absent: Vec<Listed>) -> Result<()> {
+    async fn explain(&mut self, mut absent: Vec<FingerprintEntry>) -> Result<()> {
         if absent.is_empty() {
             return Ok(());
         }
@@ -160,7 +164,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    async fn confirm(&mut self, batch: &[Listed]) -> Result<()> {
+    async fn confirm(&mut self, batch: &[FingerprintEntry]) -> Result<()> {
         let sequences = batch.iter().map(|listed| listed.seq).collect();
         let responses = self.source.check(sequences).await?;
         for (listed, held) in batch.iter().zip(responses) {
@@ -200,7 +204,7 @@ impl Retention<'_> {
     async fn not_before(&mut self) -> Result<u64> {
         let source = self.source;
         let stream = SourceStream::open(&source.cx.client, &self.limits.name, &source.local_filter).await?;
-        let mut walk = stream.walk(&source.local_filter, (self.first, stream.extent().last), true);
+        let mut walk = stream.read_range(&source.local_filter, (self.first, stream.extent().last), true);
         let mut oldest = u64::MAX;
         while let Some(message) = walk.next().await? {
             self.first = message.seq;
@@ -209,7 +213,7 @@ impl Retention<'_> {
                 break;
             }
         }
-        Ok(Backfill::new(retained(&stream.info(), Some(oldest)), now_nanos()).not_before)
+        Ok(BackfillBudget::new(retained(&stream.info(), Some(oldest)), now_nanos()).not_before)
     }
 
     /// Whether later messages on the local subject have replaced the one at `position`.
@@ -222,7 +226,7 @@ impl Retention<'_> {
             let last = client.last_stored(stream, filter.as_str()).await?;
             return Ok(last.map_or(is_tombstone, |last| source_position(&last).time >= position.time));
         }
-        let precedes = |first: &Scanned| self.source.is_origin_of(first) && source_position(first) < position;
+        let precedes = |first: &ScannedMessage| self.source.is_origin_of(first) && source_position(first) < position;
         Ok(is_evicted(self.source.cx, &self.limits, &filter, &precedes).await?)
     }
 }

@@ -1,6 +1,6 @@
 //! Stores a subscription's suspects: the keys on which a PUT or DELETE of an earlier leader or connection may still
 //! take effect. They come from the write-ahead [`Journal`], and are kept in the state stream (rhio's own JetStream
-//! stream). [`Rechecks`] schedules a comparison of each with the catalog, the author's log of the bucket.
+//! stream). [`RecheckSchedule`] schedules a comparison of each with the catalog, the author's log of the bucket.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_core::log::operation::Operation;
-use rhio_core::objects::writer::bucket::{Mutation, Rechecks, Suspects};
+use rhio_core::objects::writer::bucket::{Mutation, RecheckSchedule, Suspects};
 use rhio_nats::lease::Lease;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{RecordHandle, StateError, StateStore};
@@ -28,7 +28,7 @@ pub struct Fence {
     store: Arc<StateStore>,
     lease: Lease,
     local_prefix: String,
-    pub rechecks: Mutex<Rechecks>,
+    pub rechecks: Mutex<RecheckSchedule>,
 }
 
 /// The journal's version from before the catalog was loaded.
@@ -49,7 +49,7 @@ impl Fence {
         in_flight.extend(record.unwrap_or_default().in_flight);
         let suspects = report(&self.store, &subscription, &in_flight).await?;
         self.journal.clear();
-        *self.rechecks.lock() = Rechecks::new(&suspects, follows_deletes);
+        *self.rechecks.lock() = RecheckSchedule::new(&suspects, follows_deletes);
         Ok(JournalVersion { subscription, journal })
     }
 

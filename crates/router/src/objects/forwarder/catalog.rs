@@ -15,7 +15,7 @@ use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::forwarding::granted_log::{Forwarder, ForwarderParts, GrantedLog};
 use crate::replication::logs::replica::LogReplica;
-use crate::replication::server::{self, EncodedBatch, LIVE_PRIORITY, LogRequest, ServedLog, bare};
+use crate::replication::server::{self, EncodedBatch, LIVE_PRIORITY, LogRequest, ServedLog, without_payloads};
 use crate::replication::session_error::SessionError;
 use crate::status::Count;
 
@@ -46,7 +46,7 @@ impl Forwarder for Forwarded {
             granted: &self.granted,
             status: &subscription.status,
             readership: &subscription.readership,
-            replicas: &subscription.held,
+            replicas: &subscription.catalog_copies,
         }
     }
 }
@@ -60,7 +60,7 @@ impl ServedLog for Forwarded {
 
     async fn load(&self, (): &mut (), operation: &Operation, _: Option<&Bytes>) -> Result<EncodedBatch, SessionError> {
         let count = Count { messages: operation.entries().len() as u64, bytes: operation.raw().len() as u64 };
-        Ok(bare(operation, count))
+        Ok(without_payloads(operation, count))
     }
 
     fn sent(&self, _: &Operation, _: &PublicKey, _: Instant, _: Count) {

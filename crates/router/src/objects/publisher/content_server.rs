@@ -12,7 +12,7 @@ use rhio_blobs::bucket::BucketError;
 use rhio_blobs::serve::{self, BlobLocation, BlobRequest, Encoding, ServeError};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::wire::CloseCode;
-use rhio_net::connection::Lane;
+use rhio_net::connection::ResponseScheduler;
 use rhio_net::links::Incoming;
 use rhio_net::priority::Priority;
 use rhio_net::protocol::{content as frames, extension};
@@ -112,7 +112,7 @@ pub async fn serve(cx: &Context, incoming: Incoming, options: RequestOptions) ->
     let outcome: Result<(), BlobError> = async {
         let request = tokio::time::timeout(REQUEST_TIMEOUT, serve::read_request(&mut recv)).await;
         let request = request.map_err(|_| StreamError::Timeout)??;
-        let lane = connection.lane(options.priority, requested_len(&request));
+        let lane = connection.schedule_response(options.priority, requested_len(&request));
         let _ = send.set_priority(lane.stream_priority());
         tokio::select! {
             biased;
@@ -156,7 +156,7 @@ async fn respond(
     cx: &Context,
     peer: PublicKey,
     options: RequestOptions,
-    lane: &Lane,
+    lane: &ResponseScheduler,
     request: &BlobRequest,
     send: &mut impl serve::SendStream,
 ) -> Result<(), BlobError> {

@@ -57,7 +57,7 @@ impl From<&HashError> for ErrorCode {
             HashError::Bucket(error) => error.into(),
             HashError::Outboard(_) => Self::BlobsDir,
             HashError::Ended => Self::Internal,
-            HashError::Rebuild(diagnostic) => diagnostic.cause(),
+            HashError::Rebuild(diagnostic) => diagnostic.error_code(),
         }
     }
 }

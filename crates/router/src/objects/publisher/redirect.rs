@@ -4,7 +4,7 @@
 
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::sources::fan_out::LARGE_CONTENT;
-use rhio_core::sources::redirect::{Candidate, Content, Coverage, Request};
+use rhio_core::sources::redirect::{ContentDecision, RedirectRequest, ReplicaCandidate, ReplicaCoverage};
 use rhio_net::links::Incoming;
 use tracing::info;
 
@@ -19,16 +19,16 @@ fn policy_input(
     cx: &Context,
     publication: &BucketPublication,
     reader: PublicKey,
-) -> Option<(Request<'static>, impl Iterator<Item = Candidate>)> {
+) -> Option<(RedirectRequest<'static>, impl Iterator<Item = ReplicaCandidate>)> {
     let (log, whole) = publication.view().borrow().as_ref().map(|view| (view.log, view.total))?;
     let is_granted = cx.replication.grants.admits_to(&reader, &cx.me, log, now_millis());
     let readers = candidates(&cx.replication, &publication.readership, log, move |other, advertised| {
         let age = other.since.elapsed().unwrap_or_default();
-        Coverage::of_bucket(advertised, whole, u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
+        ReplicaCoverage::of_bucket(advertised, whole, u64::try_from(age.as_millis()).unwrap_or(u64::MAX))
     });
     let is_partial = |peer| peer != reader && cx.registry.partial_readers.contains(peer, publication.bucket.name());
     let readers = readers.filter(|other| !is_partial(other.peer)).collect::<Vec<_>>().into_iter();
-    Some((Request { subscriber: reader, scope: "", is_granted, max_direct: publication.max_direct() }, readers))
+    Some((RedirectRequest { subscriber: reader, scope: "", is_granted, max_direct: publication.max_direct() }, readers))
 }
 
 /// The replicas that this reader is to fetch objects from, best first.
@@ -50,13 +50,13 @@ pub fn should_redirect(
     let Some((request, readers)) = input.flatten() else { return false };
     let decision = publication.redirects.with(|policy, now| policy.content(request, (hash, size), readers, now));
     match decision {
-        Content::Redirect if cx.replication.log_throttle.should_log(peer, "object redirected") => info!(
+        ContentDecision::Redirect if cx.replication.log_throttle.should_log(peer, "object redirected") => info!(
             parent: publication.status.span(),
             code = "object_redirected",
             peer = %peer,
             "publication is at 'max_direct'; a subscriber waits for replicas to fetch a large object"
         ),
-        Content::TimedOut => info!(
+        ContentDecision::TimedOut => info!(
             parent: publication.status.span(),
             code = "redirect_timed_out",
             peer = %peer,
@@ -64,7 +64,7 @@ pub fn should_redirect(
         ),
         _ => {}
     }
-    decision == Content::Redirect
+    decision == ContentDecision::Redirect
 }
 
 /// Handles a reader's `Seek` for this node's own bucket, by which it reports that no named replica serves it.

@@ -323,7 +323,7 @@ impl<'a> Scanner<'a> {
             let diagnostic = if self.uncached.contains(key) {
                 Diagnostic::new(ErrorCode::BlobsDir, format!("cannot publish '{key}': {reason}"))
             } else {
-                Diagnostic::new(ErrorCode::ObjectUnread, format!("failed to read '{key}': {reason}"))
+                Diagnostic::new(ErrorCode::ObjectUnreadable, format!("failed to read '{key}': {reason}"))
             };
             reasons.insert(key.to_string(), diagnostic);
         }

@@ -17,7 +17,7 @@ use tracing::debug;
 use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, CatalogEnd};
 use crate::replication::server::readership::Readership;
-use crate::replication::server::{EncodedBatch, LIVE_PRIORITY, LogAccess, ServedLog, bare};
+use crate::replication::server::{EncodedBatch, LIVE_PRIORITY, LogAccess, ServedLog, without_payloads};
 use crate::replication::session_error::SessionError;
 use crate::status::{Count, EntryStatus};
 
@@ -95,7 +95,7 @@ impl ServedLog for ServedCatalog {
 
     async fn load(&self, (): &mut (), operation: &Operation, _: Option<&Bytes>) -> Result<EncodedBatch, SessionError> {
         let count = Count { messages: operation.entries().len() as u64, bytes: operation.raw().len() as u64 };
-        Ok(bare(operation, count))
+        Ok(without_payloads(operation, count))
     }
 
     fn sent(&self, _: &Operation, _: &PublicKey, _: Instant, _: Count) {

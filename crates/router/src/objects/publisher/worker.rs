@@ -100,7 +100,7 @@ impl Worker for BucketPublisher {
                 RetryAction::Immediately
             }
             PublishError::State(StateError::Conflict { .. }) => self.conflicts.classify_error(Diagnostic::new(
-                ErrorCode::SameKey,
+                ErrorCode::PrivateKeyInUse,
                 "another process with the same private key is writing this catalog; backing off",
             )),
             PublishError::State(_) => RetryAction::Backoff(failure.into()),

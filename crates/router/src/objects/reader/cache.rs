@@ -7,7 +7,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use rhio_blobs::hashing::GROUP;
 
-use super::source::Wanted;
+use super::source::RequestedObject;
 
 /// Memory for all groups, including their overhead.
 const MAX_BYTES: u64 = 64 << 20;
@@ -28,8 +28,8 @@ pub struct CacheStats {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CacheKey([u8; 32]);
 
-impl From<&Wanted> for CacheKey {
-    fn from(Wanted { author, bucket, hash, size, .. }: &Wanted) -> Self {
+impl From<&RequestedObject> for CacheKey {
+    fn from(RequestedObject { author, bucket, hash, size, .. }: &RequestedObject) -> Self {
         let mut hasher = blake3::Hasher::new();
         hasher.update(author.as_bytes()).update(hash.as_bytes()).update(&size.to_le_bytes()).update(bucket.as_bytes());
         Self(hasher.finalize().into())

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::failure::{Failure, summarize};
-use super::source::{Delivered, Source, Wanted};
+use super::source::{Delivered, RequestedObject, Source};
 use crate::objects::context::Context;
 use crate::objects::forwarder::content;
 use crate::objects::publication::Location;
@@ -53,7 +53,7 @@ type Attempt<'a> = BoxFuture<'a, (Provider, Result<Delivered, Failure>)>;
 /// The state that all range requests for one object share.
 pub struct SharedDownload {
     cx: Arc<Context>,
-    pub object: Wanted,
+    pub object: RequestedObject,
     /// The bytes that the first reader wants.
     len: u64,
     location: OnceCell<Option<Location>>,
@@ -72,7 +72,7 @@ struct Ranking {
 }
 
 impl SharedDownload {
-    pub fn new(cx: Arc<Context>, object: Wanted, len: u64) -> Self {
+    pub fn new(cx: Arc<Context>, object: RequestedObject, len: u64) -> Self {
         Self {
             cx,
             object,
@@ -118,7 +118,7 @@ impl SharedDownload {
 
     async fn locate(&self) -> Option<Location> {
         let cx = &self.cx;
-        let Wanted { author, bucket, hash, size, .. } = &self.object;
+        let RequestedObject { author, bucket, hash, size, .. } = &self.object;
         if *author == cx.me {
             return cx.registry.publication(bucket)?.locate(hash);
         }
@@ -147,7 +147,7 @@ impl SharedDownload {
     /// The best provider that has not been tried.
     fn select(&self, tried: &BTreeSet<Provider>) -> Option<Provider> {
         let cx = &self.cx;
-        let Wanted { author, key, hash, size, is_local, .. } = &self.object;
+        let RequestedObject { author, key, hash, size, is_local, .. } = &self.object;
         let links = &cx.replication.links;
         let subscriptions = self.subscriptions();
         let mut peers = if self.is_denied() { BTreeSet::new() } else { possible_replicas(&cx.replication, *author) };
@@ -184,7 +184,7 @@ impl SharedDownload {
             ranking.failed.remove(&provider);
         }
         if provider.is_some() {
-            let Wanted { bucket, key, .. } = &self.object;
+            let RequestedObject { bucket, key, .. } = &self.object;
             let begin = || self.cx.store.transfers.begin(Direction::Receive, bucket, key, self.len, provider);
             self.meter.get_or_init(begin).add(piece.len() as u64);
         }
@@ -208,7 +208,7 @@ impl SharedDownload {
     }
 
     fn error(&self, failures: &[(Provider, Failure)]) -> CommandError {
-        let Wanted { author, bucket, key, .. } = &self.object;
+        let RequestedObject { author, bucket, key, .. } = &self.object;
         let name = |peer: &PublicKey| self.cx.replication.links.name(peer).unwrap_or_else(|| peer.short().to_string());
         if self.is_denied() {
             let reason = format!("access denied: {} does not publish bucket '{bucket}' to this node", name(author));

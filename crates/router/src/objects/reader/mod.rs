@@ -23,7 +23,7 @@ pub use cache::CacheStats;
 use cache::{Cache, CacheKey, Split};
 use download::SharedDownload;
 use rhio_api::{CommandError, ErrorKind};
-pub use source::Wanted;
+pub use source::RequestedObject;
 
 mod buffer;
 mod cache;
@@ -57,7 +57,12 @@ pub struct Reads {
 
 impl Reads {
     /// Starts a read, and waits for its first bytes. The range must be within the object.
-    pub async fn open(&self, cx: &Arc<Context>, object: Wanted, range: Range<u64>) -> Result<Pieces, CommandError> {
+    pub async fn open(
+        &self,
+        cx: &Arc<Context>,
+        object: RequestedObject,
+        range: Range<u64>,
+    ) -> Result<Pieces, CommandError> {
         self.start(SharedDownload::new(Arc::clone(cx), object, range.end - range.start), range, Caching::Off).await
     }
 
@@ -65,7 +70,7 @@ impl Reads {
     pub async fn open_cached(
         &self,
         cx: &Arc<Context>,
-        object: Wanted,
+        object: RequestedObject,
         range: Range<u64>,
     ) -> Result<Pieces, CommandError> {
         let key = CacheKey::from(&object);
@@ -83,7 +88,12 @@ impl Reads {
     }
 
     /// Fetches a range into the cache. A client that wants it meanwhile shares the transfer.
-    pub async fn prefetch(&self, cx: &Arc<Context>, object: Wanted, range: Range<u64>) -> Result<(), CommandError> {
+    pub async fn prefetch(
+        &self,
+        cx: &Arc<Context>,
+        object: RequestedObject,
+        range: Range<u64>,
+    ) -> Result<(), CommandError> {
         let download = SharedDownload::new(Arc::clone(cx), object, range.end - range.start);
         if !download.is_denied() {
             let mut pieces = self.start(download, range, Caching::Fill).await?;
@@ -92,7 +102,7 @@ impl Reads {
         Ok(())
     }
 
-    pub fn is_cached(&self, object: &Wanted, range: &Range<u64>) -> bool {
+    pub fn is_cached(&self, object: &RequestedObject, range: &Range<u64>) -> bool {
         self.cache.lock().gap(object.into(), range).is_empty()
     }
 

@@ -30,8 +30,7 @@ use crate::replication::client::source_selection::CONNECT_TIMEOUT;
 const LEGACY_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// An object of a bucket that this node publishes or subscribes to.
-// rename: RequestedObject
-pub struct Wanted {
+pub struct RequestedObject {
     pub author: PublicKey,
     /// The author's name for the bucket.
     pub bucket: String,
@@ -55,7 +54,7 @@ impl Source {
     /// Reads from a local bucket.
     pub async fn local(
         cx: &Context,
-        object: &Wanted,
+        object: &RequestedObject,
         location: Location,
         range: Range<u64>,
     ) -> Result<Delivered, Failure> {
@@ -73,12 +72,17 @@ impl Source {
     }
 
     /// Requests the range from a peer, which is dialled if necessary.
-    pub async fn peer(cx: &Context, object: &Wanted, peer: PublicKey, range: Range<u64>) -> Result<Delivered, Failure> {
+    pub async fn peer(
+        cx: &Context,
+        object: &RequestedObject,
+        peer: PublicKey,
+        range: Range<u64>,
+    ) -> Result<Delivered, Failure> {
         let connection = tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.links.connect(&peer)).await;
         let connection = connection.map_err(|_| Failure::Unreachable)?;
         let has_status = connection.supports(content::CAPABILITY).await;
         let _permit = connection.content_permit(Priority::User).await;
-        let Wanted { hash, size, .. } = *object;
+        let RequestedObject { hash, size, .. } = *object;
         if !has_status {
             let offset = range.start;
             let mut body = fetch_range(&connection, Priority::User, hash, size, range).await?;
@@ -99,7 +103,7 @@ impl Source {
     }
 
     /// The next piece. The range must have more.
-    pub async fn next(mut self, cx: &Context, object: &Wanted) -> Result<Delivered, Failure> {
+    pub async fn next(mut self, cx: &Context, object: &RequestedObject) -> Result<Delivered, Failure> {
         let piece = match &mut self {
             Self::Local(read, location) => match read.next().await {
                 Ok(piece) => piece,
@@ -115,7 +119,7 @@ impl Source {
 }
 
 /// Reports a local failure like one that a peer's request has found.
-async fn report(cx: &Context, object: &Wanted, location: &Location, error: BlobError) -> Failure {
+async fn report(cx: &Context, object: &RequestedObject, location: &Location, error: BlobError) -> Failure {
     let publication = cx.registry.publication(&object.bucket).filter(|_| object.author == cx.me);
     let error = content_server::handle_read_error(cx, publication.as_deref(), location, &object.hash, error).await;
     Failure::Local(error.to_string())

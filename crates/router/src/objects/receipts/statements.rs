@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rhio_core::object::ObjectKey;
-use rhio_core::receipts::format::Scope;
+use rhio_core::receipts::format::ReceiptScope;
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
 use tokio::sync::Mutex;
@@ -103,7 +103,7 @@ impl ReceiptTask<'_> {
         let statement = |StoredEntries { log, head, entries }| Statement {
             log,
             head: Some(head),
-            scope: Scope::Objects,
+            scope: ReceiptScope::Objects,
             numbers: entries.iter().filter(|_| is_copy).collect(),
         };
         if held.is_err() {

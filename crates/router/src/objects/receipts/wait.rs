@@ -15,8 +15,8 @@ use rhio_core::id::{LogId, PublicKey};
 use rhio_core::object::{ObjectKey, is_side_file};
 use rhio_core::objects::publisher::inventory::{CatalogPosition, Observed};
 use rhio_core::receipts::format::{NumberSet, Receipt};
-use rhio_core::receipts::missing::{Reason, Tally};
-use rhio_core::receipts::objects::{ObjectBarrier, Signed};
+use rhio_core::receipts::missing::{MissingItems, Reason};
+use rhio_core::receipts::objects::{NodeReceipts, ObjectBarrier};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
@@ -43,7 +43,7 @@ const CONCURRENT_BACKUPS: usize = 16;
 /// One node's receipts.
 struct Receipts(Vec<Receipt>);
 
-impl Signed for Receipts {
+impl NodeReceipts for Receipts {
     fn covers(&self, entry: u64) -> bool {
         self.0.iter().any(|receipt| receipt.covers_entry(entry))
     }
@@ -240,7 +240,7 @@ impl BucketWait {
         nodes: &[PublicKey],
         copies: usize,
         audits: &Audits,
-    ) -> Result<Tally> {
+    ) -> Result<MissingItems> {
         if self.barrier.total() == 0 || !self.barrier.rejected.0.is_empty() {
             return Ok(self.barrier.rejected.clone());
         }
@@ -318,7 +318,7 @@ impl BucketWait {
 
 /// What `nodes` lack of a whole publication, by counting. A receipt has exactly the current objects at its head, so the counts
 /// are exact once that is the catalog's head, and otherwise estimates.
-pub async fn lacking(cx: &Context, publication: &BucketPublication, nodes: &[PublicKey]) -> Result<Tally> {
+pub async fn lacking(cx: &Context, publication: &BucketPublication, nodes: &[PublicKey]) -> Result<MissingItems> {
     let view = publication.view().borrow().clone().context("the publication is not active")?;
     let pending = view.pending.context("the bucket has not been listed yet")?;
     let (objects, unread) = {
@@ -326,7 +326,7 @@ pub async fn lacking(cx: &Context, publication: &BucketPublication, nodes: &[Pub
         (inventory.len() as u64, inventory.unread() as u64)
     };
     let receipts = ChainCheck::default().receipts(&cx.replication, view.log, view.head, false, |_| true).await?;
-    let mut tally = Tally::default();
+    let mut tally = MissingItems::default();
     for (index, node) in nodes.iter().enumerate() {
         let of_node: Vec<_> = receipts.iter().filter(|receipt| receipt.signer() == *node).collect();
         let ranges = of_node.iter().flat_map(|receipt| receipt.numbers().ranges());

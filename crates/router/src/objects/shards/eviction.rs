@@ -1,5 +1,5 @@
 //! Deletes a shard member's surplus copy of an object. The members of a shard divide a bucket's keys among themselves.
-//! After a change of members, a copy is deleted once its new owners have confirmed theirs in a [`Round`].
+//! After a change of members, a copy is deleted once its new owners have confirmed theirs in a [`HandoverRound`].
 //!
 //! Only objects that rhio fetched are deleted, never adopted ones, which were in the bucket before replication.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 use rhio_blobs::bucket::{BucketError, Object};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::shard::handover::Round;
+use rhio_core::objects::shard::handover::HandoverRound;
 use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use tokio::time::timeout;
 use tracing::debug;
@@ -30,7 +30,7 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(180);
 /// The most copies that [`forget_absent`] checks.
 const MAX_CHECKED: usize = 10_000;
 
-/// The configuration's generation, for [`Round`]: 0, and 1 once a reload has stopped the subscription.
+/// The configuration's generation, for [`HandoverRound`]: 0, and 1 once a reload has stopped the subscription.
 pub fn generation(subscription: &BucketSubscription) -> u64 {
     subscription.stop.is_cancelled().into()
 }
@@ -80,7 +80,7 @@ pub async fn unless_paused<T>(
 }
 
 /// Deletes the copy under the author's key, if it is an unmodified replica. Returns whether it did.
-pub async fn evict(destination: Arc<Destination>, key: ObjectKey, round: Round) -> Result<bool, Diagnostic> {
+pub async fn evict(destination: Arc<Destination>, key: ObjectKey, round: HandoverRound) -> Result<bool, Diagnostic> {
     // A task of its own, so that a reload does not abandon a DELETE and leave its outcome unknown.
     let task = tokio::spawn(async move {
         unless_paused(&destination.subscription, delete_copy(&destination, &key, &round)).await?.map_err(|error| {
@@ -99,7 +99,7 @@ fn failure(error: &TransferError) -> Diagnostic {
     Diagnostic::new(cause, format!("failed to delete copies that were handed over: {error}"))
 }
 
-async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Round) -> Result<bool, TransferError> {
+async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &HandoverRound) -> Result<bool, TransferError> {
     let Destination { cx, subscription, .. } = destination;
     let local = subscription.keys.local(key)?;
     let stop = &subscription.stop;

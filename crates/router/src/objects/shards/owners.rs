@@ -1,5 +1,5 @@
 //! The client side of a shard handover. The members of a shard divide a bucket's keys among themselves. Before this
-//! node deletes an object that it no longer owns, it requests each owner's verdict on that owner's copy. A [`Round`]
+//! node deletes an object that it no longer owns, it requests each owner's verdict on that owner's copy. A [`HandoverRound`]
 //! collects the verdicts for one object.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::shard::handover::{Round, Verdict};
+use rhio_core::objects::shard::handover::{HandoverRound, Verdict};
 use rhio_core::wire::CloseCode;
 use rhio_net::protocol::shard::CAPABILITY;
 use rhio_net::rpc;
@@ -29,7 +29,7 @@ pub struct Attempt {
     pub key: ObjectKey,
     /// The catalog's current version, which supersedes an older local one.
     pub hash: BlobHash,
-    pub round: Round,
+    pub round: HandoverRound,
     /// Why it cannot be deleted in this round.
     pub blocked_by: Option<Diagnostic>,
 }
@@ -37,7 +37,7 @@ pub struct Attempt {
 impl Attempt {
     /// Records why the copy cannot be deleted. The first diagnostic that needs an operator is kept.
     pub fn block(&mut self, diagnostic: Diagnostic) {
-        if self.blocked_by.as_ref().is_none_or(|first| first.cause() == ErrorCode::ShardCopyPending) {
+        if self.blocked_by.as_ref().is_none_or(|first| first.error_code() == ErrorCode::ShardCopyPending) {
             self.blocked_by = Some(diagnostic);
         }
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::shard::handover::{Holding, Verdict};
+use rhio_core::objects::shard::handover::{LocalCopyState, Verdict};
 use rhio_core::objects::subscriber::transfer_plan::LiveObject;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::Incoming;
@@ -98,7 +98,7 @@ async fn from_state(
     let is_deleting = cx.registry.shard_copies.is_deleting(&(subscription.bucket.name().to_owned(), local.clone()));
     // The request may have found the subscription just before a reload replaced it.
     let shard = subscription.shard().filter(|_| !subscription.stop.is_cancelled())?;
-    Some((Verdict::of(&shard, &cx.me, key.as_str(), Holding { is_stored, is_deleting }), local))
+    Some((Verdict::of(&shard, &cx.me, key.as_str(), LocalCopyState { is_stored, is_deleting }), local))
 }
 
 async fn read_back(cx: &Context, subscription: &Arc<BucketSubscription>, key: ObjectKey, hash: BlobHash) -> Verdict {

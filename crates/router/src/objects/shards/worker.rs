@@ -17,7 +17,7 @@ use rhio_core::backoff::Backoff;
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::shard::Shard;
-use rhio_core::objects::shard::handover::Round;
+use rhio_core::objects::shard::handover::HandoverRound;
 use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use rhio_net::protocol::shard::MAX_OBJECTS;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -331,7 +331,7 @@ impl Handover<'_> {
                     self.last_progress = Instant::now();
                 }
                 Err(reason) => {
-                    self.pass.is_costly |= match reason.cause() {
+                    self.pass.is_costly |= match reason.error_code() {
                         ErrorCode::ShardCopyLost | ErrorCode::ShardSameBucket => true,
                         ErrorCode::ShardUnreachable | ErrorCode::ShardPaused | ErrorCode::PeerUnavailable => false,
                         _ => was_ready,
@@ -365,7 +365,7 @@ impl Handover<'_> {
         }
         let begin = |(key, hash): (ObjectKey, Option<_>)| {
             let is_pinned = subscription.pins.covers(key.as_str());
-            let round = Round::begin(&self.shard, &cx.me, key.as_str(), is_pinned, self.generation)?;
+            let round = HandoverRound::begin(&self.shard, &cx.me, key.as_str(), is_pinned, self.generation)?;
             Some(Attempt { key, hash: hash?, round, blocked_by: None })
         };
         keys.into_iter().zip(hashes).filter_map(begin).collect()

@@ -58,7 +58,7 @@ impl<'a> StoredCatalogs<'a> {
     pub(crate) fn advertise(&self, copy: &CatalogCopy) {
         if !self.cx.state.is_format1(copy.log()) {
             let end = Tail { head: copy.chain.head(), through: Position::default(), total: copy.chain.total() };
-            self.subscription.held.register(&copy.descriptor, &self.subject(copy.log()), end);
+            self.subscription.catalog_copies.register(&copy.descriptor, &self.subject(copy.log()), end);
         }
     }
 }
@@ -99,7 +99,7 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
             error = %why,
             "stored copy of the author's catalog is corrupt; fetching it again"
         );
-        self.subscription.held.remove(log);
+        self.subscription.catalog_copies.remove(log);
         let (mut handle, _) = self.settled(log).await?;
         self.cx.state.drop_record(&mut handle).await?;
         Ok(self.cx.state.prune(&self.subject(log), end + 1).await?)

@@ -52,7 +52,7 @@ impl From<&SubscribeError> for ErrorCode {
             SubscribeError::Stream(error) => error.into(),
             SubscribeError::Violation(..) => Self::Violation,
             SubscribeError::Write(error) => error.into(),
-            SubscribeError::Reload => Self::SameKey,
+            SubscribeError::Reload => Self::PrivateKeyInUse,
             SubscribeError::NoCatalog => Self::PeerUnavailable,
             SubscribeError::Reselected | SubscribeError::Stalled | SubscribeError::PeerTimeout(PeerTimeout) => {
                 Self::NoProgress

@@ -94,7 +94,7 @@ impl AuthorBacklog {
             let objects = if fewest == 1 { "object" } else { "objects" };
             let message =
                 format!("the author has not been able to read {fewest} {objects} yet; run 'rhio status' on the author");
-            failures.record(AT_AUTHOR, &Diagnostic::new(ErrorCode::ObjectUnread, message));
+            failures.record(AT_AUTHOR, &Diagnostic::new(ErrorCode::ObjectUnreadable, message));
         }
     }
 }
@@ -125,7 +125,7 @@ fn report(subscription: &BucketSubscription, key: &ObjectKey, diagnostic: &Diagn
 
 pub fn report_unreadable(subscription: &BucketSubscription, key: &ObjectKey, reason: &str) {
     let message = format!("the author cannot read '{key}': {reason}");
-    report(subscription, key, &Diagnostic::new(ErrorCode::ObjectUnread, message));
+    report(subscription, key, &Diagnostic::new(ErrorCode::ObjectUnreadable, message));
 }
 
 pub fn report_outcome(subscription: &BucketSubscription, task: &Task, outcome: Outcome) {
@@ -136,7 +136,7 @@ pub fn report_outcome(subscription: &BucketSubscription, task: &Task, outcome: O
             "cannot replicate '{key}': the destination bucket has an object with this key that was not \
                  replicated from this author"
         );
-        return report(subscription, key, &Diagnostic::new(ErrorCode::KeyTaken, message));
+        return report(subscription, key, &Diagnostic::new(ErrorCode::ObjectKeyInUse, message));
     }
     subscription.failures.clear(key.as_str());
     subscription.losses.replicated(key);
@@ -188,8 +188,9 @@ pub fn apply_entry(subscription: &BucketSubscription, entry: &CatalogEntry, plan
         CatalogEntry::Unread(_) if !matches!(ScopeMark::of(entry), Some(ScopeMark::End(_))) => {}
         CatalogEntry::Delete(key) => failures.clear(key.as_str()),
         CatalogEntry::Put(put) => {
-            let is_resolved =
-                |failure: Diagnostic| matches!(failure.cause(), ErrorCode::ObjectUnread | ErrorCode::ObjectMissed);
+            let is_resolved = |failure: Diagnostic| {
+                matches!(failure.error_code(), ErrorCode::ObjectUnreadable | ErrorCode::ObjectMissed)
+            };
             if failures.get(put.key.as_str()).is_some_and(is_resolved) {
                 failures.clear(put.key.as_str());
             }

@@ -93,7 +93,9 @@ async fn fall_back(cx: &Context, subscription: &BucketSubscription, author: &Pro
     debug!(parent: subscription.status.span(), "no replica can serve the bucket; falling back to the author");
     let interest = Interest::Bucket(subscription.remote.clone());
     // The response is empty. An author that misses the request, or predates it, falls back after its own timeout.
-    let _ = LogWatch::listen::<SubscribeError>(&cx.replication, &author.connection, author.peer, interest).await;
+    let _ =
+        LogWatch::open_without_redirect::<SubscribeError>(&cx.replication, &author.connection, author.peer, interest)
+            .await;
 }
 
 /// Peers to watch: those that advertise the catalog first, in an order of this reader's own to spread the load. With `all`,
@@ -119,9 +121,14 @@ async fn watch(cx: &Context, subscription: &BucketSubscription, peer: PublicKey)
     let watching = async {
         let interest = Interest::Bucket(subscription.remote.clone());
         let author = subscription.author;
-        let mut watch =
-            LogWatch::seek::<SubscribeError>(&cx.replication, &connection, author, interest, Box::pin(pending()))
-                .await?;
+        let mut watch = LogWatch::open_on_replica::<SubscribeError>(
+            &cx.replication,
+            &connection,
+            author,
+            interest,
+            Box::pin(pending()),
+        )
+        .await?;
         loop {
             if let Some(state) = watch.next().await?.first() {
                 subscription.sources.join(peer, &connection, state);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::churn::{Attempt, Churn};
+use rhio_core::objects::subscriber::churn::{ReplacementTracker, VersionAttempt};
 use rhio_core::objects::subscriber::concurrency::ConcurrencyLimit;
 use rhio_core::objects::subscriber::replica::CatalogCopy;
 use rhio_core::objects::subscriber::transfer_plan::{
@@ -69,7 +69,7 @@ pub enum Event {
 struct InFlight {
     entry: u64,
     /// `None` for a delete.
-    attempt: Option<Attempt>,
+    attempt: Option<VersionAttempt>,
     superseded: CancellationToken,
     stop: CancellationToken,
 }
@@ -88,7 +88,7 @@ pub struct Scheduler<'a> {
     /// How many catalog entries must arrive before the first transfer, once the provider has announced its catalog.
     history: Option<u64>,
     /// Tracks the objects that the source replaces faster than they can be transferred.
-    churn: Churn,
+    churn: ReplacementTracker,
     notices: Notices,
     transfers: JoinSet<Completed>,
     repairs: Repairs<'a>,
@@ -180,7 +180,7 @@ impl<'a> Scheduler<'a> {
                 omitted_since: plan.is_omitted(key).then_some(oldest_epoch),
                 is_marker: plan.is_marker(key),
                 rejection: put.and_then(|put| self.expected_rejection(plan, key, put.size)),
-                is_volatile: attempt.is_some_and(Attempt::needs_single_request),
+                is_volatile: attempt.is_some_and(VersionAttempt::needs_single_request),
                 release,
                 after: self.repairs.supersede(key),
                 superseded,
@@ -253,7 +253,7 @@ impl<'a> Scheduler<'a> {
     fn expected_rejection(&self, plan: &TransferPlan, key: &ObjectKey, size: u64) -> Option<Diagnostic> {
         if plan.failures(key) == 0
             && let Some(diagnostic) = self.destination.subscription.failures.get(key.as_str())
-            && matches!(refusal(diagnostic.cause()), Some(Refusal::Forbidden | Refusal::Retained))
+            && matches!(refusal(diagnostic.error_code()), Some(Refusal::Forbidden | Refusal::Retained))
         {
             return Some(diagnostic);
         }

@@ -36,7 +36,7 @@ use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::destination::Destination;
 use crate::replication::client::log_watch::LogWatch;
 use crate::replication::client::source_selection::Provider;
-use crate::replication::client::{self, Compared};
+use crate::replication::client::{self, LastCompared};
 use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::FRAME_TIMEOUT;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -109,7 +109,7 @@ pub struct Session<'a> {
     lag_logged: Instant,
     author_backlog: AuthorBacklog,
     author_listing: AuthorListing,
-    compared: Compared,
+    compared: LastCompared,
 }
 
 impl<'a> Session<'a> {
@@ -132,7 +132,7 @@ impl<'a> Session<'a> {
             lag_logged: now,
             author_backlog: AuthorBacklog::default(),
             author_listing: AuthorListing::default(),
-            compared: Compared::default(),
+            compared: LastCompared::default(),
         }
     }
 
@@ -223,9 +223,9 @@ impl<'a> Session<'a> {
             if self.catalog.listed().is_none() {
                 subscription.status.set_active();
             }
-            let BucketSubscription { status, held, .. } = subscription;
+            let BucketSubscription { status, catalog_copies: held, .. } = subscription;
             let announced = std::slice::from_ref(state);
-            client::compare(&self.cx.replication, status, provider, held, announced, &mut self.compared).await;
+            client::compare_heads(&self.cx.replication, status, provider, held, announced, &mut self.compared).await;
             if provider.is_replica() {
                 // A replica that is behind still has objects.
                 subscription.sources.join(provider.peer, &provider.connection, state);
@@ -238,7 +238,7 @@ impl<'a> Session<'a> {
             CatalogAction::Older => return Err(violation("an outdated catalog epoch")),
             CatalogAction::Nothing | CatalogAction::More => {}
         }
-        if let Some(copy) = self.catalog.copy().filter(|copy| subscription.held.find(copy.log()).is_none()) {
+        if let Some(copy) = self.catalog.copy().filter(|copy| subscription.catalog_copies.find(copy.log()).is_none()) {
             debug!(parent: subscription.status.span(), log = %copy.log().short(), "following a new catalog epoch");
             stored.advertise(copy);
         }
@@ -305,7 +305,7 @@ impl<'a> Session<'a> {
             missing::apply_entry(self.subscription, entry, &self.catalog.plan);
         }
         let Some(last) = stored.last() else { return Ok(()) };
-        if let Some(replica) = self.catalog.copy().and_then(|copy| self.subscription.held.find(copy.log())) {
+        if let Some(replica) = self.catalog.copy().and_then(|copy| self.subscription.catalog_copies.find(copy.log())) {
             replica.advance(Tail::after(last));
         }
         self.subscription.queries.notify();
@@ -328,7 +328,7 @@ impl<'a> Session<'a> {
             let log = descriptor.id();
             let stored = StoredCatalogs::new(self.cx, self.subscription);
             let (checkpoint, _) = stored.settled(log).await?;
-            self.subscription.held.remove(log);
+            self.subscription.catalog_copies.remove(log);
             self.cx.state.delete_log(&descriptor, &stored.subject(log), Some(&checkpoint)).await?;
         }
         Ok(())
@@ -407,7 +407,7 @@ impl<'a> Session<'a> {
             return Err(StreamError::Closed(CloseCode::Done).into());
         }
         let is_complete = || self.catalog.lag().is_some_and(|lag| lag.items <= self.catalog.plan.screened().denied);
-        if self.subscription.held.reaches_author() && is_complete() {
+        if self.subscription.catalog_copies.reaches_author() && is_complete() {
             self.subscription.status.set_active();
         } else if self.last_progress.elapsed() > IDLE_STATUS_DELAY {
             let message = format!("replica {} has no newer objects from the author", self.provider.peer);

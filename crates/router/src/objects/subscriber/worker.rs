@@ -133,7 +133,7 @@ impl LogConsumer for BucketSubscriber {
     }
 
     fn held(&self) -> &LogReplicas {
-        &self.subscription.held
+        &self.subscription.catalog_copies
     }
 
     async fn prepare(&self) -> Result<Self::Recovered, SubscribeError> {

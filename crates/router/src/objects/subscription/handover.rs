@@ -24,7 +24,7 @@ impl HandoverStatus {
     pub fn conditions(&self) -> Vec<Diagnostic> {
         // An owner reports its own failures to replicate.
         let degrades = |reason: &Diagnostic| {
-            self.is_stalled && !matches!(reason.cause(), ErrorCode::ShardCopyPending | ErrorCode::ShardPaused)
+            self.is_stalled && !matches!(reason.error_code(), ErrorCode::ShardCopyPending | ErrorCode::ShardPaused)
         };
         self.reasons.iter().map(|(reason, _)| reason.clone()).filter(degrades).collect()
     }

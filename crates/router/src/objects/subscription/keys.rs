@@ -43,8 +43,7 @@ impl KeyMap {
     }
 
     /// The source and the destination, as they appear in a subscription's id.
-    // rename: source_and_destination
-    pub fn ends(&self, remote: &str, local: &str) -> (String, String) {
+    pub fn source_and_destination(&self, remote: &str, local: &str) -> (String, String) {
         (path(remote, &self.prefix), self.destination(local))
     }
 

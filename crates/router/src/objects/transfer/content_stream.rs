@@ -12,7 +12,7 @@ use rhio_net::connection::Connection;
 use rhio_net::priority::Priority;
 use rhio_net::protocol::content;
 use rhio_net::rpc::IdleTimeout;
-use rhio_net::savings::{Method, Savings};
+use rhio_net::savings::{SavingMethod, Savings};
 use rhio_net::stream::{self, FrameReader};
 
 use super::error::{TransferError, stall_timeout};
@@ -34,7 +34,7 @@ impl Response {
     pub(crate) fn into_body(self) -> Result<impl RecvStream, TransferError> {
         let recv = self.frames.into_stream()?;
         Ok(match self.savings {
-            Some(savings) => ChunkReader::new(recv, move |bytes| savings.add(Method::Compression, bytes)),
+            Some(savings) => ChunkReader::new(recv, move |bytes| savings.add(SavingMethod::Compression, bytes)),
             None => ChunkReader::unframed(recv),
         })
     }

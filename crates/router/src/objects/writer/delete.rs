@@ -3,7 +3,7 @@
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::writer::bucket::Check;
+use rhio_core::objects::writer::bucket::ObjectCheck;
 use tokio_util::sync::CancellationToken;
 
 use super::destination::Destination;
@@ -42,8 +42,9 @@ pub async fn delete(
             backup::keep(destination, key, &object, None).await?;
         }
         // Reading or copying the object takes time, and some servers ignore `If-Match` on a DELETE.
-        let was_read =
-            [Check::MatchesOrigin, Check::MatchesSideFile].iter().any(|check| inspection.evidence.get(*check).is_ok());
+        let was_read = [ObjectCheck::MatchesOrigin, ObjectCheck::MatchesSideFile]
+            .iter()
+            .any(|check| inspection.evidence.get(*check).is_ok());
         if (was_read || needs_backup) && bucket.head(key).await?.is_none_or(|current| current.etag != object.etag) {
             return Err(TransferError::CONCURRENT);
         }

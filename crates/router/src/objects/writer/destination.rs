@@ -86,7 +86,7 @@ impl Destination {
         if self.fence.is_some() {
             return Ok(());
         }
-        Box::pin(self.freshness.check(&self.cx.state, &self.subscription.held)).await
+        Box::pin(self.freshness.check(&self.cx.state, &self.subscription.catalog_copies)).await
     }
 }
 

@@ -106,7 +106,9 @@ impl Sources for BalancedSources {
                 }
                 Ok(None) => return Ok(Event::End),
                 Ok(Some(Err(error))) => break error.into(),
-                Err(_) if source.connection.is_yielding(self.remote.priority) => idle.restart(Instant::now()),
+                Err(_) if source.connection.has_higher_priority_request(self.remote.priority) => {
+                    idle.restart(Instant::now())
+                }
                 Err(_) if idle.is_expired(&source.connection) => break TransferError::Stalled,
                 Err(_) => {}
             }

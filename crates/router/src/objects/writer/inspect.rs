@@ -1,5 +1,5 @@
 //! Inspects an existing object in the destination bucket before it is kept, overwritten or deleted. A rule from
-//! [`rhio_core::objects::writer::bucket`] either decides or names the next [`Check`], and this file runs that check.
+//! [`rhio_core::objects::writer::bucket`] either decides or names the next [`ObjectCheck`], and this file runs that check.
 //!
 //! The origin is the metadata with the author and hash that rhio writes with each replica. The original rhio, this
 //! project's predecessor, kept the same in a separate object, the side file.
@@ -10,7 +10,7 @@ use rhio_blobs::hashing::Hasher;
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::writer::bucket::{Check, Evidence, Existing, Origin};
+use rhio_core::objects::writer::bucket::{DestinationObject, ObjectCheck, ObjectCheckResults, ObjectOrigin};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
@@ -33,31 +33,32 @@ pub struct Inspection<'a> {
     source: Option<&'a Put>,
     /// The content's hash, once a check has read it.
     content: Option<BlobHash>,
-    pub existing: Existing,
-    pub evidence: Evidence,
+    pub existing: DestinationObject,
+    pub evidence: ObjectCheckResults,
 }
 
 impl<'a> Inspection<'a> {
     pub fn new(destination: &'a Destination, key: &'a ObjectKey, object: &'a Object, source: Option<&'a Put>) -> Self {
         let origin = match &object.origin {
-            _ if object.is_elsewhere => Origin::OtherKey,
-            None => Origin::None,
-            Some(origin) => Origin::ThisKey {
+            _ if object.is_elsewhere => ObjectOrigin::OtherKey,
+            None => ObjectOrigin::None,
+            Some(origin) => ObjectOrigin::ThisKey {
                 same_author: origin.author == destination.subscription.author.to_string(),
                 same_hash: source.is_some_and(|put| origin.hash == put.hash.to_string()),
                 same_attributes: source.is_some_and(|put| origin.attributes == put.attributes.digest()),
             },
         };
         let is_published = destination.cx.registry.publishes(destination.bucket().name(), key);
-        let existing = Existing { origin, size: object.size, has_written_etag: object.is_as_written, is_published };
-        Self { destination, key, object, source, content: None, existing, evidence: Evidence::default() }
+        let existing =
+            DestinationObject { origin, size: object.size, has_written_etag: object.is_as_written, is_published };
+        Self { destination, key, object, source, content: None, existing, evidence: ObjectCheckResults::default() }
     }
 
     /// Runs checks until `rule` has a result. A read may take hours, so `stop` ends it.
     pub async fn decide<T>(
         &mut self,
         stop: &CancellationToken,
-        rule: impl Fn(&Existing, &Evidence) -> Result<T, Check>,
+        rule: impl Fn(&DestinationObject, &ObjectCheckResults) -> Result<T, ObjectCheck>,
     ) -> Result<T, TransferError> {
         loop {
             let check = match rule(&self.existing, &self.evidence) {
@@ -69,14 +70,14 @@ impl<'a> Inspection<'a> {
         }
     }
 
-    async fn run(&mut self, check: Check, stop: &CancellationToken) -> Result<bool, TransferError> {
+    async fn run(&mut self, check: ObjectCheck, stop: &CancellationToken) -> Result<bool, TransferError> {
         let Self { destination, key, object, .. } = *self;
         let bucket = destination.bucket();
         match check {
-            Check::IsListed => Ok(bucket.is_listed(key).await?),
-            Check::KeepsStaleMetadata => Ok(bucket.keeps_stale_metadata(key).await?),
-            Check::HasUploadCheckpoint => checkpoint::exists(&destination.cx, bucket, key).await,
-            Check::MatchesOrigin => {
+            ObjectCheck::IsListed => Ok(bucket.is_listed(key).await?),
+            ObjectCheck::KeepsStaleMetadata => Ok(bucket.keeps_stale_metadata(key).await?),
+            ObjectCheck::HasUploadCheckpoint => checkpoint::exists(&destination.cx, bucket, key).await,
+            ObjectCheck::MatchesOrigin => {
                 let Some(hash) = origin_hash(object) else { return Ok(false) };
                 if let Some(matches) = destination.hashes.get(key, &object.etag, &hash) {
                     return Ok(matches);
@@ -86,7 +87,7 @@ impl<'a> Inspection<'a> {
                 destination.hashes.insert(key, &object.etag, &hash, matches);
                 Ok(matches)
             }
-            Check::MatchesSource => {
+            ObjectCheck::MatchesSource => {
                 let Some(put) = self.source.filter(|put| put.size == object.size) else { return Ok(false) };
                 let reading = read_hash(bucket, key, object);
                 // An earlier attempt's write is visible already, so it is verified even if it is superseded.
@@ -101,7 +102,7 @@ impl<'a> Inspection<'a> {
                 self.content = content?;
                 Ok(self.content == Some(put.hash))
             }
-            Check::MatchesSideFile => {
+            ObjectCheck::MatchesSideFile => {
                 stop.run_until_cancelled(self.matches_side_file()).await.ok_or(TransferError::Superseded)?
             }
         }
@@ -109,7 +110,7 @@ impl<'a> Inspection<'a> {
 
     /// Whether the server's checksums prove that an unreadable replica has the source's content.
     async fn is_checksummed(&self) -> Result<bool, TransferError> {
-        Ok(matches!(self.existing.origin, Origin::ThisKey { same_hash: true, .. })
+        Ok(matches!(self.existing.origin, ObjectOrigin::ThisKey { same_hash: true, .. })
             && self.object.is_as_written == Some(true)
             && !self.destination.bucket().keeps_stale_metadata(self.key).await?)
     }

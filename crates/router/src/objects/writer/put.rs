@@ -15,7 +15,7 @@ use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
 use rhio_core::objects::subscriber::transfer_plan::PriorState;
 use rhio_core::objects::writer::bucket::{
-    Check, Enforcement, Precondition, PutAction, WriteAttempts, is_folder_marker,
+    Enforcement, ObjectCheck, Precondition, PutAction, WriteAttempts, is_folder_marker,
 };
 use tracing::{debug, info};
 
@@ -197,7 +197,7 @@ impl<'a> ObjectWriter<'a> {
         }
         Ok(match action {
             PutAction::Conflict => {
-                if inspection.evidence.get(Check::MatchesSource) == Ok(false) {
+                if inspection.evidence.get(ObjectCheck::MatchesSource) == Ok(false) {
                     destination.hashes.insert(&put.key, &object.etag, &put.hash, false);
                 }
                 Break(Stored::Conflict)

@@ -60,8 +60,7 @@ impl LogWatch {
     }
 
     /// Like [`open`](Self::open), for a subscriber that a replica serves: the author does not redirect it.
-    // rename: open_without_redirect
-    pub async fn listen<E: PeerError>(
+    pub async fn open_without_redirect<E: PeerError>(
         cx: &Context,
         connection: &Connection,
         author: PublicKey,
@@ -71,8 +70,7 @@ impl LogWatch {
     }
 
     /// Opens a watch on a replica, which ends when `preempted` completes.
-    // rename: open_on_replica
-    pub async fn seek<E: PeerError>(
+    pub async fn open_on_replica<E: PeerError>(
         cx: &Context,
         connection: &Connection,
         author: PublicKey,

@@ -196,7 +196,8 @@ async fn reaches_any(cx: &Context, peers: &BTreeSet<PublicKey>) -> bool {
 pub fn possible_replicas(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
     let links = &cx.links;
     let introduced_peers = introduced(cx, author);
-    let others = links.known().into_iter().chain(introduced_peers).filter(|peer| *peer != author && *peer != cx.me);
+    let others =
+        links.configured_peers().into_iter().chain(introduced_peers).filter(|peer| *peer != author && *peer != cx.me);
     others.filter(|peer| links.get(peer).is_some() || links.can_dial(peer)).collect()
 }
 
@@ -236,7 +237,15 @@ async fn try_replicas(
             continue;
         };
         let preempted = author_returns(cx, query.author, providers.author_backoff(now_millis()));
-        match LogWatch::seek::<ReplicaError>(cx, &connection, query.author, query.interest.clone(), preempted).await {
+        match LogWatch::open_on_replica::<ReplicaError>(
+            cx,
+            &connection,
+            query.author,
+            query.interest.clone(),
+            preempted,
+        )
+        .await
+        {
             Ok(watch) => {
                 info!(
                     parent: query.status.span(),

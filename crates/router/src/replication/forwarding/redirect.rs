@@ -13,7 +13,7 @@ use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::total::Total;
 use rhio_core::peers::advertisement::MAX_FORWARDED;
 use rhio_core::peers::grant::SignedGrant;
-use rhio_core::sources::redirect::{Candidate, Coverage, Redirects};
+use rhio_core::sources::redirect::{Redirects, ReplicaCandidate, ReplicaCoverage};
 use rhio_core::wire::Frame;
 use rhio_net::links::Incoming;
 
@@ -56,8 +56,8 @@ pub fn candidates(
     cx: &Context,
     readership: &Readership,
     log: LogId,
-    coverage: impl Fn(&Reader, Option<Total>) -> Coverage,
-) -> impl Iterator<Item = Candidate> {
+    coverage: impl Fn(&Reader, Option<Total>) -> ReplicaCoverage,
+) -> impl Iterator<Item = ReplicaCandidate> {
     let mut readers = readership.list();
     readers.sort_by_key(|reader| (reader.since, reader.peer));
     readers.into_iter().map(move |reader| {
@@ -65,7 +65,7 @@ pub fn candidates(
         // An advertisement outlives a restart with forwarding off. The offer to be introduced ends with the connection.
         let forwards = cx.gossip.introducer().is_some_and(|introducer| introducer.to_forward(&peer, true).is_some());
         let advertised = cx.gossip.advertiser().and_then(|all| Some(all.subscribe().borrow().get(log, &peer)?.total));
-        Candidate { peer, forwards, coverage: coverage(&reader, advertised) }
+        ReplicaCandidate { peer, forwards, coverage: coverage(&reader, advertised) }
     })
 }
 

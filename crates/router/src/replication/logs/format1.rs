@@ -34,8 +34,7 @@ pub fn last_operation(state: &StateStore, stored: &StoredCommit) -> Result<Optio
 }
 
 /// Purges a subscription's format 1 checkpoints, once a commit of its copy of `log` that `is_durable` reaches further.
-// rename: purge_superseded
-pub async fn drop_passed(
+pub async fn purge_superseded(
     state: &StateStore,
     log: &LogDescriptor,
     subscription: &str,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::operation::Head;
-use rhio_core::receipts::format::{NumberSet, Scope};
+use rhio_core::receipts::format::{NumberSet, ReceiptScope};
 use tokio::sync::watch;
 
 /// How long a starting subscription may take to recover before its earlier receipts are withdrawn.
@@ -27,7 +27,7 @@ pub struct Statement {
     pub log: LogId,
     /// The last operation of the log that the statement covers.
     pub head: Option<Head>,
-    pub scope: Scope,
+    pub scope: ReceiptScope,
     /// The numbers of the log's messages or object entries that are stored.
     pub numbers: NumberSet,
 }
@@ -128,7 +128,7 @@ mod tests {
     fn an_entry_outlives_its_task_and_ends_with_its_configuration() {
         let author = p2panda_core::SigningKey::from_bytes(&[7; 32]).verifying_key().into();
         let log = LogId::from_bytes([1; 32]);
-        let statement = Statement { log, head: None, scope: Scope::Objects, numbers: NumberSet::default() };
+        let statement = Statement { log, head: None, scope: ReceiptScope::Objects, numbers: NumberSet::default() };
         let board = Board::default();
         board.register(author, "s", Box::new(|| None)).post(vec![statement.clone()]);
         assert!(board.has(log), "the task has ended");

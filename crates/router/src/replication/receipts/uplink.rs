@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rhio_core::backoff::Backoff;
 use rhio_core::id::PublicKey;
-use rhio_core::receipts::format::{Claim, NumberSet, Receipt};
+use rhio_core::receipts::format::{NumberSet, Receipt, ReceiptClaim};
 use rhio_net::connection::Connection;
 use rhio_net::protocol::receipts::{CAPABILITY, REQUEST};
 use rhio_net::stream::{self, StreamError};
@@ -111,7 +111,8 @@ async fn session(
         let mut next = Instant::now();
         loop {
             // Every wait audits the connected nodes, but not those behind a replica.
-            let is_delayed = peer == author && writer.is_metered() && Instant::now() < next && !is_expedited(cx);
+            let is_delayed =
+                peer == author && writer.is_compression_worthwhile() && Instant::now() < next && !is_expedited(cx);
             if !is_delayed {
                 sign(cx, author);
                 next = Instant::now() + METERED_INTERVAL;
@@ -172,8 +173,15 @@ fn update(cx: &Context, author: PublicKey, subscription: u64, statement: &Statem
         return;
     }
     let version = previous.as_ref().map_or(0, |receipt| receipt.claim().version.saturating_add(1)).max(now_micros());
-    let claim =
-        Claim { author, log: *log, subscription, version, time: now_millis(), head: *head, scope: scope.clone() };
+    let claim = ReceiptClaim {
+        author,
+        log: *log,
+        subscription,
+        version,
+        time: now_millis(),
+        head: *head,
+        scope: scope.clone(),
+    };
     let receipt = Receipt::sign(&cx.key, claim, numbers.clone());
     // Signing drops the numbers that do not fit.
     if !is_signed(receipt.numbers()) {

@@ -57,7 +57,7 @@ pub async fn resync_result(subscription: &Subscription, id: u64) -> Option<Resul
 
 async fn resync_stream(contexts: &Contexts, subscription: &Subscription, title: &str) -> Result<String, CommandError> {
     let is_recreating = subscription.create().is_some()
-        && matches!(subscription.status.report().state, State::Waiting(why) if why.cause() == ErrorCode::StreamDeleted);
+        && matches!(subscription.status.report().state, State::Waiting(why) if why.error_code() == ErrorCode::StreamDeleted);
     let id = request_resync(contexts, subscription).await?;
     let control = &subscription.control;
     if control.is_paused() {

@@ -37,10 +37,10 @@ fn advertised(author: PublicKey, log: LogId, end: Tail) -> Option<StoredLog> {
 fn catalogs(of: &BucketSubscription) -> Vec<StoredLog> {
     let advertise = |replica: Arc<LogReplica>| {
         let end = *replica.end().borrow();
-        let total = Total { items: end.total.items.min(of.settled(replica.log).count()), ..end.total };
+        let total = Total { items: end.total.items.min(of.servable_entries(replica.log).count()), ..end.total };
         advertised(of.author, replica.log, Tail { total, ..end })
     };
-    of.held.all().into_iter().filter_map(advertise).collect()
+    of.catalog_copies.all().into_iter().filter_map(advertise).collect()
 }
 
 impl advertiser::AdvertisedLogs for AdvertisedLogs {
@@ -84,7 +84,7 @@ impl advertiser::AdvertisedLogs for AdvertisedLogs {
         let subscriptions = self.messages.subscriptions();
         let buckets = self.objects.subscriptions();
         let of_streams = subscriptions.iter().filter(|subscription| subscription.replicas.find(log).is_some());
-        let of_buckets = buckets.iter().filter(|subscription| subscription.held.find(log).is_some());
+        let of_buckets = buckets.iter().filter(|subscription| subscription.catalog_copies.find(log).is_some());
         let mut readerships = of_streams.map(|of| &of.readership).chain(of_buckets.map(|of| &of.readership));
         readerships.any(|readership| readership.list().iter().any(|reader| reader.peer == *peer))
     }

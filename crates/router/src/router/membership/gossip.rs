@@ -12,7 +12,7 @@ use rhio_net::discovery::advertiser::{AdvertisedLogs, Advertiser};
 use rhio_net::discovery::gossip::{Gossip, Topics};
 use rhio_net::discovery::introducer::Introducer;
 use rhio_net::discovery::own_addresses::OwnAddresses;
-use rhio_net::discovery::{Discovery, mdns};
+use rhio_net::discovery::{PeerRecordTable, mdns};
 use rhio_net::links::Links;
 
 use crate::replication::peer_records;
@@ -29,7 +29,7 @@ pub fn start(
     gate: &RosterGate,
 ) -> Arc<Gossip> {
     let own_addresses = Arc::new(OwnAddresses::new(links.clone(), settings.addresses.clone()));
-    let discovery = || Arc::new(Discovery::new(key.clone(), links.clone(), Arc::clone(&own_addresses)));
+    let discovery = || Arc::new(PeerRecordTable::new(key.clone(), links.clone(), Arc::clone(&own_addresses)));
     let advertiser = || Arc::new(Advertiser::new(key.clone(), Arc::clone(&logs)));
     let introducer =
         || Arc::new(Introducer::new(key.clone(), links.clone(), Arc::clone(&own_addresses), Arc::clone(&logs)));

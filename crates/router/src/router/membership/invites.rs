@@ -179,7 +179,7 @@ impl Membership {
             return Ok(Reply::Text(format!("revoked the invite for '{target}'")));
         };
         info!(code = "peer_removed", peer = %key, peer_name = name, "removed a joined peer");
-        let remaining = if self.cx.links.known().contains(&key) {
+        let remaining = if self.cx.links.configured_peers().contains(&key) {
             "; the configuration file still refers to its public key, and that access remains"
         } else {
             ""

@@ -102,7 +102,7 @@ impl RosterStore {
         let failure = error.map(|error| Diagnostic::new(ErrorCode::from(error), error.to_string()));
         if let Some(failure) = &failure {
             debug!(error = %failure, "failed to sync the joined peers with the state stream; retrying");
-            if failure.cause() == ErrorCode::StateDamaged {
+            if failure.error_code() == ErrorCode::StateDamaged {
                 // No retry repairs it, and the configured peers are still served.
                 self.reconciler.set_roster(self.reconciler.with_roster(Roster::clone));
             } else {
@@ -111,7 +111,7 @@ impl RosterStore {
         }
         // The health checks report an unreachable NATS.
         let is_reportable = matches!(error, Some(StateError::Corrupt { .. }))
-            || failure.as_ref().is_some_and(|failure| failure.cause() == ErrorCode::StateFull);
+            || failure.as_ref().is_some_and(|failure| failure.error_code() == ErrorCode::StateFull);
         let failure = failure.filter(|_| is_reportable && failures >= MAX_SILENT_FAILURES);
         let mut shown = self.failure.lock();
         if let (None, Some(failure)) = (&*shown, &failure) {

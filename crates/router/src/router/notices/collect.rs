@@ -51,7 +51,7 @@ pub fn refresh(contexts: &Contexts) {
         by_stream.entry(&subscription.stream).or_default().push(subscription);
     }
     // The members of a collection (a replicated document store) compare their data themselves.
-    for publication in contexts.messages.registry.publications().iter().filter(|of| !of.status.is_repaired()) {
+    for publication in contexts.messages.registry.publications().iter().filter(|of| !of.status.is_collection()) {
         let writers = by_stream.get(publication.stream.as_str()).map(Vec::as_slice).unwrap_or_default();
         add(&publication.status, &publication.readership, of_stream(publication, writers));
     }

@@ -14,7 +14,7 @@ impl Router {
     pub fn resolve_node(&self, node: &str) -> Result<PublicKey, CommandError> {
         let cx = &self.contexts.replication;
         let objects = &self.contexts.objects;
-        let mut known = cx.links.known();
+        let mut known = cx.links.configured_peers();
         if let Some(named) = known.iter().find(|peer| cx.links.name(peer).as_deref() == Some(node)) {
             return Ok(*named);
         }

@@ -16,7 +16,7 @@ use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::{CanonicalRecord, SourceRecord};
 use rhio_core::object::ObjectKey;
-use rhio_core::receipts::format::{MAX_CHAIN_LEN, Proof, Selector};
+use rhio_core::receipts::format::{ItemSelector, MAX_CHAIN_LEN, Proof};
 use rhio_nats::state::{LogSubject, StateError};
 
 use crate::messages::publication::Publication;
@@ -149,7 +149,7 @@ impl Router {
         if subscriptions.is_empty() {
             return Err(CommandError::not_found(format!("'{bucket}/{key}' is outside the subscribed prefix")));
         }
-        let mut logs: Vec<_> = subscriptions.iter().flat_map(|of| copies(&of.held)).collect();
+        let mut logs: Vec<_> = subscriptions.iter().flat_map(|of| copies(&of.catalog_copies)).collect();
         // The first release's operations cannot be verified in the current format.
         logs.retain(|log| !cx.state.is_format1(log.descriptor.id()));
         logs.sort_by_key(|log| Reverse(log.descriptor.epoch));
@@ -231,7 +231,7 @@ impl Router {
         let count = distances.filter(|distance| *distance <= MAX_CHAIN_LEN as u64).max().unwrap_or(0) as usize;
         let following = search::following(&cx.state, &log.subject, found, count).await.map_err(unavailable)?;
         let subject = record.map(|record| (record.subject().to_vec().into(), record.proof()));
-        let selector = Selector { index: found.index, subject };
+        let selector = ItemSelector { index: found.index, subject };
         Proof::export(&cx.key, now_millis(), &log.descriptor, &found.operation, &selector, &following, &receipts)
             .map_err(|error| {
                 CommandError::new(ErrorKind::Internal, format!("the stored log yields no valid proof: {error}"))

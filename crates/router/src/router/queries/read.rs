@@ -9,7 +9,7 @@ use futures_util::stream::BoxStream;
 use rhio_api::{CommandError, ErrorKind};
 
 use super::catalog::CatalogObject;
-use crate::objects::reader::{CacheStats, Wanted};
+use crate::objects::reader::{CacheStats, RequestedObject};
 use crate::router::Router;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 
@@ -64,7 +64,7 @@ impl Router {
 }
 
 /// Checks that the object has content, and that the range is within it.
-pub(super) fn wanted(object: &CatalogObject, range: &Range<u64>) -> Result<Wanted, CommandError> {
+pub(super) fn wanted(object: &CatalogObject, range: &Range<u64>) -> Result<RequestedObject, CommandError> {
     let key = object.key.clone();
     let size = object.size;
     let Some(hash) = object.hash else {
@@ -80,5 +80,5 @@ pub(super) fn wanted(object: &CatalogObject, range: &Range<u64>) -> Result<Wante
     let author = object.author;
     let bucket = object.bucket.clone();
     let is_local = object.is_local;
-    Ok(Wanted { author, bucket, key, hash, size, is_local })
+    Ok(RequestedObject { author, bucket, key, hash, size, is_local })
 }

@@ -17,7 +17,7 @@ use tracing::debug;
 
 use super::catalog::{BucketQuery, CatalogObject};
 use super::read::wanted;
-use crate::objects::reader::Wanted;
+use crate::objects::reader::RequestedObject;
 use crate::router::Router;
 
 /// How many files are prefetched after the one that is read.
@@ -74,7 +74,7 @@ impl Readahead {
 
 impl Router {
     /// Starts readahead if this read is of a footer. The first hit of a prefetched footer advances the window.
-    pub(super) fn read_ahead(self: &Arc<Self>, file: &Wanted, range: &Range<u64>) {
+    pub(super) fn read_ahead(self: &Arc<Self>, file: &RequestedObject, range: &Range<u64>) {
         let key = file.key.as_str();
         let Some(len) = footer_len(key, file.size, range) else { return };
         let Ok(permit) = Arc::clone(&self.readahead.listings).try_acquire_owned() else { return };
@@ -116,7 +116,7 @@ impl Router {
         join_all(fetches).await;
     }
 
-    async fn prefetch_footer(&self, file: Wanted, range: Range<u64>) {
+    async fn prefetch_footer(&self, file: RequestedObject, range: Range<u64>) {
         let key = file.key.clone();
         let hash = file.hash;
         let fetch = async {

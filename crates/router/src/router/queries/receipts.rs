@@ -12,7 +12,7 @@ use rhio_api::model::{self, MissingReason, MissingUnit, ReaderReceipt, ReceiptSt
 use rhio_api::times::rfc3339;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::peers::access::Readers;
-use rhio_core::receipts::missing::{Missing, Reason, Tally};
+use rhio_core::receipts::missing::{Missing, MissingItems, Reason};
 use rhio_net::protocol::Version;
 use rhio_net::protocol::receipts::CAPABILITY;
 use tokio::time::{Instant, timeout_at};
@@ -70,7 +70,7 @@ fn rows(
     snapshot: &NoticeSnapshot,
     source: &Source,
     readers: BTreeMap<PublicKey, Option<u64>>,
-    lacking: &anyhow::Result<Tally>,
+    lacking: &anyhow::Result<MissingItems>,
 ) -> Vec<ReaderReceipt> {
     let unit = if source.bucket.is_some() { MissingUnit::Objects } else { MissingUnit::Messages };
     let mut rows = Vec::new();

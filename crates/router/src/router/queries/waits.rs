@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rhio_api::model::{Audit, AuditState, MissingUnit, ReaderReceipt, Wait, WaitState};
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::id::PublicKey;
-use rhio_core::receipts::missing::{Missing, Tally};
+use rhio_core::receipts::missing::{Missing, MissingItems};
 use rhio_core::receipts::objects::MAX_NODES;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -229,7 +229,7 @@ impl Router {
             let refuse = |kind, problem: &str| Err(CommandError::new(kind, format!("node '{name:.200}' {problem}")));
             let mut readerships = streams.iter().map(|of| &of.readership).chain(bucket.iter().map(|of| &of.readership));
             let is_known = readerships.any(|readers| !readers.is_open() && readers.admits(&node))
-                || replication.links.known().contains(&node)
+                || replication.links.configured_peers().contains(&node)
                 || replication.links.get(&node).is_some()
                 || replication.receipts.has_signer(&node);
             if node == replication.me {
@@ -402,7 +402,7 @@ async fn evaluate(
 ) -> anyhow::Result<Vec<Part>> {
     let mut parts = Vec::new();
     if let Some(wait) = stream {
-        let Tally(missing) = wait.evaluate(&cx.messages, nodes, audits).await?;
+        let MissingItems(missing) = wait.evaluate(&cx.messages, nodes, audits).await?;
         let foreign = wait.barrier.foreign();
         parts.push(Part {
             unit: MissingUnit::Messages,
@@ -412,7 +412,7 @@ async fn evaluate(
         });
     }
     if let Some(wait) = bucket {
-        let Tally(missing) = wait.evaluate(&cx.objects, nodes, *copies, audits).await?;
+        let MissingItems(missing) = wait.evaluate(&cx.objects, nodes, *copies, audits).await?;
         let rejected: u64 = wait.barrier.rejected.0.iter().map(|missing| missing.count).sum();
         parts.push(Part {
             unit: MissingUnit::Objects,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
-use rhio_core::settings::router::{Desired, Node, Settings};
+use rhio_core::settings::router::{DesiredEntries, Node, Settings};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -38,7 +38,7 @@ pub struct Reconciler {
 
 #[derive(Default)]
 struct State {
-    configured: Desired,
+    configured: DesiredEntries,
     roster: Roster,
     reconciled: Reconciled,
 }
@@ -58,7 +58,7 @@ impl Reconciler {
         Self { contexts, settings, tasks, gate, state: Mutex::default(), nodes: watch::Sender::default() }
     }
 
-    pub fn with_configured<T>(&self, read: impl FnOnce(&Desired) -> T) -> T {
+    pub fn with_configured<T>(&self, read: impl FnOnce(&DesiredEntries) -> T) -> T {
         read(&self.state.lock().configured)
     }
 
@@ -72,7 +72,7 @@ impl Reconciler {
         read(&self.state.lock().reconciled)
     }
 
-    pub fn set_configured(&self, configured: &Desired) {
+    pub fn set_configured(&self, configured: &DesiredEntries) {
         let mut state = self.state.lock();
         state.configured = configured.clone();
         self.apply(&mut state, &self.gate.load());

@@ -2,7 +2,7 @@
 //! invite. A subscription is blocked while it names an unknown peer, or overlaps another one. No IO.
 
 use rhio_core::id::PublicKey;
-use rhio_core::settings::router::{Desired, Fetch, PeerRef, SubscribeBucket, SubscribeSubject};
+use rhio_core::settings::router::{DesiredEntries, Fetch, PeerRef, SubscribeBucket, SubscribeSubject};
 
 use crate::router::roster::Roster;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -11,7 +11,7 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 #[derive(Debug, Default)]
 pub struct Resolved {
     /// With joined peers in `nodes`, and only the subscriptions that can start.
-    pub desired: Desired,
+    pub desired: DesiredEntries,
     /// The other subscriptions, each with the reason.
     pub blocked: Vec<(BlockedSubscription, Diagnostic)>,
     /// Further errors that degrade health, each with the name of what it affects.
@@ -30,12 +30,12 @@ fn not_joined(peer: &PeerRef) -> Diagnostic {
 }
 
 /// Whether a name refers to this node. A peer with that name takes precedence.
-pub fn is_own_name(configured: &Desired, name: &str) -> bool {
+pub fn is_own_name(configured: &DesiredEntries, name: &str) -> bool {
     name == "self" || configured.name.as_deref() == Some(name)
 }
 
-pub fn resolve(configured: &Desired, roster: &Roster, me: PublicKey) -> Resolved {
-    let mut desired = Desired { nodes: roster.nodes(&configured.nodes), ..configured.clone() };
+pub fn resolve(configured: &DesiredEntries, roster: &Roster, me: PublicKey) -> Resolved {
+    let mut desired = DesiredEntries { nodes: roster.nodes(&configured.nodes), ..configured.clone() };
     let nodes = &desired.nodes;
     let mut blocked = Vec::new();
 

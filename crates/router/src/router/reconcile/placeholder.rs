@@ -30,7 +30,7 @@ impl Placeholder {
             BlockedSubscription::Bucket(entry) => {
                 let bucket = entry.local_bucket.as_deref().unwrap_or_default();
                 let author = &entry.author;
-                let (remote, local) = KeyMap::of(entry).ends(&entry.remote_bucket, bucket);
+                let (remote, local) = KeyMap::of(entry).source_and_destination(&entry.remote_bucket, bucket);
                 let id = format!("subscription:bucket:{remote}:{local}:{author}");
                 let span = error_span!(parent: None, "subscription", subscription = %id, %bucket, peer_name = %author);
                 let name = title(&remote, &author.to_string(), &local);

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rhio_core::id::PublicKey;
-use rhio_core::messages::subscriber::overlap::{self, Scope};
+use rhio_core::messages::subscriber::overlap::{self, SubscriptionScope};
 use rhio_core::peers::access::Readers;
 use rhio_core::peers::grant::Offer;
 use rhio_core::settings::router::{
-    Desired, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket, SubscribeSubject,
+    DesiredEntries, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket, SubscribeSubject,
 };
 use rhio_net::links::Directory;
 
@@ -31,7 +31,7 @@ use crate::status::EntryStatus;
 use crate::{messages, objects};
 
 /// `desired` is `configured` with its names resolved.
-pub fn apply(reconciler: &Reconciler, desired: &Desired, configured: &Desired) {
+pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, configured: &DesiredEntries) {
     let Reconciler { contexts, settings, tasks, gate, .. } = reconciler;
     contexts.replication.links.set_directory(directory(desired, settings, contexts.replication.me));
     reconcile_messages(&contexts.messages, tasks, gate, desired);
@@ -47,8 +47,8 @@ pub fn apply(reconciler: &Reconciler, desired: &Desired, configured: &Desired) {
 }
 
 /// The peers to accept and to dial.
-fn directory(desired: &Desired, settings: &Settings, me: PublicKey) -> Directory {
-    let Desired { nodes, publish, subscribe, .. } = desired;
+fn directory(desired: &DesiredEntries, settings: &Settings, me: PublicKey) -> Directory {
+    let DesiredEntries { nodes, publish, subscribe, .. } = desired;
     let subjects = publish.nats_subjects.iter().map(|entry| &entry.allow);
     let buckets = publish.s3_buckets.iter().map(|entry| &entry.allow);
     let authors = subscribe.nats_subjects.iter().map(|entry| &entry.author);
@@ -56,9 +56,9 @@ fn directory(desired: &Desired, settings: &Settings, me: PublicKey) -> Directory
     Directory {
         nodes: nodes.iter().map(|node| (node.public_key, node.endpoints.clone())).collect(),
         names: nodes.iter().filter_map(|node| Some((node.public_key, node.name.clone()?))).collect(),
-        open: desired.is_open,
-        allowed: subjects.chain(buckets).flatten().flatten().filter_map(|peer| peer.resolve(nodes)).collect(),
-        wanted: authors
+        admits_any_node: desired.is_open,
+        subscribers: subjects.chain(buckets).flatten().flatten().filter_map(|peer| peer.resolve(nodes)).collect(),
+        authors: authors
             .chain(subscribe.s3_buckets.iter().map(|entry| &entry.author))
             .chain(members.filter(|member| **member != PeerRef::Key(me)))
             .filter_map(|peer| peer.resolve(nodes))
@@ -89,20 +89,20 @@ fn spawn_publisher(
 }
 
 /// Adds the author's name to a subscription's log events.
-fn record_author_name(status: &EntryStatus, desired: &Desired, author: PublicKey) {
+fn record_author_name(status: &EntryStatus, desired: &DesiredEntries, author: PublicKey) {
     let node = desired.nodes.iter().find(|node| node.public_key == author);
     status.span().record("peer_name", node.and_then(|node| node.name.as_deref()));
 }
 
 /// The peers that may read a publication. Names that do not resolve are ignored.
-fn readers(desired: &Desired, allow: Option<&[PeerRef]>) -> Readers {
+fn readers(desired: &DesiredEntries, allow: Option<&[PeerRef]>) -> Readers {
     let allow: Option<Vec<PublicKey>> =
         allow.map(|peers| peers.iter().filter_map(|peer| peer.resolve(&desired.nodes)).collect());
     Readers::of(desired.is_open, &desired.nodes.iter().map(|node| node.public_key).collect(), allow.as_deref())
 }
 
 /// The message subscriptions in their configured order, each with its author and the subjects that it writes.
-fn with_scopes(desired: &Desired) -> Vec<(&SubscribeSubject, PublicKey, Scope)> {
+fn with_scopes(desired: &DesiredEntries) -> Vec<(&SubscribeSubject, PublicKey, SubscriptionScope)> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (index, entry) in desired.subscribe.nats_subjects.iter().enumerate() {
         if let Some(author) = entry.author.resolve(&desired.nodes) {
@@ -117,7 +117,12 @@ fn with_scopes(desired: &Desired) -> Vec<(&SubscribeSubject, PublicKey, Scope)> 
     all.into_values().collect()
 }
 
-fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate: &RosterGate, desired: &Desired) {
+fn reconcile_messages(
+    cx: &Arc<messages::context::Context>,
+    tasks: &Tasks,
+    gate: &RosterGate,
+    desired: &DesiredEntries,
+) {
     cx.client.set_pollers(desired.publish.nats_subjects.len() + desired.subscribe.nats_subjects.len());
     // `repaired_streams` belong to collections, which fetch lost messages from their other members.
     let update = |running: &Publication, entry: &PublishSubject| {
@@ -168,7 +173,7 @@ fn reconcile_messages(cx: &Arc<messages::context::Context>, tasks: &Tasks, gate:
     ));
 }
 
-fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &RosterGate, desired: &Desired) {
+fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &RosterGate, desired: &DesiredEntries) {
     let published = &desired.publish.s3_buckets;
     let subscribed = &desired.subscribe.s3_buckets;
     let update = |running: &BucketPublication, entry: &PublishBucket| {
@@ -206,7 +211,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
     cx.registry.set_subscriptions(reconcile(
         &cx.registry.subscriptions(),
         subscribed,
-        |running, entry| running.is(entry) && Some(running.author) == entry.author.resolve(&desired.nodes),
+        |running, entry| running.matches_config(entry) && Some(running.author) == entry.author.resolve(&desired.nodes),
         update,
         |entry| {
             let bucket = match entry.destination() {

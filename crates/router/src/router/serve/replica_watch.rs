@@ -98,7 +98,7 @@ fn granted_logs(cx: &Contexts, author: PublicKey, grants: &[Arc<SignedGrant>]) -
         let log = grant.statement().descriptor(author, terms).id();
         if let Some((subscription, replica)) = cx.objects.registry.replica_of(log) {
             // For a bucket, the peer also learns which of the log's entries this node has finished applying.
-            let settled = Some(subscription.settled(log));
+            let settled = Some(subscription.servable_entries(log));
             return Some(LogState { settled, ..log_state(&replica) });
         }
         let replicas = cx.messages.registry.replicas_of(log).into_iter().map(|(_, replica)| replica);

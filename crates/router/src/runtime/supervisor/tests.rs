@@ -31,7 +31,7 @@ impl Supervised for Entry {
 }
 
 fn diagnostic() -> Diagnostic {
-    Diagnostic::new(ErrorCode::NatsSilent, "it hangs")
+    Diagnostic::new(ErrorCode::NatsTimeout, "it hangs")
 }
 
 /// For attempts with these durations in milliseconds: the delay after each, and whether it was reported.

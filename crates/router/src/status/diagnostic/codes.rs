@@ -53,16 +53,14 @@ error_codes! {
     NatsTls: "nats-tls" =>
         "The TLS handshake with NATS failed.",
         "check 'nats.tls', and that the server's certificate is valid for the host in 'nats.endpoint'";
-    // rename: NatsConnectionLimit
-    NatsCrowded: "nats-crowded" =>
+    NatsConnectionLimit: "nats-crowded" =>
         "A NATS connection or subscription limit is reached.",
         "raise the limit named in the error for the server, account or user; rhio needs one connection per \
          publication and subscription, plus a few more";
     NatsFile: "nats-file" =>
         "A NATS credentials or TLS file is unreadable or invalid.",
         "check the path, permissions and content of the file set in 'nats.credentials' or 'nats.tls'";
-    // rename: NatsTimeout
-    NatsSilent: "nats-silent" =>
+    NatsTimeout: "nats-silent" =>
         "A NATS request timed out.",
         "check the NATS server's health and load, and the permissions of rhio's NATS user";
     NatsPermission: "nats-permission" =>
@@ -160,8 +158,7 @@ error_codes! {
         "Messages stay in a queue because subscribers have passed them and none is known to have stored them.",
         "start another subscriber of their subjects; or publish them again if no destination has them (nats stream get), \
          and delete the originals (nats stream rmm)";
-    // rename: QueueBlocked
-    QueueHeldUp: "queue-held-up" =>
+    QueueBlocked: "queue-held-up" =>
         "A queue is blocked because the maximum number of messages is waiting for a subscriber.",
         "start the subscribers; make sure every published subject of this queue has one, or publish only the \
          subjects that do";
@@ -251,8 +248,7 @@ error_codes! {
         "The state stream contains a record that rhio cannot read.",
         "inspect the message in the state stream and stop other clients from publishing to '$RHIO.>'; restore the \
          stream from a backup if you have one";
-    // rename: PrivateKeyInUse
-    SameKey: "same-key-twice" =>
+    PrivateKeyInUse: "same-key-twice" =>
         "Another process is using the same private key.",
         "run one rhio per private key, or set 'ha.enabled' on all that share it (nats micro info rhio lists the \
          processes)";
@@ -270,8 +266,7 @@ error_codes! {
     NoAddress: "peer-no-address" =>
         "No address is known for the peer.",
         "add 'endpoints' to the peer's entry in 'nodes', or enable discovery (docs/guides/discovery-and-relays.md)";
-    // rename: PeerRefusesConnection
-    RefusesUs: "peer-refuses-us" =>
+    PeerRefusesConnection: "peer-refuses-us" =>
         "The peer refused the connection because it does not know this node's key.",
         "add this node's public key (rhio id) to 'nodes' in the peer's configuration, or ask for a new invite if the \
          peer has removed this node";
@@ -317,8 +312,7 @@ error_codes! {
     SourceUnavailable: "source-unavailable" =>
         "The author is connected, but a request about its source stream failed.",
         "run 'rhio status' on the author, and check the permissions of its NATS user (docs/reference/permissions.md)";
-    // rename: NoReplicaHasData
-    HeldByNobody: "held-by-nobody" =>
+    NoReplicaHasData: "held-by-nobody" =>
         "The author is unavailable and no reachable replica has the next data.",
         "start the author or a replica that has the data; to continue without the missing messages, set 'missing: \
          skip' on the subscription";
@@ -394,8 +388,7 @@ error_codes! {
         "A subscription writes to the bucket or folder that its author publishes.",
         "correct 's3.endpoint', 'local_bucket' or 'local_prefix' at the subscriber; if the buckets do differ, delete the \
          '.rhio-probe-bucket-' objects in the author's and restart the subscriber";
-    // rename: ObjectKeyInUse
-    KeyTaken: "object-key-taken" =>
+    ObjectKeyInUse: "object-key-taken" =>
         "The key is used by a destination object that was not replicated from this author.",
         "to take the author's version, delete or rename the object in the destination bucket, then run 'rhio resync' \
          for the subscription; to keep both, subscribe into another bucket";
@@ -419,16 +412,14 @@ error_codes! {
     NotAnObject: "not-an-object" =>
         "A directory bucket contains a link, pipe, socket or other special file.",
         "replace it with a regular file if it should be replicated";
-    // rename: ObjectUnreadable
-    ObjectUnread: "object-unread" =>
+    ObjectUnreadable: "object-unread" =>
         "The author cannot read the object.",
         "on the author, fix the cause that the error names: grant rhio read access to the object, restore it from the \
          archive, finish writing it, or free space in 'blobs_dir'; rhio resumes automatically";
     ContentFailed: "object-content-failed" =>
         "The object's content was truncated or could not be read.",
         "rhio retries automatically; if this repeats, check the logs of rhio and the S3 server";
-    // rename: ObjectLostAfterWrite
-    ObjectNotKept: "object-not-kept" =>
+    ObjectLostAfterWrite: "object-not-kept" =>
         "The S3 server lost or corrupted an object after confirming the write.",
         "check the S3 server's disks and log; rhio replicates the object again";
     ObjectMissed: "object-missed" =>

@@ -20,7 +20,7 @@ impl ErrorCode {
             Self::SubscriptionOverlaps => {
                 "list that member once in the collection's 'members', by name or by public key"
             }
-            Self::HeldByNobody => {
+            Self::NoReplicaHasData => {
                 "start that member; meanwhile rhio fetches its deltas from any other member that has them"
             }
             Self::NotCaptured | Self::StreamChanges | Self::StreamReadOnly | Self::StreamForgetsConsumers => {

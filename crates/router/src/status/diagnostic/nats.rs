@@ -54,22 +54,22 @@ fn of_fault(fault: ServerFault, otherwise: ErrorCode) -> ErrorCode {
         ServerFault::Full(Limit::Consumers) => ErrorCode::StreamFullConsumers,
         ServerFault::Full(Limit::Streams) => ErrorCode::AccountFullStreams,
         ServerFault::ReadOnly => ErrorCode::StreamReadOnly,
-        ServerFault::Overrun => ErrorCode::NatsOverrun,
-        ServerFault::Silent => ErrorCode::NatsSilent,
+        ServerFault::IngestQueueFull => ErrorCode::NatsOverrun,
+        ServerFault::NoResponse => ErrorCode::NatsTimeout,
         ServerFault::Forbidden => ErrorCode::NatsPermission,
         ServerFault::Credentials => ErrorCode::NatsCredentials,
         ServerFault::Lost => ErrorCode::NatsLost,
-        ServerFault::Refused(_) if fault.is_id_conflict() => ErrorCode::StreamRemembersId,
-        ServerFault::Refused(_) | ServerFault::Unsuited(_) | ServerFault::Other => otherwise,
+        ServerFault::Rejected(_) if fault.is_id_conflict() => ErrorCode::StreamRemembersId,
+        ServerFault::Rejected(_) | ServerFault::InvalidSetting(_) | ServerFault::Other => otherwise,
     }
 }
 
 /// The same for the state stream, whose limits must not be mistaken for those of a source or destination.
 fn of_state_fault(fault: ServerFault) -> ErrorCode {
     match fault {
-        ServerFault::Unsuited(Setting::MaxBytes) => return ErrorCode::StateMaxBytes,
-        ServerFault::Unsuited(Setting::Replicas) => return ErrorCode::StateReplicas,
-        ServerFault::Unsuited(Setting::Subjects) => return ErrorCode::StateSubjects,
+        ServerFault::InvalidSetting(Setting::MaxBytes) => return ErrorCode::StateMaxBytes,
+        ServerFault::InvalidSetting(Setting::Replicas) => return ErrorCode::StateReplicas,
+        ServerFault::InvalidSetting(Setting::Subjects) => return ErrorCode::StateSubjects,
         ServerFault::Full(Limit::MessageSize) => return ErrorCode::StateMessageSize,
         ServerFault::Full(Limit::Bytes | Limit::Messages) => return ErrorCode::StateFull,
         _ => {}
@@ -80,7 +80,7 @@ fn of_state_fault(fault: ServerFault) -> ErrorCode {
         | ErrorCode::StreamFullConsumers
         | ErrorCode::NatsOverrun
         | ErrorCode::NatsStorageFull
-        | ErrorCode::NatsSilent
+        | ErrorCode::NatsTimeout
         | ErrorCode::NatsPermission
         | ErrorCode::NatsCredentials
         | ErrorCode::NatsLost) => error_code,
@@ -91,9 +91,9 @@ fn of_state_fault(fault: ServerFault) -> ErrorCode {
 impl From<&ConnectError> for ErrorCode {
     fn from(error: &ConnectError) -> Self {
         match error {
-            ConnectError::Refused { .. } => Self::NatsCredentials,
+            ConnectError::Unauthorized { .. } => Self::NatsCredentials,
             ConnectError::Tls { .. } => Self::NatsTls,
-            ConnectError::Crowded { .. } => Self::NatsCrowded,
+            ConnectError::ConnectionLimit { .. } => Self::NatsConnectionLimit,
             ConnectError::Unreachable { .. } => Self::NatsUnreachable,
             ConnectError::File { .. } => Self::NatsFile,
             ConnectError::Auth(_) => Self::NatsCredentials,
@@ -104,7 +104,7 @@ impl From<&ConnectError> for ErrorCode {
 impl From<&Lost> for ErrorCode {
     fn from(lost: &Lost) -> Self {
         match lost {
-            lost if lost.is_crowded() => Self::NatsCrowded,
+            lost if lost.is_crowded() => Self::NatsConnectionLimit,
             lost if lost.is_refusal() => Self::NatsCredentials,
             _ => Self::NatsLost,
         }
@@ -118,7 +118,7 @@ impl From<&AskError> for ErrorCode {
             AskError::Lost(lost) => lost.into(),
             AskError::Denied(_) => Self::NatsPermission,
             AskError::Write(_) => Self::StreamFailed,
-            AskError::TimedOut(_) => Self::NatsSilent,
+            AskError::TimedOut(_) => Self::NatsTimeout,
         }
     }
 }
@@ -127,11 +127,12 @@ impl From<&ReadError> for ErrorCode {
     fn from(error: &ReadError) -> Self {
         match error {
             ReadError::Nats(error) => of_fault(error.fault(), Self::StreamFailed),
-            ReadError::Ask(error) => error.into(),
-            ReadError::Ended { .. } | ReadError::Message(_) | ReadError::Untold(_) | ReadError::Unreadable(_) => {
-                Self::StreamFailed
-            }
-            ReadError::Stalled => Self::NatsSilent,
+            ReadError::Request(error) => error.into(),
+            ReadError::Ended { .. }
+            | ReadError::Response(_)
+            | ReadError::BinarySubject(_)
+            | ReadError::InvalidAckSubject(_) => Self::StreamFailed,
+            ReadError::Stalled => Self::NatsTimeout,
         }
     }
 }
@@ -159,14 +160,14 @@ impl From<&SinkError> for ErrorCode {
             SinkError::IsSource(_) => Self::StreamIsSource,
             SinkError::Overlap(overlap) if overlap.is_loop() => Self::ReplicationLoop,
             SinkError::Overlap(_) => Self::StreamFailed,
-            SinkError::Refused { fault, .. } => of_fault(*fault, Self::StreamRefuses),
+            SinkError::Rejected { fault, .. } => of_fault(*fault, Self::StreamRefuses),
             SinkError::TooLarge { .. } => Self::MessageTooLarge,
-            SinkError::TooLong(_) => Self::SubjectTooLong,
+            SinkError::SubjectTooLong(_) => Self::SubjectTooLong,
             SinkError::Denied(_) => Self::NatsPermission,
             SinkError::Encode(_) => Self::Unreplicable,
             SinkError::Lost(lost) if lost.is_long_line() => Self::SubjectTooLong,
             SinkError::Lost(lost) => lost.into(),
-            SinkError::Occupied(_) => Self::SameKey,
+            SinkError::ClaimHeld(_) => Self::PrivateKeyInUse,
             SinkError::NotEvicted(_) => Self::NotEvicted,
             SinkError::Nats { source, .. } => of_fault(source.fault(), Self::StreamFailed),
             SinkError::Read(error) => error.into(),
@@ -179,14 +180,17 @@ impl From<&StateError> for ErrorCode {
         match error {
             StateError::Nats { source, .. } => of_state_fault(source.fault()),
             StateError::Request { error, .. } => error.into(),
-            StateError::Conflict { .. } => Self::SameKey,
+            StateError::Conflict { .. } => Self::PrivateKeyInUse,
             StateError::Corrupt { .. } | StateError::Format { .. } => Self::StateDamaged,
             StateError::Read(ReadError::Nats(error)) => of_state_fault(error.fault()),
-            StateError::Read(ReadError::Ask(error)) => error.into(),
+            StateError::Read(ReadError::Request(error)) => error.into(),
             StateError::Read(
-                ReadError::Ended { .. } | ReadError::Message(_) | ReadError::Untold(_) | ReadError::Unreadable(_),
+                ReadError::Ended { .. }
+                | ReadError::Response(_)
+                | ReadError::BinarySubject(_)
+                | ReadError::InvalidAckSubject(_),
             ) => Self::StateFailed,
-            StateError::Read(ReadError::Stalled) => Self::NatsSilent,
+            StateError::Read(ReadError::Stalled) => Self::NatsTimeout,
         }
     }
 }
@@ -195,8 +199,8 @@ impl From<&inspector::StreamError> for ErrorCode {
     fn from(error: &inspector::StreamError) -> Self {
         match error {
             inspector::StreamError::Missing => Self::StreamMissing,
-            inspector::StreamError::Refused(fault, _) => of_fault(*fault, Self::StreamRefuses),
-            inspector::StreamError::Silent(_) => Self::NatsSilent,
+            inspector::StreamError::Rejected(fault, _) => of_fault(*fault, Self::StreamRefuses),
+            inspector::StreamError::NoResponse(_) => Self::NatsTimeout,
         }
     }
 }

@@ -48,7 +48,7 @@ fn common_errors_have_a_code_and_a_remedy() {
     let stream = || "s".to_owned();
     let unreachable = ConnectError::Unreachable { servers: "localhost:4222".to_owned(), reason: "refused".to_owned() };
     let full =
-        |limit| SinkError::Refused { stream: stream(), fault: ServerFault::Full(limit), reason: "full".to_owned() };
+        |limit| SinkError::Rejected { stream: stream(), fault: ServerFault::Full(limit), reason: "full".to_owned() };
     let not_captured = SinkError::NotCaptured { stream: stream(), subject: "a".to_owned(), subjects: "b".to_owned() };
     let refused = StreamError::Refused { code: CloseCode::Refused, reason: "no".to_owned() };
     let [crowded, expired] = ["maximum subscriptions exceeded", "User Authentication Expired"]
@@ -83,7 +83,7 @@ fn diagnostic_message_can_be_replaced() {
     assert_eq!(diagnostic.to_string(), error.to_string());
     let replaced = diagnostic.with_message("local bucket 'b' does not exist");
     assert_eq!(
-        (replaced.cause(), replaced.to_string().as_str()),
+        (replaced.error_code(), replaced.to_string().as_str()),
         (ErrorCode::BucketMissing, "local bucket 'b' does not exist")
     );
 }

@@ -26,7 +26,7 @@ fn waiting_or_slow_start_is_logged_every_minute() {
     let (begun, second) = (Instant::now(), Duration::from_secs(1));
     let logged = |at: u32| entry.due_reminder(begun + at * second);
     assert_eq!(logged(50), None);
-    assert_eq!(logged(61).map(|diagnostic| diagnostic.cause()), Some(ErrorCode::NotStarted));
+    assert_eq!(logged(61).map(|diagnostic| diagnostic.error_code()), Some(ErrorCode::NotStarted));
     assert_eq!((logged(62), logged(120)), (None, None));
     assert!(logged(122).is_some());
     entry.count_done(Count::default());
@@ -73,7 +73,7 @@ fn an_entry_that_does_not_start_or_has_an_altered_message_degrades_health() {
     let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
     let causes = |after: Duration| {
         let conditions = entry.with(|inner| inner.conditions(Instant::now() + after));
-        conditions.iter().map(Diagnostic::cause).collect::<Vec<_>>()
+        conditions.iter().map(Diagnostic::error_code).collect::<Vec<_>>()
     };
     assert_eq!((causes(Duration::ZERO), causes(LOG_INTERVAL)), (vec![], vec![ErrorCode::NotStarted]));
     entry.set_active();
@@ -101,14 +101,14 @@ fn errors_are_counted_by_code_and_a_persistent_one_counts_once() {
     entry.set_waiting(offline("not connected"));
     entry.set_active();
     entry.set_waiting(offline("not connected"));
-    entry.report_error(&Diagnostic::new(ErrorCode::KeyTaken, "'k' is left alone"));
+    entry.report_error(&Diagnostic::new(ErrorCode::ObjectKeyInUse, "'k' is left alone"));
     entry.count_unreplicable("a message");
     let counts: Vec<_> = entry.report().errors.into_iter().collect();
     let expected = [
         (ErrorCode::StreamMissing, 1),
         (ErrorCode::Unreplicable, 1),
         (ErrorCode::NotConnected, 3),
-        (ErrorCode::KeyTaken, 1),
+        (ErrorCode::ObjectKeyInUse, 1),
     ];
     assert_eq!(counts, expected);
     let last = entry.report().last_error.unwrap().diagnostic;

@@ -69,7 +69,8 @@ impl Bulk {
         let ((bound, is_bound), (connected, is_connected)) = (oneshot::channel(), oneshot::channel());
         // The receiver dials, because an accepted connection has a small receive window until it is admitted.
         let sending = End::spawn(wan.site(0), async move {
-            let (network, mut accepted) = Network::bind_as(&from, "bench", PORT, &Transport::default()).await?;
+            let (network, mut accepted) =
+                Network::bind_with_transport(&from, "bench", PORT, &Transport::default()).await?;
             match sender {
                 Sender::Bbr3 => network.use_controller(LibraryController::Bbr3),
                 Sender::Cubic => network.use_controller(LibraryController::Cubic),
@@ -81,7 +82,7 @@ impl Bulk {
         is_bound.await.context("cannot bind the sender")?;
         let counters = Arc::clone(&received);
         let receiving = End::spawn(wan.site(1), async move {
-            let (network, _accepted) = Network::bind_as(&to, "bench", PORT, &Transport::default()).await?;
+            let (network, _accepted) = Network::bind_with_transport(&to, "bench", PORT, &Transport::default()).await?;
             let connection = network.dial(peer, &[address.into()]).await?;
             let _ = connected.send(());
             receive(&connection, epoch, &counters).await
@@ -113,7 +114,7 @@ async fn send(connection: &Connection, epoch: Instant) -> anyhow::Result<()> {
     let open = async || connection.open_bi().await.map_err(|ended| anyhow!("{ended:?}"));
     let ((mut bulk, _), (mut live, _)) = (open().await?, open().await?);
     live.set_priority(1)?;
-    let lane = connection.lane(Priority::History, u64::MAX);
+    let lane = connection.schedule_response(Priority::History, u64::MAX);
     let bulk = async {
         loop {
             let len = lane.acquire(CHUNK.len()).await;

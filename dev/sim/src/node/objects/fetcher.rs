@@ -10,7 +10,8 @@ use rhio_core::log::operation::Operation;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::{Outcome, PriorState, Task};
 use rhio_core::objects::writer::bucket::{
-    BucketCapabilities, Check, Evidence, Existing, Observations, Origin, PutAction, WriteAttempts,
+    BucketCapabilities, DestinationObject, ObjectCheck, ObjectCheckResults, ObjectOrigin, PutAction, WriteAttempts,
+    WriteObservations,
 };
 
 use crate::broken::Broken;
@@ -32,18 +33,22 @@ pub struct Fetcher {
 }
 
 /// Runs a decision of [`rhio_core::objects::writer::bucket`], and answers its checks from the object.
-fn decide<T>(object: &Object, source: Option<BlobHash>, decision: impl Fn(&Evidence) -> Result<T, Check>) -> T {
-    let (mut evidence, hash) = (Evidence::default(), object.version.hash());
+fn decide<T>(
+    object: &Object,
+    source: Option<BlobHash>,
+    decision: impl Fn(&ObjectCheckResults) -> Result<T, ObjectCheck>,
+) -> T {
+    let (mut evidence, hash) = (ObjectCheckResults::default(), object.version.hash());
     loop {
         let check = match decision(&evidence) {
             Ok(decided) => return decided,
             Err(check) => check,
         };
         let result = match check {
-            Check::IsListed => true,
-            Check::KeepsStaleMetadata | Check::HasUploadCheckpoint | Check::MatchesSideFile => false,
-            Check::MatchesOrigin => object.origin.is_some_and(|(origin, _)| origin == hash),
-            Check::MatchesSource => source == Some(hash),
+            ObjectCheck::IsListed => true,
+            ObjectCheck::KeepsStaleMetadata | ObjectCheck::HasUploadCheckpoint | ObjectCheck::MatchesSideFile => false,
+            ObjectCheck::MatchesOrigin => object.origin.is_some_and(|(origin, _)| origin == hash),
+            ObjectCheck::MatchesSource => source == Some(hash),
         };
         evidence.record(check, result);
     }
@@ -99,7 +104,7 @@ impl Fetcher {
 
     async fn land(&self, put: &Put, before: PriorState, here: Option<ObjectKey>) -> Result<Outcome, Failed> {
         let capabilities = BucketCapabilities { conditional_put: Some(true), ..BucketCapabilities::default() };
-        let sends_head = capabilities.strategy(Observations::default()).needs_head(put.size, before);
+        let sends_head = capabilities.strategy(WriteObservations::default()).needs_head(put.size, before);
         let mut there = if sends_head { client::head(&self.cx, &put.key).await? } else { None };
         let mut attempts = WriteAttempts::new(sends_head);
         loop {
@@ -123,13 +128,13 @@ impl Fetcher {
     }
 
     /// What a HEAD shows of an object, compared with the source's.
-    fn existing(&self, object: &Object, put: Option<&Put>) -> Existing {
+    fn existing(&self, object: &Object, put: Option<&Put>) -> DestinationObject {
         let origin = match object.origin {
             None if put.is_some() && self.broken == Some(Broken::Overwrite) => {
-                Origin::ThisKey { same_author: true, same_hash: false, same_attributes: false }
+                ObjectOrigin::ThisKey { same_author: true, same_hash: false, same_attributes: false }
             }
-            None => Origin::None,
-            Some((hash, author)) => Origin::ThisKey {
+            None => ObjectOrigin::None,
+            Some((hash, author)) => ObjectOrigin::ThisKey {
                 same_author: author == self.author,
                 same_hash: put.is_some_and(|put| put.hash == hash),
                 same_attributes: put.and_then(Version::of).is_some_and(|source| source.kind == object.version.kind),
@@ -137,7 +142,7 @@ impl Fetcher {
         };
         let is_own = self.cx.with(|w| w.config.catalog_authors().contains(&self.cx.node));
         let is_published = is_own && self.broken != Some(Broken::AdoptOwn);
-        Existing { origin, size: object.version.size(), has_written_etag: Some(true), is_published }
+        DestinationObject { origin, size: object.version.size(), has_written_etag: Some(true), is_published }
     }
 
     /// Settles a put against the object at its key. `None` when that is to be overwritten.

@@ -9,8 +9,7 @@ use crate::messages::signed::{Inadmissible, Signatures};
 
 /// A message's classification, including any evidence that had to be read from the stream.
 #[derive(Debug)]
-// rename: MessageClass
-pub enum Content {
+pub enum MessageClass {
     /// An application's message.
     Record {
         record: CanonicalRecord,
@@ -43,7 +42,7 @@ pub enum Rejection {
     Skipped,
 }
 
-impl Content {
+impl MessageClass {
     /// The record to sign; `None` for a message that is passed over. `stamp` is as long as the headers that subscribers add.
     pub(super) fn admit(
         self,

@@ -4,7 +4,7 @@
 //! [`LossEstimator`] bounds. Times are nanoseconds since the Unix epoch.
 
 use super::gaps::max_messages_in;
-use super::recovery::Bounds;
+use super::recovery::SourceBounds;
 use crate::id::{LogId, SourceSeq};
 use crate::log::record::Position;
 use crate::messages::publisher::signer::{LossCheckpoint, LossEstimator, SourceSnapshot};
@@ -112,7 +112,7 @@ impl PossibleLosses {
     pub fn poll(
         &mut self,
         history: &mut LossHistory,
-        bounds: &Bounds,
+        bounds: &SourceBounds,
         is_idle: bool,
         is_counted: bool,
         now: u64,

@@ -7,8 +7,7 @@ use crate::log::session::Mismatch;
 use crate::messages::publisher::signer::{MAX_CLOSED, Tail};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Error)]
-// rename: RecoveryCause
-pub enum Recovery {
+pub enum RecoveryCause {
     #[default]
     #[error("the publisher is starting")]
     Start,
@@ -36,7 +35,7 @@ pub enum Recovery {
     LogOutgrown,
 }
 
-impl Recovery {
+impl RecoveryCause {
     /// What a subscriber has shown to be wrong with the log.
     pub fn mismatch(self) -> Option<Mismatch> {
         match self {
@@ -54,8 +53,7 @@ impl Recovery {
 
 /// The result of a poll of the source stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// rename: SourceBounds
-pub struct Bounds {
+pub struct SourceBounds {
     /// Its `Created` time, in nanoseconds since the Unix epoch.
     pub created: u64,
     pub first: SourceSeq,
@@ -75,16 +73,16 @@ pub struct Bounds {
     pub needs_interest: bool,
 }
 
-impl Bounds {
+impl SourceBounds {
     /// Whether the log may continue. `created` is the stream's time when it was identified. `tail` must have been read before the
     /// bounds were requested: the log grows while they are in flight, and would seem to be ahead of the stream.
-    pub fn check(&self, created: u64, tail: Tail) -> Result<(), Recovery> {
+    pub fn check(&self, created: u64, tail: Tail) -> Result<(), RecoveryCause> {
         if self.is_retention_changed {
-            Err(Recovery::RetentionChanged)
+            Err(RecoveryCause::RetentionChanged)
         } else if self.created != created {
-            Err(Recovery::CreatedChanged)
+            Err(RecoveryCause::CreatedChanged)
         } else if tail.head.is_some() && self.last < tail.through.seq {
-            Err(Recovery::SourceTruncated)
+            Err(RecoveryCause::SourceTruncated)
         } else {
             Ok(())
         }

@@ -19,10 +19,9 @@ const DELIVERY_COST: usize = 256;
 
 /// Detects a shared consumer that delivers more unwanted than wanted bytes.
 #[derive(Clone, Copy, Debug, Default)]
-// rename: UnwantedBytes
-pub struct Waste(usize);
+pub struct UnwantedBytes(usize);
 
-impl Waste {
+impl UnwantedBytes {
     pub fn record(&mut self, bytes: usize, is_wanted: bool) {
         let cost = bytes.saturating_add(DELIVERY_COST);
         self.0 = if is_wanted { self.0.saturating_sub(cost) } else { self.0.saturating_add(cost) };
@@ -77,7 +76,7 @@ mod tests {
     #[test]
     fn a_consumer_is_wasteful_when_most_of_its_bytes_are_unwanted() {
         let is_wasteful = |wanted_of_ten: usize| {
-            let mut waste = Waste::default();
+            let mut waste = UnwantedBytes::default();
             (0..100_000).for_each(|n| waste.record(10_000, n % 10 < wanted_of_ten));
             waste.take_excess() && !waste.take_excess()
         };

@@ -1,7 +1,7 @@
 use super::*;
 
 const SECOND: u64 = 1_000_000_000;
-const HORIZON: Horizon = Horizon { migrated: 100_000 * SECOND, newest: 100_000 * SECOND };
+const HORIZON: MigrationHorizon = MigrationHorizon { migrated: 100_000 * SECOND, newest: 100_000 * SECOND };
 const STREAMS: Streams = Streams { horizon: HORIZON, source_created: 0, dropped: 0, oldest: 0, keeps_last: false };
 
 /// A content and the second in which it was stored.
@@ -9,17 +9,17 @@ type Message = (u64, u64);
 
 /// The records that are written, when the source has dropped messages before them.
 fn run(streams: Streams, capacity: usize, source: &[Message], copies: &[Message]) -> (Vec<Message>, Counts) {
-    let (mut matcher, mut copies, mut written) = (Matcher::new(streams, capacity), copies.iter(), Vec::new());
+    let (mut matcher, mut copies, mut written) = (LegacyCopyMatcher::new(streams, capacity), copies.iter(), Vec::new());
     let record =
         |&(fingerprint, time): &Message| Record { subject: b"s", fingerprint, time: time * SECOND, follows_all: false };
     for batch in source.chunks(capacity.div_ceil(4)) {
         while matcher.slide(batch[0].1 * SECOND) {
-            while matcher.has_room()
+            while matcher.has_capacity()
                 && let Some((content, time)) = copies.next()
             {
                 matcher.add(*content, time * SECOND);
             }
-            matcher.seal();
+            matcher.end_refill();
         }
         assert!(matcher.window.len() <= capacity);
         let skips = matcher.skips(&batch.iter().map(record).collect::<Vec<_>>());

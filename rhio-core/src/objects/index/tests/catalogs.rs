@@ -12,7 +12,7 @@ use crate::objects::listing::{Filter, Page};
 use crate::objects::publisher::inventory::Inventory;
 use crate::objects::subscriber::transfer_plan::{Deletes, Outcome, TransferPlan};
 use crate::receipts::missing::Reason;
-use crate::receipts::objects::{ObjectBarrier, Signed};
+use crate::receipts::objects::{NodeReceipts, ObjectBarrier};
 
 mod release;
 
@@ -60,7 +60,7 @@ impl Author {
 /// A receipt for one entry.
 struct Receipt(u64);
 
-impl Signed for Receipt {
+impl NodeReceipts for Receipt {
     fn covers(&self, entry: u64) -> bool {
         self.0 == entry
     }

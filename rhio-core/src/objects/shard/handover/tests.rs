@@ -27,7 +27,7 @@ struct Member {
     has_copy: bool,
     is_stored: bool,
     is_deleting: bool,
-    round: Option<Round>,
+    round: Option<HandoverRound>,
     /// The requests of its round, by owner: sent, checked against the owner's state, then verified.
     requests: Vec<(usize, Option<Verdict>, bool)>,
 }
@@ -104,8 +104,8 @@ impl Group {
             member.has_copy |= !member.is_stored;
             member.is_stored = true;
         } else if member.has_copy {
-            member.round = Round::begin(&member.shard, &member.key, KEY, member.is_pinned, member.generation);
-            let owners = member.round.iter().flat_map(Round::owners);
+            member.round = HandoverRound::begin(&member.shard, &member.key, KEY, member.is_pinned, member.generation);
+            let owners = member.round.iter().flat_map(HandoverRound::owners);
             member.requests =
                 owners.map(|owner| (keys.iter().position(|key| *key == owner).unwrap(), None, false)).collect();
         }
@@ -118,7 +118,7 @@ impl Group {
             None => {
                 let is_deleting = owner.is_deleting && !is_broken(Broken::Deleting);
                 let shard = &if is_broken(Broken::Ownership) { &self.members[requester] } else { owner }.shard;
-                (Verdict::of(shard, &owner.key, KEY, Holding { is_stored: owner.is_stored, is_deleting }), false)
+                (Verdict::of(shard, &owner.key, KEY, LocalCopyState { is_stored: owner.is_stored, is_deleting }), false)
             }
             Some(verdict) if !is_verified => {
                 (verdict.verified(owner.has_copy || is_broken(Broken::Verification)), true)
@@ -179,11 +179,11 @@ fn only_the_confirmations_of_all_owners_count() {
     let keys = nodes(&mut Rng::with_seed(1), 4);
     let shard = Shard::new(keys, 2);
     let [first, second, me, other] = shard.ranked(KEY)[..] else { panic!() };
-    assert!(Round::begin(&shard, &first, KEY, false, 0).is_none(), "an owner");
-    assert!(Round::begin(&shard, &me, KEY, true, 0).is_none(), "pinned");
-    assert!(Round::begin(&Shard::new([], 1), &me, KEY, false, 0).is_none(), "no members");
+    assert!(HandoverRound::begin(&shard, &first, KEY, false, 0).is_none(), "an owner");
+    assert!(HandoverRound::begin(&shard, &me, KEY, true, 0).is_none(), "pinned");
+    assert!(HandoverRound::begin(&Shard::new([], 1), &me, KEY, false, 0).is_none(), "no members");
 
-    let mut round = Round::begin(&shard, &me, KEY, false, 0).unwrap();
+    let mut round = HandoverRound::begin(&shard, &me, KEY, false, 0).unwrap();
     for from in [first, first, other] {
         round.record(&from, Verdict::Confirmed);
     }

@@ -26,8 +26,7 @@ pub enum Admission {
 
 /// The puts that are held back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// rename: AdmissionCounts
-pub struct Screened {
+pub struct AdmissionCounts {
     pub pending: u64,
     pub denied: u64,
     pub denied_bytes: u64,
@@ -39,10 +38,10 @@ pub(super) struct Screening {
     /// Every outstanding put, by the prefix of its hash.
     puts: BTreeSet<(u64, usize)>,
     unchecked: BTreeSet<Item>,
-    counts: Screened,
+    counts: AdmissionCounts,
 }
 
-impl Screened {
+impl AdmissionCounts {
     fn count(&mut self, admission: Admission, size: u64, apply: fn(u64, u64) -> u64) {
         match admission {
             Admission::Granted => {}
@@ -157,13 +156,13 @@ impl TransferPlan {
             .find(|object| object.known.is_some_and(|known| known.hash() == *hash))
     }
 
-    pub fn screened(&self) -> Screened {
+    pub fn screened(&self) -> AdmissionCounts {
         self.screening.counts
     }
 
     /// The puts that are not admitted, in no order.
     pub fn unadmitted(&self) -> impl Iterator<Item = (&ObjectKey, BlobHash, Admission)> {
-        let Screened { pending, denied, .. } = self.screening.counts;
+        let AdmissionCounts { pending, denied, .. } = self.screening.counts;
         let puts = self.screening.puts.iter().filter_map(|(_, slot)| {
             let (key, object) = self.objects.get(*slot)?;
             let change = object.change().filter(|change| change.admission != Admission::Granted)?;

@@ -105,7 +105,7 @@ impl Default for BucketCapabilities {
 
 impl BucketCapabilities {
     /// The cheapest strategy that is safe.
-    pub fn strategy(&self, observed: Observations) -> WriteStrategy {
+    pub fn strategy(&self, observed: WriteObservations) -> WriteStrategy {
         let by_rate = |rate: u64| rate.saturating_mul(SINGLE_PUT_SECONDS).clamp(PART_SIZE, MAX_SINGLE_PUT);
         WriteStrategy {
             skips_head: self.enforces_absence() && observed.heads_required == 0,
@@ -200,15 +200,14 @@ impl fmt::Display for BucketCapabilities {
 
 /// What the writer has observed besides the server's capabilities.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-// rename: WriteObservations
-pub struct Observations {
+pub struct WriteObservations {
     /// HEADs that must find nothing before they are skipped again.
     heads_required: u32,
     /// Bytes per second and object.
     rate: Option<u64>,
 }
 
-impl Observations {
+impl WriteObservations {
     /// Records the HEAD of a key that was expected to be free. Where objects exist already, as after a lost state, a
     /// rejected conditional PUT wastes a whole transfer.
     pub fn record_head(&mut self, exists: bool) {
@@ -307,7 +306,7 @@ mod tests {
 
     #[test]
     fn only_a_small_new_object_on_a_conditional_server_skips_the_head() {
-        let strategy = conditional().strategy(Observations::default());
+        let strategy = conditional().strategy(WriteObservations::default());
         assert!(!strategy.needs_head(INITIAL_SINGLE_PUT, PriorState::Nothing));
         assert!(
             strategy.needs_head(INITIAL_SINGLE_PUT + 1, PriorState::Nothing)
@@ -315,7 +314,7 @@ mod tests {
         );
         for conditional_put in [None, Some(false)] {
             let capabilities = BucketCapabilities { conditional_put, ..Default::default() };
-            assert!(capabilities.strategy(Observations::default()).needs_head(1, PriorState::Nothing));
+            assert!(capabilities.strategy(WriteObservations::default()).needs_head(1, PriorState::Nothing));
             assert_eq!(capabilities.probes_conditional_put(MAX_PROBE_SIZE), conditional_put.is_none());
             assert!(!capabilities.probes_conditional_put(MAX_PROBE_SIZE + 1));
         }
@@ -323,7 +322,7 @@ mod tests {
 
     #[test]
     fn an_unexpected_object_brings_back_heads_for_a_while() {
-        let mut observed = Observations::default();
+        let mut observed = WriteObservations::default();
         observed.record_head(true);
         for left in (0..HEADS_AFTER_COLLISION).rev() {
             observed.record_head(false);
@@ -334,14 +333,14 @@ mod tests {
     #[test]
     fn a_slower_link_lowers_the_multipart_threshold() {
         for (rate, largest) in [(100 * MIB, MAX_SINGLE_PUT), (2 * MIB, 20 * MIB), (0, PART_SIZE)] {
-            let mut observed = Observations::default();
+            let mut observed = WriteObservations::default();
             observed.record_transfer(PART_SIZE - 1, rate);
             assert_eq!(conditional().strategy(observed).max_single_put, INITIAL_SINGLE_PUT);
             observed.record_transfer(PART_SIZE, rate);
             assert_eq!(conditional().strategy(observed).max_single_put, largest);
         }
         let limited = BucketCapabilities { max_put: 16 * MIB, ..conditional() };
-        assert!(limited.strategy(Observations::default()).is_multipart(16 * MIB + 1));
+        assert!(limited.strategy(WriteObservations::default()).is_multipart(16 * MIB + 1));
     }
 
     #[test]
@@ -381,7 +380,7 @@ mod tests {
             max_parts: 1_000,
             ..conditional()
         };
-        assert!(capabilities.strategy(Observations::default()).needs_head(1, PriorState::Nothing));
+        assert!(capabilities.strategy(WriteObservations::default()).needs_head(1, PriorState::Nothing));
         let text = "rejects conditional PUT, matching ETags, requests of at most 8 MiB, at most 1000 parts";
         assert_eq!(capabilities.to_string(), text);
     }

@@ -14,8 +14,7 @@ use crate::objects::subscriber::transfer_plan::PriorState;
 
 /// A question that costs a request. Each is asked at most once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: ObjectCheck
-pub enum Check {
+pub enum ObjectCheck {
     /// Does a listing contain exactly this key?
     IsListed,
     /// Does the server keep an object's metadata when it is overwritten?
@@ -33,24 +32,22 @@ pub enum Check {
 
 /// The results of the checks so far.
 #[derive(Clone, Debug, Default)]
-// rename: ObjectCheckResults
-pub struct Evidence(Vec<(Check, bool)>);
+pub struct ObjectCheckResults(Vec<(ObjectCheck, bool)>);
 
-impl Evidence {
-    pub fn record(&mut self, check: Check, result: bool) {
+impl ObjectCheckResults {
+    pub fn record(&mut self, check: ObjectCheck, result: bool) {
         self.0.push((check, result));
     }
 
     /// A result, or the check if it has not run.
-    pub fn get(&self, check: Check) -> Result<bool, Check> {
+    pub fn get(&self, check: ObjectCheck) -> Result<bool, ObjectCheck> {
         self.0.iter().find(|(done, _)| *done == check).map(|(_, result)| *result).ok_or(check)
     }
 }
 
 /// rhio's metadata on an object, compared with the source's object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: ObjectOrigin
-pub enum Origin {
+pub enum ObjectOrigin {
     /// It has none.
     None,
     /// It was written for another key: an application copied the object, or the server takes two keys for one.
@@ -67,10 +64,9 @@ pub enum Origin {
 
 /// An object at the destination, as a HEAD shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: DestinationObject
-pub struct Existing {
+pub struct DestinationObject {
     /// Who wrote it, according to its metadata.
-    pub origin: Origin,
+    pub origin: ObjectOrigin,
     /// Its size in bytes.
     pub size: u64,
     /// Whether its ETag or CRC is the checksum that rhio wrote it with. `None` if there is none to compare.
@@ -121,37 +117,42 @@ pub fn is_folder_marker(key: &ObjectKey, size: u64) -> bool {
     size == 0 && key.as_str().ends_with('/')
 }
 
-impl Existing {
+impl DestinationObject {
     /// Whether its metadata and size are those of the source's object.
     pub fn is_same_version(&self, size: u64) -> bool {
         self.has_same_origin() && self.size == size
     }
 
     fn has_same_origin(&self) -> bool {
-        self.origin == Origin::ThisKey { same_author: true, same_hash: true, same_attributes: true }
+        self.origin == ObjectOrigin::ThisKey { same_author: true, same_hash: true, same_attributes: true }
     }
 
     fn claims_content(&self, size: u64) -> bool {
-        matches!(self.origin, Origin::ThisKey { same_hash: true, .. }) && self.size == size
+        matches!(self.origin, ObjectOrigin::ThisKey { same_hash: true, .. }) && self.size == size
     }
 
     /// Whether rhio wrote it, for any author. An application or the server may keep rhio's metadata on an overwrite.
-    pub(super) fn is_replica(&self, evidence: &Evidence) -> Result<bool, Check> {
-        Ok(matches!(self.origin, Origin::ThisKey { .. })
-            && (self.has_written_etag == Some(true) && !evidence.get(Check::KeepsStaleMetadata)?
-                || evidence.get(Check::HasUploadCheckpoint)?
-                || evidence.get(Check::MatchesOrigin)?))
+    pub(super) fn is_replica(&self, evidence: &ObjectCheckResults) -> Result<bool, ObjectCheck> {
+        Ok(matches!(self.origin, ObjectOrigin::ThisKey { .. })
+            && (self.has_written_etag == Some(true) && !evidence.get(ObjectCheck::KeepsStaleMetadata)?
+                || evidence.get(ObjectCheck::HasUploadCheckpoint)?
+                || evidence.get(ObjectCheck::MatchesOrigin)?))
     }
 
     /// Whether the original rhio fetched it from this source, and it is unchanged since.
-    fn is_inherited(&self, evidence: &Evidence) -> Result<bool, Check> {
-        Ok(self.origin == Origin::None && evidence.get(Check::MatchesSideFile)?)
+    fn is_inherited(&self, evidence: &ObjectCheckResults) -> Result<bool, ObjectCheck> {
+        Ok(self.origin == ObjectOrigin::None && evidence.get(ObjectCheck::MatchesSideFile)?)
     }
 
     /// The source has put an object of this size under the key.
-    pub fn on_put(&self, size: u64, before: PriorState, evidence: &Evidence) -> Result<PutAction, Check> {
-        let matches_source = || evidence.get(Check::MatchesSource);
-        if self.origin == Origin::OtherKey && !evidence.get(Check::IsListed)? {
+    pub fn on_put(
+        &self,
+        size: u64,
+        before: PriorState,
+        evidence: &ObjectCheckResults,
+    ) -> Result<PutAction, ObjectCheck> {
+        let matches_source = || evidence.get(ObjectCheck::MatchesSource);
+        if self.origin == ObjectOrigin::OtherKey && !evidence.get(ObjectCheck::IsListed)? {
             return Ok(PutAction::Conflict);
         }
         if self.is_same_version(size) {
@@ -181,7 +182,12 @@ impl Existing {
     }
 
     /// The source has written a commit marker again. Pipelines watch its time, so an identical replica is written again too.
-    pub fn on_rewritten_marker(&self, size: u64, before: PriorState, evidence: &Evidence) -> Result<PutAction, Check> {
+    pub fn on_rewritten_marker(
+        &self,
+        size: u64,
+        before: PriorState,
+        evidence: &ObjectCheckResults,
+    ) -> Result<PutAction, ObjectCheck> {
         if self.is_same_version(size) && self.is_replica(evidence)? {
             return Ok(PutAction::Overwrite);
         }
@@ -200,17 +206,17 @@ impl Existing {
     }
 
     /// The source has deleted the key. Returns whether this object is deleted.
-    pub fn on_delete(&self, key: &ObjectKey, evidence: &Evidence) -> Result<bool, Check> {
+    pub fn on_delete(&self, key: &ObjectKey, evidence: &ObjectCheckResults) -> Result<bool, ObjectCheck> {
         Ok(match self.origin {
-            Origin::ThisKey { same_author, .. } => same_author && self.is_replica(evidence)?,
-            Origin::None if is_folder_marker(key, self.size) => !self.is_published,
-            Origin::None => self.is_inherited(evidence)?,
-            Origin::OtherKey => false,
+            ObjectOrigin::ThisKey { same_author, .. } => same_author && self.is_replica(evidence)?,
+            ObjectOrigin::None if is_folder_marker(key, self.size) => !self.is_published,
+            ObjectOrigin::None => self.is_inherited(evidence)?,
+            ObjectOrigin::OtherKey => false,
         })
     }
 
     /// Whether this object, under another key, can be copied in place of a download.
-    pub fn is_copy_source(&self, size: u64, evidence: &Evidence) -> Result<bool, Check> {
+    pub fn is_copy_source(&self, size: u64, evidence: &ObjectCheckResults) -> Result<bool, ObjectCheck> {
         Ok(self.claims_content(size) && self.is_replica(evidence)?)
     }
 
@@ -221,9 +227,9 @@ impl Existing {
         size: u64,
         same_etag: bool,
         checksummed: bool,
-        evidence: &Evidence,
-    ) -> Result<Verification, Check> {
-        Ok(if !self.has_same_origin() || !same_etag && evidence.get(Check::KeepsStaleMetadata)? {
+        evidence: &ObjectCheckResults,
+    ) -> Result<Verification, ObjectCheck> {
+        Ok(if !self.has_same_origin() || !same_etag && evidence.get(ObjectCheck::KeepsStaleMetadata)? {
             Verification::Replaced
         } else if same_etag && checksummed && self.size == size {
             Verification::Proven
@@ -235,22 +241,26 @@ impl Existing {
 
 #[cfg(test)]
 mod tests {
-    use super::Check::*;
+    use super::ObjectCheck::*;
     use super::PutAction::*;
     use super::*;
 
-    const CHECKS: [Check; 5] = [IsListed, KeepsStaleMetadata, HasUploadCheckpoint, MatchesOrigin, MatchesSource];
+    const CHECKS: [ObjectCheck; 5] = [IsListed, KeepsStaleMetadata, HasUploadCheckpoint, MatchesOrigin, MatchesSource];
     const BEFORE: [PriorState; 4] = [PriorState::Nothing, PriorState::Same, PriorState::Content, PriorState::Other];
-    const FOREIGN: Existing = Existing { origin: Origin::None, size: 5, has_written_etag: None, is_published: false };
+    const FOREIGN: DestinationObject =
+        DestinationObject { origin: ObjectOrigin::None, size: 5, has_written_etag: None, is_published: false };
 
-    fn replica(same_author: bool, same_hash: bool, same_attributes: bool) -> Existing {
-        let origin = Origin::ThisKey { same_author, same_hash, same_attributes };
-        Existing { origin, has_written_etag: Some(true), ..FOREIGN }
+    fn replica(same_author: bool, same_hash: bool, same_attributes: bool) -> DestinationObject {
+        let origin = ObjectOrigin::ThisKey { same_author, same_hash, same_attributes };
+        DestinationObject { origin, has_written_etag: Some(true), ..FOREIGN }
     }
 
     /// Runs a decision in which the checks in `yes` hold. Returns its result and the checks that it asked for.
-    fn run<T>(yes: &[Check], decide: impl Fn(&Evidence) -> Result<T, Check>) -> (T, Vec<Check>) {
-        let mut evidence = Evidence::default();
+    fn run<T>(
+        yes: &[ObjectCheck],
+        decide: impl Fn(&ObjectCheckResults) -> Result<T, ObjectCheck>,
+    ) -> (T, Vec<ObjectCheck>) {
+        let mut evidence = ObjectCheckResults::default();
         loop {
             match decide(&evidence) {
                 Ok(result) => return (result, evidence.0.iter().map(|(check, _)| *check).collect()),
@@ -259,11 +269,11 @@ mod tests {
         }
     }
 
-    fn put(existing: Existing, before: PriorState, yes: &[Check]) -> (PutAction, Vec<Check>) {
+    fn put(existing: DestinationObject, before: PriorState, yes: &[ObjectCheck]) -> (PutAction, Vec<ObjectCheck>) {
         run(yes, |evidence| existing.on_put(5, before, evidence))
     }
 
-    fn deletes(existing: Existing, key: &str, yes: &[Check]) -> bool {
+    fn deletes(existing: DestinationObject, key: &str, yes: &[ObjectCheck]) -> bool {
         run(yes, |evidence| existing.on_delete(&ObjectKey::new(key).unwrap(), evidence)).0
     }
 
@@ -271,9 +281,12 @@ mod tests {
     fn an_applications_object_is_never_overwritten_or_deleted() {
         for bits in 0..1 << CHECKS.len() {
             let yes: Vec<_> = (0..).zip(CHECKS).filter(|(bit, _)| bits >> bit & 1 == 1).map(|(_, one)| one).collect();
-            for (origin, before) in [Origin::None, Origin::OtherKey].into_iter().flat_map(|o| BEFORE.map(|b| (o, b))) {
-                let existing = Existing { origin, has_written_etag: Some(true), ..FOREIGN };
-                let is_equal = yes.contains(&MatchesSource) && (origin == Origin::None || yes.contains(&IsListed));
+            for (origin, before) in
+                [ObjectOrigin::None, ObjectOrigin::OtherKey].into_iter().flat_map(|o| BEFORE.map(|b| (o, b)))
+            {
+                let existing = DestinationObject { origin, has_written_etag: Some(true), ..FOREIGN };
+                let is_equal =
+                    yes.contains(&MatchesSource) && (origin == ObjectOrigin::None || yes.contains(&IsListed));
                 assert_eq!(put(existing, before, &yes).0, if is_equal { Adopt } else { Conflict });
                 assert!(!deletes(existing, "k", &yes));
             }
@@ -282,22 +295,25 @@ mod tests {
 
     #[test]
     fn an_equal_object_in_a_published_bucket_stays_local() {
-        assert_eq!(put(Existing { is_published: true, ..FOREIGN }, PriorState::Nothing, &[MatchesSource]).0, Keep);
         assert_eq!(
-            put(Existing { size: 6, ..FOREIGN }, PriorState::Nothing, &CHECKS),
+            put(DestinationObject { is_published: true, ..FOREIGN }, PriorState::Nothing, &[MatchesSource]).0,
+            Keep
+        );
+        assert_eq!(
+            put(DestinationObject { size: 6, ..FOREIGN }, PriorState::Nothing, &CHECKS),
             (Conflict, vec![MatchesSideFile])
         );
     }
 
     #[test]
     fn an_object_that_the_original_rhio_fetched_is_a_replica() {
-        for existing in [FOREIGN, Existing { is_published: true, ..FOREIGN }] {
+        for existing in [FOREIGN, DestinationObject { is_published: true, ..FOREIGN }] {
             assert_eq!(put(existing, PriorState::Nothing, &[MatchesSideFile, MatchesSource]).0, Adopt);
             assert_eq!(put(existing, PriorState::Nothing, &[MatchesSideFile]).0, Overwrite);
             assert!(deletes(existing, "k", &[MatchesSideFile]));
         }
         assert_eq!(put(FOREIGN, PriorState::Nothing, &[MatchesSource]), (Adopt, vec![MatchesSource]));
-        let copy = Existing { origin: Origin::OtherKey, ..FOREIGN };
+        let copy = DestinationObject { origin: ObjectOrigin::OtherKey, ..FOREIGN };
         assert_eq!(put(copy, PriorState::Nothing, &[IsListed, MatchesSideFile]).0, Conflict);
     }
 
@@ -315,7 +331,7 @@ mod tests {
         let written = replica(true, true, true);
         assert_eq!(put(written, PriorState::Other, &[MatchesSource]), (Confirm, vec![MatchesSource]));
         assert_eq!(put(written, PriorState::Other, &[]).0, Repair);
-        let multipart = Existing { has_written_etag: None, ..written };
+        let multipart = DestinationObject { has_written_etag: None, ..written };
         assert_eq!(put(multipart, PriorState::Other, &[HasUploadCheckpoint]).0, Repair);
         assert_eq!(put(multipart, PriorState::Other, &[]).0, Conflict);
         assert_eq!(put(replica(true, true, false), PriorState::Other, &[]).0, Overwrite);
@@ -325,7 +341,7 @@ mod tests {
     fn metadata_that_may_have_survived_an_overwrite_proves_nothing() {
         let old = replica(true, false, true);
         for (existing, yes) in
-            [(old, vec![KeepsStaleMetadata]), (Existing { has_written_etag: Some(false), ..old }, vec![])]
+            [(old, vec![KeepsStaleMetadata]), (DestinationObject { has_written_etag: Some(false), ..old }, vec![])]
         {
             assert!(put(existing, PriorState::Other, &yes).0 == Conflict && !deletes(existing, "k", &yes));
             let intact = [&yes[..], &[MatchesOrigin]].concat();
@@ -337,8 +353,8 @@ mod tests {
 
     #[test]
     fn a_folder_marker_follows_the_source_unless_its_bucket_is_published() {
-        let marker = Existing { size: 0, ..FOREIGN };
-        let published = Existing { is_published: true, ..marker };
+        let marker = DestinationObject { size: 0, ..FOREIGN };
+        let published = DestinationObject { is_published: true, ..marker };
         let actions = [marker, published, FOREIGN].map(|existing| existing.on_folder_marker(PriorState::Nothing));
         assert_eq!(actions, [Overwrite, Keep, Conflict]);
         assert!(deletes(marker, "d/", &[]) && !deletes(published, "d/", &[]) && !deletes(marker, "d", &[]));
@@ -346,13 +362,13 @@ mod tests {
 
     #[test]
     fn only_what_rhio_wrote_is_deleted_after_a_failed_verification() {
-        let verify = |existing: Existing, same_etag, checksummed, yes: &[Check]| {
+        let verify = |existing: DestinationObject, same_etag, checksummed, yes: &[ObjectCheck]| {
             run(yes, |evidence| existing.after_write(5, same_etag, checksummed, evidence)).0
         };
         let written = replica(true, true, true);
         assert_eq!(verify(written, true, true, &[]), Verification::Proven);
         assert_eq!(verify(written, true, false, &[]), Verification::ReadBack);
-        assert_eq!(verify(Existing { size: 4, ..written }, true, true, &[]), Verification::ReadBack);
+        assert_eq!(verify(DestinationObject { size: 4, ..written }, true, true, &[]), Verification::ReadBack);
         assert_eq!(verify(written, false, true, &[]), Verification::ReadBack);
         assert_eq!(verify(written, false, true, &[KeepsStaleMetadata]), Verification::Replaced);
         assert_eq!(verify(FOREIGN, true, true, &[]), Verification::Replaced);

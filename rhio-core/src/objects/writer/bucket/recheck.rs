@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::existing::{Check, Evidence, Existing, Origin};
+use super::existing::{DestinationObject, ObjectCheck, ObjectCheckResults, ObjectOrigin};
 use crate::backoff::Backoff;
 use crate::id::LogId;
 use crate::log::catalog::scope::ScopeMark;
@@ -69,8 +69,7 @@ impl Suspects {
 
 /// The catalog's latest entry for a suspect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-// rename: ExpectedEntry
-pub struct Expected {
+pub struct ExpectedEntry {
     /// The author's key.
     pub key: ObjectKey,
     pub log: LogId,
@@ -82,8 +81,7 @@ pub struct Expected {
 
 /// What a late request has done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-// rename: LateWriteDamage
-pub enum Damage {
+pub enum LateWriteDamage {
     /// An older version has replaced the current one.
     Outdated,
     /// The current version was deleted.
@@ -92,7 +90,7 @@ pub enum Damage {
     Resurrected,
 }
 
-impl Damage {
+impl LateWriteDamage {
     /// Its name in logs.
     pub fn name(self) -> &'static str {
         match self {
@@ -108,25 +106,29 @@ impl Damage {
 pub struct Recheck {
     pub id: KeyId,
     /// What the bucket should have.
-    pub expected: Expected,
+    pub expected: ExpectedEntry,
     may_delete: bool,
     started: u64,
 }
 
 impl Recheck {
     /// The key has no object. Applications may delete replicas, so that counts only if a delete was in flight.
-    pub fn on_absent(&self) -> Option<Damage> {
-        (self.expected.put.is_some() && self.may_delete).then_some(Damage::Missing)
+    pub fn on_absent(&self) -> Option<LateWriteDamage> {
+        (self.expected.put.is_some() && self.may_delete).then_some(LateWriteDamage::Missing)
     }
 
     /// The key has an object. Only an unmodified replica of this author is ever repaired.
-    pub fn on_existing(&self, existing: &Existing, evidence: &Evidence) -> Result<Option<Damage>, Check> {
+    pub fn on_existing(
+        &self,
+        existing: &DestinationObject,
+        evidence: &ObjectCheckResults,
+    ) -> Result<Option<LateWriteDamage>, ObjectCheck> {
         let damage = match &self.expected.put {
             Some(put) if existing.is_same_version(put.size) => return Ok(None),
-            Some(_) => Damage::Outdated,
-            None => Damage::Resurrected,
+            Some(_) => LateWriteDamage::Outdated,
+            None => LateWriteDamage::Resurrected,
         };
-        let is_authors = matches!(existing.origin, Origin::ThisKey { same_author: true, .. });
+        let is_authors = matches!(existing.origin, ObjectOrigin::ThisKey { same_author: true, .. });
         Ok((is_authors && existing.is_replica(evidence)?).then_some(damage))
     }
 }
@@ -134,7 +136,7 @@ impl Recheck {
 #[derive(Debug)]
 struct Watched {
     suspect: Suspect,
-    expected: Option<Expected>,
+    expected: Option<ExpectedEntry>,
     /// The scope of the catalog that `expected` is from.
     scope: Option<String>,
     due: u64,
@@ -155,15 +157,14 @@ impl Watched {
 
 /// The schedule of one subscription's checks.
 #[derive(Debug, Default)]
-// rename: RecheckSchedule
-pub struct Rechecks {
+pub struct RecheckSchedule {
     watched: BTreeMap<KeyId, Watched>,
     follows_deletes: bool,
     /// The catalog that is being observed, and its scope.
     scope: Option<(LogId, String)>,
 }
 
-impl Rechecks {
+impl RecheckSchedule {
     /// Every suspect is due once the catalog has been [observed](Self::observe).
     pub fn new(suspects: &Suspects, follows_deletes: bool) -> Self {
         let watch =
@@ -187,7 +188,7 @@ impl Rechecks {
                 (CatalogEntry::Delete(key), _) => self.expect(id_of(key), log, index, key, None),
                 // Whatever the bucket has stays until the author can read the object.
                 (CatalogEntry::Unread(unread), _) => {
-                    let is_hidden = |old: &mut Expected| {
+                    let is_hidden = |old: &mut ExpectedEntry| {
                         let rest = unread.place().and_then(|place| old.key.as_str().strip_prefix(place));
                         old.key == unread.key
                             || old.log != log && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -200,7 +201,7 @@ impl Rechecks {
 
     fn expect(&mut self, id: KeyId, log: LogId, entry: u64, key: &ObjectKey, put: Option<&Put>) {
         let Some(watched) = self.watched.get_mut(&id) else { return };
-        let expected = Expected { key: key.clone(), log, entry, put: put.cloned() };
+        let expected = ExpectedEntry { key: key.clone(), log, entry, put: put.cloned() };
         watched.expected = (put.is_some() || self.follows_deletes).then_some(expected);
         watched.scope = self.scope.as_ref().map(|(_, scope)| scope.clone());
         watched.reset_backoff();
@@ -211,14 +212,14 @@ impl Rechecks {
         for watched in self.watched.values_mut() {
             let Some(old) = watched.expected.take_if(|old| old.log != log) else { continue };
             if self.follows_deletes && (scope.is_none() || scope == watched.scope.as_deref()) {
-                watched.expected = Some(Expected { log, entry, put: None, ..old });
+                watched.expected = Some(ExpectedEntry { log, entry, put: None, ..old });
                 watched.reset_backoff();
             }
         }
     }
 
     /// Up to `max` checks that are due, the most overdue first. `is_idle`: the entry is applied, and no task has its key.
-    pub fn due(&self, now_ms: u64, max: usize, is_idle: impl Fn(&Expected) -> bool) -> Vec<Recheck> {
+    pub fn due(&self, now_ms: u64, max: usize, is_idle: impl Fn(&ExpectedEntry) -> bool) -> Vec<Recheck> {
         let due = self.watched.iter().filter(|(_, watched)| !watched.is_done && watched.due <= now_ms);
         let mut due: Vec<_> = due.filter(|(_, watched)| watched.expected.as_ref().is_some_and(&is_idle)).collect();
         due.sort_by_key(|(_, watched)| watched.due);
@@ -231,11 +232,11 @@ impl Rechecks {
     }
 
     /// A check has found the key intact, or has repaired it.
-    pub fn passed(&mut self, check: &Recheck, repaired: Option<Damage>, now_ms: u64) {
+    pub fn passed(&mut self, check: &Recheck, repaired: Option<LateWriteDamage>, now_ms: u64) {
         self.failed(check, now_ms);
         let Some(watched) = self.watched.get_mut(&check.id) else { return };
         // A delete takes effect once. Any further one is an application's.
-        watched.suspect.may_delete &= repaired != Some(Damage::Missing);
+        watched.suspect.may_delete &= repaired != Some(LateWriteDamage::Missing);
         watched.is_done = watched.is_expired(check.started);
     }
 
@@ -289,15 +290,15 @@ mod tests {
         CatalogEntry::Put(Put { key: key(name), size: 5, hash, etag, modified: 0, attributes })
     }
 
-    fn watching(mutation: Mutation, follows_deletes: bool, entries: &[CatalogEntry]) -> (Suspects, Rechecks) {
+    fn watching(mutation: Mutation, follows_deletes: bool, entries: &[CatalogEntry]) -> (Suspects, RecheckSchedule) {
         let mut suspects = Suspects::default();
         suspects.report([mutation], 1);
-        let mut rechecks = Rechecks::new(&suspects, follows_deletes);
+        let mut rechecks = RecheckSchedule::new(&suspects, follows_deletes);
         rechecks.observe(OLD, 0, entries, id_of);
         (suspects, rechecks)
     }
 
-    fn next(rechecks: &Rechecks, now: u64) -> Option<Recheck> {
+    fn next(rechecks: &RecheckSchedule, now: u64) -> Option<Recheck> {
         rechecks.due(now, 1, |_| true).pop()
     }
 
@@ -331,20 +332,21 @@ mod tests {
         assert_eq!(next(&rechecks, 1).unwrap().on_absent(), None);
         let (stored, mut rechecks) = watching(Mutation::Delete(1), true, &[put("a")]);
         let check = next(&rechecks, 1).unwrap();
-        assert_eq!(check.on_absent(), Some(Damage::Missing));
-        rechecks.passed(&check, Some(Damage::Missing), 1);
-        let mut successor = Rechecks::new(&rechecks.merge(&stored, 1).unwrap(), true);
+        assert_eq!(check.on_absent(), Some(LateWriteDamage::Missing));
+        rechecks.passed(&check, Some(LateWriteDamage::Missing), 1);
+        let mut successor = RecheckSchedule::new(&rechecks.merge(&stored, 1).unwrap(), true);
         successor.observe(OLD, 0, &[put("a")], id_of);
         assert_eq!(next(&successor, 1).unwrap().on_absent(), None);
     }
 
     #[test]
     fn only_an_unmodified_replica_of_the_author_is_repaired() {
-        let replica = |same_author, same_hash| Origin::ThisKey { same_author, same_hash, same_attributes: true };
+        let replica = |same_author, same_hash| ObjectOrigin::ThisKey { same_author, same_hash, same_attributes: true };
         let judge = |entry: &CatalogEntry, origin, is_unmodified| {
             let check = next(&watching(Mutation::Write(1), true, std::slice::from_ref(entry)).1, 1).unwrap();
-            let existing = Existing { origin, size: 5, has_written_etag: Some(is_unmodified), is_published: false };
-            let mut evidence = Evidence::default();
+            let existing =
+                DestinationObject { origin, size: 5, has_written_etag: Some(is_unmodified), is_published: false };
+            let mut evidence = ObjectCheckResults::default();
             loop {
                 match check.on_existing(&existing, &evidence) {
                     Ok(damage) => return damage,
@@ -352,10 +354,12 @@ mod tests {
                 }
             }
         };
-        for (entry, damage) in [(put("a"), Damage::Outdated), (CatalogEntry::Delete(key("a")), Damage::Resurrected)] {
+        for (entry, damage) in
+            [(put("a"), LateWriteDamage::Outdated), (CatalogEntry::Delete(key("a")), LateWriteDamage::Resurrected)]
+        {
             assert_eq!(judge(&entry, replica(true, false), true), Some(damage));
             assert_eq!(judge(&entry, replica(true, false), false), None);
-            for origin in [Origin::None, Origin::OtherKey, replica(false, false)] {
+            for origin in [ObjectOrigin::None, ObjectOrigin::OtherKey, replica(false, false)] {
                 assert_eq!(judge(&entry, origin, true), None);
             }
         }

@@ -71,10 +71,10 @@ fn malformed_input_fails_at_once() {
     let too_large = format!("MSG s 1 {}\r\n", MAX_MESSAGE + 1);
     let largest = format!("MSG s 1 {MAX_MESSAGE}\r\n");
     for (text, error) in [
-        (&b"HTTP/1.1 400 Bad Request\r\n"[..], ParseError::UnknownWord),
-        (b"MSGX", ParseError::UnknownWord),
-        (b"\r\n", ParseError::UnknownWord),
-        (b"\x16\x03\x01", ParseError::UnknownWord),
+        (&b"HTTP/1.1 400 Bad Request\r\n"[..], ParseError::UnknownOperation),
+        (b"MSGX", ParseError::UnknownOperation),
+        (b"\r\n", ParseError::UnknownOperation),
+        (b"\x16\x03\x01", ParseError::UnknownOperation),
         (b"\n", ParseError::LineEnd),
         (b"PING\n", ParseError::LineEnd),
         (b"MSG s 1\r\n", ParseError::MessageLine),

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use rhio_core::messages::consumers::roles::{Role, Site};
+use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role};
 use tokio::time::Instant;
 
 use crate::messages::consumer_state::RoundCache;
@@ -22,7 +22,7 @@ struct Activity {
     /// The last published sequence of each stream.
     published: Vec<u64>,
     /// The name, role, ack floor and last delivered sequence of each consumer that could move.
-    consumers: Vec<(String, Site, u64, u64)>,
+    consumers: Vec<(String, ConsumerAtSite, u64, u64)>,
 }
 
 impl Activity {

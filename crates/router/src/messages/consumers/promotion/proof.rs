@@ -1,14 +1,14 @@
 //! Compares a consumer's backlog at the source site with that of its paused local copy, for `rhio promote`.
 //!
-//! It scans the local stream from the copy's position and looks up each message at the source. The result, a [`Proof`],
+//! It scans the local stream from the copy's position and looks up each message at the source. The result, a [`BacklogDifference`],
 //! counts the messages that a promotion would skip or replay. A *drill* is a forced promotion that was only a test.
 
 use std::collections::HashMap;
 
 use anyhow::{Result, anyhow};
-use rhio_core::messages::consumers::cursor::Cursor;
-use rhio_core::messages::consumers::promotion::Proof;
-use rhio_core::messages::consumers::tally::Tally;
+use rhio_core::messages::consumers::cursor::ConsumerCursor;
+use rhio_core::messages::consumers::promotion::BacklogDifference;
+use rhio_core::messages::consumers::tally::BacklogScan;
 use tokio::time::Instant;
 
 use crate::messages::consumer_state::{BackwardScan, RoundCache};
@@ -36,7 +36,7 @@ pub async fn measure(
     outcomes: &[&Outcome],
     backlog: BacklogSource,
     deadline: Instant,
-) -> Result<HashMap<String, Proof>> {
+) -> Result<HashMap<String, BacklogDifference>> {
     let mut proofs = HashMap::new();
     let count_by = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
     for (index, stream) in cache.streams().iter().enumerate() {
@@ -45,12 +45,12 @@ pub async fn measure(
         for outcome in outcomes {
             let Some(source) = outcome.source.as_ref().filter(|source| source.stream == index) else { continue };
             let Some(local) = destination.consumers.get(&outcome.name) else { continue };
-            source_replied = outcome.candidate.is_some_and(|candidate| candidate.is_fresh);
+            source_replied = outcome.candidate.is_some_and(|candidate| candidate.is_source_current);
             let counted = Box::pin(counted(destination, stream, source, backlog, count_by)).await?;
             let filters = config::filters(&local.config)?;
             // Not from its ack floor, because it may have acknowledged messages above that.
             let next = local.delivered.saturating_add(1);
-            let mut tally = Tally::new(filters, source.consumer.floor(), next, stream.last_seq);
+            let mut tally = BacklogScan::new(filters, source.consumer.floor(), next, stream.last_seq);
             if let Some(entry) = destination.ownership.entries.get(&outcome.name) {
                 tally.base = entry.base;
                 tally.include_drill(entry.drill_start());
@@ -63,7 +63,11 @@ pub async fn measure(
         let tallies = scans.iter_mut().map(|(.., tally)| tally).collect();
         let scanner = Scanner::new(destination, stream, source_replied);
         Box::pin(scanner.advance(tallies, deadline.saturating_duration_since(Instant::now()))).await?;
-        proofs.extend(scans.into_iter().filter_map(|(name, expected, scan)| Some((name, Proof::of(&scan, expected)?))));
+        proofs.extend(
+            scans
+                .into_iter()
+                .filter_map(|(name, expected, scan)| Some((name, BacklogDifference::of(&scan, expected)?))),
+        );
     }
     Ok(proofs)
 }
@@ -108,10 +112,10 @@ pub async fn find_backlog(
     let scanner = Scanner::new(destination, source.stream(cache)?, source_replied);
     let filters = config::filters(&destination.wanted_config(&source.consumer)?)?;
     let end = destination.stream.extent().last + 1;
-    let mut start = Cursor::new(filters, source.consumer.floor(), end);
+    let mut start = ConsumerCursor::new(filters, source.consumer.floor(), end);
     let mut backward = BackwardScan { checked: end, ..BackwardScan::default() };
     Box::pin(scanner.scan_backward(&mut backward, &mut start, deadline)).await?;
-    let mut scan = Tally::new(start.filters, start.floor, start.next, u64::MAX);
+    let mut scan = BacklogScan::new(start.filters, start.floor, start.next, u64::MAX);
     Box::pin(scanner.advance(vec![&mut scan], deadline.saturating_duration_since(Instant::now()))).await?;
     Ok((backward.is_done && scan.is_complete()).then_some((start.next, scan.held)))
 }

@@ -3,7 +3,7 @@
 //! For each consumer it gives the next sequence, the backlog, and how many messages may be replayed or skipped.
 
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
-use rhio_core::messages::consumers::roles::Relation;
+use rhio_core::messages::consumers::roles::SiteRelation;
 use rhio_nats::consumers::ConsumerSnapshot;
 use tokio::time::Instant;
 
@@ -65,7 +65,7 @@ impl Reporter<'_> {
         moved.reason.clone_from(&outcome.reason);
         moved.age_seconds = outcome.cursor.as_ref().and(self.cache.snapshot.as_ref()).map(|it| age(it.time));
         if action != Action::Leave || (self.force && check.plan().is_some()) {
-            let leads = outcome.relation() == Some(Relation::Leads);
+            let leads = outcome.relation() == Some(SiteRelation::Leads);
             let is_exact = (leads && self.source_replied) || (!self.force && !self.dry_run && proof.is_some());
             moved.replayed = if is_exact { Some(0) } else { moved.pending };
             moved.skipped = if leads { Some(0) } else { proof.map(|proof| proof.skipped) };

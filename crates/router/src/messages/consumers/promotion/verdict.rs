@@ -1,12 +1,12 @@
 //! Decides what `rhio promote` does with each consumer, what blocks that, and which notes the operator gets. No IO.
 //!
-//! A paused local consumer *follows* if rhio moves it along with the source site's consumer. A [`Proof`] counts the
+//! A paused local consumer *follows* if rhio moves it along with the source site's consumer. A [`BacklogDifference`] counts the
 //! messages that a promotion would skip or replay. A *drill* is a forced promotion while the source is still active.
 //! Each promotion starts a new numbered *term*, which shows whose position is newer.
 
 use rhio_api::model::ConsumerRole;
-use rhio_core::messages::consumers::promotion::{Candidate, Plan, Proof};
-use rhio_core::messages::consumers::roles::{PromotionKind, Relation, Role};
+use rhio_core::messages::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionPlan};
+use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation};
 use rhio_nats::consumers::ConsumerSnapshot;
 
 use crate::messages::consumers::config;
@@ -34,14 +34,14 @@ pub struct ConsumerCheck<'a> {
     pub local: Option<&'a ConsumerSnapshot>,
     /// The source's consumer is where it was when the local one last followed it.
     pub is_source_idle: bool,
-    pub proof: Option<Proof>,
+    pub proof: Option<BacklogDifference>,
     /// The missing part of its backlog may still be found before its position.
     pub is_searching: bool,
 }
 
 impl ConsumerCheck<'_> {
     /// What a planned promotion needs for a consumer that it manages and that exists at both sites.
-    pub fn plan(&self) -> Option<Plan> {
+    pub fn plan(&self) -> Option<PromotionPlan> {
         let is_managed = !self.outcome.has_other_owner && self.outcome.role != ConsumerRole::Unsupported;
         self.outcome.candidate.filter(|_| is_managed).map(|candidate| candidate.plan(self.is_source_idle))
     }
@@ -50,11 +50,11 @@ impl ConsumerCheck<'_> {
     pub fn lacks_proof(&self) -> bool {
         let follows = self.outcome.role == ConsumerRole::Following
             && self.outcome.source.is_some()
-            && self.outcome.relation().is_none_or(|relation| relation == Relation::Follows);
+            && self.outcome.relation().is_none_or(|relation| relation == SiteRelation::Follows);
         follows && self.final_proof().is_none()
     }
 
-    fn final_proof(&self) -> Option<Proof> {
+    fn final_proof(&self) -> Option<BacklogDifference> {
         self.proof.filter(|_| self.outcome.completed().is_some() && !self.is_searching)
     }
 
@@ -70,7 +70,9 @@ impl ConsumerCheck<'_> {
                 None if !self.is_paused() => Action::Leave,
                 kind => Action::Activate(kind),
             },
-            (Some(Plan::Resume | Plan::Prove), Some(candidate)) => Action::Activate(Some(candidate.planned_kind())),
+            (Some(PromotionPlan::Resume | PromotionPlan::Prove), Some(candidate)) => {
+                Action::Activate(Some(candidate.planned_kind()))
+            }
             (None, _) if self.is_paused() => {
                 Action::Activate(Some(if force { PromotionKind::Forced } else { PromotionKind::Planned }))
             }
@@ -82,10 +84,10 @@ impl ConsumerCheck<'_> {
     pub fn blocker(&self, dry_run: bool) -> Option<Blocker> {
         let Outcome { name, role, candidate, .. } = self.outcome;
         let blocker = match (self.plan(), candidate) {
-            (Some(Plan::RefuseBothActive), Some(candidate)) => {
+            (Some(PromotionPlan::RefuseBothActive), Some(candidate)) => {
                 refuse(format!("is already active here and at the source; {}", both_active_remedy(candidate)))
             }
-            (Some(Plan::Prove), Some(candidate)) => self.unproven(candidate, dry_run)?,
+            (Some(PromotionPlan::Prove), Some(candidate)) => self.unproven(candidate, dry_run)?,
             (Some(_), _) => return None,
             (None, _) if *role == ConsumerRole::Unsupported => self.unsupported(dry_run)?,
             (None, _) if *role == ConsumerRole::Following => self.unpaired(dry_run)?,
@@ -98,18 +100,18 @@ impl ConsumerCheck<'_> {
         self.outcome.reason.as_deref().unwrap_or("its backlog is still being compared")
     }
 
-    fn unproven(&self, candidate: &Candidate, dry_run: bool) -> Option<Blocker> {
+    fn unproven(&self, candidate: &PromotionCandidate, dry_run: bool) -> Option<Blocker> {
         let in_flight = self.outcome.source.as_ref().map_or(0, |source| source.consumer.ack_pending);
-        if candidate.relation() == Relation::Diverged {
+        if candidate.relation() == SiteRelation::Diverged {
             let is_idle = !dry_run && in_flight == 0 && self.local.is_some_and(|local| local.ack_pending == 0);
-            return (!is_idle || !self.proof.is_some_and(Proof::holds))
+            return (!is_idle || !self.proof.is_some_and(BacklogDifference::holds))
                 .then(|| refuse(diverged(candidate, self.proof)));
         }
         let Some(proof) = self.final_proof() else {
             return Some(wait(format!("is not ready ({}); try again, or use --force", self.reason())));
         };
         Some(match proof {
-            Proof { skipped: count @ 1.., .. } => refuse(format!(
+            BacklogDifference { skipped: count @ 1.., .. } => refuse(format!(
                 "would skip {count} messages that are pending at the source and missing here; check this stream's \
                  limits, and let the application process them at the source, or use --force"
             )),
@@ -117,7 +119,7 @@ impl ConsumerCheck<'_> {
                 "has unacknowledged messages at the source ({in_flight}); let the application acknowledge them, or use \
                  --force"
             )),
-            Proof { replayed: count @ 1.., .. } => wait(match &self.outcome.reason {
+            BacklogDifference { replayed: count @ 1.., .. } => wait(match &self.outcome.reason {
                 Some(reason) => {
                     format!(
                         "would replay {count} messages, because {reason}; use --force, which also delivers that message"
@@ -166,10 +168,10 @@ impl ConsumerCheck<'_> {
         let note = match (self.plan(), candidate) {
             _ if *has_other_owner || self.action(force) == Action::Create => return None,
             (Some(_), Some(candidate)) if force && candidate.local.role == Role::Active => forced_active(candidate),
-            (Some(Plan::RefuseForced), _) => ALREADY_FORCED,
-            (Some(Plan::Keep), _) if *role == ConsumerRole::Promoted => "is already promoted",
-            (Some(Plan::Keep), _) => "is already active here",
-            (Some(_), Some(candidate)) if force && candidate.relation() == Relation::Diverged => {
+            (Some(PromotionPlan::RefuseForced), _) => ALREADY_FORCED,
+            (Some(PromotionPlan::Keep), _) if *role == ConsumerRole::Promoted => "is already promoted",
+            (Some(PromotionPlan::Keep), _) => "is already active here",
+            (Some(_), Some(candidate)) if force && candidate.relation() == SiteRelation::Diverged => {
                 "keeps this site's position, which the source does not follow"
             }
             (None, _) if *role == ConsumerRole::Unsupported && force && self.local.is_some() && *starts_at_end => {
@@ -200,10 +202,12 @@ fn wait(text: String) -> Blocker {
     Blocker { text, is_final: false }
 }
 
-fn diverged(candidate: &Candidate, proof: Option<Proof>) -> String {
-    let Candidate { local, source, .. } = *candidate;
+fn diverged(candidate: &PromotionCandidate, proof: Option<BacklogDifference>) -> String {
+    let PromotionCandidate { local, source, .. } = *candidate;
     let cost = match proof.filter(|proof| !proof.holds()) {
-        Some(Proof { skipped, replayed }) => format!(", which would skip {skipped} messages and replay {replayed}"),
+        Some(BacklogDifference { skipped, replayed }) => {
+            format!(", which would skip {skipped} messages and replay {replayed}")
+        }
         None => String::new(),
     };
     let can_yield = source.role == Role::Demoted && !source.is_drill() && (local.is_drill() || source.succeeds(local));
@@ -216,9 +220,9 @@ fn diverged(candidate: &Candidate, proof: Option<Proof>) -> String {
     format!("{state} a position of its own{cost}; {remedy}")
 }
 
-fn forced_active(candidate: &Candidate) -> &'static str {
+fn forced_active(candidate: &PromotionCandidate) -> &'static str {
     match candidate.relation() {
-        Relation::Leads if candidate.is_fresh => "is already active here",
+        SiteRelation::Leads if candidate.is_source_current => "is already active here",
         _ if candidate.forced_kind().is_some() => {
             "is already active here and keeps its own position, so it may repeat or skip messages; the source gives up \
              its position and follows"
@@ -243,7 +247,7 @@ pub fn source_notes(checks: &[ConsumerCheck<'_>], force: bool) -> Vec<String> {
         if source.consumer.waiting > 0 {
             notes.push(format!("an application was still pulling from consumer '{name}' at the source"));
         }
-        active.extend(candidate.is_fresh.then_some(name.as_str()));
+        active.extend(candidate.is_source_current.then_some(name.as_str()));
     }
     let remedy = if force {
         "to end a drill, run 'rhio demote' here; if their applications are gone for good, run 'rhio demote' there and \

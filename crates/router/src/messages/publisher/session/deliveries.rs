@@ -7,8 +7,8 @@
 use futures_util::FutureExt;
 use rhio_core::log::record::Position;
 use rhio_core::messages::headers::{self, PUBLIC_KEY};
-use rhio_core::messages::publisher::ingest::Gap;
-use rhio_core::messages::publisher::ingest::admission::Content;
+use rhio_core::messages::publisher::ingest::UnsignedLoss;
+use rhio_core::messages::publisher::ingest::admission::MessageClass;
 use rhio_core::messages::signed::Signatures;
 use rhio_core::messages::subscriber::applier::Lost;
 use rhio_nats::source::{Delivered, Follower};
@@ -50,7 +50,7 @@ impl Session {
     }
 
     async fn take(&mut self, delivered: Delivered, signatures: Signatures, now: u64) -> Result<(), PublishError> {
-        let Delivered { position, record, stamped, is_signed, gone, ack, .. } = delivered;
+        let Delivered { position, record, stamped, is_signed, lost_before: gone, ack, .. } = delivered;
         // Earlier logs may have signed more than this one.
         let is_signed_earlier = self.release.as_ref().is_some_and(|release| position.seq <= release.signed);
         if self.skips_unsigned() && position.seq > self.ingest.signer.durable().through.seq && !is_signed_earlier {
@@ -75,14 +75,14 @@ impl Session {
             self.publication.foreign_authors.record(headers::get(&message.headers, PUBLIC_KEY).unwrap_or_default());
         }
         let content = match record {
-            _ if is_copied => Content::CopiedHeaders,
+            _ if is_copied => MessageClass::CopiedHeaders,
             Ok(Some(record)) => {
                 let is_superseded = position.seq < self.last_returned
                     && Box::pin(failback::is_superseded(source, record.subject(), self.cx.me)).await?;
-                if is_superseded { Content::Foreign } else { Content::Record { record, is_signed } }
+                if is_superseded { MessageClass::Foreign } else { MessageClass::Record { record, is_signed } }
             }
-            Ok(None) => Content::Foreign,
-            Err(error) => Content::Malformed(error),
+            Ok(None) => MessageClass::Foreign,
+            Err(error) => MessageClass::Malformed(error),
         };
         if let Some(rejection) = self.ingest.admit(position, content, ack, signatures, now).filter(|_| is_new) {
             self.reject(position.seq, &rejection);
@@ -92,7 +92,7 @@ impl Session {
 
     /// Reports that `gone` messages left the stream unread before `next`, if they were the publication's.
     pub(super) fn report_gap(&mut self, next: Position, gone: u64) {
-        if let Some(Gap { count, is_history }) = self.ingest.gap(next, gone) {
+        if let Some(UnsignedLoss { count, is_history }) = self.ingest.gap(next, gone) {
             let absence = if is_history { Absence::History } else { Absence::Loss };
             self.publication.status.count_absent(Lost { unsealed: count, ..Lost::default() }, absence);
         }

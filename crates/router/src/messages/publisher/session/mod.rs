@@ -15,7 +15,7 @@ use rhio_core::log::commit::Commit;
 use rhio_core::messages::publisher::ingest::Ingest;
 use rhio_core::messages::publisher::ingest::admission::Rejection;
 use rhio_core::messages::publisher::ingest::losses::LossHistory;
-use rhio_core::messages::publisher::ingest::recovery::Recovery;
+use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
 use rhio_core::messages::queue::orphans::ConsumerCounts;
 use rhio_nats::client::Ack;
 use rhio_nats::source::Follower;
@@ -120,8 +120,8 @@ impl Session {
                     }
                     self.acknowledge().await?;
                 }
-                () = self.live.behind.notified() => return Err(Recovery::SubscriberAhead.into()),
-                () = self.live.diverged.notified() => return Err(Recovery::SubscriberDiverged.into()),
+                () = self.live.behind.notified() => return Err(RecoveryCause::SubscriberAhead.into()),
+                () = self.live.diverged.notified() => return Err(RecoveryCause::SubscriberDiverged.into()),
                 Some(result) = OptionFuture::from(poll.as_mut()) => {
                     poll = None;
                     let (bounds, counts, stranded): (_, ConsumerCounts, StrandedCheck) = result?;
@@ -175,14 +175,14 @@ impl Session {
         u64::try_from(self.opened_at.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn check_server(&self) -> Result<(), Recovery> {
-        if self.cx.server_id() == self.server { Ok(()) } else { Err(Recovery::ServerRestarted) }
+    fn check_server(&self) -> Result<(), RecoveryCause> {
+        if self.cx.server_id() == self.server { Ok(()) } else { Err(RecoveryCause::ServerRestarted) }
     }
 
     /// Restarts the session when a reload has added or removed a work queue's `consumers`.
-    fn check_workers(&self) -> Result<(), Recovery> {
+    fn check_workers(&self) -> Result<(), RecoveryCause> {
         let has_workers = release::workers_conflict(&self.publication, &self.live.source).is_some();
-        if has_workers == self.release.is_some() { Ok(()) } else { Err(Recovery::Start) }
+        if has_workers == self.release.is_some() { Ok(()) } else { Err(RecoveryCause::Start) }
     }
 
     /// Whether unsigned messages are read and dropped. A signed message is acknowledged through its redelivery, which can
@@ -241,7 +241,7 @@ impl Session {
             self.live.release(batch, !self.ingest.signer.is_idle());
             failpoint::hit("operation-released");
         }
-        if has_skipped { Err(Recovery::Start.into()) } else { Ok(()) }
+        if has_skipped { Err(RecoveryCause::Start.into()) } else { Ok(()) }
     }
 
     /// Acknowledges the queue's messages that a subscriber has stored.

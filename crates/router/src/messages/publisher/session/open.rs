@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use rhio_core::id::SourceSeq;
 use rhio_core::messages::publisher::ingest::losses::LossHistory;
-use rhio_core::messages::publisher::ingest::recovery::Recovery;
-use rhio_core::messages::publisher::ingest::{Ingest, Source};
+use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
+use rhio_core::messages::publisher::ingest::{Ingest, SourceAtStart};
 use rhio_core::messages::publisher::signer::Signer;
-use rhio_core::messages::queue::Ledger;
+use rhio_core::messages::queue::AckLedger;
 use rhio_core::messages::subscriber::applier::Lost;
 use rhio_core::subject::Filter;
 use rhio_nats::source::{Follower, QueueConsumer, SourceStream};
@@ -34,7 +34,7 @@ impl Session {
     pub async fn open(
         cx: &Arc<Context>,
         publication: &Arc<Publication>,
-        reason: Recovery,
+        reason: RecoveryCause,
         losses: LossHistory,
     ) -> Result<(Self, Follower), PublishError> {
         let server = cx.server_id();
@@ -52,7 +52,7 @@ impl Session {
         let Recovered { descriptor, tail, after, state_seq, closed, .. } =
             find_log(cx, publication, &stream, reason).await?;
         if closed.is_empty() && tail.head.is_none() && !lineage.returned.is_empty() {
-            return Err(Recovery::FailbackDropped.into());
+            return Err(RecoveryCause::FailbackDropped.into());
         }
         // Storage that can be freed later, so that a full account cannot keep the queue from draining.
         if stream.is_queue() {
@@ -69,13 +69,13 @@ impl Session {
         let publications = cx.registry.publications().iter().filter(|other| other.stream == publication.stream).count();
         let follower = follower.share(&cx.readers, &stream, publications);
         if cx.server_id() != server {
-            return Err(Recovery::ServerRestarted.into());
+            return Err(RecoveryCause::ServerRestarted.into());
         }
         let checkpoint = match losses.checkpoint(descriptor.id()) {
             Some(checkpoint) => checkpoint,
             None => cx.state.loss_checkpoint(descriptor.id()).await?.unwrap_or_default(),
         };
-        let source = Source {
+        let source = SourceAtStart {
             created: stream.created(),
             first_ever: stream.configured_first_seq(),
             is_empty: stream.range().1 == SourceSeq(0),
@@ -86,7 +86,7 @@ impl Session {
             process_started: cx.started,
         };
         let signer = Signer::new(cx.key.clone(), descriptor.clone(), tail, after);
-        let ledger = Ledger::new(follower.consumer().map_or(usize::MAX, QueueConsumer::limit), stream.range().0, 0);
+        let ledger = AckLedger::new(follower.consumer().map_or(usize::MAX, QueueConsumer::limit), stream.range().0, 0);
         let mut ingest = Ingest::new(signer, ledger, &closed, source, losses);
         if after.seq == SourceSeq(0) {
             // Subscribers count messages that expired unsigned as a loss, unless the log's first entry reports them.

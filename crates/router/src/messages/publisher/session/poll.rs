@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use rhio_core::id::SourceSeq;
 use rhio_core::log::record::Position;
-use rhio_core::messages::publisher::ingest::recovery::{Bounds, Recovery};
+use rhio_core::messages::publisher::ingest::recovery::{RecoveryCause, SourceBounds};
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::messages::queue::drained::Drained;
 use rhio_core::messages::queue::orphans::ConsumerCounts;
@@ -43,7 +43,7 @@ impl Session {
         consumer: Option<QueueConsumer>,
         redeliver: bool,
         timer: &PollTimer,
-    ) -> BoxFuture<'static, Result<(Bounds, ConsumerCounts, StrandedCheck), PublishError>> {
+    ) -> BoxFuture<'static, Result<(SourceBounds, ConsumerCounts, StrandedCheck), PublishError>> {
         let live = Arc::clone(&self.live);
         let state = Arc::clone(&self.cx.state);
         let now = self.now();
@@ -65,7 +65,7 @@ impl Session {
             if let Some(release) = release
                 && !Box::pin(release.is_waiting(&state, &publication, &live.source)).await?
             {
-                return Err(Recovery::Start.into());
+                return Err(RecoveryCause::Start.into());
             }
             if let Some((consumer, passed)) = consumer.as_ref().zip(passed) {
                 consumer.abandon(passed).await?;
@@ -77,7 +77,7 @@ impl Session {
             let tail = live.progress().borrow().tail;
             let bounds = live.source.bounds().await?;
             let counts = match consumer {
-                Some(consumer) => consumer.counts().await?.ok_or(Recovery::ConsumerModified)?,
+                Some(consumer) => consumer.counts().await?.ok_or(RecoveryCause::ConsumerModified)?,
                 None => ConsumerCounts::default(),
             };
             bounds.check(live.source.created(), tail)?;
@@ -98,7 +98,7 @@ impl Session {
     }
 
     /// Whether polls may become rarer while their result stays the same.
-    pub(super) fn may_back_off(&self, bounds: &Bounds, counts: ConsumerCounts) -> bool {
+    pub(super) fn may_back_off(&self, bounds: &SourceBounds, counts: ConsumerCounts) -> bool {
         // Where gaps prove nothing, a message that comes and goes between two polls counts as possibly lost.
         let is_estimating = bounds.may_lose && !self.ingest.counts_head_gap(bounds);
         self.ingest.signer.is_idle()
@@ -109,7 +109,7 @@ impl Session {
     }
 
     /// Reports the losses and the stall that a poll reveals.
-    pub(super) fn polled(&mut self, follower: &mut Follower, bounds: &Bounds) {
+    pub(super) fn polled(&mut self, follower: &mut Follower, bounds: &SourceBounds) {
         // Pending messages that have left the stream will not be delivered.
         if bounds.first > bounds.last && self.ingest.signer.is_idle() {
             self.live.set_pending(0, false);
@@ -118,7 +118,7 @@ impl Session {
         let unsealed = self.ingest.polled(bounds, has_backlog, now_nanos());
         self.publication.status.count_possibly_lost(Lost { unsealed, ..Lost::default() });
         if self.ingest.counts_head_gap(bounds) {
-            self.report_gap(Position { seq: bounds.first, time: 0 }, follower.gone_before(bounds.first));
+            self.report_gap(Position { seq: bounds.first, time: 0 }, follower.lost_before(bounds.first));
         }
         let now = self.now();
         let stranded =
@@ -138,7 +138,7 @@ impl Session {
 async fn prune(
     state: &StateStore,
     live: &LiveLog,
-    bounds: &Bounds,
+    bounds: &SourceBounds,
     tail: Tail,
     drained: &Drained,
 ) -> Result<(), PublishError> {
@@ -153,7 +153,7 @@ async fn prune(
     let age = Duration::from_millis(now_millis().saturating_sub(live.descriptor.epoch));
     let min_age = failpoint::setting("RHIO_TEST_CERTAIN_SECONDS").map_or(MIN_LOG_AGE, Duration::from_secs);
     if age >= min_age && state.is_outgrown(&subject, tail.total.items, bounds.messages).await? {
-        return Err(Recovery::LogOutgrown.into());
+        return Err(RecoveryCause::LogOutgrown.into());
     }
     Ok(())
 }

@@ -65,7 +65,7 @@ impl Handover {
         publication: &Publication,
         source: &SourceStream,
     ) -> Result<bool, PublishError> {
-        let mut queued = source.walk(&publication.filter, (1, self.signed.0), true);
+        let mut queued = source.read_range(&publication.filter, (1, self.signed.0), true);
         while let Some(message) = queued.next().await.map_err(SourceError::from)? {
             for log in &self.logs {
                 if lists(state, *log, message.position()).await? {

@@ -12,7 +12,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::applier::{Cursor, EarlyRecords, FoundRecords, Lost};
-use rhio_core::messages::subscriber::overlap::Scope;
+use rhio_core::messages::subscriber::overlap::SubscriptionScope;
 use rhio_core::messages::subscriber::resume::{self, Committed, Copies, EarlierSubscription, LocalStream, ResumePoint};
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
@@ -44,7 +44,7 @@ pub struct Recovery<'a> {
     /// The subscription's id in the state stream.
     pub id: &'a str,
     /// Its previous ids and scopes: see [`earlier`].
-    pub earlier: &'a [(String, Scope)],
+    pub earlier: &'a [(String, SubscriptionScope)],
     pub descriptor: &'a LogDescriptor,
     pub sink: &'a Sink,
     pub destination: DestinationIdentity,
@@ -61,7 +61,7 @@ impl Recovery<'_> {
     /// The same log's checkpoints under the subscription's previous ids.
     fn earlier_subscriptions(&self) -> Vec<EarlierSubscription<Self>> {
         let wanted = &self.subscription.filter;
-        let earlier = self.earlier.iter().filter_map(|(id, Scope { filter, primaries })| {
+        let earlier = self.earlier.iter().filter_map(|(id, SubscriptionScope { filter, primaries })| {
             // Another scope may take over the subjects that this one leaves to its primaries, and needs the checkpoint then.
             let is_wider = !wanted.covers(filter) || !self.subscription.scope.primaries.is_empty();
             let is_narrower = !filter.covers(wanted) || !primaries.is_empty();
@@ -223,7 +223,7 @@ pub async fn earlier(
     cx: &Context,
     subscription: &Subscription,
     local_created: u64,
-) -> Result<Vec<(String, Scope)>, ApplyError> {
+) -> Result<Vec<(String, SubscriptionScope)>, ApplyError> {
     let mut scopes = cx.state.filters(&subscription.stream, local_created).await?;
     scopes.retain(|scope| *scope != subscription.scope && scope.shares_subjects(&subscription.scope));
     let latest = scopes.split_off(scopes.len().saturating_sub(MAX_EARLIER));
@@ -280,7 +280,7 @@ pub async fn load(recovery: &Recovery<'_>, is_interrupted: bool) -> Result<Resum
     let point =
         resume::load(recovery, &recovery.earlier_subscriptions(), recovery, recovery.descriptor, is_interrupted)
             .await?;
-    format1::drop_passed(&recovery.cx.state, recovery.descriptor, recovery.id, is_durable).await?;
+    format1::purge_superseded(&recovery.cx.state, recovery.descriptor, recovery.id, is_durable).await?;
     if !point.found.is_empty() {
         info!(
             parent: recovery.subscription.status.span(),

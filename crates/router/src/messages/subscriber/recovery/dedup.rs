@@ -12,7 +12,7 @@ use rhio_core::id::{LocalSeq, OpSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
-use rhio_core::messages::identity::prefix::Prefix;
+use rhio_core::messages::identity::prefix::TwinPrefix;
 use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::applier::Cursor;
 use rhio_core::wire::{Batch, Floor, LogState, Slot};
@@ -108,7 +108,7 @@ pub async fn compare(
         return Ok(Some(DedupGuard { horizon: None, ..guard }));
     };
 
-    let mut prefix = Prefix::new(descriptor.source().map_or(0, |source| source.created));
+    let mut prefix = TwinPrefix::new(descriptor.source().map_or(0, |source| source.created));
     let mut manifests = ManifestReader::new(connection, descriptor, wanted, cursor.head);
     loop {
         let state = logs.borrow().iter().find(|state| state.descriptor == *descriptor).cloned();

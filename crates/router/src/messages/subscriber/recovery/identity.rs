@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use rhio_core::id::PublicKey;
 use rhio_core::log::record::Position;
 use rhio_core::messages::identity::destination::DestinationEvidence;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::Sink;
 use rhio_nats::state::Checkpoint;
 use tracing::info;
@@ -101,7 +101,7 @@ async fn recognise(cx: &Context, sink: &Sink, known: Vec<(u64, String)>) -> Resu
 }
 
 /// Whether a message came from this author, and not after the checkpoint: rhio may have written to a new stream before it noticed.
-fn is_covered(message: &Scanned, author: PublicKey, through: Position) -> bool {
+fn is_covered(message: &ScannedMessage, author: PublicKey, through: Position) -> bool {
     is_from(message, &author.to_string())
         && source_header(message).is_some_and(|(_, at)| at.seq <= through.seq || at.time <= through.time)
 }

@@ -1,6 +1,6 @@
 //! Skips the messages that the *original* rhio, the implementation that this one replaces, delivered before a migration.
 //!
-//! Its messages in the destination (*copies*) have no source position, so [`Matcher`] recognises them by content, in a
+//! Its messages in the destination (*copies*) have no source position, so [`LegacyCopyMatcher`] recognises them by content, in a
 //! sliding window. The author's signed log is matched one entry (*operation*) at a time. Only the fact that copies exist is
 //! stored, so a process that resumes within that history matches the log again from its start, to learn which are used.
 
@@ -11,9 +11,9 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::manifest::ManifestEntry;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::messages::subscriber::applier::{Outgoing, Write};
-use rhio_core::messages::subscriber::original::{self, Counts, Horizon, Matcher, Record, Streams};
+use rhio_core::messages::subscriber::original::{self, Counts, LegacyCopyMatcher, MigrationHorizon, Record, Streams};
 use rhio_core::wire::{Floor, Slot};
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::{Sink, SinkError};
 use rhio_net::connection::Connection;
 use tracing::{info, warn};
@@ -57,12 +57,12 @@ struct Extent {
     last: LocalSeq,
     count: u64,
     /// Bounds the source timestamps of the messages that can have a copy.
-    horizon: Horizon,
+    horizon: MigrationHorizon,
 }
 
 #[derive(Debug)]
 struct Matching {
-    matcher: Matcher,
+    matcher: LegacyCopyMatcher,
     /// The next sequence of the destination to read.
     unread: LocalSeq,
     /// The last operation that was matched.
@@ -99,7 +99,7 @@ impl OriginalDeliveries {
             }
         }
         let oldest = write.records.iter().map(|record| record.position.time).min();
-        let is_within = |horizon: Horizon| oldest.is_some_and(|oldest| horizon.includes(oldest));
+        let is_within = |horizon: MigrationHorizon| oldest.is_some_and(|oldest| horizon.includes(oldest));
         if self.scanned.is_none() && is_within(target.horizon(u64::MAX)) {
             self.scanned = Some((key, Box::pin(target.find_copies(sink)).await?));
         }
@@ -142,12 +142,12 @@ impl OriginalDeliveries {
 }
 
 impl Target<'_> {
-    fn horizon(&self, newest: u64) -> Horizon {
+    fn horizon(&self, newest: u64) -> MigrationHorizon {
         let epochs = self.subscription.replicas.all().into_iter().map(|replica| replica.descriptor.epoch);
-        Horizon { migrated: epochs.fold(self.log.epoch, u64::min).saturating_mul(1_000_000), newest }
+        MigrationHorizon { migrated: epochs.fold(self.log.epoch, u64::min).saturating_mul(1_000_000), newest }
     }
 
-    fn copy_test(&self) -> impl Fn(&Scanned) -> bool + use<> {
+    fn copy_test(&self) -> impl Fn(&ScannedMessage) -> bool + use<> {
         let author = self.subscription.author.to_string();
         move |message| original::author(&message.headers) == Some(author.as_bytes())
     }
@@ -193,7 +193,12 @@ impl Matching {
         };
         let share = (SHARED_WINDOW / target.cx.registry.subscriptions().len().max(1)).clamp(MIN_WINDOW, MAX_WINDOW);
         let window = failpoint::setting("RHIO_TEST_ORIGINAL_WINDOW").map_or(share, |window| window as usize);
-        Self { matcher: Matcher::new(streams, window), unread: extent.first, head: None, recent: VecDeque::new() }
+        Self {
+            matcher: LegacyCopyMatcher::new(streams, window),
+            unread: extent.first,
+            head: None,
+            recent: VecDeque::new(),
+        }
     }
 
     /// Matches the operations before `end` that it has not seen.
@@ -232,7 +237,7 @@ impl Matching {
         while records.first().is_some_and(|first| self.matcher.slide(first.position.time)) {
             let is_copy = target.copy_test();
             let mut walk = sink.read(&target.subscription.local_filter_of(target.log), self.unread, extent.last);
-            while self.matcher.has_room()
+            while self.matcher.has_capacity()
                 && let Some(message) = walk.next().await?
             {
                 self.unread = LocalSeq(message.seq).next();
@@ -241,7 +246,7 @@ impl Matching {
                     self.matcher.add(fingerprint, message.time);
                 }
             }
-            self.matcher.seal();
+            self.matcher.end_refill();
         }
         let before = operation.before().items;
         let described = records.iter().map(|Outgoing { index, position, parts }| Record {

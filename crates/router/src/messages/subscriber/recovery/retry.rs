@@ -110,7 +110,7 @@ impl RetryState {
             Some((Blocked::Full { usage, fault, reason }, at))
                 if at.elapsed() < FULL_BACKOFF && **usage == sink.usage_at_open() =>
             {
-                Err(SinkError::Refused { stream: stream.to_owned(), fault: *fault, reason: reason.clone() })
+                Err(SinkError::Rejected { stream: stream.to_owned(), fault: *fault, reason: reason.clone() })
             }
             Some((Blocked::Overlap(overlap), _)) => Ok(Some((**overlap).clone())),
             _ => Ok(None),
@@ -130,17 +130,20 @@ impl RetryState {
     pub fn failed(&mut self, error: &ApplyError, sink: &Sink, in_flight: u64) {
         let now = self.clock.now();
         let is_overrun = |fault| {
-            matches!(fault, ServerFault::Overrun | ServerFault::Full(Limit::Storage | Limit::Messages | Limit::Bytes))
+            matches!(
+                fault,
+                ServerFault::IngestQueueFull | ServerFault::Full(Limit::Storage | Limit::Messages | Limit::Bytes)
+            )
         };
         match error {
             ApplyError::IngestOverflow => self.overrun(in_flight),
-            ApplyError::Sink(SinkError::Refused { fault, .. }) if is_overrun(*fault) => self.overrun(in_flight),
+            ApplyError::Sink(SinkError::Rejected { fault, .. }) if is_overrun(*fault) => self.overrun(in_flight),
             ApplyError::Sink(SinkError::Denied(_)) => self.writes.throttle.denied(now),
             ApplyError::Recreated | ApplyError::Overwritten(_) => self.acknowledged = None,
             _ => {}
         }
         let blocked = match error {
-            ApplyError::Sink(SinkError::Refused {
+            ApplyError::Sink(SinkError::Rejected {
                 fault: fault @ ServerFault::Full(Limit::Messages | Limit::Bytes | Limit::PerSubject),
                 reason,
                 ..

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::messages::subscriber::overlap::Scope;
+use rhio_core::messages::subscriber::overlap::SubscriptionScope;
 use rhio_core::wire::CloseCode;
 use rhio_nats::fault::ServerFault;
 use rhio_nats::sink::{Sink, SinkError};
@@ -34,7 +34,7 @@ pub(super) struct Fenced {
     /// `None` unless the subscription is exclusive.
     pub exclusive: Option<Arc<Exclusive>>,
     /// The ids and filters under which the subscription has stored checkpoints before, oldest first.
-    pub earlier: Vec<(String, Scope)>,
+    pub earlier: Vec<(String, SubscriptionScope)>,
     /// An earlier connection has just ended, so its writes may still be in flight.
     pub is_interrupted: bool,
 }
@@ -50,12 +50,12 @@ pub async fn connect(
     let mut sink =
         Sink::open(&cx.client, &subscription.stream, &subscription.local_filter, subscription.author).await?;
     if sink.created() != destination.created {
-        return Err(ApplyError::Changed);
+        return Err(ApplyError::DestinationChanged);
     }
     if subscription.writes.is_idempotent() && !sink.capabilities().acks {
         let reason = "'exclusive' and 'deduplicate' need acknowledgements, and the stream has no_ack".to_owned();
         return Err(
-            SinkError::Refused { stream: subscription.stream.clone(), fault: ServerFault::Other, reason }.into()
+            SinkError::Rejected { stream: subscription.stream.clone(), fault: ServerFault::Other, reason }.into()
         );
     }
     let overlap = retry.check_blocked(&subscription.stream, &sink)?;
@@ -97,7 +97,7 @@ pub(super) async fn fence(opening: Opening<'_>, mut sink: Sink) -> Result<Fenced
 /// there was one.
 async fn outlive_writers(
     opening: Opening<'_>,
-    earlier: &[(String, Scope)],
+    earlier: &[(String, SubscriptionScope)],
     sink: &mut Sink,
 ) -> Result<bool, ApplyError> {
     let Opening { cx, subscription, assignment, descriptor, id, .. } = opening;

@@ -90,7 +90,7 @@ pub(super) async fn recover(
     let tracker =
         ReceiptTracker::new(sink.created(), &checkpoint, &floors, assignment.start, inherited.unwrap_or_default());
     let skipped = assignment.start.map(|through| Floor { filter: subscription.filter.clone(), through });
-    let unwanted: Vec<Floor> = skipped.into_iter().chain(subscription.scope.floors()).collect();
+    let unwanted: Vec<Floor> = skipped.into_iter().chain(subscription.scope.watermarks()).collect();
     floors.splice(..0, unwanted.iter().cloned());
 
     cx.state.put_descriptor(descriptor).await?;
@@ -140,7 +140,7 @@ async fn find_stored(
     if point.cursor.through.time < *earlier_logs_end
         && point.floors.iter().all(|floor| floor.through.time < *earlier_logs_end)
     {
-        return Err(ApplyError::Changed);
+        return Err(ApplyError::DestinationChanged);
     }
     // Other origins: a backup or mirror, the author's earlier key, or a failback.
     let comparing =

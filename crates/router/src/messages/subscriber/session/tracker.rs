@@ -1,6 +1,6 @@
 //! Tracks which source messages a replication session stores, for *receipts*: the signed statements that the author gets.
 //!
-//! Each signed log entry (an *operation*) lists a batch of messages (*records*), and yields a [`Delta`] that is reported
+//! Each signed log entry (an *operation*) lists a batch of messages (*records*), and yields a [`CoverageDelta`] that is reported
 //! once it is checkpointed. A record below a *watermark* is not written, because the destination may have it from elsewhere.
 //! Only an *audit*, a scan of the stream, can then show whether it is stored.
 
@@ -12,7 +12,7 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::applier::{Cursor, Write};
 use rhio_core::ranges::Ranges;
-use rhio_core::receipts::coverage::{Delta, Spans, has_losses};
+use rhio_core::receipts::coverage::{CoverageDelta, StoredRangeBuilder, has_losses};
 use rhio_core::receipts::replay::CommitSummary;
 use rhio_core::wire::Floor;
 
@@ -27,11 +27,11 @@ pub(super) struct ReceiptTracker {
     inherited: Ranges,
     /// The current operation's records that the destination will have. The session sets them before it writes.
     pub writing: Vec<SourceSeq>,
-    spans: Spans,
+    spans: StoredRangeBuilder,
     /// The last operation that was added.
     head: Option<Head>,
     /// One for each operation that is written and not committed.
-    staged: VecDeque<Delta>,
+    staged: VecDeque<CoverageDelta>,
 }
 
 impl ReceiptTracker {
@@ -59,7 +59,14 @@ impl ReceiptTracker {
         self.spans.add(&mut ranges, (operation.seq().0, has_losses(operation)), records);
         let head = Some(operation.head());
         let after = std::mem::replace(&mut self.head, head);
-        self.staged.push_back(Delta { after, head, created: self.created, local: 0, stored: ranges, needs_audit });
+        self.staged.push_back(CoverageDelta {
+            after,
+            head,
+            created: self.created,
+            local: 0,
+            stored: ranges,
+            needs_audit,
+        });
     }
 
     /// The records that the oldest uncommitted `operations` store.
@@ -76,12 +83,12 @@ impl ReceiptTracker {
     }
 
     /// Takes the coverage that the commit up to this cursor adds.
-    pub fn committed(&mut self, cursor: &Cursor) -> Option<Delta> {
-        let is_committed = |delta: &mut Delta| delta.head.is_some_and(|head| head.seq < cursor.next());
+    pub fn committed(&mut self, cursor: &Cursor) -> Option<CoverageDelta> {
+        let is_committed = |delta: &mut CoverageDelta| delta.head.is_some_and(|head| head.seq < cursor.next());
         let mut all = self.staged.pop_front_if(is_committed)?;
         while let Some(next) = self.staged.pop_front_if(is_committed) {
             all.merge(next);
         }
-        Some(Delta { local: cursor.local.0, ..all })
+        Some(CoverageDelta { local: cursor.local.0, ..all })
     }
 }

@@ -267,7 +267,7 @@ pub(super) async fn watch_destination(
                 failures.clear();
                 journal.polled(&polled);
             }
-            Ok(_) => return Err(ApplyError::Changed),
+            Ok(_) => return Err(ApplyError::DestinationChanged),
             Err(error) => failures.record(error, Instant::now())?,
         }
     }

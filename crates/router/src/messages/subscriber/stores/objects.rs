@@ -13,7 +13,7 @@ use std::time::Duration;
 use rhio_core::backoff::Backoff;
 use rhio_core::id::{LocalSeq, OpSeq, SourceSeq};
 use rhio_core::messages::subscriber::applier::Outgoing;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::SinkError;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep};
@@ -116,11 +116,11 @@ impl CleanupState {
         outcome.inspect_err(failed).ok()
     }
 
-    fn is_authors(&self, message: &Scanned) -> bool {
+    fn is_authors(&self, message: &ScannedMessage) -> bool {
         is_from(message, &self.prober.author.to_string())
     }
 
-    fn push(&self, all: &mut Vec<StoredMetadata>, message: &Scanned) -> ControlFlow<()> {
+    fn push(&self, all: &mut Vec<StoredMetadata>, message: &ScannedMessage) -> ControlFlow<()> {
         if let Ok(subject) = std::str::from_utf8(&message.subject) {
             let metadata = Metadata::read(&message.subject, &message.payload);
             let subject = subject.to_owned();
@@ -277,7 +277,7 @@ impl CleanupState {
     ) -> Result<Option<StoredMetadata>, SinkError> {
         let mut stored = Vec::new();
         let mut found = None;
-        let visit = |message: Scanned| {
+        let visit = |message: ScannedMessage| {
             let _ = self.push(&mut stored, &message);
             found = stored.pop().filter(|one| one.subject != subject && one.metadata.chunks.as_deref() == Some(chunks));
             if found.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

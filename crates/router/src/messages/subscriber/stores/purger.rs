@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use rhio_core::id::LocalSeq;
 use rhio_core::subject::Filter;
 use rhio_nats::client::Client;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::read::range::{BinarySubjects, Range, RangeReader};
 use rhio_nats::sink::{Remover, SinkError, is_queryable};
 
@@ -55,7 +55,7 @@ impl Purger {
         Ok(subjects)
     }
 
-    pub async fn last(&self, subject: &str) -> Result<Option<Scanned>, SinkError> {
+    pub async fn last(&self, subject: &str) -> Result<Option<ScannedMessage>, SinkError> {
         self.client.last_stored(&self.stream, subject).await
     }
 
@@ -64,14 +64,18 @@ impl Purger {
         &self,
         filter: &str,
         from: u64,
-        visit: impl FnMut(Scanned) -> ControlFlow<()>,
+        visit: impl FnMut(ScannedMessage) -> ControlFlow<()>,
     ) -> Result<(), SinkError> {
         let Some(range) = self.range(filter, from) else { return Ok(()) };
         visit_all(RangeReader::singly(&self.client, &self.stream, range), visit).await
     }
 
     /// Visits all messages in scope and under `filter`, through a consumer if the stream allows one more.
-    pub async fn scan(&self, filter: &str, visit: impl FnMut(Scanned) -> ControlFlow<()>) -> Result<(), SinkError> {
+    pub async fn scan(
+        &self,
+        filter: &str,
+        visit: impl FnMut(ScannedMessage) -> ControlFlow<()>,
+    ) -> Result<(), SinkError> {
         let Some(range) = self.range(filter, 1) else { return Ok(()) };
         visit_all(RangeReader::named(&self.client, &self.stream, range).await?, visit).await
     }
@@ -83,7 +87,7 @@ impl Purger {
 
 async fn visit_all(
     mut reader: RangeReader,
-    mut visit: impl FnMut(Scanned) -> ControlFlow<()>,
+    mut visit: impl FnMut(ScannedMessage) -> ControlFlow<()>,
 ) -> Result<(), SinkError> {
     while let Some(message) = reader.next().await?
         && visit(message).is_continue()

@@ -126,7 +126,7 @@ impl StreamWriter<'_> {
             match self.sink().last_values(unread, self.node).await {
                 Ok(read) => values.extend(read),
                 // A stream without a leader does not respond.
-                Err(SinkError::Read(ReadError::Ask(error))) if progress_at.elapsed() < ELECTION_TIMEOUT => {
+                Err(SinkError::Read(ReadError::Request(error))) if progress_at.elapsed() < ELECTION_TIMEOUT => {
                     debug!(
                         parent: self.subscription.status.span(),
                         %error,
@@ -225,7 +225,7 @@ impl StreamWriter<'_> {
             self.state.on_reserved_ack(reservation, ack.result.as_ref().ok().copied())?;
             match ack.result {
                 Ok(seq) => *outcome = Outcome::Stored(seq),
-                Err(ApplyError::Sink(SinkError::Refused { fault, .. })) if fault.is_outdated() => {
+                Err(ApplyError::Sink(SinkError::Rejected { fault, .. })) if fault.is_wrong_last_sequence() => {
                     *outcome = Outcome::Conflict;
                 }
                 Err(error) if error.is_no_responders() => dropped = index,

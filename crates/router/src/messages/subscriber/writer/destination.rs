@@ -216,7 +216,7 @@ impl IntentStore for NatsDestination<'_> {
 
     async fn take_turn(&mut self) -> Result<(ExclusiveTurn, LocalSeq), ApplyError> {
         // Only exclusive subscriptions take turns. Any other would restart.
-        let exclusive = self.exclusive.clone().ok_or(ApplyError::Changed)?;
+        let exclusive = self.exclusive.clone().ok_or(ApplyError::DestinationChanged)?;
         let (state, end) = exclusive.turn(&mut self.sink).await?;
         Ok((ExclusiveTurn { exclusive, state }, end))
     }

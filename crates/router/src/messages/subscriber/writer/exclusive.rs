@@ -107,7 +107,7 @@ impl Exclusive {
         mut evidence: Vec<Evidence>,
     ) -> Result<Resolution, ApplyError> {
         if sink.is_replaced().await? {
-            return Err(ApplyError::Changed);
+            return Err(ApplyError::DestinationChanged);
         }
         if let Some(intent) = self.open_intent() {
             inspect(sink, &intent, end, &mut evidence).await?;

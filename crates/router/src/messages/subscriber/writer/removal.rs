@@ -130,7 +130,8 @@ impl StreamWriter<'_> {
         purger: &Purger,
     ) -> Result<Option<LocalSeq>, ApplyError> {
         let outcome = self.write_parts(write, slice::from_ref(record), keys).await;
-        if let Err(ApplyError::Sink(SinkError::Refused { fault: ServerFault::Full(Limit::PerSubject), .. })) = outcome {
+        if let Err(ApplyError::Sink(SinkError::Rejected { fault: ServerFault::Full(Limit::PerSubject), .. })) = outcome
+        {
             let (seq, _) = self.last_of(record).await?;
             if self.purge_history(record, seq, purger).await {
                 return self.write_parts(write, slice::from_ref(record), keys).await;

@@ -138,7 +138,9 @@ pub(super) fn skip_reason(skipped: &Skipped) -> (Diagnostic, bool) {
             format!("cannot replicate '{name}': the server reports no usable ETag for it"),
         ),
         Unfit::Kind(what) => (ErrorCode::NotAnObject, format!("skipped '{name}': it is {what}")),
-        Unfit::Unreadable(why) => (ErrorCode::ObjectUnread, format!("failed to read the metadata of '{name}': {why}")),
+        Unfit::Unreadable(why) => {
+            (ErrorCode::ObjectUnreadable, format!("failed to read the metadata of '{name}': {why}"))
+        }
     };
     (Diagnostic::new(cause, message), !matches!(skipped.why, Unfit::Kind(_)))
 }

@@ -11,7 +11,7 @@ use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::replica::CatalogCopy;
 use rhio_core::objects::subscriber::transfer_plan::{Outcome, PriorState, Task};
-use rhio_core::objects::writer::bucket::{Damage, Expected, Recheck};
+use rhio_core::objects::writer::bucket::{ExpectedEntry, LateWriteDamage, Recheck};
 use rhio_core::sources::balancer::WantedContent;
 use rhio_net::priority::Priority;
 use tokio::task::JoinSet;
@@ -30,7 +30,7 @@ use crate::runtime::clock::now_millis;
 const MAX_CONCURRENT: usize = 8;
 
 /// The result of a check: what it has repaired, if anything.
-pub struct RepairResult(Recheck, Result<Option<Damage>, TransferError>);
+pub struct RepairResult(Recheck, Result<Option<LateWriteDamage>, TransferError>);
 
 struct Running {
     stop: CancellationToken,
@@ -52,7 +52,7 @@ impl<'a> Repairs<'a> {
     /// Starts the checks that are due. `is_busy`: a transfer has the key.
     pub fn start(&mut self, catalog: &LocalCatalog, is_busy: impl Fn(&ObjectKey) -> bool) {
         let Some(fence) = &self.destination.fence else { return };
-        let is_idle = |Expected { key, log, entry, .. }: &Expected| {
+        let is_idle = |ExpectedEntry { key, log, entry, .. }: &ExpectedEntry| {
             catalog.copy().map(CatalogCopy::log) == Some(*log)
                 && catalog.plan.progress().contains(*entry)
                 // A delete without a catalog entry needs the author's confirmation, which only a normal transfer
@@ -132,7 +132,7 @@ impl<'a> Repairs<'a> {
 }
 
 /// The task that applies an entry again.
-fn task(expected: &Expected) -> Task {
+fn task(expected: &ExpectedEntry) -> Task {
     let key = expected.key.clone();
     let entry = expected.entry;
     match expected.put.clone() {
@@ -146,8 +146,8 @@ async fn run(
     destination: Arc<Destination>,
     check: &Recheck,
     stop: CancellationToken,
-) -> Result<Option<Damage>, TransferError> {
-    let Expected { key, log, entry, put } = &check.expected;
+) -> Result<Option<LateWriteDamage>, TransferError> {
+    let ExpectedEntry { key, log, entry, put } = &check.expected;
     if !destination.subscription.selects(key.as_str()) {
         return Ok(None);
     }

@@ -1,6 +1,6 @@
 //! The basis of a delta transfer: the earlier version of an object at the destination, from which unchanged blocks are
 //! read instead of downloaded. The new version's block hashes are fetched from a peer, a range of blocks (a window) at
-//! a time. [`Planner`] decides which blocks are worth comparing.
+//! a time. [`DeltaPlanner`] decides which blocks are worth comparing.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use parking_lot::Mutex;
 use rhio_blobs::blocks::BLOCK;
 use rhio_blobs::bucket::{BucketError, Etag, Object};
-use rhio_core::objects::writer::delta::Planner;
+use rhio_core::objects::writer::delta::DeltaPlanner;
 use tracing::debug;
 
 use super::hashes::{self, Window};
@@ -27,7 +27,7 @@ const CACHED_WINDOWS: usize = 4;
 pub struct Basis {
     pub(super) remote: RemoteContent,
     etag: Etag,
-    pub(super) planner: Mutex<Planner>,
+    pub(super) planner: Mutex<DeltaPlanner>,
     /// By first block. `None` if no source delivered it.
     windows: tokio::sync::Mutex<VecDeque<(u64, Option<Arc<Window>>)>>,
 }
@@ -35,7 +35,7 @@ pub struct Basis {
 impl Basis {
     /// `None` if a delta transfer is disabled or cannot gain enough.
     pub(in crate::objects::writer) fn new(remote: RemoteContent, copy: &Object) -> Option<Self> {
-        let planner = Planner::new(copy.size, remote.put.size, BLOCK).filter(|_| remote.subscription.delta)?;
+        let planner = DeltaPlanner::new(copy.size, remote.put.size, BLOCK).filter(|_| remote.subscription.delta)?;
         Some(Self { remote, etag: copy.etag.clone(), planner: Mutex::new(planner), windows: Default::default() })
     }
 

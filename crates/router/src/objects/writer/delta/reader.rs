@@ -10,8 +10,8 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rhio_blobs::blocks::BLOCK;
 use rhio_blobs::hashing::GROUP;
-use rhio_core::objects::writer::delta::{Step, first_segment, requests};
-use rhio_net::savings::Method;
+use rhio_core::objects::writer::delta::{DeltaStep, first_segment, requests};
+use rhio_net::savings::SavingMethod;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -59,7 +59,7 @@ impl DeltaReader {
                 }
                 Some(Span::Local(bytes, window)) => {
                     let bytes = std::mem::take(bytes);
-                    window.savings.add(Method::Delta, bytes.len() as u64);
+                    window.savings.add(SavingMethod::Delta, bytes.len() as u64);
                     self.counter.reuse(bytes.len() as u64);
                     self.spans.pop_front();
                     return Ok(Some(bytes));
@@ -80,9 +80,9 @@ impl DeltaReader {
         let basis = Arc::clone(&self.basis);
         let step = basis.planner.lock().step(self.left.clone());
         let (blocks, samples) = match step {
-            Step::Fetch(blocks) => return self.stream(blocks).await,
-            Step::Compare(blocks) => (blocks, Vec::new()),
-            Step::Sample { span: blocks, samples } => (blocks, samples),
+            DeltaStep::Fetch(blocks) => return self.stream(blocks).await,
+            DeltaStep::Compare(blocks) => (blocks, Vec::new()),
+            DeltaStep::Sample { span: blocks, samples } => (blocks, samples),
         };
         let Some(window) = basis.window(blocks.start).await else { return self.stream(blocks).await };
         if !samples.is_empty() {

@@ -102,7 +102,7 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
         conditions: reconciled.conditions.clone(),
         transfers: objects.store.transfers.list().into_iter().map(|one| transfer(contexts, one)).collect(),
         forks: replication.forks.list(),
-        recent_forks: replication.forks.recent(&replication.links.known()),
+        recent_forks: replication.forks.recent(&replication.links.configured_peers()),
         ..Status::default()
     };
     let mut builder = Builder { contexts, notices: NoticeSnapshot::new(contexts), detail, status };

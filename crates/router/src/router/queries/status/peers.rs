@@ -28,7 +28,7 @@ pub fn list(cx: &Context, joined: &BTreeSet<PublicKey>) -> Vec<model::Peer> {
 
 fn peer(cx: &Context, report: PeerReport, joined: &BTreeSet<PublicKey>, holds: Vec<model::HeldLog>) -> model::Peer {
     let live = report.live;
-    let record = report.record;
+    let record = report.totals;
     let last_error = record.last_error.filter(|_| live.is_none());
     let error_code = match &last_error {
         Some(error) => error.into(),
@@ -46,7 +46,7 @@ fn peer(cx: &Context, report: PeerReport, joined: &BTreeSet<PublicKey>, holds: V
         learnt_addresses: report.discovered.into_iter().map(|(address, origin)| discovered(address, origin)).collect(),
         holds,
         connected: live.is_some(),
-        wanted: report.wanted,
+        wanted: report.is_author,
         direction: live.as_ref().map(|live| if live.dialled { model::Side::Out } else { model::Side::In }),
         connected_since: live.as_ref().map(|live| rfc3339(live.since)),
         protocol_version: live.as_ref().map(|live| live.version.number()),

@@ -72,7 +72,7 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
         local_prefix: non_empty(&keys.local_prefix),
         fetch: Some(subscription.fetch.name().to_owned()),
         pins: subscription.pins.list().into_iter().collect(),
-        via_replica: subscription.held.reaches_author(),
+        via_replica: subscription.catalog_copies.reaches_author(),
         readers: builder.readers(&subscription.readership),
         forwardable_until: grant_expiry(builder, subscription.author, &Interest::Bucket(remote.clone())),
         held_deletes: subscription.holds_deletes(),

@@ -25,14 +25,14 @@ fn only_admitted_content_is_stored_and_the_rest_blocks_nothing() {
     assert!(keys(&mut plan).is_empty());
     decide(&mut plan, &[2], Admission::Denied);
     assert_eq!(keys(&mut plan), ["b"]);
-    assert_eq!(plan.screened(), Screened { pending: 0, denied: 2, denied_bytes: 4 });
+    assert_eq!(plan.screened(), AdmissionCounts { pending: 0, denied: 2, denied_bytes: 4 });
     assert_eq!(plan.next_due(), None);
 
     plan.recheck_admission(Some(&hash(3)));
     decide(&mut plan, &[1, 3], Admission::Denied);
     assert_eq!(keys(&mut plan), ["c"]);
     receive(&mut plan, &[delete("a")]);
-    assert_eq!((plan.screened(), plan.unadmitted().count()), (Screened::default(), 0));
+    assert_eq!((plan.screened(), plan.unadmitted().count()), (AdmissionCounts::default(), 0));
 }
 
 #[test]

@@ -12,12 +12,12 @@ use rhio_core::id::{Digest, LocalSeq, PublicKey};
 use rhio_core::log::manifest::ManifestEntry;
 use rhio_core::log::record::{CanonicalRecord, Position};
 use rhio_core::messages::headers;
-use rhio_core::messages::identity::index::{Entry, Index, Lookup};
-use rhio_core::messages::identity::prefix::{Prefix, Writer};
+use rhio_core::messages::identity::index::{DestinationIndex, IndexLookup, IndexedMessage};
+use rhio_core::messages::identity::prefix::{TwinPrefix, TwinWriter};
 use rhio_core::messages::subscriber::original;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
-use rhio_nats::read::Scanned;
+use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::{Presence, SinkError};
 
 use crate::messages::provenance::source_header;
@@ -57,8 +57,8 @@ pub(super) struct Twins<'a> {
     /// The last records of `logs`, each with its log's index.
     anchors: BTreeMap<Position, (usize, Digest)>,
     /// The writers of twins, and the subjects that each replicated.
-    origins: Vec<(Writer, Filter)>,
-    index: Index,
+    origins: Vec<(TwinWriter, Filter)>,
+    index: DestinationIndex,
     /// The earlier rhio implementation has delivered some of the author's messages. Those have no source position, so
     /// they are not twins.
     pub has_original: bool,
@@ -78,7 +78,7 @@ impl<'a> Twins<'a> {
             logs: Vec::new(),
             anchors: BTreeMap::new(),
             origins: Vec::new(),
-            index: Index::default(),
+            index: DestinationIndex::default(),
             has_original: false,
         };
         let last = recovery.sink.last_seq().await?;
@@ -93,7 +93,7 @@ impl<'a> Twins<'a> {
         let mut walk = recovery.sink.read_headers(&recovery.subscription.local_filter, after.next(), last);
         while let Some(message) = walk.next().await.map_err(SinkError::from)? {
             if let Some(position) = twins.position(&message) {
-                twins.index.survey(LocalSeq(message.seq), position);
+                twins.index.add_to_zone_map(LocalSeq(message.seq), position);
             } else if !twins.has_original {
                 twins.has_original = original::author(&message.headers) == Some(author.as_bytes());
             }
@@ -127,7 +127,7 @@ impl<'a> Twins<'a> {
     }
 
     /// The source position of a message that did not come from the log's own stream. Those that did are found by recovery.
-    fn position(&self, message: &Scanned) -> Option<Position> {
+    fn position(&self, message: &ScannedMessage) -> Option<Position> {
         match source_header(message) {
             Some((incarnation, position)) => (incarnation != self.incarnation.as_bytes()).then_some(position),
             None => original::author(&message.headers).is_none().then(|| message.position()),
@@ -137,9 +137,9 @@ impl<'a> Twins<'a> {
     /// The index in `origins` of this author and filter. Adds them if they are new.
     fn origin(&mut self, author: Option<&[u8]>, filter: &Filter) -> usize {
         let writer = match author {
-            None => Writer::Local,
-            Some(author) if self.rivals.iter().any(|rival| rival.as_bytes() == author) => Writer::Rival,
-            Some(_) => Writer::Predecessor,
+            None => TwinWriter::Local,
+            Some(author) if self.rivals.iter().any(|rival| rival.as_bytes() == author) => TwinWriter::Rival,
+            Some(_) => TwinWriter::Predecessor,
         };
         self.origins.iter().position(|known| known.0 == writer && known.1 == *filter).unwrap_or_else(|| {
             self.origins.push((writer, filter.clone()));
@@ -147,12 +147,12 @@ impl<'a> Twins<'a> {
         })
     }
 
-    fn source_subject<'m>(&self, message: &'m Scanned) -> Cow<'m, [u8]> {
+    fn source_subject<'m>(&self, message: &'m ScannedMessage) -> Cow<'m, [u8]> {
         self.recovery.subscription.subjects.to_source(&message.subject).unwrap_or_default()
     }
 
     /// A message's index in `origins`. It is evidence only for the subjects that its log replicated.
-    fn origin_of(&mut self, message: &Scanned) -> usize {
+    fn origin_of(&mut self, message: &ScannedMessage) -> usize {
         let incarnation = source_header(message).map(|(incarnation, _)| incarnation);
         let subject = self.source_subject(message);
         let is_origin =
@@ -172,22 +172,24 @@ impl<'a> Twins<'a> {
         }
         loop {
             let (first, last) = match self.index.lookup(position) {
-                Lookup::Found(Entry { local, origin }) => return Ok(Some((origin, Twin::Message(local)))),
-                Lookup::Absent => return Ok(None),
-                Lookup::Load(first, last) => (first, last),
+                IndexLookup::Found(IndexedMessage { local, origin }) => {
+                    return Ok(Some((origin, Twin::Message(local))));
+                }
+                IndexLookup::Absent => return Ok(None),
+                IndexLookup::Load(first, last) => (first, last),
             };
             let mut walk = self.recovery.sink.read_headers(&self.recovery.subscription.local_filter, first, last);
             while let Some(message) = walk.next().await.map_err(SinkError::from)? {
                 if let Some(position) = self.position(&message) {
                     let origin = self.origin_of(&message);
-                    self.index.insert(position, Entry { local: LocalSeq(message.seq), origin });
+                    self.index.insert(position, IndexedMessage { local: LocalSeq(message.seq), origin });
                 }
             }
         }
     }
 
     /// Compares the log's next record.
-    pub async fn compare(&mut self, record: &ManifestEntry, prefix: &mut Prefix<Twin>) -> Result<(), ApplyError> {
+    pub async fn compare(&mut self, record: &ManifestEntry, prefix: &mut TwinPrefix<Twin>) -> Result<(), ApplyError> {
         if let Some((origin, twin)) = self.find(record.position).await?
             && let Some(&(writer, _)) = self.origins.get(origin)
             && prefix.accepts(record, writer)
@@ -222,7 +224,7 @@ impl<'a> Twins<'a> {
     }
 
     /// The watermark of each origin.
-    pub async fn floors(&self, prefix: Prefix<Twin>) -> Result<Vec<Floor>, ApplyError> {
+    pub async fn floors(&self, prefix: TwinPrefix<Twin>) -> Result<Vec<Floor>, ApplyError> {
         let mut floors = Vec::new();
         for (origin, candidates) in prefix.finish() {
             let Some((_, filter)) = self.origins.get(origin) else { continue };
