@@ -6,6 +6,7 @@
 
 mod line;
 mod nat;
+mod offload;
 mod packet;
 mod router;
 mod site;
@@ -21,6 +22,8 @@ pub use site::Site;
 
 use router::{Access, Network, Router};
 
+/// The name of the thread that carries the packets, for measuring its CPU time.
+pub const ROUTER_THREAD: &str = "wan";
 /// The error text for missing prerequisites.
 const NEEDS: &str = "the emulated internet needs network namespaces and /dev/net/tun: run as root, with unshare and ip";
 
@@ -39,7 +42,19 @@ impl Wan {
 
     /// Fallible variant: returns the error instead of panicking.
     pub fn try_new(sites: usize) -> anyhow::Result<Self> {
-        let places: anyhow::Result<Vec<_>> = (0..sites).map(site::Place::new).collect();
+        Self::start(sites, false)
+    }
+
+    /// Like `try_new`, for fast links. The interfaces have segmentation offload, as network cards do, so the router
+    /// handles up to 64 KiB of packets at a time and needs far less CPU time.
+    ///
+    /// Such a batch is delayed, lost and counted as one packet. NAT and [`Line::largest`] do not work with it.
+    pub fn try_with_offload(sites: usize) -> anyhow::Result<Self> {
+        Self::start(sites, true)
+    }
+
+    fn start(sites: usize, has_offload: bool) -> anyhow::Result<Self> {
+        let places: anyhow::Result<Vec<_>> = (0..sites).map(|number| site::Place::new(number, has_offload)).collect();
         let (places, devices): (Vec<_>, Vec<_>) = places.context(NEEDS)?.into_iter().unzip();
         let access = places.iter().map(|place| Access {
             address: place.address(),
@@ -49,7 +64,7 @@ impl Wan {
             nat: None,
         });
         let lines = (0..sites * sites).map(|_| Default::default()).collect();
-        let router = Arc::new(Router::start(Network { sites: access.collect(), lines }, devices)?);
+        let router = Arc::new(Router::start(Network { sites: access.collect(), lines }, devices, has_offload)?);
         let sites = places.into_iter().map(|place| Site::new(place, Arc::clone(&router))).collect();
         Ok(Self { router, sites })
     }

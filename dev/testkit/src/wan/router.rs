@@ -15,13 +15,16 @@ use tun_rs::SyncDevice;
 use super::line::{Line, Progress};
 use super::nat::Translation;
 use super::packet::{self, UDP};
+use super::{ROUTER_THREAD, offload};
 
 /// Packets taken from one device before others have their turn.
 const TURN: usize = 64;
 /// The longest sleep, which also bounds the shutdown delay.
 const NAP: Duration = Duration::from_millis(20);
-/// The largest packet that a device returns.
-const LARGEST: usize = 2048;
+/// With offload, a busy router wakes at this interval instead of for each packet, like a card that coalesces interrupts.
+const TICK: Duration = Duration::from_micros(250);
+/// The most that one read of a device returns.
+const LARGEST: usize = offload::HEADER_LEN + (64 << 10);
 
 /// The state that can change at run time.
 #[derive(Debug)]
@@ -57,8 +60,8 @@ impl Network {
         &mut self.lines[from * sites + to]
     }
 
-    /// The destination site and arrival time of a packet.
-    fn pass(&mut self, from: usize, bytes: &mut [u8], now: Instant, random: &mut Rng) -> Option<(Instant, usize)> {
+    /// The destination site and arrival time of a packet that is sent now, and takes `wire_len` bytes on the link.
+    fn pass(&mut self, from: usize, bytes: &mut [u8], wire_len: usize, random: &mut Rng) -> Option<(Instant, usize)> {
         let (protocol, to) = match packet::read_v6(bytes) {
             Some((protocol, target)) => {
                 let to = self.sites.iter().position(|site| site.address_v6 == target)?;
@@ -67,9 +70,9 @@ impl Network {
             None => self.send_out(from, bytes)?,
         };
         let (line, progress) = self.line(from, to);
-        let due = progress.pass(line, bytes.len(), now, random)?;
+        let due = progress.pass(line, wire_len, Instant::now(), random)?;
         if protocol == UDP {
-            progress.carried.udp_bytes += bytes.len() as u64;
+            progress.carried.udp_bytes += wire_len as u64;
         }
         Some((due, to))
     }
@@ -121,11 +124,18 @@ type UnderWay = Reverse<(Instant, u64, usize, Vec<u8>)>;
 
 impl Router {
     /// Starts routing between these devices, one per site.
-    pub(super) fn start(network: Network, devices: Vec<SyncDevice>) -> std::io::Result<Self> {
+    pub(super) fn start(network: Network, devices: Vec<SyncDevice>, has_offload: bool) -> std::io::Result<Self> {
         let (network, ends) = (Arc::new(Mutex::new(network)), Arc::new(AtomicBool::new(false)));
-        let work = Work { network: Arc::clone(&network), devices, under_way: BinaryHeap::new(), free: Vec::new() };
+        let work = Work {
+            network: Arc::clone(&network),
+            devices,
+            header_len: if has_offload { offload::HEADER_LEN } else { 0 },
+            read_buffer: vec![0; LARGEST],
+            under_way: BinaryHeap::new(),
+            free: Vec::new(),
+        };
         let told = Arc::clone(&ends);
-        let thread = std::thread::Builder::new().name("wan".to_owned()).spawn(move || work.run(&told))?;
+        let thread = std::thread::Builder::new().name(ROUTER_THREAD.to_owned()).spawn(move || work.run(&told))?;
         Ok(Self { network, ends, thread: Some(thread) })
     }
 
@@ -146,6 +156,9 @@ impl Drop for Router {
 struct Work {
     network: Arc<Mutex<Network>>,
     devices: Vec<SyncDevice>,
+    /// The bytes before each packet that describe its offload; 0 without offload.
+    header_len: usize,
+    read_buffer: Vec<u8>,
     under_way: BinaryHeap<UnderWay>,
     /// Buffers to use again.
     free: Vec<Vec<u8>>,
@@ -170,22 +183,17 @@ impl Work {
         let mut taken = false;
         for (from, device) in self.devices.iter().enumerate() {
             for _ in 0..TURN {
-                let mut buffer = self.free.pop().unwrap_or_default();
-                buffer.resize(LARGEST, 0);
                 // Fails when there is nothing, and when the device is gone with its namespace.
-                let Ok(length) = device.recv(&mut buffer) else {
-                    self.free.push(buffer);
-                    break;
-                };
+                let Ok(length) = device.recv(&mut self.read_buffer) else { break };
                 taken = true;
-                buffer.truncate(length);
-                match network.pass(from, &mut buffer, Instant::now(), random) {
-                    Some((due, to)) => {
-                        *count += 1;
-                        self.under_way.push(Reverse((due, *count, to, buffer)));
-                    }
-                    None => self.free.push(buffer),
-                }
+                let (header, packet) = self.read_buffer[..length].split_at_mut(self.header_len);
+                let wire_len = offload::wire_len(header, packet).unwrap_or(packet.len());
+                let Some((due, to)) = network.pass(from, packet, wire_len, random) else { continue };
+                let mut buffer = self.free.pop().unwrap_or_default();
+                buffer.clear();
+                buffer.extend_from_slice(&self.read_buffer[..length]);
+                *count += 1;
+                self.under_way.push(Reverse((due, *count, to, buffer)));
             }
         }
         taken
@@ -195,7 +203,7 @@ impl Work {
         let now = Instant::now();
         while self.under_way.peek().is_some_and(|Reverse((due, ..))| *due <= now) {
             let Some(Reverse((_, _, to, mut bytes))) = self.under_way.pop() else { return };
-            let admitted = self.network.lock().admits(to, &mut bytes);
+            let admitted = self.network.lock().admits(to, &mut bytes[self.header_len..]);
             if admitted {
                 // A site whose interface is down gets nothing.
                 let _ = self.devices[to].send(&bytes);
@@ -206,6 +214,9 @@ impl Work {
 
     /// Sleeps until a site sends something, or something is due.
     fn rest(&self) {
+        if self.header_len > 0 && !self.under_way.is_empty() {
+            return std::thread::sleep(TICK);
+        }
         let due = self.under_way.peek().map(|Reverse((due, ..))| due.saturating_duration_since(Instant::now()));
         let nap = due.map_or(NAP, |due| due.min(NAP));
         let nap = Timespec { tv_sec: 0, tv_nsec: nap.subsec_nanos().into() };

@@ -33,11 +33,11 @@ pub(super) struct Place {
 
 impl Place {
     /// Creates the namespace, and returns it with the router's end of its interface.
-    pub(super) fn new(number: usize) -> anyhow::Result<(Self, SyncDevice)> {
+    pub(super) fn new(number: usize, has_offload: bool) -> anyhow::Result<(Self, SyncDevice)> {
         let number = u8::try_from(number + 1).context("too many sites")?;
         let place = Self { space: Space::new()?, number, moves: Mutex::new(0) };
         let open = || -> io::Result<SyncDevice> {
-            let device = DeviceBuilder::new().name("wan0").build_sync()?;
+            let device = DeviceBuilder::new().name("wan0").offload(has_offload).build_sync()?;
             device.set_nonblocking(true)?;
             Ok(device)
         };
