@@ -3,6 +3,7 @@
 use std::fmt::Write;
 use std::path::PathBuf;
 
+use crate::login::Certificates;
 use crate::wan::Site;
 
 /// Settings of a [`NatsServer`](super::NatsServer). The default is an open server with JetStream.
@@ -14,6 +15,8 @@ pub struct NatsOptions {
     pub(super) sync_interval: Option<String>,
     pub(super) leaf_listener: bool,
     pub(super) leaf_remotes: Vec<String>,
+    /// The `tls` section of leaf node connections.
+    leaf_tls: String,
     pub(super) login: Login,
     pub(super) jetstream: String,
     no_advertise: bool,
@@ -95,6 +98,13 @@ impl NatsOptions {
         self
     }
 
+    /// Encrypts leaf node connections. Both ends need the same certificates, which must name the listener's address.
+    pub fn leaf_tls(mut self, certificates: &Certificates) -> Self {
+        let [ca, cert, key] = ["ca.pem", "server.pem", "server-key.pem"].map(|name| certificates.file(name));
+        self.leaf_tls = format!("tls {{ ca_file: {ca:?}, cert_file: {cert:?}, key_file: {key:?}, timeout: 10 }}");
+        self
+    }
+
     /// Clients need this user and password.
     pub fn password(mut self, user: &str, password: &str) -> Self {
         self.login = Login::Password { user: user.into(), password: password.into() };
@@ -168,11 +178,12 @@ impl NatsOptions {
             line("leafnodes {".into());
             if let Some(port) = leaf_port {
                 let host = if self.site.is_some() { "0.0.0.0" } else { "127.0.0.1" };
-                line(format!("  listen: \"{host}:{port}\""));
+                line(format!("  listen: \"{host}:{port}\"\n  {}", self.leaf_tls));
             }
             if !self.leaf_remotes.is_empty() {
                 line("  reconnect: 1".into());
-                let remotes: Vec<_> = self.leaf_remotes.iter().map(|url| format!("{{ url: \"{url}\" }}")).collect();
+                let remote = |url| format!("{{ url: \"{url}\"\n  {} }}", self.leaf_tls);
+                let remotes: Vec<_> = self.leaf_remotes.iter().map(remote).collect();
                 line(format!("  remotes: [ {} ]", remotes.join(", ")));
             }
             line("}".into());

@@ -17,6 +17,7 @@ use crate::eventually::Poll;
 use crate::login::Certificates;
 use crate::ports::PortLease;
 use crate::process::{Ended, Process, find, memory, print_tail, tail};
+use crate::wan::Site;
 
 pub(crate) use bucket::list_buckets;
 pub use bucket::{Bucket, Headers};
@@ -49,6 +50,7 @@ pub struct WeedServer {
     ports: Ports,
     /// For a second S3 port, with TLS.
     certificates: Option<Certificates>,
+    site: Option<Site>,
     process: Option<Process>,
 }
 
@@ -88,20 +90,28 @@ impl WeedServer {
 
     /// Fallible variant: returns the error instead of panicking.
     pub async fn try_start() -> anyhow::Result<Self> {
-        Self::try_start_with(None).await
+        Self::try_start_with(None, None).await
     }
 
     /// Starts a server that also has a [TLS endpoint](Self::tls_endpoint).
     pub async fn try_start_with_tls() -> anyhow::Result<Self> {
-        Self::try_start_with(Some(Certificates::new())).await
+        Self::try_start_with(Some(Certificates::new()), None).await
     }
 
-    async fn try_start_with(certificates: Option<Certificates>) -> anyhow::Result<Self> {
+    /// Like `try_start_with_tls`, at a site of the emulated internet. It also listens on the site's address, which its
+    /// certificate names.
+    pub async fn try_start_at(site: &Site) -> anyhow::Result<Self> {
+        let certificates = Certificates::of(&["127.0.0.1", &site.address().to_string()]);
+        Self::try_start_with(Some(certificates), Some(site.clone())).await
+    }
+
+    async fn try_start_with(certificates: Option<Certificates>, site: Option<Site>) -> anyhow::Result<Self> {
         let mut server = Self {
             binary: find_weed()?,
             folder: TempDir::with_prefix("rhio-weed-").context("cannot create a temporary folder")?,
             ports: Ports::take(),
             certificates,
+            site,
             process: None,
         };
         for _ in 1..PORTS_TRIED {
@@ -127,7 +137,8 @@ impl WeedServer {
 
         // All components in one process; `weed server` does the same but takes several times longer to start.
         let mut command = Command::new(&self.binary);
-        command.current_dir(self.folder.path()).args(["-logtostderr", "mini", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]);
+        command.current_dir(self.folder.path()).args(["-logtostderr", "mini", "-ip=127.0.0.1"]);
+        command.arg(if self.site.is_some() { "-ip.bind=0.0.0.0" } else { "-ip.bind=127.0.0.1" });
         for (part, [http, grpc]) in self.ports.all() {
             command.arg(format!("-{part}.port={}", http.port())).arg(format!("-{part}.port.grpc={}", grpc.port()));
         }
@@ -158,7 +169,11 @@ impl WeedServer {
                 format!("-s3.key.file={}", certificates.file("server-key.pem").display()),
             ]);
         }
-        let process = Process::spawn(command, &self.log_path(), &self.folder)
+        if let Some(site) = &self.site {
+            site.open_door(self.ports.master[0].port())?;
+            site.open_door(self.ports.s3[0].port())?;
+        }
+        let process = Process::spawn_at(self.site.as_ref(), command, &self.log_path(), &self.folder)
             .with_context(|| format!("cannot start {}", self.binary.display()))?;
         self.process = Some(process);
 
@@ -235,6 +250,11 @@ impl WeedServer {
     /// `https://127.0.0.1:<port>`, if it was started with TLS. Nothing trusts its certificate.
     pub fn tls_endpoint(&self) -> Option<String> {
         self.certificates.as_ref().map(|_| format!("https://127.0.0.1:{}", self.ports.https.port()))
+    }
+
+    /// The CA that signed the certificate of the [TLS endpoint](Self::tls_endpoint), as a PEM file.
+    pub fn ca_file(&self) -> Option<PathBuf> {
+        self.certificates.as_ref().map(|certificates| certificates.file("ca.pem"))
     }
 
     /// The only access key that it accepts.
