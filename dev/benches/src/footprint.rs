@@ -9,7 +9,6 @@ use crate::load::{FILTER, Load, Shape, stream_size, time_for, wait_for, wait_unt
 use crate::options::{Options, Side};
 use crate::pair::{Pair, STATE, STREAM};
 use crate::report::Report;
-use crate::throughput::finish;
 
 const MIB: f64 = 1024.0 * 1024.0;
 const IDLE_FOR: Duration = Duration::from_secs(5);
@@ -40,5 +39,5 @@ pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
         wait_until_quiet(client, STATE, time_for(0)).await?;
         report.add(key, Side::Rhio, stream_size(client, STATE).await?.1 as f64 / (count + 1) as f64);
     }
-    finish(pair, report).await
+    pair.finish(report).await
 }

@@ -4,19 +4,17 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use async_nats::jetstream::consumer::push::OrderedConfig;
-use async_nats::jetstream::consumer::{DeliverPolicy, push};
-use async_nats::{Client, jetstream};
+use async_nats::Client;
+use async_nats::jetstream::consumer::DeliverPolicy;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use tokio::time::MissedTickBehavior;
 
-use crate::load::{Load, SIZE, Shape, wait_for};
+use crate::load::{Load, SIZE, Shape, consume, wait_for};
 use crate::options::{Options, Side};
 use crate::pair::{PLAIN, Pair, STREAM};
 use crate::report::{Report, Target};
 use crate::stats::{median, quantile};
-use crate::throughput::finish;
 use crate::usage::{Meter, settle};
 
 /// How messages are published, and which count.
@@ -49,7 +47,7 @@ pub async fn run(options: &Options, side: Side, report: &mut Report) -> anyhow::
     let plain = measure(&publisher, "plain.x", &pair.client_b, PLAIN.0, pace).await?;
     let publisher = pair.a.client().await;
     let linked = measure(&publisher, "bench.latency", &pair.client_b, STREAM, pace).await?;
-    report.add("others", side, meter.read(&[]).others);
+    report.add("others", side, meter.read().others);
 
     for (key, samples, share) in [
         ("plain_p50", &plain, 0.5),
@@ -66,7 +64,7 @@ pub async fn run(options: &Options, side: Side, report: &mut Report) -> anyhow::
     if let Some((rhio, source)) = rhio.last().zip(source.last()).filter(|_| rhio.len() == source.len()) {
         report.ratio("added median latency, loopback", "NATS source", rhio / source, Target::AtMost(3.0));
     }
-    finish(pair, report).await
+    pair.finish(report).await
 }
 
 /// Milliseconds from handing each message to the client until an ordered push consumer of the stream has it.
@@ -77,7 +75,7 @@ pub async fn measure(
     stream: &str,
     pace: Pace,
 ) -> anyhow::Result<Vec<f64>> {
-    let mut arrivals = watch(consumer, stream).await?;
+    let mut arrivals = consume(consumer, stream, DeliverPolicy::New).await?;
     let total = pace.warm_up + pace.count;
     let publish = async {
         let mut ticks = tokio::time::interval(pace.every);
@@ -107,19 +105,6 @@ pub async fn measure(
     };
     let ((), times) = tokio::try_join!(publish, consume)?;
     Ok(times)
-}
-
-/// Subscribes to a stream's new messages.
-async fn watch(client: &Client, stream: &str) -> anyhow::Result<push::Ordered> {
-    let context = jetstream::new(client.clone());
-    let stream = context.get_stream(stream).await.context("cannot find the stream")?;
-    let config = OrderedConfig {
-        deliver_subject: client.new_inbox(),
-        deliver_policy: DeliverPolicy::New,
-        ..OrderedConfig::default()
-    };
-    let consumer = stream.create_consumer(config).await.context("cannot create a consumer")?;
-    consumer.messages().await.context("cannot consume")
 }
 
 fn stamped(number: u64) -> Bytes {

@@ -1,9 +1,13 @@
 //! Publishing, and waiting until something has arrived.
 
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use async_nats::{Client, Subject};
+use async_nats::jetstream::consumer::DeliverPolicy;
+use async_nats::jetstream::consumer::push::{Ordered, OrderedConfig};
+use async_nats::{Client, Subject, jetstream};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use serde_json::Value;
@@ -12,8 +16,7 @@ use serde_json::Value;
 pub const SIZE: usize = 256;
 /// What the measured streams capture.
 pub const FILTER: &str = "bench.>";
-/// The number of distinct payloads. Large sizes use fewer, to fit in memory.
-const PAYLOADS: usize = 1024;
+/// Payloads repeat after this many bytes, which is too far apart for compression to find them.
 const PAYLOAD_BYTES: usize = 64 * 1024 * 1024;
 /// Messages and bytes in flight. JetStream drops what exceeds its ingest queue.
 const WINDOW: u64 = 4_000;
@@ -56,7 +59,11 @@ pub enum Payload {
 impl Payload {
     fn make(self, number: u64, size: usize, random: &mut fastrand::Rng) -> Bytes {
         match self {
-            Self::Random => (0..size).map(|_| random.u8(..)).collect::<Vec<_>>().into(),
+            Self::Random => {
+                let mut bytes = vec![0; size];
+                random.fill(&mut bytes);
+                bytes.into()
+            }
             Self::Json => {
                 let mut text = serde_json::json!({
                     "device": format!("sensor-{:04}", random.u32(..500)),
@@ -87,12 +94,15 @@ pub struct Load {
     chunk: u64,
     /// Messages in flight.
     window: u64,
+    /// Messages so far. A message's number selects its subject and payload.
+    published: AtomicUsize,
+    publications: usize,
 }
 
 impl Load {
     /// A publisher of random bytes on some subjects below the filter.
     pub fn new(client: Client, shape: Shape) -> Self {
-        let different = (PAYLOAD_BYTES / shape.size.max(1)).clamp(1, PAYLOADS);
+        let different = (PAYLOAD_BYTES / shape.size.max(SIZE)).max(1);
         Self::of(client, shape, Payload::Random, different as u64)
     }
 
@@ -103,7 +113,15 @@ impl Load {
         let subject = |n: usize| Subject::from(format!("bench.p{}.s{n}", n % shape.publications));
         let subjects = (0..shape.subjects.max(shape.publications)).map(subject).collect();
         let window = (WINDOW_BYTES / shape.size.max(1) as u64).clamp(8, WINDOW);
-        Self { client, subjects, payloads, chunk: window / 8, window }
+        Self {
+            client,
+            subjects,
+            payloads,
+            chunk: window / 8,
+            window,
+            published: AtomicUsize::new(0),
+            publications: shape.publications,
+        }
     }
 
     /// Publishes `count` messages, and returns when all of them are acknowledged.
@@ -112,7 +130,7 @@ impl Load {
         let mut answers = self.client.subscribe(inbox.clone()).await.context("cannot subscribe to acknowledgements")?;
         let mut waiting = 0;
         for number in 1..=count {
-            let turn = usize::try_from(number).context("a count of messages")?;
+            let turn = self.published.fetch_add(1, Ordering::Relaxed);
             let subject = self.subjects[turn % self.subjects.len()].clone();
             let payload = self.payloads[turn % self.payloads.len()].clone();
             if !number.is_multiple_of(self.chunk) && number != count {
@@ -131,6 +149,40 @@ impl Load {
         }
         Ok(())
     }
+
+    /// Checks that a stream holds each published message once and unchanged, in order within its publication.
+    pub async fn verify(&self, client: &Client, stream: &str) -> anyhow::Result<()> {
+        let published = self.published.load(Ordering::Relaxed);
+        let publication_of = |number: usize| number % self.subjects.len() % self.publications;
+        let by_subject: HashMap<_, _> =
+            self.subjects.iter().map(Subject::as_str).zip((0..).map(publication_of)).collect();
+        let mut next_numbers = vec![0; self.publications];
+        let mut messages = consume(client, stream, DeliverPolicy::All).await?;
+        for sequence in 1..=published {
+            let message = tokio::time::timeout(ACKNOWLEDGED_WITHIN, messages.next()).await.ok().flatten();
+            let message = message.with_context(|| format!("cannot read message {sequence} of {published}"))??;
+            let publication = *by_subject.get(message.subject.as_str()).context("a subject was never published")?;
+            let number = (next_numbers[publication]..published).find(|number| publication_of(*number) == publication);
+            let number = number.with_context(|| format!("message {sequence} is one too many of its publication"))?;
+            ensure!(
+                message.subject == self.subjects[number % self.subjects.len()]
+                    && message.payload == self.payloads[number % self.payloads.len()],
+                "message {sequence} is changed or out of order"
+            );
+            next_numbers[publication] = number + 1;
+        }
+        let held = stream_size(client, stream).await?.0;
+        ensure!(held == published as u64, "{held} messages arrived instead of {published}");
+        Ok(())
+    }
+}
+
+/// Reads a stream with an ordered push consumer.
+pub async fn consume(client: &Client, stream: &str, deliver_policy: DeliverPolicy) -> anyhow::Result<Ordered> {
+    let stream = jetstream::new(client.clone()).get_stream(stream).await.context("cannot find the stream")?;
+    let config = OrderedConfig { deliver_subject: client.new_inbox(), deliver_policy, ..OrderedConfig::default() };
+    let consumer = stream.create_consumer(config).await.context("cannot create a consumer")?;
+    consumer.messages().await.context("cannot consume")
 }
 
 /// A stream's info.
@@ -150,39 +202,18 @@ pub async fn stream_size(client: &Client, stream: &str) -> anyhow::Result<(u64, 
     Ok((number("messages")?, number("bytes")?))
 }
 
-/// The timing of an arrival.
-#[derive(Clone, Copy, Debug)]
-pub struct Arrival {
-    /// When a poll first saw some of it, and how much that was.
-    first: (Instant, u64),
-    /// When a poll first saw all of it.
-    pub last: Instant,
-    count: u64,
-}
-
-impl Arrival {
-    /// Messages per second from the first arrival to the last, excluding startup.
-    pub fn flow(&self) -> f64 {
-        (self.count - self.first.1) as f64 / (self.last - self.first.0).as_secs_f64()
-    }
-}
-
-/// Waits until a stream holds `before + count` messages. The stream may appear meanwhile.
-pub async fn wait_for(client: &Client, stream: &str, before: u64, count: u64) -> anyhow::Result<Arrival> {
+/// Waits until a stream holds `before + count` messages. Returns when a poll first saw them all.
+pub async fn wait_for(client: &Client, stream: &str, before: u64, count: u64) -> anyhow::Result<Instant> {
     let deadline = Instant::now() + time_for(count);
-    let mut first = None;
     let mut ticks = tokio::time::interval(POLL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let messages = stream_size(client, stream).await.map_or(0, |(messages, _)| messages);
         let (now, arrived) = (Instant::now(), messages.saturating_sub(before));
-        if arrived > 0 && first.is_none() {
-            first = Some((now, arrived));
-        }
-        if let Some(first) = first.filter(|_| arrived >= count) {
+        if arrived >= count {
             ensure!(arrived == count, "{arrived} messages arrived instead of {count}");
-            return Ok(Arrival { first, last: now, count });
+            return Ok(now);
         }
         if now > deadline {
             bail!("after {} s only {arrived} of {count} messages have arrived", time_for(count).as_secs());

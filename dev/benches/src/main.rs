@@ -1,15 +1,15 @@
 //! The benchmark: `make bench`.
 //!
-//! Messages of 256 bytes go from cluster A to cluster B, both on this machine with file storage: once over NATS's own
-//! leaf-node source, once over rhio, in turns. Each turn begins with new servers. Objects go from an S3 server A to an
-//! S3 server B: once by `rclone copy`, once over rhio, in turns, each time into a new bucket. Messages also go over
-//! slow, lossy, high-latency links. Nothing is asserted about time; what was measured is printed and written to
-//! `target/bench.json`, and plotted with `--plots`.
+//! Two sites run on this machine, connected by loopback or by an emulated link. Data goes from site A to site B, in
+//! turns over rhio and over a baseline: a NATS stream that sources over a leaf node connection, or `rclone copy`.
+//! [`workloads`] measures throughput, and the other modules one property each. Nothing is asserted about time; what was
+//! measured is printed and written to `target/bench.json`, and plotted with `--plots`.
 
 #![forbid(unsafe_code)]
 
 mod blobs;
 mod collections;
+mod daemons;
 mod fan_out;
 mod footprint;
 mod forwarder;
@@ -27,9 +27,8 @@ mod scale;
 mod signing;
 mod sites;
 mod stats;
-mod throughput;
 mod usage;
-mod write_modes;
+mod workloads;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -98,51 +97,49 @@ async fn watched(options: &Options, report: &mut Report) -> anyhow::Result<()> {
 
 async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let mut failed = Vec::new();
+    workloads::run(options, report, &mut failed).await;
+    if options.compare.is_none() {
+        measure_others(options, report, &mut failed).await;
+    } else if report.is_empty() && failed.is_empty() {
+        bail!("--compare measures only throughput, and --only and --over select no such workload");
+    }
+    if failed.is_empty() { Ok(()) } else { bail!("{}", failed.join("; ")) }
+}
+
+/// Measures everything but the throughput of the [`workloads`].
+async fn measure_others(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
     let rhio = options.wants_side(Side::Rhio);
-    for turn in 0..options.repetitions() {
+    for turn in (0..options.repetitions()).filter(|_| options.wants(Part::Latency)) {
         report.turn = turn;
         for side in options.sides(turn) {
-            let who = format!("turn {} of {}, {}", turn + 1, options.repetitions(), side.name());
-            if options.wants(Part::CatchUp) || options.wants(Part::Live) {
-                eprintln!("{who}: catch-up and live");
-                keep(&mut failed, &who, throughput::run(options, side, report).await);
-            }
-            if options.wants(Part::CatchUp) {
-                eprintln!("{who}: catch-up of what is sealed");
-                keep(&mut failed, &who, throughput::run_sealed(options, side, report).await);
-            }
-            if options.wants(Part::Latency) {
-                eprintln!("{who}: latency");
-                keep(&mut failed, &who, latency::run(options, side, report).await);
-            }
+            let what = format!("latency, turn {} of {}, {}", turn + 1, options.repetitions(), side.name());
+            eprintln!("{what}");
+            keep(failed, &what, latency::run(options, side, report).await);
         }
     }
-    throughput::targets(options, report, &mut failed).await;
-    write_modes::run(options, report, &mut failed).await;
     if rhio && options.wants(Part::Footprint) {
         eprintln!("memory and state");
-        keep(&mut failed, "footprint", footprint::run(options, report).await);
+        keep(failed, "footprint", footprint::run(options, report).await);
     }
     if rhio && options.wants(Part::IdleStreams) {
         eprintln!("idle streams");
-        keep(&mut failed, "idle streams", idle_streams::run(options, report).await);
+        keep(failed, "idle streams", idle_streams::run(options, report).await);
     }
     if rhio && options.wants(Part::Reconnect) {
         eprintln!("reconnect");
-        keep(&mut failed, "reconnect", reconnect::run(options, report).await);
+        keep(failed, "reconnect", reconnect::run(options, report).await);
     }
     if rhio && options.wants(Part::Signing) {
         eprintln!("signed messages");
-        keep(&mut failed, "signing", signing::run(report).await);
+        keep(failed, "signing", signing::run(report).await);
     }
-    collections::run(options, report, &mut failed).await;
-    blobs::run(options, report, &mut failed).await;
-    links::run(options, report, &mut failed).await;
-    fan_out::run(options, report, &mut failed).await;
-    scale::run(options, report, &mut failed).await;
-    regions::run(options, report, &mut failed).await;
-    keep(&mut failed, "sites", sites::run(options, report).await);
-    if failed.is_empty() { Ok(()) } else { bail!("{}", failed.join("; ")) }
+    collections::run(options, report, failed).await;
+    blobs::run(options, report, failed).await;
+    links::run(options, report, failed).await;
+    fan_out::run(options, report, failed).await;
+    scale::run(options, report, failed).await;
+    regions::run(options, report, failed).await;
+    keep(failed, "sites", sites::run(options, report).await);
 }
 
 /// Records a failed measurement, so that the others still run.

@@ -14,12 +14,18 @@ use crate::load::{Payload, Shape};
 #[derive(Clone, Debug, Parser)]
 #[command(name = "bench", version)]
 pub struct Options {
-    /// Small workloads: everything in under a minute
+    /// Small workloads, and one turn of each
     #[arg(long)]
     pub quick: bool,
     /// Measure only this (may be given several times)
     #[arg(long, value_enum, value_name = "NAME")]
     pub only: Vec<Part>,
+    /// Compare with this other daemon instead of the baselines; measures only throughput [default --only: headline]
+    #[arg(long, value_name = "FILE", value_parser = existing_file, conflicts_with_all = ["side", "from"])]
+    pub compare: Option<PathBuf>,
+    /// Measure throughput only over this network [default: both, with --compare: loopback]
+    #[arg(long, value_enum, value_name = "NETWORK")]
+    pub over: Option<Network>,
     /// Where to write the results [default: target/bench.json]
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
@@ -35,7 +41,8 @@ pub struct Options {
     /// Measure only rhio, or only what it is compared with
     #[arg(long, value_enum)]
     pub side: Option<Side>,
-    /// Messages in each throughput measurement [default: 500000, quick: 50000]
+    /// Messages in each throughput measurement; a 1,000th as many of 1 MB, and a 25th as many collection writes
+    /// [default: 500000, with --compare: 200000, quick: 50000]
     #[arg(long)]
     messages: Option<u64>,
     /// Bytes of each message of catch-up and live [default: 256]
@@ -47,7 +54,7 @@ pub struct Options {
     /// Publications that share the subjects of catch-up and live [default: 1]
     #[arg(long)]
     publications: Option<usize>,
-    /// Turns of each of the two [default: 5, quick: 1]
+    /// Turns of each of the two [default: 5, with --compare: 4, quick: 1]
     #[arg(long)]
     repetitions: Option<usize>,
     /// Messages that both clusters hold before they reconnect [default: 1000000, quick: 50000]
@@ -56,16 +63,16 @@ pub struct Options {
     /// Messages in each latency measurement, at 1,000 a second [default: 10000, quick: 2000]
     #[arg(long)]
     latency_messages: Option<u64>,
-    /// Seconds to wait at most, before each measurement of buckets, for others to leave the machine alone
+    /// Seconds to wait at most, before each measurement of throughput or imports, for others to leave the machine alone
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
     wait: u64,
     /// The S3 servers (`scripts/servers minio` builds MinIO)
     #[arg(long, value_enum, default_value_t = Make::Seaweedfs)]
     pub server: Make,
-    /// Count rhio's requests to the S3 servers, with proxies that cost some of its speed
+    /// Count rhio's requests to the S3 servers on loopback, with proxies that cost some of its speed
     #[arg(long)]
     pub requests: bool,
-    /// MiB of the large object [default: 1024, quick: 128]
+    /// MiB of the large object; also scales the counts of `medium` and `photos` [default: 1024, quick: 128]
     #[arg(long, value_name = "MIB")]
     object: Option<u64>,
     /// Small objects, of 10 KiB [default: 2000, quick: 200]
@@ -99,6 +106,29 @@ pub struct Options {
     /// Seconds for which a sender and TCP share a link; 0 skips that part [default: 40, quick: 8]
     #[arg(long, value_name = "SECONDS")]
     shared_for: Option<u64>,
+}
+
+/// The path is made absolute, since daemons run in folders of their own.
+fn existing_file(path: &str) -> std::io::Result<PathBuf> {
+    std::fs::canonicalize(path)
+}
+
+/// What connects the two sites of a throughput measurement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Network {
+    /// An emulated link of 1 Gbit/s, 10 ms one way and MTU 1,500, which needs root
+    Link,
+    /// Loopback, which shows the CPU cost
+    Loopback,
+}
+
+impl Network {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Link => "link",
+            Self::Loopback => "loopback",
+        }
+    }
 }
 
 /// What sends in a measurement of congestion control.
@@ -137,11 +167,15 @@ pub enum Make {
 /// What can be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Part {
+    /// The throughput of messages, objects and collections, where it has a target
+    Headline,
     /// Everything about messages
     Messages,
     /// Everything about buckets, but the huge object and the 100,000
     Blobs,
-    /// Messages that are there before the link is
+    /// Messages that are there before replication starts
+    Backlog,
+    /// The same, and a backlog that the author has already signed
     CatchUp,
     /// Messages published while the link runs
     Live,
@@ -149,8 +183,12 @@ pub enum Part {
     Publications,
     /// The same with messages of 1 MB
     LargeMessages,
-    /// Backlog and live messages between clusters of three servers, with three replicas and allow_batched
+    /// Backlog and live messages between clusters of three servers, with three replicas
     Replicas,
+    /// Of these, only the backlog with allow_batched
+    ReplicasBatched,
+    /// Of these, only the backlog with the default write mode
+    ReplicasDefault,
     /// A backlog into three replicas: by default, and with allow_batched, exclusive, deduplicate and strict_order
     WriteModes,
     /// Time from publishing to arrival at 1,000 messages a second
@@ -165,8 +203,14 @@ pub enum Part {
     Signing,
     /// Collection writes beside plain KV puts; memory and restart time with many entities
     Collections,
+    /// Of these, only single writes of new entities
+    CollectionWrites,
+    /// Of these, only batches of new entities
+    CollectionBatches,
     /// One large object from bucket to bucket
     Large,
+    /// The same when the author has already hashed it
+    Hashed,
     /// Objects of 20 MiB from bucket to bucket, as many at once as there are
     Medium,
     /// Objects of 1 MiB from bucket to bucket
@@ -221,7 +265,10 @@ impl Part {
                 Some(Self::Messages)
             }
             Self::IdleStreams | Self::Publications | Self::LargeMessages => Some(Self::Messages),
-            Self::Replicas | Self::WriteModes => Some(Self::Messages),
+            Self::Backlog | Self::Replicas | Self::WriteModes => Some(Self::Messages),
+            Self::ReplicasBatched | Self::ReplicasDefault => Some(Self::Replicas),
+            Self::CollectionWrites | Self::CollectionBatches => Some(Self::Collections),
+            Self::Hashed => Some(Self::Blobs),
             Self::Large | Self::Medium | Self::Photos | Self::Small | Self::Import | Self::Resume => Some(Self::Blobs),
             Self::WireBytes
             | Self::LinkMessages
@@ -231,7 +278,8 @@ impl Part {
             | Self::OnDemand => Some(Self::Links),
             Self::Congestion | Self::Delta | Self::Gateway => Some(Self::Links),
             Self::NoForwarding => Some(Self::FanOut),
-            Self::Messages
+            Self::Headline
+            | Self::Messages
             | Self::Blobs
             | Self::Collections
             | Self::Huge
@@ -268,10 +316,13 @@ impl Side {
 impl Options {
     /// Whether to measure this.
     pub fn wants(&self, part: Part) -> bool {
+        if self.only.is_empty() && self.compare.is_some() {
+            return part == Part::Headline;
+        }
         if self.only.is_empty() {
             return !matches!(part, Part::Huge | Part::Many | Part::Scale | Part::FanOut | Part::NoForwarding);
         }
-        self.only.contains(&part) || part.group().is_some_and(|group| self.only.contains(&group))
+        self.only.contains(&part) || part.group().is_some_and(|group| self.wants(group))
     }
 
     /// Whether to measure rhio, or else what it is compared with.
@@ -291,7 +342,8 @@ impl Options {
 
     /// Messages in each throughput measurement.
     pub fn messages(&self) -> u64 {
-        self.messages.unwrap_or(if self.quick { 50_000 } else { 500_000 }).max(1)
+        let usual = if self.compare.is_some() { 200_000 } else { 500_000 };
+        self.messages.unwrap_or(if self.quick { 50_000 } else { usual }).max(1)
     }
 
     /// The shape of the catch-up and live load.
@@ -306,10 +358,12 @@ impl Options {
 
     /// Rounds of each side.
     pub fn repetitions(&self) -> usize {
-        self.repetitions.unwrap_or(if self.quick { 1 } else { 5 }).max(1)
+        // With an even number, each daemon goes first equally often.
+        let usual = if self.compare.is_some() { 4 } else { 5 };
+        self.repetitions.unwrap_or(if self.quick { 1 } else { usual }).max(1)
     }
 
-    /// Rounds of each link: there are many of them.
+    /// Rounds of what takes long: the grid of links, and the largest buckets.
     pub fn link_repetitions(&self) -> usize {
         self.repetitions.unwrap_or(1).max(1)
     }
@@ -363,12 +417,12 @@ impl Options {
 
     /// Objects of 20 MiB.
     pub fn medium(&self) -> u64 {
-        if self.quick { 10 } else { 50 }
+        self.object.map_or(if self.quick { 10 } else { 50 }, |mib| mib / 20).max(1)
     }
 
     /// Objects of 1 MiB.
     pub fn photos(&self) -> u64 {
-        if self.quick { 100 } else { 500 }
+        self.object.map_or(if self.quick { 100 } else { 500 }, |mib| mib / 2).max(1)
     }
 
     /// Small objects.

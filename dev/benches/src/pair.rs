@@ -1,21 +1,27 @@
-//! Two clusters, linked by a leaf-node source or by rhio.
+//! Two clusters, linked by rhio, or by a stream that sources over a leaf node connection with TLS.
 
-use std::time::Duration;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use async_nats::Client;
+use futures_util::StreamExt as _;
 use serde_json::{Value, json};
-use testkit::wan::Wan;
-use testkit::{LogLine, NatsOptions, NatsServer, Publish, Rhio, Subscribe, create_stream};
+use testkit::login::Certificates;
+use testkit::wan::{Site, Wan};
+use testkit::{NatsOptions, NatsServer, Publish, Rhio, Subscribe, create_stream};
 
-use crate::load::{FILTER, publication, stream_info};
+use crate::daemons;
+use crate::load::{FILTER, publication, stream_info, wait_for};
 use crate::options::Side;
+use crate::report::Report;
 
 /// The stream that is replicated, in both clusters.
 pub const STREAM: &str = "BENCH";
 /// A stream that only B has, and its subjects. They differ from those of A's stream, which the leaf node would deliver.
 pub const PLAIN: (&str, &str) = ("PLAIN", "plain.>");
-/// A stream with few messages that is replicated as well, at sites of an emulated internet.
+/// A stream with few messages that is replicated as well, to measure latency beside bulk traffic.
 pub const FEW: (&str, &str) = ("FEW", "few.>");
 /// rhio's own stream.
 pub const STATE: &str = "RHIO";
@@ -67,6 +73,31 @@ impl Topology {
     }
 }
 
+/// What a [`Pair`] consists of.
+#[derive(Clone, Copy, Debug)]
+pub struct Setup<'a> {
+    pub side: Side,
+    /// A daemon to run instead of the one under test.
+    pub binary: Option<&'a Path>,
+    /// The emulated internet whose first two sites are used; `None` is loopback.
+    pub wan: Option<&'a Wan>,
+    pub topology: Topology,
+    /// The publications that share the subjects of [`STREAM`]. A NATS source gets one filter for each.
+    pub publications: usize,
+    /// Whether [`FEW`] is replicated too.
+    pub has_few: bool,
+}
+
+impl Setup<'_> {
+    fn plain(side: Side) -> Self {
+        Self { side, binary: None, wan: None, topology: Topology::Single, publications: 1, has_few: false }
+    }
+
+    fn site(&self, number: usize) -> Option<&Site> {
+        self.wan.map(|wan| wan.site(number))
+    }
+}
+
 /// Two NATS sites with file storage, and what links them once it is started.
 pub struct Pair {
     /// rhio beside A and B. First, so that they are dropped before their servers.
@@ -77,85 +108,94 @@ pub struct Pair {
     pub b: NatsServer,
     /// The other servers of A and of B.
     others: [Vec<NatsServer>; 2],
-    topology: Topology,
     pub client_a: Client,
     pub client_b: Client,
-    /// What is replicated: streams and their subjects.
-    streams: Vec<(&'static str, &'static str)>,
+    /// What is replicated: each stream, and the filters of its publications.
+    streams: Vec<(&'static str, Vec<String>)>,
+    _leaf_certificates: Certificates,
 }
 
 impl Pair {
-    /// Both servers run, A has its stream, nothing is linked yet.
+    /// Single servers on loopback.
     pub async fn new(side: Side) -> anyhow::Result<Self> {
-        Self::at(side, None, 1).await
+        Self::with(Setup::plain(side)).await
     }
 
-    /// Like `new`, at the first two sites of an emulated internet, and with several publications that share the
-    /// stream's subjects. NATS has one source for all of them.
-    pub async fn at(side: Side, wan: Option<&Wan>, publications: usize) -> anyhow::Result<Self> {
-        Self::with(side, wan, publications, Topology::Single).await
+    /// Single servers at the first two sites of an emulated internet, which also replicate [`FEW`].
+    pub async fn at(side: Side, wan: &Wan) -> anyhow::Result<Self> {
+        Self::with(Setup { wan: Some(wan), has_few: true, ..Setup::plain(side) }).await
     }
 
-    /// Like `at`, with any topology. Clusters run only on loopback.
-    pub async fn with(side: Side, wan: Option<&Wan>, publications: usize, topology: Topology) -> anyhow::Result<Self> {
-        let options = |site: usize| wan.map_or_else(NatsOptions::new, |wan| NatsOptions::new().at(wan.site(site)));
+    /// Starts the servers, joins the leaf node and creates the streams. No daemon runs, and nothing is replicated yet.
+    pub async fn with(setup: Setup<'_>) -> anyhow::Result<Self> {
+        let Setup { side, topology, publications, .. } = setup;
+        let address_a = setup.site(0).map_or(Ipv4Addr::LOCALHOST, Site::address);
+        let certificates = Certificates::of(&[&address_a.to_string()]);
+        let options = |number| setup.site(number).into_iter().fold(NatsOptions::new(), NatsOptions::at);
         let ((a, others_a), (b, others_b)) = match side {
             Side::Source => {
-                let a = topology.start("a", options(0).domain("a").leaf_listener()).await?;
-                let b = options(1).domain("b").leaf_remote(&a.0.leaf_url());
+                let a = topology.start("a", options(0).domain("a").leaf_listener().leaf_tls(&certificates)).await?;
+                let b = options(1).domain("b").leaf_remote(&a.0.leaf_url()).leaf_tls(&certificates);
                 (a, topology.start("b", b).await?)
             }
-            Side::Rhio => (topology.start("a", options(0)).await?, topology.start("b", options(1)).await?),
+            Side::Rhio => tokio::try_join!(topology.start("a", options(0)), topology.start("b", options(1)))?,
         };
-        let (client_a, client_b) = (a.client().await, b.client().await);
-        let streams: Vec<_> = std::iter::once((STREAM, FILTER)).chain(wan.map(|_| FEW)).collect();
-        for (stream, filter) in &streams {
+        let client_a = client(&a, setup.site(0)).await;
+        let client_b = client(&b, setup.site(1)).await;
+        let captured = std::iter::once((STREAM, FILTER)).chain(setup.has_few.then_some(FEW));
+        for (stream, filter) in captured {
             create_stream(&client_a, stream, &[filter], topology.stream_settings()).await?;
+            // A stream that sources must not capture the subjects too, or the leaf node would deliver them twice.
+            let subjects: &[&str] = if side == Side::Rhio { &[filter] } else { &[] };
+            create_stream(&client_b, stream, subjects, topology.stream_settings()).await?;
         }
         create_stream(&client_b, PLAIN.0, &[PLAIN.1], json!({})).await?;
+        let mut streams = vec![(STREAM, (0..publications).map(|number| publication(number, publications)).collect())];
+        streams.extend(setup.has_few.then(|| (FEW.0, vec![FEW.1.to_owned()])));
         let rhios = match side {
-            Side::Source => {
-                wait_for_leaf(&client_b).await?;
-                if topology != Topology::Single {
-                    // As for rhio, the destination elects its leader before the clock starts.
-                    create_stream(&client_b, STREAM, &[], topology.stream_settings()).await?;
-                }
-                None
-            }
-            Side::Rhio => {
-                for (stream, filter) in &streams {
-                    create_stream(&client_b, stream, &[filter], topology.stream_settings()).await?;
-                }
-                let whole = (0..publications).map(|number| (STREAM, publication(number, publications)));
-                let others = streams.iter().skip(1).map(|(stream, filter)| (*stream, (*filter).to_owned()));
-                Some(rhios(&a, &b, wan, topology, whole.chain(others))?)
-            }
+            Side::Source => wait_for_leaf(&client_b).await.map(|()| None)?,
+            Side::Rhio => Some(rhios(&a, &b, setup, &streams)?),
         };
-        Ok(Self { rhios, a, b, others: [others_a, others_b], topology, client_a, client_b, streams })
+        let others = [others_a, others_b];
+        Ok(Self { rhios, a, b, others, client_a, client_b, streams, _leaf_certificates: certificates })
     }
 
-    /// Starts replication from A's stream to B.
-    pub async fn link(&mut self) -> anyhow::Result<()> {
-        let Some([of_a, of_b]) = &mut self.rhios else {
-            for (stream, _) in &self.streams {
-                let sources = json!([{"name": stream, "external": {"api": "$JS.a.API"}}]);
-                match self.topology {
-                    Topology::Single => create_stream(&self.client_b, stream, &[], json!({"sources": sources})).await?,
-                    Topology::Clustered(_) => set_sources(&self.client_b, stream, sources).await?,
-                }
-            }
-            return Ok(());
-        };
-        let (a, b) = tokio::join!(start(of_a), start(of_b));
-        a.and(b)
-    }
-
-    /// Starts only A's rhio. The NATS side needs no preparation.
-    pub async fn prepare(&mut self) -> anyhow::Result<()> {
+    /// Starts and connects the daemons without replicating, so that they are as ready as a leaf node that has joined.
+    pub async fn connect(&mut self) -> anyhow::Result<()> {
         match &mut self.rhios {
-            Some([of_a, _]) => start(of_a).await,
+            Some([of_a, of_b]) => daemons::connect(of_a, of_b, [&self.client_a, &self.client_b]).await,
             None => Ok(()),
         }
+    }
+
+    /// Starts replication from A's streams to B. Returns when that work began.
+    pub async fn link(&mut self) -> anyhow::Result<Instant> {
+        if let Some([of_a, of_b]) = &mut self.rhios {
+            let started = Instant::now();
+            daemons::activate(of_a).await?;
+            daemons::activate(of_b).await?;
+            return Ok(started);
+        }
+        // NATS sleeps for 100 to 200 ms before it asks for a new source's consumer. That is not work.
+        let mut requests = self.client_b.subscribe("$JS.a.API.CONSUMER.CREATE.>").await?;
+        let add_sources = async {
+            for (stream, filters) in &self.streams {
+                add_source(&self.client_b, stream, filters).await?;
+            }
+            anyhow::Ok(())
+        };
+        let first_request = async {
+            let request = tokio::time::timeout(JOINED_WITHIN, requests.next()).await.ok().flatten();
+            request.map(|_| Instant::now()).context("the source does not ask for a consumer")
+        };
+        Ok(tokio::try_join!(add_sources, first_request)?.1)
+    }
+
+    /// Starts replication. Returns how long it takes until B has the `held` messages that A holds.
+    pub async fn catch_up(&mut self, held: u64) -> anyhow::Result<Duration> {
+        let client = self.client_b.clone();
+        let (started, arrived) = tokio::try_join!(self.link(), wait_for(&client, STREAM, 0, held))?;
+        Ok(arrived - started)
     }
 
     /// The servers' processes. Those of one site share a name.
@@ -165,47 +205,36 @@ impl Pair {
         a.chain(b).collect()
     }
 
-    /// The processes of rhio, which must run.
-    pub fn helpers(&self) -> Vec<(&'static str, u32)> {
-        ["rhio A", "rhio B"].into_iter().zip(self.rhios.iter().flatten().map(Rhio::process_id)).collect()
-    }
-
-    /// The server and rhio processes.
+    /// The processes of the servers and of the daemons, which must run.
     pub fn processes(&self) -> Vec<(&'static str, u32)> {
-        [self.servers(), self.helpers()].concat()
+        let rhios = daemons::NAMES.into_iter().zip(self.rhios.iter().flatten().map(Rhio::process_id));
+        self.servers().into_iter().chain(rhios).collect()
     }
 
-    /// Warnings and errors that rhio logged.
-    pub fn warnings(&self) -> Vec<String> {
-        let rhios = self.rhios.iter().flatten();
-        let loud = |rhio: &Rhio| rhio.logs().into_iter().filter(LogLine::is_loud).collect::<Vec<_>>();
-        rhios
-            .flat_map(|rhio| loud(rhio).into_iter().map(|line| format!("rhio {}: {}", rhio.name(), line.raw)))
-            .collect()
-    }
-
-    /// Stops everything gracefully.
-    pub async fn finish(mut self) -> anyhow::Result<()> {
-        let mut codes = Vec::new();
-        for rhio in self.rhios.iter_mut().flatten() {
-            if rhio.is_running() {
-                codes.push(rhio.terminate().await.code());
-            }
-        }
-        self.a.stop().await;
-        self.b.stop().await;
-        ensure!(codes.iter().all(|code| *code == Some(0)), "a rhio ended with status {codes:?}");
-        Ok(())
+    /// Stops the daemons gracefully, and notes their warnings and errors. The servers are killed.
+    pub async fn finish(mut self, report: &mut Report) -> anyhow::Result<()> {
+        daemons::finish(self.rhios.iter_mut().flatten(), report).await
     }
 }
 
-async fn start(rhio: &mut Rhio) -> anyhow::Result<()> {
-    if rhio.is_running() { Ok(()) } else { rhio.try_start().await }
+/// Connects from within the server's site, since a forwarded port would cost CPU time for every message.
+async fn client(server: &NatsServer, site: Option<&Site>) -> Client {
+    let runtime = tokio::runtime::Handle::current();
+    match site {
+        Some(site) => site.inside(|| runtime.block_on(server.client())),
+        None => server.client().await,
+    }
 }
 
-async fn set_sources(client: &Client, stream: &str, sources: Value) -> anyhow::Result<()> {
+/// Makes a stream of B source from the one of the same name in A.
+async fn add_source(client: &Client, stream: &str, filters: &[String]) -> anyhow::Result<()> {
+    let mut source = json!({"name": stream, "external": {"api": "$JS.a.API"}});
+    // A single filter matches the whole stream.
+    if filters.len() > 1 {
+        source["subject_transforms"] = filters.iter().map(|filter| json!({"src": filter, "dest": ""})).collect();
+    }
     let mut config = stream_info(client, stream).await?["config"].clone();
-    config["sources"] = sources;
+    config["sources"] = json!([source]);
     let reply = client.request(format!("$JS.API.STREAM.UPDATE.{stream}"), config.to_string().into()).await?;
     let reply: Value = serde_json::from_slice(&reply.payload)?;
     ensure!(reply.get("error").is_none(), "failed to update stream {stream}: {reply}");
@@ -226,30 +255,25 @@ async fn wait_for_leaf(client: &Client) -> anyhow::Result<()> {
 fn rhios(
     a: &NatsServer,
     b: &NatsServer,
-    wan: Option<&Wan>,
-    topology: Topology,
-    publications: impl Iterator<Item = (&'static str, String)>,
+    setup: Setup<'_>,
+    streams: &[(&str, Vec<String>)],
 ) -> anyhow::Result<[Rhio; 2]> {
     let rhio = |name: &str, server: &NatsServer, site: usize| {
-        let mut builder = Rhio::builder(name).nats(server).allow_any_log();
-        if topology != Topology::Single {
+        let mut builder = daemons::place(Rhio::builder(name).nats(server), setup.binary, setup.site(site));
+        if setup.topology != Topology::Single {
             builder = builder.configure(|config| config.nats_lines.push_str("  state: { replicas: 3 }\n"));
         }
-        match wan {
-            Some(wan) => builder.at(wan.site(site)),
-            None => builder,
-        }
-        .try_build()
+        builder.try_build()
     };
-    let (mut of_a, mut of_b) = (rhio("a", a, 0)?, rhio("b", b, 1)?);
-    let (node, public_key, reader) = (of_a.as_node(), of_a.public_key(), of_b.public_key());
-    of_b.rewrite_config(|config| config.nodes.push(node));
-    for (stream, subject) in publications.map(|(stream, subject)| (stream.to_owned(), subject)) {
-        let (allow, public_key) = (Some(vec![reader.clone()]), public_key.clone());
-        let entry = Publish { subject: subject.clone(), stream: stream.clone(), allow };
-        of_a.rewrite_config(|config| config.publish.push(entry));
-        let entry = topology.subscription(Subscribe::new(subject, stream, public_key));
-        of_b.rewrite_config(|config| config.subscribe.push(entry));
+    let mut of_a = rhio("a", a, 0)?;
+    let mut of_b = rhio("b", b, 1)?;
+    of_b.config.nodes.push(of_a.as_node());
+    for (stream, filters) in streams {
+        for filter in filters {
+            let allow = Some(vec![of_b.public_key()]);
+            of_a.config.publish.push(Publish { subject: filter.clone(), stream: (*stream).to_owned(), allow });
+            of_b.config.subscribe.push(setup.topology.subscription(Subscribe::new(filter, *stream, of_a.public_key())));
+        }
     }
     Ok([of_a, of_b])
 }

@@ -17,7 +17,6 @@ use crate::load::{FILTER, Load, SIZE, Shape, wait_for};
 use crate::options::{Options, Side};
 use crate::pair::{Pair, STREAM};
 use crate::report::Report;
-use crate::throughput::finish;
 use crate::usage::{Meter, settle};
 
 const MIB: f64 = 1024.0 * 1024.0;
@@ -55,7 +54,7 @@ pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
         once(&mut pair, &link, &load, &mut arrivals, true, report).await?;
         held += 2;
     }
-    report.add("others", Side::Rhio, meter.read(&[]).others);
+    report.add("others", Side::Rhio, meter.read().others);
     note_peaks(&pair, report);
 
     // The nodes might know a path that bypasses the forwarder.
@@ -65,7 +64,7 @@ pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     if seen < WITNESSES * SIZE as u64 {
         report.note(format!("not everything went through the forwarder: {seen} bytes for {WITNESSES} messages"));
     }
-    finish(pair, report).await
+    pair.finish(report).await
 }
 
 /// Stops or kills B's rhio, and starts it again.

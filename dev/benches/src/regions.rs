@@ -134,7 +134,7 @@ async fn measure(mode: Mode, objects: &[Object]) -> anyhow::Result<Row> {
     let (meter, before, begun) = (Meter::start(&processes), egress(&wan), Instant::now());
     release(&running[0], "data")?;
     let seconds = try_join_all(running[1..].iter().map(|node| arrival(node, objects, begun))).await?;
-    let usage = meter.read(&[]);
+    let usage = meter.read();
     let cpu_seconds = usage.own + usage.processes.iter().map(|used| used.seconds).sum::<f64>();
     let cores = cpu_seconds / begun.elapsed().as_secs_f64();
     let spread = phase(&wan, before, SITES[1..].iter().copied().zip(seconds).collect());

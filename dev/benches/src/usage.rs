@@ -3,6 +3,8 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
+use testkit::wan::ROUTER_THREAD;
+
 /// The unit of processor time in `/proc` on every Linux that Rust supports.
 const TICKS_PER_SECOND: f64 = 100.0;
 
@@ -17,7 +19,10 @@ impl Threads {
         let mut sums = Self::default();
         for task in tasks {
             let Some((name, seconds)) = read_stat(&task.path().join("stat").to_string_lossy()) else { continue };
-            sums.add(&name, seconds);
+            // The scheduler counts nanoseconds. Ticks are too coarse for a short run.
+            let scheduled = fs::read_to_string(task.path().join("schedstat")).unwrap_or_default();
+            let nanoseconds = scheduled.split(' ').next().and_then(|field| field.parse::<f64>().ok());
+            sums.add(&name, nanoseconds.map_or(seconds, |nanoseconds| nanoseconds / 1e9));
         }
         sums
     }
@@ -60,6 +65,7 @@ pub struct Meter {
     at: Instant,
     machine: f64,
     own: f64,
+    own_threads: Threads,
     processes: Vec<(&'static str, u32, f64, Threads)>,
 }
 
@@ -70,6 +76,8 @@ pub struct Usage {
     pub processes: Vec<Used>,
     /// CPU seconds of this program, which publishes and watches.
     pub own: f64,
+    /// Of these, the CPU seconds of the emulated link.
+    pub link: f64,
     /// Processors that other programs kept busy, on average. This includes kernel threads that do the benchmark's IO.
     pub others: f64,
 }
@@ -81,24 +89,27 @@ impl Meter {
             at: Instant::now(),
             machine: machine(),
             own: seconds(std::process::id()),
+            own_threads: Threads::of(std::process::id()),
             processes: processes.iter().map(|(who, pid)| (*who, *pid, seconds(*pid), Threads::of(*pid))).collect(),
         }
     }
 
-    /// Returns the usage so far. `born` are processes started since, whose whole usage counts.
-    pub fn read(&self, born: &[(&'static str, u32)]) -> Usage {
-        let of = |who: &'static str, pid: u32, before: f64, threads: &Threads| Used {
-            who,
-            seconds: seconds(pid) - before,
-            threads: Threads::of(pid).since(threads),
-        };
-        let known = self.processes.iter().map(|(who, pid, before, threads)| of(who, *pid, *before, threads));
-        let none = Threads::default();
-        let processes: Vec<_> = known.chain(born.iter().map(|(who, pid)| of(who, *pid, 0.0, &none))).collect();
+    /// Returns the usage so far.
+    pub fn read(&self) -> Usage {
+        let mut processes = Vec::new();
+        for (who, pid, seconds_before, threads_before) in &self.processes {
+            let threads = Threads::of(*pid).since(threads_before);
+            // The sum is exact, but lacks threads that have exited. The total has them, to within two ticks.
+            let sum: f64 = threads.0.iter().map(|(_, seconds)| seconds).sum();
+            let total = seconds(*pid) - seconds_before;
+            processes.push(Used { who, seconds: sum.max(total - 2.0 / TICKS_PER_SECOND), threads });
+        }
         let own = seconds(std::process::id()) - self.own;
         let ours: f64 = own + processes.iter().map(|used| used.seconds).sum::<f64>();
         let others = (machine() - self.machine - ours).max(0.0) / self.at.elapsed().as_secs_f64();
-        Usage { processes, own, others }
+        let own_threads = Threads::of(std::process::id()).since(&self.own_threads);
+        let link = own_threads.0.iter().find(|(name, _)| name == ROUTER_THREAD).map_or(0.0, |(_, sum)| *sum);
+        Usage { processes, own, link, others }
     }
 }
 
@@ -128,7 +139,7 @@ fn machine() -> f64 {
 pub async fn noise() -> f64 {
     let meter = Meter::start(&[]);
     tokio::time::sleep(Duration::from_secs(1)).await;
-    meter.read(&[]).others
+    meter.read().others
 }
 
 /// Waits, up to `longest`, until the machine has been idle for a second.
@@ -150,10 +161,10 @@ mod tests {
     fn cpu_time_is_attributed_to_its_process() {
         let meter = Meter::start(&[("me", std::process::id())]);
         let end = Instant::now() + Duration::from_secs(20);
-        while meter.read(&[]).own <= 0.1 {
+        while meter.read().own <= 0.2 {
             assert!(Instant::now() < end, "nothing is counted");
         }
-        let usage = meter.read(&[]);
+        let usage = meter.read();
         assert!(usage.processes[0].seconds > 0.1 && !usage.processes[0].threads.0.is_empty(), "{usage:?}");
     }
 

@@ -9,7 +9,8 @@ use testkit::{LogEvent, NatsOptions, NatsServer, PublishBucket, Rhio, S3Section}
 
 use super::rclone::Rclone;
 use super::servers::{Place, Servers, hash_file};
-use super::{MIB, note_warnings, program, time_for};
+use super::{MIB, program, time_for};
+use crate::daemons;
 use crate::options::{Options, Side};
 use crate::report::Report;
 use crate::report::blobs::Who;
@@ -32,7 +33,7 @@ pub async fn run(
         let bucket = servers.bucket(Place::A).await;
         settle().await;
         quiet(options.wait()).await;
-        let took = rclone.upload(who, &path, (&servers.a, &bucket)).await?;
+        let took = rclone.upload(who == Who::Tuned, &path, (&servers.a, &bucket)).await?;
         servers.check_import(&bucket, "file", hash).await?;
         report.blobs.add("import", who, turn, rate(took.time.as_secs_f64()));
         report.blobs.add("import_peak", who, turn, took.peak as f64 / MIB);
@@ -81,9 +82,7 @@ pub async fn run(
     servers.check_import(&bucket, "file", hash).await?;
     report.blobs.add("import", Who::Rhio, turn, rate(took.as_secs_f64()));
     report.blobs.add("import_peak", Who::Rhio, turn, rhio.rss_peak_bytes() as f64 / MIB);
-    ensure!(rhio.terminate().await.code() == Some(0), "rhio ends badly");
-    let loud = rhio.logs().into_iter().filter(testkit::LogLine::is_loud);
-    note_warnings(report, loud.map(|line| line.raw).collect());
+    daemons::finish([&mut rhio], report).await?;
     servers.remove(Place::A, &bucket).await;
     Ok(())
 }

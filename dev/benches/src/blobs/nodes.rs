@@ -1,16 +1,19 @@
 //! Two rhios between the S3 servers.
 
 use std::collections::HashSet;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use async_nats::Subscriber;
 use futures_util::StreamExt as _;
 use serde_json::Value;
 use testkit::wan::Wan;
-use testkit::{LogEvent, LogLine, NatsOptions, NatsServer, PublishBucket, Rhio, S3Section, SubscribeBucket};
+use testkit::{LogEvent, NatsOptions, NatsServer, PublishBucket, Rhio, S3Section, SubscribeBucket};
 
 use super::store::Store;
+use crate::daemons;
+use crate::report::Report;
 
 /// The configuration's default. The benchmark waits only for the first listing.
 const POLL: &str = "5s";
@@ -44,24 +47,22 @@ impl<'a> Bucket<'a> {
 }
 
 impl Nodes {
-    /// Configures replication from A's bucket to B's.
-    pub async fn new(from: &Bucket<'_>, to: &Bucket<'_>) -> anyhow::Result<Self> {
-        Self::at(None, from, to).await
-    }
-
-    /// Like `new`, at the first two sites of an emulated internet.
-    pub async fn at(wan: Option<&Wan>, from: &Bucket<'_>, to: &Bucket<'_>) -> anyhow::Result<Self> {
+    /// Configures replication from A's bucket to B's, on loopback or at the first two sites of an emulated internet.
+    /// `binary` is a daemon to run instead of the one under test.
+    pub async fn new(
+        wan: Option<&Wan>,
+        binary: Option<&Path>,
+        from: &Bucket<'_>,
+        to: &Bucket<'_>,
+    ) -> anyhow::Result<Self> {
         let nats = async |name: &str, site: usize| {
             let options = NatsOptions::new().name(name);
             NatsServer::try_start(wan.map_or(options.clone(), |wan| options.at(wan.site(site)))).await
         };
         let (a, b) = tokio::try_join!(nats("a", 0), nats("b", 1))?;
         let rhio = |name: &str, site: usize, nats: &NatsServer, bucket: &Bucket<'_>| {
-            let builder = Rhio::builder(name).nats(nats).s3(bucket.section()).allow_any_log();
-            match wan {
-                Some(wan) => builder.at(wan.site(site)).try_build(),
-                None => builder.try_build(),
-            }
+            let builder = Rhio::builder(name).nats(nats).s3(bucket.section());
+            daemons::place(builder, binary, wan.map(|wan| wan.site(site))).try_build()
         };
         let (mut of_a, mut of_b) = (rhio("a", 0, &a, from)?, rhio("b", 1, &b, to)?);
         let entry = PublishBucket { bucket: from.name.into(), allow: Some(vec![of_b.public_key()]) };
@@ -83,9 +84,21 @@ impl Nodes {
         Ok(Self { of_a, of_b, a, b, arrivals })
     }
 
-    /// Starts A's rhio, and waits until its catalog lists every object.
+    /// Starts and connects the daemons without replicating.
+    pub async fn connect(&mut self) -> anyhow::Result<()> {
+        let clients = [self.a.client().await, self.b.client().await];
+        daemons::connect(&mut self.of_a, &mut self.of_b, clients.each_ref()).await
+    }
+
+    /// Starts replication after [`connect`](Self::connect).
+    pub async fn link(&mut self) -> anyhow::Result<()> {
+        daemons::activate(&mut self.of_a).await?;
+        daemons::activate(&mut self.of_b).await
+    }
+
+    /// Publishes A's bucket, and waits until its catalog lists every object.
     pub async fn prepare(&mut self) -> anyhow::Result<()> {
-        self.of_a.try_start().await?;
+        daemons::activate(&mut self.of_a).await?;
         self.of_a
             .wait_for_event(LogEvent::code("catalog_complete").or_released("the catalog is complete"), KNOWN_WITHIN)
             .await;
@@ -118,31 +131,14 @@ impl Nodes {
         Ok(Instant::now())
     }
 
-    /// The processes of rhio that run.
-    pub fn helpers(&mut self) -> Vec<(&'static str, u32)> {
-        let both = [("rhio A", &mut self.of_a), ("rhio B", &mut self.of_b)];
-        both.into_iter().filter_map(|(who, rhio)| rhio.is_running().then(|| (who, rhio.process_id()))).collect()
+    /// The processes of the NATS servers and of the daemons, which must run.
+    pub fn processes(&self) -> Vec<(&'static str, u32)> {
+        let rhios = daemons::NAMES.into_iter().zip([self.of_a.process_id(), self.of_b.process_id()]);
+        [("nats A", self.a.process_id()), ("nats B", self.b.process_id())].into_iter().chain(rhios).collect()
     }
 
-    /// The NATS servers' processes.
-    pub fn servers(&self) -> [(&'static str, u32); 2] {
-        [("nats A", self.a.process_id()), ("nats B", self.b.process_id())]
-    }
-
-    /// Stops everything gracefully. Returns rhio's warnings and errors.
-    pub async fn finish(mut self) -> anyhow::Result<Vec<String>> {
-        let mut codes = Vec::new();
-        let mut warnings = Vec::new();
-        for rhio in [&mut self.of_b, &mut self.of_a] {
-            if rhio.is_running() {
-                codes.push(rhio.terminate().await.code());
-            }
-            let loud = rhio.logs().into_iter().filter(LogLine::is_loud);
-            warnings.extend(loud.map(|line| format!("rhio {}: {}", rhio.name(), line.raw)));
-        }
-        self.a.stop().await;
-        self.b.stop().await;
-        ensure!(codes.iter().all(|code| *code == Some(0)), "a rhio ended with status {codes:?}");
-        Ok(warnings)
+    /// Stops the daemons gracefully, and notes their warnings and errors. The servers are killed.
+    pub async fn finish(mut self, report: &mut Report) -> anyhow::Result<()> {
+        daemons::finish([&mut self.of_b, &mut self.of_a], report).await
     }
 }

@@ -12,7 +12,7 @@ use testkit::LogEvent;
 use super::nodes::{Bucket, Nodes};
 use super::proxy::Proxy;
 use super::servers::{Place, Servers, Source};
-use super::{MIB, note_warnings, time_for};
+use super::{MIB, time_for};
 use crate::report::Report;
 use crate::report::blobs::Who;
 use crate::usage::settle;
@@ -27,7 +27,7 @@ pub async fn run(servers: &mut Servers, source: &Source, turn: usize, report: &m
     let (at_a, at_b) = (Proxy::to(&servers.a.endpoint()).await?, Proxy::to(&servers.b.endpoint()).await?);
     let from = Bucket { endpoint: Some(at_a.endpoint()), ..Bucket::new(&servers.a, &source.bucket) };
     let to = Bucket { endpoint: Some(at_b.endpoint()), ..Bucket::new(&servers.b, &bucket) };
-    let mut nodes = Nodes::new(&from, &to).await?;
+    let mut nodes = Nodes::new(None, None, &from, &to).await?;
     nodes.prepare().await?;
     settle().await;
     let read_before = at_a.sent_by_server();
@@ -62,7 +62,7 @@ pub async fn run(servers: &mut Servers, source: &Source, turn: usize, report: &m
     ] {
         report.blobs.add(key, Who::Rhio, turn, value);
     }
-    note_warnings(report, nodes.finish().await?);
+    nodes.finish(report).await?;
     servers.remove(Place::B, &bucket).await;
     Ok(())
 }

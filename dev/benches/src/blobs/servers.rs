@@ -14,6 +14,7 @@ use rhio_blobs::hashing::Hasher;
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use tempfile::TempDir;
+use testkit::wan::Wan;
 use testkit::{S3_ACCESS_KEY, S3_SECRET_KEY};
 
 use super::store::Store;
@@ -21,10 +22,6 @@ use crate::options::Make;
 
 /// Bytes of a small object.
 pub const SMALL: usize = 10 << 10;
-/// Bytes of a photo-sized object.
-pub const PHOTO: usize = 1 << 20;
-/// Bytes of a multipart object.
-pub const MEDIUM: usize = 20 << 20;
 /// Concurrency of uploads and checks.
 const AT_ONCE: usize = 8;
 const PIECE: usize = 4 << 20;
@@ -43,8 +40,6 @@ pub struct Servers {
 pub struct Source {
     /// The prefix of its metric keys.
     pub key: &'static str,
-    /// Whether its rate is in bytes rather than objects.
-    pub in_bytes: bool,
     pub bucket: String,
     pub bytes: u64,
     hashes: Arc<HashMap<String, BlobHash>>,
@@ -59,7 +54,13 @@ impl Source {
 
 impl Servers {
     pub async fn start(make: Make) -> anyhow::Result<Self> {
-        let (a, b) = tokio::try_join!(Store::start(make), Store::start(make))?;
+        Self::start_at(make, None).await
+    }
+
+    /// Starts them on loopback, or at the first two sites of an emulated internet.
+    pub async fn start_at(make: Make, wan: Option<&Wan>) -> anyhow::Result<Self> {
+        let start = |site| Store::start(make, wan.map(|wan| wan.site(site)));
+        let (a, b) = tokio::try_join!(start(0), start(1))?;
         let folder = TempDir::with_prefix("rhio-bench-").context("cannot create a temporary folder")?;
         Ok(Self { a, b, folder, used: 0 })
     }
@@ -89,7 +90,7 @@ impl Servers {
         bucket.put_file("object", &path).await;
         std::fs::remove_file(path)?;
         let hashes = Arc::new([("object".to_owned(), hash)].into());
-        Ok(Source { key, in_bytes: true, bucket: bucket.name().to_owned(), bytes, hashes })
+        Ok(Source { key, bucket: bucket.name().to_owned(), bytes, hashes })
     }
 
     /// Puts many objects into a bucket of A's.
@@ -120,14 +121,17 @@ impl Servers {
         };
         let hashes: HashMap<_, _> = stream::iter(0..count).map(put).buffer_unordered(AT_ONCE).try_collect().await?;
         let bytes = count * size as u64;
-        Ok(Source { key, in_bytes: size > SMALL, bucket: bucket.name().to_owned(), bytes, hashes: Arc::new(hashes) })
+        Ok(Source { key, bucket: bucket.name().to_owned(), bytes, hashes: Arc::new(hashes) })
     }
 
-    /// A new bucket.
+    /// A new, empty bucket.
     pub async fn bucket(&mut self, server: Place) -> String {
         self.used += 1;
         let name = format!("bench-{}", self.used);
-        self.at(server).create_bucket(&name).await;
+        let bucket = self.at(server).create_bucket(&name).await;
+        // The first write to a SeaweedFS bucket allocates its volumes, which at times takes most of a second.
+        bucket.put("warm-up", "x").await;
+        bucket.delete("warm-up").await;
         name
     }
 

@@ -1,5 +1,8 @@
 //! A SeaweedFS or MinIO server.
 
+use std::path::PathBuf;
+
+use testkit::wan::Site;
 use testkit::{Bucket, ObjectServer, WeedServer};
 
 use crate::options::Make;
@@ -11,10 +14,16 @@ pub enum Store {
 }
 
 impl Store {
-    pub async fn start(make: Make) -> anyhow::Result<Self> {
-        Ok(match make {
-            Make::Seaweedfs => Self::Seaweed(Box::new(WeedServer::try_start_with_tls().await?)),
-            Make::Minio => Self::Minio(Box::new(ObjectServer::minio().await)),
+    /// Starts a server on loopback or at a site. MinIO stays outside the site, behind a forwarded port.
+    pub async fn start(make: Make, site: Option<&Site>) -> anyhow::Result<Self> {
+        Ok(match (make, site) {
+            (Make::Seaweedfs, None) => Self::Seaweed(Box::new(WeedServer::try_start_with_tls().await?)),
+            (Make::Seaweedfs, Some(site)) => Self::Seaweed(Box::new(WeedServer::try_start_at(site).await?)),
+            (Make::Minio, _) => {
+                let server = ObjectServer::minio().await;
+                site.map_or(Ok(()), |site| site.open_window(server.port()))?;
+                Self::Minio(Box::new(server))
+            }
         })
     }
 
@@ -26,10 +35,10 @@ impl Store {
         }
     }
 
-    /// A second endpoint with TLS. MinIO serves only one scheme at a time.
-    pub fn tls_endpoint(&self) -> Option<String> {
+    /// A second endpoint with TLS, and the file of its CA. MinIO serves only one scheme at a time.
+    pub fn tls_endpoint(&self) -> Option<(String, PathBuf)> {
         match self {
-            Self::Seaweed(server) => server.tls_endpoint(),
+            Self::Seaweed(server) => server.tls_endpoint().zip(server.ca_file()),
             Self::Minio(_) => None,
         }
     }

@@ -87,7 +87,7 @@ async fn measure(options: &Options, count: usize, together: bool, report: &mut R
     let clients = futures_util::future::join_all(readers.iter().map(Cluster::client)).await;
     let arrivals = try_join_all(clients.iter().map(|client| wait_for(client, STREAM, messages, messages)));
     let (arrivals, ()) = tokio::try_join!(arrivals, load.publish(messages))?;
-    let last = arrivals.iter().map(|arrival| arrival.last).max().context("a reader")?;
+    let last = arrivals.into_iter().max().context("a reader")?;
     let sent_messages = sent(author).await? - before;
     let seconds = (last - begun).as_secs_f64();
     report.fan_out.push(Row { sent: sent_messages, seconds, ..row("messages", messages * SIZE as u64) });

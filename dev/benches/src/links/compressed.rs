@@ -3,7 +3,7 @@
 use testkit::sensors::{Format, readings};
 
 use super::objects::transfer;
-use crate::blobs::{MISSING, Place, Rclone, Servers};
+use crate::blobs::{Place, Rclone, Servers};
 use crate::load::Payload;
 use crate::options::{Options, Part, Side};
 use crate::report::links::Point;
@@ -22,10 +22,7 @@ pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String
 }
 
 async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    let rclone = Rclone::find();
-    if rclone.is_none() {
-        report.note(MISSING.to_owned());
-    }
+    let rclone = Rclone::find(options, report).await;
     let mut servers = Servers::start(options.server).await?;
     let count = if options.quick { 2 } else { OBJECTS };
     let link = Point { rate: options.rate.first().copied().unwrap_or(LINK.rate), ..LINK };
@@ -37,7 +34,7 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
             let (mut rhio_seconds, mut rclone_seconds) = (f64::NAN, f64::NAN);
             for side in options.sides(turn) {
                 let bucket = servers.bucket(Place::B).await;
-                let result = transfer(link, side, &servers, &source, &bucket, rclone.as_ref()).await;
+                let result = transfer(link, side, &servers, &source, &bucket, rclone.as_ref(), report).await;
                 servers.remove(Place::B, &bucket).await;
                 let Some((time, wire_bytes)) = result? else { continue };
                 let (seconds, share) = (time.as_secs_f64(), wire_bytes as f64 / source.bytes as f64);

@@ -10,8 +10,8 @@ use anyhow::ensure;
 use testkit::wan::{Line, Wan};
 
 use super::objects::window;
-use crate::blobs::{Bucket, MISSING, Nodes, Place, Rclone, Servers};
-use crate::options::{Options, Part, Side};
+use crate::blobs::{Bucket, Nodes, Place, Rclone, Servers};
+use crate::options::{Options, Part};
 use crate::report::{Report, Target};
 
 const KEY: &str = "object";
@@ -46,7 +46,7 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
 
     wan.set_all(Line::new(0, 10_000_000_000));
     let buckets = (Bucket::new(&servers.a, &source), Bucket::new(&servers.b, &destination));
-    let mut nodes = Nodes::at(Some(&wan), &buckets.0, &buckets.1).await?;
+    let mut nodes = Nodes::new(Some(&wan), None, &buckets.0, &buckets.1).await?;
     nodes.start().await?;
     nodes.arrived(1, TIMEOUT).await?;
     wan.set_all(Line::new(25, 100_000_000));
@@ -60,7 +60,7 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let arrived = nodes.arrived(1, TIMEOUT).await?;
     let rhio = Cost { seconds: (arrived - changed).as_secs_f64(), bytes: carried() - before };
     let peak = nodes.of_b.rss_peak_bytes() >> 20;
-    nodes.finish().await?;
+    nodes.finish(report).await?;
     std::fs::remove_file(path)?;
     let hash = servers.hash_of(Place::A, &source, KEY).await?;
     ensure!(servers.hash_of(Place::B, &destination, KEY).await? == hash, "rhio stored other content");
@@ -71,12 +71,7 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     eprintln!("{outcome}");
     report.note(outcome);
 
-    let Some(rclone) = Rclone::find().filter(|_| options.wants_side(Side::Source)) else {
-        if options.wants_side(Side::Source) {
-            report.note(MISSING.to_owned());
-        }
-        return Ok(());
-    };
+    let Some(rclone) = Rclone::find(options, report).await else { return Ok(()) };
     // rclone copies a changed object whole, so its bucket needs no earlier version.
     let (destination, before) = (servers.bucket(Place::B).await, carried());
     let endpoints = [format!("http://{}:{from}", wan.site(0).address()), format!("http://127.0.0.1:{to}")];

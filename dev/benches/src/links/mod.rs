@@ -21,7 +21,6 @@ use crate::pair::{FEW, Pair, STREAM};
 use crate::report::Report;
 use crate::report::links::Point;
 use crate::stats::quantile;
-use crate::throughput::{finish, link};
 use crate::usage::{Meter, settle};
 
 /// The backlog for a link of 100 Mbit/s: 1.2 s at line rate. NATS takes several times that.
@@ -95,18 +94,19 @@ async fn messages(options: &Options, report: &mut Report, failed: &mut Vec<Strin
 async fn measure(point: Point, side: Side, report: &mut Report) -> anyhow::Result<()> {
     let (wan, count) = (Wan::try_new(2)?, count(&point));
     wan.set_all(line(&point));
-    let mut pair = Pair::at(side, Some(&wan), 1).await?;
+    let mut pair = Pair::at(side, &wan).await?;
     let load = Load::of(pair.client_a.clone(), Shape::default(), point.payload, count);
     load.publish(count).await?;
+    pair.connect().await?;
     settle().await;
-    let meter = Meter::start(&pair.servers());
-    let (begun, before) = (Instant::now(), wan.carried(0, 1));
-    let arrival = link(&mut pair, count).await?;
-    let usage = meter.read(&pair.helpers());
+    let meter = Meter::start(&pair.processes());
+    let before = wan.carried(0, 1);
+    let seconds = pair.catch_up(count).await?.as_secs_f64();
+    let usage = meter.read();
     let megabits = (count * SIZE as u64) as f64 * 8.0 / 1e6;
-    report.links.add("catch_up", point, side, megabits / (arrival.last - begun).as_secs_f64());
+    report.links.add("catch_up", point, side, megabits / seconds);
     let carried = (wan.carried(0, 1).bytes - before.bytes) as f64 * 8.0 / 1e6;
-    report.links.add("used", point, side, carried / (arrival.last - begun).as_secs_f64() / point.rate as f64);
+    report.links.add("used", point, side, carried / seconds / point.rate as f64);
     report.links.add("others", point, side, usage.others);
 
     // The same volume again, while measuring the latency of a second, light stream.
@@ -116,9 +116,9 @@ async fn measure(point: Point, side: Side, report: &mut Report) -> anyhow::Resul
         wait_for(&pair.client_b, STREAM, count, count).await
     };
     let live = latency::measure(&pair.client_a, "few.x", &pair.client_b, FEW.0, LIVE);
-    let (arrival, live) = tokio::try_join!(bulk, live)?;
-    report.links.add("live", point, side, megabits / (arrival.last - first).as_secs_f64());
+    let (arrived, live) = tokio::try_join!(bulk, live)?;
+    report.links.add("live", point, side, megabits / (arrived - first).as_secs_f64());
     report.links.add("p50", point, side, quantile(&live, 0.5));
     report.links.add("p99", point, side, quantile(&live, 0.99));
-    finish(pair, report).await
+    pair.finish(report).await
 }

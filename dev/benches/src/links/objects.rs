@@ -29,10 +29,7 @@ pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String
 }
 
 async fn all(options: &Options, report: &mut Report, failed: &mut Vec<String>) -> anyhow::Result<()> {
-    let rclone = Rclone::find();
-    if rclone.is_none() {
-        report.note(crate::blobs::MISSING.to_owned());
-    }
+    let rclone = Rclone::find(options, report).await;
     let mut servers = Servers::start(options.server).await?;
     let (large, small) = if options.quick { (LARGE / 16, SMALL / 10) } else { (LARGE, SMALL) };
     let sources = [servers.one("large", large).await?, servers.many("small", small, crate::blobs::SMALL).await?];
@@ -47,7 +44,7 @@ async fn all(options: &Options, report: &mut Report, failed: &mut Vec<String>) -
                     let what = format!("turn {}, {point:?}, {}, {who}", turn + 1, source.key);
                     eprintln!("{what}");
                     let bucket = servers.bucket(Place::B).await;
-                    let result = transfer(*point, side, &servers, source, &bucket, rclone.as_ref()).await;
+                    let result = transfer(*point, side, &servers, source, &bucket, rclone.as_ref(), report).await;
                     if let Ok(Some((took, _))) = result {
                         report.links.add(
                             source.key,
@@ -82,6 +79,7 @@ pub(super) async fn transfer(
     source: &Source,
     bucket: &str,
     rclone: Option<&Rclone>,
+    report: &mut Report,
 ) -> anyhow::Result<Option<(Duration, u64)>> {
     let wan = Wan::try_new(2)?;
     wan.set_all(line(&point));
@@ -90,12 +88,13 @@ pub(super) async fn transfer(
     let took = match (side, rclone) {
         (Side::Rhio, _) => {
             let buckets = (Bucket::new(&servers.a, &source.bucket), Bucket::new(&servers.b, bucket));
-            let mut nodes = Nodes::at(Some(&wan), &buckets.0, &buckets.1).await?;
+            let mut nodes = Nodes::new(Some(&wan), None, &buckets.0, &buckets.1).await?;
+            nodes.connect().await?;
             let begun = Instant::now();
-            nodes.start().await?;
+            nodes.link().await?;
             let within = Duration::from_secs(60 + source.bytes / SLOWEST);
             let arrived = nodes.arrived(source.len(), within).await?;
-            nodes.finish().await?;
+            nodes.finish(report).await?;
             arrived - begun
         }
         (Side::Source, Some(rclone)) => {

@@ -12,7 +12,6 @@ use crate::load::wait_for;
 use crate::options::{Options, Part, Side};
 use crate::pair::{FEW, Pair, STREAM};
 use crate::report::{Report, Target};
-use crate::throughput::{finish, link};
 
 const BACKLOG: u64 = 100_000;
 const METERS: usize = 200;
@@ -44,7 +43,7 @@ pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String
         let result = async {
             let (samples, pair, _wan) = result?;
             samples.into_iter().for_each(|(key, value)| report.add(key, side, value));
-            finish(pair, report).await
+            pair.finish(report).await
         };
         crate::keep(failed, &format!("wire bytes, {}", side.name()), result.await);
     }
@@ -60,13 +59,13 @@ pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String
 async fn measure(side: Side, quick: bool) -> anyhow::Result<(Samples, Pair, Wan)> {
     let wan = Wan::try_new(2)?;
     wan.set_all(Line::new(25, 100_000_000));
-    let mut pair = Pair::at(side, Some(&wan), 1).await?;
+    let mut pair = Pair::at(side, &wan).await?;
     let mut meters = Meters::new(pair.client_a.clone());
     for number in 1..=BACKLOG {
         meters.publish(number.is_multiple_of(CHUNK)).await?;
     }
     let counter = Counter::start(&wan);
-    link(&mut pair, BACKLOG).await?;
+    pair.catch_up(BACKLOG).await?;
     let mut samples = vec![("wire_backlog", counter.read().0 / BACKLOG as f64)];
     if side == Side::Source {
         // The heartbeats of a second source would count against NATS.

@@ -22,6 +22,7 @@ mod ratios;
 pub mod regions;
 pub mod scale;
 pub mod sites;
+pub mod workloads;
 
 use blobs::BlobReport;
 use links::LinkReport;
@@ -46,19 +47,7 @@ const fn metric(key: &'static str, what: &'static str, unit: &'static str, digit
 }
 
 /// All metrics, in table order.
-const METRICS: [Metric; 63] = [
-    metric("catch_up", "catch-up, nothing sealed before", "msg/s", 0, true),
-    metric("catch_up_flow", "  from first to last arrival", "msg/s", 0, true),
-    metric("catch_up_sealed", "catch-up, A has sealed it", "msg/s", 0, true),
-    metric("catch_up_sealed_flow", "  from first to last arrival", "msg/s", 0, true),
-    metric("live", "live, until the last is in B", "msg/s", 0, true),
-    metric("live_published", "  published meanwhile in A", "msg/s", 0, true),
-    metric("live_behind", "  missing in B when A has all", "msg", 0, false),
-    metric("write_default", "backlog into three replicas, default", "msg/s", 0, false),
-    metric("write_allow_batched", "  allow_batched", "msg/s", 0, false),
-    metric("write_exclusive", "  exclusive", "msg/s", 0, false),
-    metric("write_deduplicate", "  deduplicate", "msg/s", 0, false),
-    metric("write_strict_order", "  strict_order", "msg/s", 0, false),
+const METRICS: [Metric; 36] = [
     metric("plain_p50", "plain publish in B, p50", "ms", 3, false),
     metric("plain_p90", "  p90", "ms", 3, false),
     metric("plain_p99", "  p99", "ms", 3, false),
@@ -81,25 +70,10 @@ const METRICS: [Metric; 63] = [
     metric("idle_300_cpu", "  300 idle streams", "% of a core", 2, false),
     metric("idle_30_connections", "NATS connections of both sites, 30 idle streams", "", 0, false),
     metric("idle_300_connections", "  300 idle streams", "", 0, false),
-    metric("peak_a", "memory, peak of catch-up and live, rhio A", "MiB", 1, false),
-    metric("peak_b", "  rhio B", "MiB", 1, false),
-    metric("after_a", "memory, 3 s after that, rhio A", "MiB", 1, false),
-    metric("after_b", "  rhio B", "MiB", 1, false),
     metric("common_peak_a", "memory, peak with everything in common, rhio A", "MiB", 1, false),
     metric("common_peak_b", "  rhio B", "MiB", 1, false),
-    metric("state_full_a", "state per message at full load, A", "bytes", 1, false),
-    metric("state_full_b", "  B", "bytes", 1, false),
     metric("state_single_a", "state per message, one by one, A", "bytes", 1, false),
     metric("state_single_b", "  B", "bytes", 1, false),
-    metric("catch_up_cpu_nats_a", "CPU per million messages, catch-up, nats A", "s", 2, false),
-    metric("catch_up_cpu_nats_b", "  nats B", "s", 2, false),
-    metric("catch_up_cpu_rhio_a", "  rhio A", "s", 2, false),
-    metric("catch_up_cpu_rhio_b", "  rhio B", "s", 2, false),
-    metric("live_cpu_nats_a", "CPU per million messages, live, nats A", "s", 2, false),
-    metric("live_cpu_nats_b", "  nats B", "s", 2, false),
-    metric("live_cpu_rhio_a", "  rhio A", "s", 2, false),
-    metric("live_cpu_rhio_b", "  rhio B", "s", 2, false),
-    metric("live_cpu_publisher", "  the publisher", "s", 2, false),
     metric("sign", "an app's own signature: made, one core", "msg/s", 0, false),
     metric("verify", "  verified, one core", "msg/s", 0, false),
     metric("publish_signed", "published plain, and signed 256 at once", "msg/s", 0, true),
@@ -127,11 +101,11 @@ pub struct Report {
     /// The current round. Ratios compare samples of one round.
     pub turn: usize,
     notes: Vec<String>,
-    /// CPU seconds per thread, by phase and process.
-    threads: Vec<Value>,
     /// Every datagram of each reconnect.
     datagrams: Vec<Value>,
-    /// The results for buckets.
+    /// The throughput of each workload.
+    pub workloads: Vec<workloads::Row>,
+    /// The results for imports and resumed transfers.
     pub blobs: BlobReport,
     /// The results for collections.
     pub collections: collections::CollectionReport,
@@ -176,12 +150,6 @@ impl Report {
         }
     }
 
-    /// Adds how a process's threads shared its work.
-    pub fn threads(&mut self, phase: &str, who: &str, threads: &[(String, f64)]) {
-        let threads: serde_json::Map<_, _> = threads.iter().map(|(name, sum)| (name.clone(), json!(sum))).collect();
-        self.threads.push(json!({"phase": phase, "process": who, "seconds": threads}));
-    }
-
     /// Adds the datagrams of a reconnect: milliseconds since the first, whether to A, and bytes.
     pub fn datagrams(&mut self, crash: bool, datagrams: impl Iterator<Item = (Duration, bool, usize)>) {
         let one = |(at, to_a, bytes): (Duration, bool, usize)| json!([at.as_secs_f64() * 1e3, to_a, bytes]);
@@ -203,12 +171,12 @@ impl Report {
         let of_many = of_many && self.regions.is_empty() && self.sites.is_empty();
         let of_links =
             self.links.is_empty() && self.congestion.is_empty() && self.on_demand.is_empty() && self.targets.is_empty();
-        let of_links = of_links && self.gateway.is_empty();
+        let of_links = of_links && self.gateway.is_empty() && self.workloads.is_empty();
         self.samples.is_empty() && self.blobs.is_empty() && self.collections.is_empty() && of_links && of_many
     }
 
     /// rhio's result divided by NATS's, per round.
-    pub fn ratios(&self, key: &str) -> Vec<f64> {
+    fn ratios(&self, key: &str) -> Vec<f64> {
         let twin = |rhio: &Sample| self.of(key, Side::Source).find(|source| source.turn == rhio.turn);
         self.of(key, Side::Rhio).filter_map(|rhio| Some(rhio.value / twin(rhio)?.value)).collect()
     }
@@ -217,6 +185,10 @@ impl Report {
     pub fn table(&self) -> String {
         let mut out = String::new();
         let mut line = |text: String| writeln!(out, "{}", text.trim_end()).expect("writing to a string");
+        if !self.workloads.is_empty() {
+            line(workloads::tables(&self.workloads));
+            line(String::new());
+        }
         if !self.samples.is_empty() {
             line(format!("{:<49}{:<7}{:<30}{:<30}{}", "", "", "NATS source", "rhio", "rhio / NATS source"));
         }
@@ -316,6 +288,7 @@ impl Report {
             "object_bytes": options.object_size(),
             "objects": options.objects(),
             "quick": options.quick,
+            "workloads": workloads::json(&self.workloads),
             "metrics": metrics,
             "blobs": self.blobs.json(),
             "congestion": self.congestion.json(),
@@ -329,7 +302,6 @@ impl Report {
             "regions": regions::json(&self.regions),
             "sites": self.sites.json(),
             "ratios": self.targets.json(),
-            "threads": self.threads,
             "datagrams": self.datagrams,
             "notes": self.notes,
         })
@@ -402,9 +374,9 @@ mod tests {
         // A sample whose counterpart failed yields no ratio.
         for (turn, side, value) in samples.into_iter().chain([(2, Side::Rhio, 99.0)]) {
             report.turn = turn;
-            report.add("live", side, value);
+            report.add("wire_backlog", side, value);
         }
-        assert_eq!(report.ratios("live"), [2.0, 3.0]);
+        assert_eq!(report.ratios("wire_backlog"), [2.0, 3.0]);
         assert!(report.table().contains("2.50 (2.00 .. 3.00)"), "{}", report.table());
     }
 }
