@@ -130,12 +130,12 @@ demo: servers ## Two clusters on this machine, replicating until Ctrl-C (ONCE=1:
 	@$(CARGO) build --bin rhio --bin rhio-client --bin demo
 	@$(CARGO) run --quiet --bin demo -- $(if $(filter 1 yes true,$(ONCE)),--once)
 
-# RHIO_BIN=… measures that daemon instead of building one.
+# RHIO_BIN=… measures that daemon instead of building one. PROFILE=profiling builds with that Cargo profile.
 .PHONY: bench
 bench: servers ## Measures speed beside NATS's own replication and rclone (ARGS=--quick, ARGS=--help)
 	@scripts/servers rclone minio
-	@$(CARGO) build --release $(if $(RHIO_BIN),,--bin rhio) --bin bench
-	@PATH="$$PATH:$(CURDIR)/.servers/bin" $(CARGO) run --quiet --release --bin bench -- $(ARGS)
+	@$(CARGO) build --profile $(or $(PROFILE),release) $(if $(RHIO_BIN),,--bin rhio) --bin bench
+	@PATH="$$PATH:$(CURDIR)/.servers/bin" $(CARGO) run --quiet --profile $(or $(PROFILE),release) --bin bench -- $(ARGS)
 
 .PHONY: bench-failover
 bench-failover: ## Measures failover times on real pods (ARGS='--runs 5', ARGS=--help)
