@@ -67,7 +67,7 @@ impl Entry {
     }
 }
 
-pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+pub(super) fn plan(plan: &mut Plan, env: &Environment) {
     let config = &env.config;
     let published = config.publish.s3_buckets.iter().map(|entry| Entry {
         used: Use::Publish,
@@ -99,20 +99,22 @@ pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
         let item = Item::named(check, "bucket", &entry.bucket);
         match (&config.s3, &server) {
             (Some(S3 { endpoint: S3Endpoint::Folder(root), .. }), _) => {
+                let root = root.clone();
                 let bucket = entry.bucket.clone();
-                let checking = tokio::task::spawn_blocking(move || folder(root, &bucket, used, &about));
-                plan.add(item, async move {
+                let checking = tokio::task::spawn_blocking(move || folder(&root, &bucket, used, &about));
+                plan.add(item, move |env| async move {
                     let bug =
                         |error: JoinError| CheckResult::fail(error.to_string(), "this is a bug; please report it");
                     let unlimited = BucketCapabilities { max_put: u64::MAX, max_copy: u64::MAX, ..Default::default() };
-                    with_writes(checking.await.unwrap_or_else(bug), env, &entry, unlimited).await
+                    with_writes(checking.await.unwrap_or_else(bug), &env, &entry, unlimited).await
                 });
             }
             (Some(s3), Some(Ok(server))) => {
                 let server = server.clone();
-                plan.add(item, async move {
-                    let result = on_server(&server, s3, &entry).await;
-                    with_writes(result, env, &entry, BucketCapabilities::default()).await
+                let s3 = s3.clone();
+                plan.add(item, move |env| async move {
+                    let result = on_server(&server, &s3, &entry).await;
+                    with_writes(result, &env, &entry, BucketCapabilities::default()).await
                 });
             }
             (Some(_), Some(Err(reason))) => {
@@ -134,7 +136,7 @@ pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
         plan.known(Item::named("s3_storage_class", "s3.storage_class", class), result);
     }
     if let Some(subject) = config.s3.as_ref().and_then(|s3| s3.events.clone()) {
-        plan.add(Item::named("s3_events", "s3.events", subject.as_str()), async move {
+        plan.add(Item::named("s3_events", "s3.events", subject.as_str()), |env| async move {
             if env.nats().await.is_err() {
                 return CheckResult::skipped(NO_NATS);
             }

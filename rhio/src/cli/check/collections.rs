@@ -15,9 +15,9 @@ use crate::cli::render::collections::hidden_entities;
 use crate::cli::render::numbers::counted;
 use crate::status::collection_status;
 
-pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+pub(super) fn plan(plan: &mut Plan, env: &Environment) {
     for entry in env.config.all_collections() {
-        plan.add(item(&entry), async move { check(env, &entry.name).await });
+        plan.add(item(&entry), |env| async move { check(&env, &entry.name).await });
     }
 }
 

@@ -10,9 +10,9 @@ use super::{CheckResult, Item, Plan};
 use crate::status::collection_status::is_delta_stream;
 
 /// With `ha.enabled`: the role of the running instance, and which one leads.
-pub(super) fn plan_role(plan: &mut Plan, env: &'static Environment) {
+pub(super) fn plan_role(plan: &mut Plan, env: &Environment) {
     if env.config.ha_enabled {
-        plan.add(Item::single("ha", "role", ""), role(env));
+        plan.add(Item::single("ha", "role", ""), |env| async move { role(&env).await });
     }
 }
 

@@ -86,13 +86,13 @@ fn key(env: &Environment) -> CheckResult {
     }
 }
 
-pub(super) fn plan_folders(plan: &mut Plan, env: &'static Environment) {
-    let path = &env.config.blobs_dir;
+pub(super) fn plan_folders(plan: &mut Plan, env: &Environment) {
+    let path = env.config.blobs_dir.clone();
     let item = Item::single("blobs_dir", "blobs_dir", path.display().to_string());
-    plan.add(item, blocking(move || working_folder(path)));
-    for dir in &env.config.import.dirs {
+    plan.add(item, |_| blocking(move || working_folder(&path)));
+    for dir in env.config.import.dirs.clone() {
         let item = Item::named("import_dir", "import folder", &dir.display().to_string());
-        plan.add(item, blocking(move || import_folder(dir)));
+        plan.add(item, |_| blocking(move || import_folder(&dir)));
     }
 }
 

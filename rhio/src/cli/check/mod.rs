@@ -21,11 +21,12 @@ mod standby_streams;
 mod streams;
 
 use std::io::{self, Write};
-use std::pin::Pin;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_config::{ConfigError, Loaded, Problem};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::cli::output;
@@ -38,20 +39,24 @@ use finding::{CheckResult, Finding, Item, Outcome};
 /// The timeout for all probes together.
 const TIMEOUT: Duration = Duration::from_secs(18);
 
-type Probe = Pin<Box<dyn Future<Output = CheckResult> + Send>>;
+/// Starts one check in a task of its own.
+type Probe = Box<dyn FnOnce(Arc<Environment>) -> JoinHandle<CheckResult> + Send>;
 
 /// The checks to run, in the order in which they are printed.
 #[derive(Default)]
 struct Plan(Vec<(Item, Probe)>);
 
 impl Plan {
-    fn add(&mut self, item: Item, probe: impl Future<Output = CheckResult> + Send + 'static) {
-        self.0.push((item, Box::pin(probe)));
+    fn add<F>(&mut self, item: Item, probe: impl FnOnce(Arc<Environment>) -> F + Send + 'static)
+    where
+        F: Future<Output = CheckResult> + Send + 'static,
+    {
+        self.0.push((item, Box::new(move |env| tokio::spawn(probe(env)))));
     }
 
     /// Adds a result that needs no probe.
     fn known(&mut self, item: Item, result: CheckResult) {
-        self.add(item, std::future::ready(result));
+        self.add(item, |_| std::future::ready(result));
     }
 }
 
@@ -59,8 +64,7 @@ impl Plan {
 pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     let deadline = Instant::now() + TIMEOUT;
     let Loaded { config, file, warnings, .. } = loaded;
-    // Leaked, so that the spawned probes can borrow it. The process ends with this command.
-    let env: &'static Environment = Box::leak(Box::new(Environment::new(config)));
+    let env = &Arc::new(Environment::new(config));
     let mut plan = Plan::default();
     local::plan(&mut plan, env, file.as_deref(), &warnings);
     ports::plan(&mut plan, env);
@@ -77,10 +81,11 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     peers::plan(&mut plan, env);
 
     let column = finding::column(plan.0.iter().map(|(item, _)| item));
-    let running: Vec<_> = plan.0.into_iter().map(|(item, probe)| (item, tokio::spawn(probe))).collect();
+    let running: Vec<_> = plan.0.into_iter().map(|(item, probe)| (item, probe(Arc::clone(env)))).collect();
+    let shared = Arc::clone(env);
     let reported = tokio::spawn(async move {
-        let mut findings = peers::joined(env).await;
-        if let Some(status) = env.daemon().await {
+        let mut findings = peers::joined(&shared).await;
+        if let Some(status) = shared.daemon().await {
             findings.extend(daemon::blocked_entries(status));
             findings.extend(daemon::problems(status));
         }

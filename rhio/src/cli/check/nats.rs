@@ -29,12 +29,13 @@ const MIN_PAYLOAD: usize = 66 * 1024;
 /// The reason for skipping a check that needs NATS.
 pub(super) const NO_NATS: &str = "not connected to NATS";
 
-pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+pub(super) fn plan(plan: &mut Plan, env: &Environment) {
     let config = &env.config.nats;
     let servers = config.endpoint.iter().map(Endpoint::url).collect::<Vec<_>>().join(", ");
-    plan.add(Item::single("nats", "NATS", &servers), server(env, servers.clone()));
-    plan.add(Item::single("jetstream", "JetStream", servers), account(env));
-    plan.add(Item::named("state_stream", "state stream", &config.state.stream), state(env));
+    let jetstream = Item::single("jetstream", "JetStream", &servers);
+    plan.add(Item::single("nats", "NATS", &servers), |env| async move { server(&env, servers).await });
+    plan.add(jetstream, |env| async move { account(&env).await });
+    plan.add(Item::named("state_stream", "state stream", &config.state.stream), |env| async move { state(&env).await });
 }
 
 async fn server(env: &Environment, servers: String) -> CheckResult {

@@ -33,14 +33,14 @@ struct Known {
     author: bool,
 }
 
-pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+pub(super) fn plan(plan: &mut Plan, env: &Environment) {
     let config = &env.config;
     for known in known(config, env.me()) {
         let item = item(&known.key.to_string(), &config.title(&PeerRef::Key(known.key)));
-        plan.add(item, async move { check(env, &known).await });
+        plan.add(item, |env| async move { check(&env, &known).await });
     }
     for name in unlisted_names(config) {
-        plan.add(item(&name, &name), async move { check_joined(env, &name).await });
+        plan.add(item(&name, &name), |env| async move { check_joined(&env, &name).await });
     }
 }
 

@@ -15,11 +15,13 @@ use crate::cli::client::reply::StatusError;
 use crate::cli::render::numbers::bytes;
 use crate::server::http::bind;
 
-pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+pub(super) fn plan(plan: &mut Plan, env: &Environment) {
     let config = &env.config;
-    plan.add(Item::single("udp_port", "UDP port", config.bind_port.to_string()), udp(env));
+    plan.add(Item::single("udp_port", "UDP port", config.bind_port.to_string()), |env| async move { udp(&env).await });
     plan.known(Item::single("udp_buffers", "UDP buffers", ""), buffers());
-    plan.add(Item::single("http_port", "HTTP port", config.http_bind_port.to_string()), http(env));
+    plan.add(Item::single("http_port", "HTTP port", config.http_bind_port.to_string()), |env| async move {
+        http(&env).await
+    });
 }
 
 async fn udp(env: &Environment) -> CheckResult {

@@ -15,9 +15,9 @@ use crate::error_chain::root_cause;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
-    for relay in &env.config.network.relays {
-        plan.add(Item::named("relay", "relay", relay), check(env, relay));
+pub(super) fn plan(plan: &mut Plan, env: &Environment) {
+    for relay in env.config.network.relays.clone() {
+        plan.add(Item::named("relay", "relay", &relay), |env| async move { check(&env, &relay).await });
     }
 }
 

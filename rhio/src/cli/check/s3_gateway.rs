@@ -15,12 +15,14 @@ use crate::server::http::s3::{HOST_ID, host_id};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+pub(super) fn plan(plan: &mut Plan, env: &Environment) {
     let Some(settings) = &env.config.s3_gateway else { return };
-    let item = Item::single("s3_gateway_port", "S3 gateway port", settings.bind_port.to_string());
-    plan.add(item, port(env, settings.bind_port));
-    for (name, source) in &settings.buckets {
-        plan.add(Item::named("s3_gateway_bucket", "gateway bucket", name), mapping(env, source.clone()));
+    let bind_port = settings.bind_port;
+    let item = Item::single("s3_gateway_port", "S3 gateway port", bind_port.to_string());
+    plan.add(item, move |env| async move { port(&env, bind_port).await });
+    for (name, source) in settings.buckets.clone() {
+        let item = Item::named("s3_gateway_bucket", "gateway bucket", &name);
+        plan.add(item, |env| async move { mapping(&env, source).await });
     }
 }
 

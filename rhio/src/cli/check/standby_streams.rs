@@ -15,10 +15,11 @@ use crate::cli::render::numbers::{bytes, counted};
 const SIZING: &str = "if the application declares the stream, limit it by max_msgs or max_age at both sites, with a max_bytes \
                       that is never reached: 400 bytes more for each message (docs/operations/site-failover.md)";
 
-pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
+pub(super) fn plan(plan: &mut Plan, env: &Environment) {
     let following = env.config.subscribe.nats_subjects.iter().filter(|entry| !entry.consumers.is_empty());
-    for stream in following.map(|entry| entry.stream.as_str()).collect::<BTreeSet<_>>() {
-        plan.add(Item::named("standby_stream", "standby stream", stream), check(env, stream));
+    for stream in following.map(|entry| entry.stream.clone()).collect::<BTreeSet<_>>() {
+        let item = Item::named("standby_stream", "standby stream", &stream);
+        plan.add(item, |env| async move { check(&env, &stream).await });
     }
 }
 

@@ -27,12 +27,14 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(6);
 /// The JetStream API level of NATS 2.14.
 const CONSUMER_RESET_LEVEL: u32 = 4;
 
-pub(super) fn plan(plan: &mut Plan, env: &'static Environment) {
-    for entry in &env.config.publish.nats_subjects {
-        plan.add(Item::named("publish_stream", "stream", &entry.stream), published(env, entry));
+pub(super) fn plan(plan: &mut Plan, env: &Environment) {
+    for entry in env.config.publish.nats_subjects.clone() {
+        let item = Item::named("publish_stream", "stream", &entry.stream);
+        plan.add(item, |env| async move { published(&env, &entry).await });
     }
-    for entry in &env.config.subscribe.nats_subjects {
-        plan.add(Item::named("subscribe_stream", "stream", &entry.stream), subscribed(env, entry));
+    for entry in env.config.subscribe.nats_subjects.clone() {
+        let item = Item::named("subscribe_stream", "stream", &entry.stream);
+        plan.add(item, |env| async move { subscribed(&env, &entry).await });
     }
     overlaps(plan, &env.config.publish);
 }
