@@ -54,7 +54,7 @@ pub(super) fn overlay_environment(notes: &Notes, root: &mut Node, environment: &
             match tree::parse(text, |_| origin.clone()) {
                 Ok(node) => node,
                 Err(error) => {
-                    notes.problem(&origin, key, error.to_string());
+                    notes.problem(&origin, key, error.message);
                     continue;
                 }
             }

@@ -11,7 +11,6 @@
 mod env;
 mod error;
 mod given;
-mod json;
 mod key;
 mod key_info;
 mod logging;
@@ -51,9 +50,8 @@ pub use sections::network::Network;
 pub use sections::relay::Relay;
 pub use sections::root::{Access, Config, DEFAULT_BLOBS_DIR, DEFAULT_NETWORK_ID, HealthFormat};
 pub use sections::s3_gateway::{GatewayBucket, S3Gateway};
-pub use sections::tls::TlsFiles;
 pub use sections::tracing::Tracing;
-pub use sections::{CHAPTERS, keys};
+pub use sections::{CHAPTERS, TlsFiles, keys};
 pub use source::{FILE_NAME, Loaded, load, load_detached, load_from, load_text, read_file, validate};
 pub use units::parse_rate;
 pub use values::parse_node_endpoint;

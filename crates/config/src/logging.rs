@@ -69,9 +69,6 @@ pub enum LogFilterError {
 
 impl LogFilter {
     /// Reads a level or a filter.
-    ///
-    /// # Errors
-    /// When it is neither.
     pub fn parse(text: &str) -> Result<Self, LogFilterError> {
         let text = text.trim();
         if text.is_empty() {

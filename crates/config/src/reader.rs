@@ -142,7 +142,7 @@ impl<'a> Table<'a> {
 
     /// The value of a key that must never be shown.
     pub fn get_secret(&self, key: &'static str) -> Option<Item<'a>> {
-        self.get(key).map(Item::hidden)
+        self.get(key).map(|item| Item { secret: true, ..item })
     }
 
     /// Whether YAML took the whole value of a key for a comment or an anchor. That is reported as an error.
@@ -251,11 +251,6 @@ impl<'a> Item<'a> {
 
     pub fn warning(&self, message: &str) {
         self.notes.warning(&self.at.origin, &self.at.key, message.to_owned());
-    }
-
-    /// The same, but never shown in a message: it may hold a secret.
-    fn hidden(self) -> Self {
-        Self { secret: true, ..self }
     }
 
     /// The same, with any newline at its end: removing one would change a node's network or key file.

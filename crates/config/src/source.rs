@@ -38,21 +38,15 @@ pub struct Loaded {
 }
 
 /// Reads the configuration, looking for the file in the working directory and in the XDG configuration folders.
-///
-/// # Errors
-/// Everything that is wrong with it.
 pub fn load(overrides: &Overrides, environment: &Environment) -> Result<Loaded, ConfigError> {
     load_from(overrides, environment, Path::new(""))
 }
 
 /// Like [`load`], with another folder in place of the working directory.
-///
-/// # Errors
-/// Everything that is wrong with the configuration.
 pub fn load_from(overrides: &Overrides, environment: &Environment, folder: &Path) -> Result<Loaded, ConfigError> {
     let file = match &overrides.config {
         Some(path) => Some(folder.join(path)),
-        None => find(environment, folder),
+        None => places(environment, folder).find(|path| path.exists()),
     };
     let (text, digest) = match &file {
         Some(path) => {
@@ -65,18 +59,12 @@ pub fn load_from(overrides: &Overrides, environment: &Environment, folder: &Path
 }
 
 /// Validates a configuration's text on its own, without options or environment variables.
-///
-/// # Errors
-/// Everything that is wrong with it.
 pub fn validate(text: &str) -> Result<(), ConfigError> {
     load_text(text, None, &Overrides::default(), &Environment::new(), Path::new("")).map(drop)
 }
 
 /// Loads a configuration that is meant for another machine, and reads no file. A secret file that is not in `files` counts
 /// as valid, and its secret is missing from the result.
-///
-/// # Errors
-/// Everything that is wrong with it.
 pub fn load_detached(text: &str, files: Files) -> Result<Config, ConfigError> {
     let notes = Notes { keys: sections::keys().collect(), files: Some(files), ..Notes::default() };
     let root = parse(None, text)?;
@@ -167,10 +155,6 @@ fn misnamed(environment: &Environment, folder: &Path) -> Option<Problem> {
     Some(Problem::about_file(&path, format!("is ignored, because rhio reads YAML from {FILE_NAME}; {fix}")))
 }
 
-fn find(environment: &Environment, folder: &Path) -> Option<PathBuf> {
-    places(environment, folder).find(|path| path.exists())
-}
-
 fn places(environment: &Environment, folder: &Path) -> impl Iterator<Item = PathBuf> {
     let absolute = |name: &str| environment.get(name).map(PathBuf::from).filter(|path| path.is_absolute());
     // The XDG specification: a path that is not absolute is to be ignored.
@@ -182,9 +166,6 @@ fn places(environment: &Environment, folder: &Path) -> impl Iterator<Item = Path
 }
 
 /// The content of a configuration file; of one that is too large, only enough to detect that.
-///
-/// # Errors
-/// When it cannot be read.
 pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(MAX_FILE + 1).read_to_end(&mut bytes)?;

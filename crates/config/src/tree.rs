@@ -5,7 +5,6 @@
 //! structs would lose, and leaves types to the tree's reader.
 
 use std::collections::{HashMap, HashSet};
-use std::fmt;
 
 use granit_parser::{Event, Parser, ScalarStyle, Span};
 
@@ -105,12 +104,6 @@ pub(super) struct SyntaxError {
     /// The line, counted from 1.
     pub line: usize,
     pub message: String,
-}
-
-impl fmt::Display for SyntaxError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
 }
 
 /// Reads one YAML document. `origin` says where the node in a given line comes from. An empty text is null.
@@ -393,7 +386,7 @@ mod tests {
         assert_eq!((section(2).as_str(), section(3).as_str()), ("y3 x1", "y4 x2 z2"));
         assert_eq!((root[4].0.name.as_str(), root.len()), ("<<", 5));
         let error = read("a: 1\nb: {<<: 5}\n").unwrap_err();
-        assert!(error.line == 2 && error.message.contains("*base"), "{error}");
+        assert!(error.line == 2 && error.message.contains("*base"), "{error:?}");
     }
 
     #[test]

@@ -146,9 +146,6 @@ pub(super) fn size_within(text: &str, range: RangeInclusive<u128>) -> Result<u64
 }
 
 /// Reads a rate such as `10Mbit/s`, `100Mbps` or `10MiB/s`, as bytes per second.
-///
-/// # Errors
-/// Says what is wrong with it.
 pub fn parse_rate(text: &str) -> Result<u64, &'static str> {
     let (number, unit) = Decimal::split(text.trim()).ok_or("is not a rate (omit the key for no limit)")?;
     let (power, rest) = prefix(unit);

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use rhio_core::secret::Secret;
 
-use super::tls::{self, TlsFiles};
+use super::{TlsFiles, tls_files};
 use crate::key::{Key, key, keys, raw};
 use crate::reader::Table;
 use crate::{secrets, values};
@@ -43,7 +43,7 @@ pub fn decode(root: &Table) -> Api {
     if require_token && token.is_none() {
         REQUIRE_TOKEN.problem(&table, "needs api.token or api.token_file".into());
     }
-    let tls = TLS.section(&table).and_then(|table| tls::decode(table, &TLS_CERT, &TLS_KEY));
+    let tls = TLS.section(&table).and_then(|table| tls_files(table, &TLS_CERT, &TLS_KEY));
     table.done();
     let expected = "a bearer token, such as the output of `openssl rand -hex 32`";
     let token_file = token.as_ref().and_then(secrets::Given::path);

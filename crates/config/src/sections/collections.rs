@@ -6,18 +6,21 @@ use std::time::Duration;
 use rhio_core::settings::router::PeerRef;
 use rhio_core::subject::check_subject;
 use rhio_crdt::{Resolver, Schema};
-use serde_json::{Value, json};
+use serde_json::{Number, Value, json};
 
 use super::checks;
 use super::context::Context;
 use crate::key::{Key, key, keys, raw};
 use crate::reader::{At, Item, Located, Table, nearest};
+use crate::tree::Value as Yaml;
 use crate::types::{Choice, Custom, Raw, Text, Type, array_of, nullable};
 use crate::units::duration;
-use crate::{json, values};
+use crate::values;
 
 /// Most members of a collection besides this node, and most former ones.
 pub const MAX_MEMBERS: usize = 64;
+/// The largest integer up to which a float is exact.
+const MAX_EXACT: f64 = (1u64 << 53) as f64;
 
 keys! {
     pub KEYS;
@@ -174,14 +177,14 @@ const DURATION: Text<Duration> =
     Text { expected: "a duration from 100ms to 1d, such as 30s", parse: duration, schema: values::string_or_integer };
 
 fn schema(item: &Item, expected: &str) -> Option<Value> {
-    let schema = match json::read(item) {
+    let schema = match to_json(item) {
         Value::String(_) => {
             item.parse(expected, |text| serde_json::from_str(text).map_err(|error| format!("is not JSON ({error})")))?
         }
         inline => inline,
     };
     if let Err(error) = Schema::compile(&schema) {
-        json::problem_at(item, &error.path, format!("is not a valid JSON Schema: {}", error.message));
+        problem_at(item, &error.path, format!("is not a valid JSON Schema: {}", error.message));
         return None;
     }
     Some(schema)
@@ -194,5 +197,49 @@ fn validator_subject(text: &str) -> Result<String, &'static str> {
         Err("belongs to rhio or to NATS")
     } else {
         Ok(text.to_owned())
+    }
+}
+
+/// Reads a part of the configuration as JSON. Unquoted booleans and decimal numbers keep their type.
+fn to_json(item: &Item) -> Value {
+    match item.value() {
+        Yaml::Null => Value::Null,
+        Yaml::Text { text, plain: false } => text.as_str().into(),
+        Yaml::Text { text, plain: true } => scalar(text),
+        Yaml::List(_) => item.list("a list").iter().map(to_json).collect(),
+        Yaml::Map(_) => item.entries("a section").iter().map(|(key, value)| (*key, to_json(value))).collect(),
+    }
+}
+
+fn scalar(text: &str) -> Value {
+    match text {
+        "true" | "True" | "TRUE" => true.into(),
+        "false" | "False" | "FALSE" => false.into(),
+        _ => number(text).map_or_else(|| text.into(), Value::Number),
+    }
+}
+
+/// Helm writes 1000000 as `1e+06`. Both must give the same schema, because members compare its digest.
+fn number(text: &str) -> Option<Number> {
+    let float = || match text.parse::<f64>().ok()? {
+        whole if whole.fract() == 0.0 && whole.abs() <= MAX_EXACT => Some((whole as i64).into()),
+        other => Number::from_f64(other),
+    };
+    text.parse::<i64>().map(Number::from).or_else(|_| text.parse::<u64>().map(Number::from)).ok().or_else(float)
+}
+
+/// Reports a problem at the deepest value that a JSON pointer leads to.
+fn problem_at(item: &Item, pointer: &str, message: String) {
+    let Some(rest) = pointer.strip_prefix('/') else { return item.problem(message) };
+    let (token, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let token = token.replace("~1", "/").replace("~0", "~");
+    let child = match item.value() {
+        Yaml::List(_) => token.parse().ok().and_then(|index| item.list("a list").into_iter().nth(index)),
+        Yaml::Map(_) => item.entries("a section").into_iter().find(|(key, _)| *key == token).map(|(_, value)| value),
+        Yaml::Null | Yaml::Text { .. } => None,
+    };
+    match child {
+        Some(child) => problem_at(&child, rest, message),
+        None => item.problem(message),
     }
 }

@@ -1,11 +1,11 @@
-//! The prefixes and patterns that select a bucket's keys.
+//! The prefixes and patterns with which publications and subscriptions select a bucket's keys or a stream's consumers.
 
 use rhio_core::object::MAX_KEY_LEN;
-use rhio_core::settings::router::KeyPatterns;
+use rhio_core::settings::router::{ConsumerPatterns, KeyPatterns};
 use serde_json::json;
 
 use crate::reader::Item;
-use crate::types::{Custom, Text, array_of, extended};
+use crate::types::{Custom, Text, Type, array_of, extended};
 use crate::values;
 
 /// It leaves room for a name that is made of a content hash.
@@ -36,6 +36,18 @@ pub const PATTERNS: Custom<KeyPatterns> = Custom {
     schema: || extended(array_of(values::non_empty_string()), json!({"maxItems": 256})),
 };
 
+pub const CONSUMER_PATTERNS: Custom<ConsumerPatterns> = Custom {
+    expected: "a list of consumer names or patterns",
+    parse: consumer_patterns,
+    schema: || extended(array_of((CONSUMER_PATTERN.schema)()), json!({"maxItems": ConsumerPatterns::MAX})),
+};
+
+const CONSUMER_PATTERN: Text<String> = Text {
+    expected: "a consumer name or a pattern such as \"billing-*\": no spaces, dots, slashes or '>'",
+    parse: |text| if ConsumerPatterns::is_valid(text) { Ok(text.to_owned()) } else { Err("cannot match a consumer") },
+    schema: || json!({"type": "string", "pattern": r"^[^\s.>/\\]+$", "maxLength": 255}),
+};
+
 /// `without_slash` is the effect of a prefix that does not end in '/'.
 fn prefix(item: &Item, expected: &str, without_slash: &str) -> Option<String> {
     let prefix = item.parse(expected, check_prefix)?;
@@ -63,4 +75,13 @@ fn patterns(list: &Item, expected: &str) -> Option<KeyPatterns> {
     let pattern = |item: &Item| item.parse("a pattern such as \"*.tmp\" or \"logs/**\"", check);
     let patterns: Vec<_> = list.list(expected).iter().filter_map(pattern).collect();
     KeyPatterns::new(&patterns).inspect_err(|error| list.problem(error.to_string())).ok()
+}
+
+fn consumer_patterns(item: &Item, expected: &str) -> Option<ConsumerPatterns> {
+    let items = item.list(expected);
+    if items.len() > ConsumerPatterns::MAX {
+        item.problem(format!("has {} patterns, expected at most {}", items.len(), ConsumerPatterns::MAX));
+        return None;
+    }
+    Some(ConsumerPatterns(items.iter().filter_map(|item| CONSUMER_PATTERN.parse_item(item)).collect()))
 }

@@ -6,7 +6,6 @@
 pub mod api;
 mod checks;
 pub mod collections;
-mod consumers;
 mod context;
 mod filters;
 mod forwarding;
@@ -21,10 +20,13 @@ pub mod root;
 mod s3;
 pub mod s3_gateway;
 mod subscribe;
-pub mod tls;
 pub mod tracing;
 
+use std::path::PathBuf;
+
+use crate::key::Key;
 use crate::key_info::KeyInfo;
+use crate::reader::Table;
 
 /// The keys under each heading of the reference page, which lists legacy keys separately.
 pub const CHAPTERS: &[(&str, &[&[KeyInfo]])] = &[
@@ -52,6 +54,23 @@ pub const CHAPTERS: &[(&str, &[&[KeyInfo]])] = &[
 /// Every key.
 pub fn keys() -> impl Iterator<Item = &'static KeyInfo> {
     CHAPTERS.iter().flat_map(|(_, sections)| sections.iter().copied().flatten()).chain(obsolete::KEYS)
+}
+
+/// Where a server's certificate is. Both files are read again when they change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// PEM file with the certificate chain, leaf first.
+    pub cert: PathBuf,
+    /// PEM file with its private key.
+    pub key: PathBuf,
+}
+
+/// Decodes `api.tls` or `relay.tls`.
+fn tls_files(table: Table, cert: &Key<PathBuf>, key: &Key<PathBuf>) -> Option<TlsFiles> {
+    let cert = cert.get(&table);
+    let key = key.get(&table);
+    table.done();
+    Some(TlsFiles { cert: cert?, key: key? })
 }
 
 #[cfg(test)]

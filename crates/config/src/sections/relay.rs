@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::tls::{self, TlsFiles};
+use super::{TlsFiles, tls_files};
 use crate::key::{Key, key, keys, raw};
 use crate::reader::Table;
 use crate::types::{Integer, Type};
@@ -53,27 +53,24 @@ pub fn decode(root: &Table) -> Relay {
     let table = SECTION.section_or_empty(root);
     let bind_port = BIND_PORT.value(&table);
     let address_port = ADDRESS_PORT.value(&table);
-    let tls = TLS.section(&table).and_then(|table| tls::decode(table, &TLS_CERT, &TLS_KEY));
+    let tls = TLS.section(&table).and_then(|table| tls_files(table, &TLS_CERT, &TLS_KEY));
     // An invalid URL counts, so that it causes only one error.
     let urls = URLS.items(&table);
     let can_bind_logins = tls.is_some() || !urls.is_empty();
+    let urls = urls.iter().filter_map(|item| values::RELAY_URL.parse_item(item)).collect();
+    let require_bound_login = REQUIRE_BOUND_LOGIN.value(&table);
+    if require_bound_login && !can_bind_logins {
+        REQUIRE_BOUND_LOGIN.problem(&table, "needs relay.tls or relay.urls; without them no node can log in".into());
+    }
     let relay = Relay {
         bind_port,
         address_port,
         tls,
-        urls: urls.iter().filter_map(|item| values::RELAY_URL.parse_item(item)).collect(),
-        require_bound_login: require_bound_login(&table, can_bind_logins),
+        urls,
+        require_bound_login,
         max_connections: MAX_CONNECTIONS.value(&table),
         max_rate: MAX_RATE.get(&table),
     };
     table.done();
     relay
-}
-
-fn require_bound_login(table: &Table, can_bind_logins: bool) -> bool {
-    let is_required = REQUIRE_BOUND_LOGIN.value(table);
-    if is_required && !can_bind_logins {
-        REQUIRE_BOUND_LOGIN.problem(table, "needs relay.tls or relay.urls; without them no node can log in".into());
-    }
-    is_required
 }

@@ -13,6 +13,9 @@ use crate::secrets::Given;
 use crate::types::{Raw, Text};
 use crate::{secrets, values};
 
+/// The headers that rhio sets itself.
+const OWN_HEADERS: [&str; 5] = ["content-type", "content-length", "content-encoding", "transfer-encoding", "host"];
+
 keys! {
     pub KEYS;
     /// Enables [tracing](../operations/tracing.md).
@@ -94,14 +97,9 @@ fn header_lines(text: &str) -> Result<Vec<(String, Secret)>, String> {
 fn check_header_name(name: &str) -> Result<(), &'static str> {
     match name.parse::<HeaderName>() {
         Err(_) => Err("is not a valid HTTP header name"),
-        Ok(own) if is_own_header(&own) => Err("is a header that rhio sets itself; remove it"),
+        Ok(own) if OWN_HEADERS.contains(&own.as_str()) => Err("is a header that rhio sets itself; remove it"),
         Ok(_) => Ok(()),
     }
-}
-
-/// Whether a header is for rhio itself to set.
-fn is_own_header(name: &HeaderName) -> bool {
-    ["content-type", "content-length", "content-encoding", "transfer-encoding", "host"].contains(&name.as_str())
 }
 
 fn header_value(text: &str) -> Result<Secret, &'static str> {

@@ -7,8 +7,8 @@ use rhio_core::subject::Filter;
 use super::{SUBSCRIBERS, allow};
 use crate::key::{Key, key, keys, raw};
 use crate::reader::{At, Item};
-use crate::sections::consumers;
 use crate::sections::context::Context;
+use crate::sections::filters;
 use crate::types::{Choice, Raw, array_of};
 use crate::values;
 
@@ -30,7 +30,7 @@ keys! {
     MAX_DIRECT: Key<u32> = key("publish.nats_subjects[].max_direct", &SUBSCRIBERS).default("8");
     /// Durable consumers that subscribers may [follow](../operations/site-failover.md): up to 64 names, in which `*`
     /// matches any characters.
-    CONSUMERS: Key<ConsumerPatterns> = key("publish.nats_subjects[].consumers", &consumers::PATTERNS);
+    CONSUMERS: Key<ConsumerPatterns> = key("publish.nats_subjects[].consumers", &filters::CONSUMER_PATTERNS);
 }
 
 /// Also returns the place at which conflicts with other entries are reported.

@@ -33,7 +33,7 @@ keys! {
     FETCH_AMONG: Key = raw("subscribe.s3_buckets[].fetch.shard.among", &MEMBERS).required();
     /// As `shard.copies`.
     FETCH_COPIES: Key = raw("subscribe.s3_buckets[].fetch.shard.copies", &COPY_COUNT).required();
-    /// Stores this node's share of a [group's copies](../guides/data-sets.md).
+    /// Stores this node's share of a [group's copies](../guides/shards.md).
     SHARD: Key = raw("subscribe.s3_buckets[].shard", &GROUP);
     /// Names or public keys of up to 64 members. A node that is not listed has no share.
     AMONG: Key = raw("subscribe.s3_buckets[].shard.among", &MEMBERS).required();

@@ -10,8 +10,8 @@ use time::format_description::well_known::Rfc3339;
 use super::{author, create, with_author};
 use crate::key::{Key, key, keys, raw};
 use crate::reader::{At, Item, Table};
-use crate::sections::consumers;
 use crate::sections::context::Context;
+use crate::sections::filters;
 use crate::types::{Choice, Raw, Text, array_of};
 use crate::units::integer;
 use crate::values;
@@ -55,7 +55,7 @@ keys! {
     PAUSED: Key<bool> = key("subscribe.nats_subjects[].paused", &values::BOOLEAN).default("false");
     /// Durable consumers to [follow](../operations/site-failover.md), among those that the publication shares. Needs
     /// NATS 2.14.
-    CONSUMERS: Key<ConsumerPatterns> = key("subscribe.nats_subjects[].consumers", &consumers::PATTERNS);
+    CONSUMERS: Key<ConsumerPatterns> = key("subscribe.nats_subjects[].consumers", &filters::CONSUMER_PATTERNS);
 }
 
 /// Also returns the place at which conflicts with other entries are reported.
