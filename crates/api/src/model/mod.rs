@@ -6,13 +6,11 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-mod catalog;
 mod collection_status;
 mod commands;
 mod consumers;
-mod content;
 mod entries;
-mod jobs;
+mod objects;
 mod operations;
 pub mod original;
 mod peers;
@@ -20,14 +18,14 @@ mod receipts;
 mod verification;
 mod votes;
 
-pub use catalog::{Catalog, CatalogObject, CatalogPage, StoredObject};
 pub use collection_status::{CollectionMember, CollectionState, CollectionStatus};
-pub use commands::{CommandResult, Invite, InviteRequest, JoinRequest, JoinedPeer, Outcome, Ttl};
+pub use commands::{
+    CommandResult, Invite, InviteRequest, Job, JobProgress, JobState, JoinRequest, JoinedPeer, Outcome, Ttl,
+};
 pub use consumers::{ActiveSite, ConsumerRole, FollowedConsumer, Move, MovedConsumer};
-pub use content::{Blob, BlobTotals, Direction, Transfer};
 pub use entries::{Blocker, EntryErrors, Handover, HandoverReason, HeldBack};
 pub use entries::{EntryState, Kind, Lag, LogPosition, Losses, Obstacle, Publication, Reader, Subscription, Totals};
-pub use jobs::{Job, JobProgress, JobState};
+pub use objects::{Blob, BlobTotals, Catalog, CatalogObject, CatalogPage, Direction, StoredObject, Transfer};
 pub use operations::{Contradiction, Fork, Operation, OperationCount, OperationKind, SignedOperation};
 pub use peers::{HeldLog, LearntAddress, OpenInvite, Origin, Peer, PeerCount, SavedBytes, Side, Way, title};
 pub use receipts::{

@@ -1,4 +1,4 @@
-//! Describes the operations that only HTTP serves.
+//! Describes the commands, and the operations that only HTTP serves.
 
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::description::{Description, OTHER_ERROR, json_content, json_of, page_len, parameter, path, query, response};
 use super::{collections, objects};
 use crate::model;
-use crate::operations::HttpOp;
+use crate::operations::{CommandOption, CommandSpec, HttpOp, Input, Verb};
 
 const BUSY: (&str, &str) = ("503", "The node is starting or busy.");
 
@@ -168,4 +168,28 @@ fn votes(generator: &mut SchemaGenerator) -> Description {
             ("503", "The node is starting, or the votes are unavailable."),
             OTHER_ERROR,
         ])
+}
+
+/// Everything that differs between commands is in the operation table.
+pub fn describe_command(verb: Verb, generator: &mut SchemaGenerator) -> Description {
+    let CommandSpec { input, output, .. } = verb.spec();
+    let description = Description::ok("The result.", json_content(output(generator))).failures(&[
+        ("400", "The request is invalid."),
+        ("401", "The token is missing or wrong, or none is configured. Nothing has changed."),
+        ("404", "Nothing has this name."),
+        ("409", "The command does not apply in the current state."),
+        ("503", "The node is starting or busy, or its leader or a dependency is unavailable."),
+        OTHER_ERROR,
+    ]);
+    match input {
+        Input::Name(meaning) => {
+            description.parameters([path("name", meaning)].into_iter().chain(verb.options().iter().map(option)))
+        }
+        Input::Json(schema) => description.body(json_content(schema(generator))),
+    }
+}
+
+fn option(option: &CommandOption) -> Value {
+    let kind = if option.is_flag { "boolean" } else { "string" };
+    parameter("query", option.name, option.description, json!({ "type": kind }))
 }

@@ -3,7 +3,6 @@
 //! Paths, methods, summaries and security come from the operation table. The modules below add parameters and responses.
 
 mod collections;
-mod commands;
 mod description;
 mod http;
 mod objects;
@@ -58,7 +57,7 @@ fn describe(operation: Operation, generator: &mut SchemaGenerator) -> Option<Des
     match operation {
         Operation::Http(op) => http::describe(op, generator),
         Operation::Nats(_) => None,
-        Operation::Command(verb) => Some(commands::describe(verb, generator)),
+        Operation::Command(verb) => Some(http::describe_command(verb, generator)),
         Operation::Collection(op) => Some(collections::describe(op)),
     }
 }

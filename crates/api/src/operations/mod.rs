@@ -3,17 +3,14 @@
 //! The table has one enum for each kind of handler, so the compiler flags an operation that a server lacks. [`Operation::all`]
 //! walks all of them. The tunnel carries the HTTP routes, and adds no operations.
 
-mod options;
-mod route;
 mod spec;
-mod subject;
 mod table;
 
-pub use options::CommandOption;
-pub use route::{Method, Route, encoded};
-pub use spec::{AccessRule, CollectionSpec, CommandSpec, HttpSpec, Input, NatsSpec, SchemaFn};
-pub use subject::{Scope, Subject, collection_subject, node_subject, shared_subject};
-pub use table::{CollectionOp, HttpOp, NatsOp, Verb};
+pub use spec::{
+    AccessRule, CollectionSpec, CommandSpec, HttpSpec, Input, Method, NatsSpec, Route, SchemaFn, Scope, Subject,
+    collection_subject, encoded, node_subject, shared_subject,
+};
+pub use table::{CollectionOp, CommandOption, HttpOp, NatsOp, Verb};
 
 /// Any row of the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

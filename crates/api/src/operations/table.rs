@@ -1,11 +1,9 @@
-//! The rows of the operation table.
+//! The rows of the operation table, and the options of the commands that run as jobs.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-use super::route::{Method, Route};
 use super::spec::AccessRule::{Metadata, Open, Protected};
-use super::spec::{CollectionSpec, CommandSpec, HttpSpec, Input, NatsSpec};
-use super::subject::{Scope, Subject};
+use super::spec::{CollectionSpec, CommandSpec, HttpSpec, Input, Method, NatsSpec, Route, Scope, Subject};
 use crate::model::{CommandResult, Invite, InviteRequest, Job, JoinRequest, JoinedPeer};
 
 /// Declares an enum from rows of `Variant: "summary" => spec`, so that `all()` cannot miss a variant.
@@ -313,4 +311,49 @@ const fn required(subject: Subject) -> Subject {
 
 fn schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
     generator.subschema_for::<T>()
+}
+
+/// An option. HTTP carries it in the query or in a JSON body, and NATS in a JSON object beside `name`.
+#[derive(Clone, Copy, Debug)]
+pub struct CommandOption {
+    /// Its name.
+    pub name: &'static str,
+    /// What it does.
+    pub description: &'static str,
+    /// Whether it is a boolean rather than a string.
+    pub is_flag: bool,
+}
+
+const CONSUMER: CommandOption =
+    string("consumer", "Move only the consumer with this exact name. Default: all that `consumers` selects.");
+const DRY_RUN: CommandOption =
+    flag("dry_run", "Change nothing. Without `force`, the job fails unless the standby is ready.");
+const FORCE: CommandOption = flag("force", "Do not wait for the source. Messages may be skipped or replayed.");
+const DEEP: CommandOption = flag("deep", "Also rehash the content.");
+const PRUNE: CommandOption = flag("prune", "Also remove KV keys that the source no longer has. The result is a `Job`.");
+const TIMEOUT: CommandOption =
+    string("timeout", "How long the source may take to drain, such as `90` or `5m`. Default 60 s.");
+const WAIT: CommandOption = string("wait", "Seconds to wait for the job's end. Default and maximum 15.");
+const POLL: CommandOption = string("wait", "Seconds to wait for the job's end. Default 0, maximum 15.");
+
+const fn flag(name: &'static str, description: &'static str) -> CommandOption {
+    CommandOption { name, description, is_flag: true }
+}
+
+const fn string(name: &'static str, description: &'static str) -> CommandOption {
+    CommandOption { name, description, is_flag: false }
+}
+
+impl Verb {
+    /// The options that it takes besides a name.
+    pub fn options(self) -> &'static [CommandOption] {
+        match self {
+            Self::Promote => &[CONSUMER, DRY_RUN, FORCE, TIMEOUT, WAIT],
+            Self::Demote => &[CONSUMER, WAIT],
+            Self::Verify => &[DEEP, WAIT],
+            Self::Resync => &[PRUNE, WAIT],
+            Self::Job => &[POLL],
+            _ => &[],
+        }
+    }
 }
