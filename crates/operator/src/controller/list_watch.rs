@@ -2,7 +2,9 @@
 //!
 //! kube's `watcher` has no timeout for a listing, and reports neither a watch that opens nor one that hangs.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -10,12 +12,12 @@ use futures_util::stream::{self, BoxStream};
 use kube::api::{ListParams, WatchEvent, WatchParams};
 use kube::runtime::watcher::Event;
 use kube::{Api, ResourceExt};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::cluster::{Failure, TIMEOUT, within};
-use super::readiness::Readiness;
 
 /// Bounds the memory of a listing.
 const PAGE_SIZE: u32 = 50;
@@ -141,5 +143,26 @@ impl<K: kube::Resource + Clone + DeserializeOwned + Debug + Send + 'static> List
             self.state = State::Open;
         }
         delay
+    }
+}
+
+/// Whether the operator sees the cluster's changes: which kinds have been listed and are being watched. Clones share
+/// their state.
+#[derive(Clone, Debug, Default)]
+pub struct Readiness(Arc<Mutex<BTreeMap<String, bool>>>);
+
+impl Readiness {
+    /// Why the operator is not ready, if it is not.
+    pub fn problem(&self) -> Option<String> {
+        let kinds = self.0.lock();
+        if kinds.is_empty() {
+            return Some("starting".into());
+        }
+        let missing: Vec<_> = kinds.iter().filter(|(_, is_watched)| !**is_watched).map(|it| it.0.as_str()).collect();
+        (!missing.is_empty()).then(|| format!("not watching {}; see the log", missing.join(", ")))
+    }
+
+    pub(super) fn set(&self, kind: &str, is_watched: bool) {
+        self.0.lock().insert(kind.to_owned(), is_watched);
     }
 }

@@ -9,7 +9,6 @@ mod daemons;
 mod list_watch;
 mod namespace;
 mod objects;
-mod readiness;
 mod replicas;
 mod run;
 mod service;
@@ -18,5 +17,5 @@ mod volumes;
 mod watch;
 
 pub use cluster::connect;
-pub use readiness::Readiness;
+pub use list_watch::Readiness;
 pub use run::{Settings, run};

@@ -12,8 +12,8 @@ use tracing::info;
 
 use super::cluster::Cluster;
 use super::daemons::Daemons;
+use super::list_watch::Readiness;
 use super::namespace::Worker;
-use super::readiness::Readiness;
 use super::watch::{self, Caches};
 
 /// The operator's settings.

@@ -13,8 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::cache::{Cache, Change};
 use super::cluster::{self, ObjectKind};
-use super::list_watch::ListWatch;
-use super::readiness::Readiness;
+use super::list_watch::{ListWatch, Readiness};
 use crate::api::{Kind, Resource};
 use crate::plan::pods::Pod;
 use crate::plan::workload::SELECTOR;

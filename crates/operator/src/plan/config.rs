@@ -9,7 +9,7 @@ use super::Problem;
 use super::credentials::{API_CERT, API_KEY, API_TOKEN, Credentials, is_ca_file};
 use super::entries::{Entry, LISTS};
 use super::extra::{self, Extra, extend_entry};
-use super::layout::{BLOBS_DIR, KEY_DIR, KEY_FILE, copy_path};
+use super::names::{BLOBS_DIR, KEY_DIR, KEY_FILE, copy_path};
 use super::volumes::Volumes;
 use crate::api::{Configuration, Node};
 

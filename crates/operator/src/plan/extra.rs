@@ -6,7 +6,7 @@
 use rhio_config::{KeyInfo, Role};
 use serde_json::{Map, Value};
 
-use super::layout::copy_path;
+use super::names::copy_path;
 use super::{Problem, names};
 use crate::api::Configuration;
 

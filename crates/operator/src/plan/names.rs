@@ -1,10 +1,19 @@
-//! The names that are derived from a resource's, which may have 253 characters, dots, and a digit first.
+//! The paths that the operator uses in a pod, and the names of the objects that it creates. Those are derived from a
+//! resource's name, which may have 253 characters, dots, and a digit first.
 
 const MAX_NAME: usize = 253;
 const MAX_LABEL: usize = 63;
 /// A pod's revision label is the StatefulSet's name and 11 more characters.
 const MAX_STEM: usize = 37;
 const HASH_DIGITS: usize = 8;
+
+/// Mount point of the configuration and the credentials.
+pub(super) const CONFIG_DIR: &str = "/etc/rhio";
+pub(super) const KEY_DIR: &str = "/etc/rhio-key";
+pub(super) const KEY_FILE: &str = "private-key";
+pub(super) const STATE_DIR: &str = "/var/lib/rhio";
+pub(super) const BLOBS_DIR: &str = "/var/lib/rhio/blobs";
+pub(super) const TMP_DIR: &str = "/tmp";
 
 /// Of the Service that peers dial.
 pub fn service(name: &str) -> String {
@@ -54,4 +63,9 @@ pub fn is_valid(name: &str) -> bool {
 /// Whether a name is an RFC 1123 label, as a volume's must be.
 pub(super) fn is_label(name: &str) -> bool {
     is_valid(name) && name.len() <= MAX_LABEL && !name.contains('.')
+}
+
+/// The path of the operator's copy of the file for a configuration key.
+pub(super) fn copy_path(key: &str) -> String {
+    format!("{CONFIG_DIR}/{key}")
 }

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::layout::{BLOBS_DIR, CONFIG_DIR, KEY_DIR, STATE_DIR, TMP_DIR};
+use super::names::{BLOBS_DIR, CONFIG_DIR, KEY_DIR, STATE_DIR, TMP_DIR};
 use super::{Problem, extra, names};
 use crate::api::ClusterConfig;
 

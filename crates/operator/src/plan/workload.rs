@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::config::{HTTP_PORT, PEER_PORT, environment, gateway_port, without_nulls};
 use super::credentials::Credentials;
-use super::layout::{BLOBS_DIR, CONFIG_DIR, KEY_DIR, KEY_FILE, TMP_DIR};
+use super::names::{BLOBS_DIR, CONFIG_DIR, KEY_DIR, KEY_FILE, TMP_DIR};
 use super::volumes::Volumes;
 use super::{Problem, names};
 use crate::api::{Image, ListenerClass, PullPolicy, Resource, ServiceSpec};

@@ -1,14 +1,14 @@
-//! The part of the daemon's `/api/v1/status` that the operator reads. States stay text, because the daemon may be of a
-//! newer release.
+//! The part of the daemon's `/api/v1/status` that the operator reads, and the status of single entries that follows
+//! from it. States stay text, because the daemon may be of a newer release.
 
 use std::collections::HashMap;
 
 use serde::Deserialize;
 
-use crate::api::Kind;
+use crate::api::{Activity, EntryStatus, Kind};
 use crate::plan::Problem;
 use crate::plan::config::camel_case;
-use crate::plan::entries::EntryId;
+use crate::plan::entries::{Entry, EntryId};
 
 /// A node's status.
 #[derive(Debug, Deserialize)]
@@ -152,4 +152,22 @@ fn problem(code: &str, text: &str, remedy: Option<&str>) -> Problem {
     let remedy = remedy.filter(|_| !text.contains("; "));
     let message = remedy.map_or_else(|| text.to_owned(), |remedy| format!("{text}; {remedy}"));
     Problem::new(camel_case(&format!("-{code}")), message)
+}
+
+/// An entry's status in the original rhio's terms.
+pub(super) fn entry_status(entry: &Entry, report: Option<&Report>) -> EntryStatus {
+    let progress = report.and_then(|report| report.entries.get(&entry.id));
+    let status = match progress.map(|progress| progress.state.as_str()) {
+        Some("starting") => Activity::New,
+        Some("active") => Activity::Active,
+        Some("waiting" | "paused") => Activity::Inactive,
+        _ => Activity::Unknown,
+    };
+    let last_error = progress.and_then(Progress::problem).map(|problem| problem.message);
+    EntryStatus { names: entry.id.names(), status, last_error, last_check_time: None }
+}
+
+/// The sum of the lags that are known.
+pub(super) fn total_lag<'a>(entries: impl Iterator<Item = &'a Entry>, report: Option<&Report>) -> Option<i64> {
+    entries.filter_map(|entry| report?.entries.get(&entry.id)?.lag()).reduce(i64::saturating_add)
 }

@@ -1,7 +1,6 @@
 //! The status of a publication or subscription.
 
-use super::daemon::Report;
-use super::entries;
+use super::daemon::{Report, entry_status, total_lag};
 use super::history::{READY, condition};
 use crate::api::{ConditionStatus, Kind, ReplicationStatus, Resource, State, Summary};
 use crate::plan::Problem;
@@ -84,7 +83,7 @@ pub fn assigned(member: &Member, context: Context<'_>, previous: &ReplicationSta
     let summary = Summary {
         applied_generation: is_applied.then_some(resource.generation),
         state: Some(state),
-        lag: entries::lag(member.entries.iter(), report),
+        lag: total_lag(member.entries.iter(), report),
         conditions: vec![accepted, condition(READY, Some(is_ready), &why, resource.generation)],
         ..Summary::default()
     };
@@ -92,7 +91,7 @@ pub fn assigned(member: &Member, context: Context<'_>, previous: &ReplicationSta
 }
 
 fn status(resource: &Resource, summary: Summary, entries: &[Entry], report: Option<&Report>) -> ReplicationStatus {
-    let list = Some(entries.iter().map(|entry| entries::status(entry, report)).collect());
+    let list = Some(entries.iter().map(|entry| entry_status(entry, report)).collect());
     let (subjects, buckets) = match resource.kind {
         Kind::Store | Kind::StoreSubscription => (None, list),
         _ => (list, None),

@@ -1,7 +1,6 @@
 //! The status of a `RhioService`.
 
-use super::daemon::Report;
-use super::entries;
+use super::daemon::{Report, entry_status, total_lag};
 use super::history::{READY, condition};
 use crate::api::{ClusterOperation, Entries, Health, Kind, Resource, ServiceStatus, State, Summary, Verdict};
 use crate::plan::Problem;
@@ -77,7 +76,7 @@ pub fn status(observed: Observed<'_>, previous: &ServiceStatus) -> ServiceStatus
 
     let list = |kind| {
         let of_kind = accepted(members).filter(|entry| entry.id.kind == kind);
-        of_kind.map(|entry| entries::status(entry, report.ok())).collect()
+        of_kind.map(|entry| entry_status(entry, report.ok())).collect()
     };
     let health = Health {
         status: match report {
@@ -94,7 +93,7 @@ pub fn status(observed: Observed<'_>, previous: &ServiceStatus) -> ServiceStatus
             observed_generation: Some(generation),
             applied_generation: is_applied.then_some(generation),
             state: Some(state),
-            lag: entries::lag(accepted(members), report.ok()),
+            lag: total_lag(accepted(members), report.ok()),
             conditions,
         },
         public_key: applied.ok().map(|applied| applied.public_key.clone()).or_else(|| previous.public_key.clone()),

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use rhio_operator::api::{Kind, Resource, ServiceSpec};
 use rhio_operator::plan::Problem;
-use rhio_operator::plan::admission::{Member, Standing, accepted, admit};
+use rhio_operator::plan::admission::{Member, Standing, accepted, admit, service_of};
 use rhio_operator::plan::config;
 use rhio_operator::plan::credentials::{Credentials, Purpose, SecretData};
-use rhio_operator::plan::membership::service_of;
 use rhio_operator::plan::volumes::Volumes;
 use rhio_operator::plan::workload::Workload;
 use rhio_operator::report::replication::{self, Context};

@@ -2,8 +2,8 @@
 
 use kube::core::DynamicObject;
 use rhio_operator::api::{Kind, Resource};
+use rhio_operator::plan::admission::{assign, binding_annotation};
 use rhio_operator::plan::identities::Identity;
-use rhio_operator::plan::membership::{assign, binding_annotation};
 use rhio_operator::plan::restriction::Restriction;
 use rhio_operator::plan::takeover::{current_owners, may_adopt_headless, must_recreate};
 use rhio_operator::plan::workload::Workload;
