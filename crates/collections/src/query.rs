@@ -3,35 +3,32 @@
 //! | module | job |
 //! | --- | --- |
 //! | `options` | what a caller asks for, and its parsed form |
-//! | `page` | the bounds of a page |
 //! | `ids` | walks the index in a stable order |
 //! | `history` | reads the deltas that count |
 //! | `view` | folds and renders entities |
 //! | `expand` | replaces references |
 
-use std::time::Duration;
-
-use rhio_crdt::{Delta, check_id};
-use serde::Serialize;
-use serde_json::{Value, json};
-use tokio::time::timeout;
-
-use crate::collection::Collection;
-use crate::error::Error;
-
 mod expand;
 mod history;
 mod ids;
 mod options;
-mod page;
 mod view;
+
+use std::time::Duration;
+
+use rhio_crdt::{Delta, check_id, json_len};
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout};
+
+use crate::collection::Collection;
+use crate::error::Error;
 
 use history::History;
 use ids::IdWalk;
 pub(crate) use options::timestamp;
 pub use options::{DeltaQuery, ListQuery, ReadOptions};
 use options::{Filter, invalid_cursor};
-use page::Page;
 pub use view::Found;
 use view::View;
 
@@ -41,6 +38,11 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(25);
 const STATE_BATCH: usize = 256;
 /// The same where each entity needs further reads, so that the page's deadline is checked often.
 const SLOW_BATCH: usize = 8;
+const DEFAULT_LIMIT: usize = 100;
+const MAX_LIMIT: usize = 1000;
+const MAX_BYTES: usize = 512 * 1024;
+/// After this, a page ends with a cursor, however short it is.
+const PAGE_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct IdPage {
@@ -209,4 +211,51 @@ async fn bounded<T>(query: impl Future<Output = Result<T, Error>>) -> Result<T, 
 
 fn check_entity(id: &str) -> Result<(), Error> {
     check_id(id).map_err(|invalid| Error::bad_request(invalid.to_string()))
+}
+
+/// The bytes of JSON that a response may hold. It must fit into a NATS message.
+fn max_bytes(max_payload: usize) -> usize {
+    MAX_BYTES.min(max_payload / 2)
+}
+
+/// The items of one response, bounded by their number, their bytes and time.
+struct Page<T> {
+    items: Vec<T>,
+    limit: usize,
+    bytes_left: usize,
+    deadline: Instant,
+}
+
+impl<T: Serialize> Page<T> {
+    fn new(limit: Option<usize>, max_payload: usize) -> Result<Self, Error> {
+        let limit = limit.unwrap_or(DEFAULT_LIMIT).min(MAX_LIMIT);
+        if limit == 0 {
+            return Err(Error::bad_request("`limit` must be at least 1"));
+        }
+        Ok(Self { items: Vec::new(), limit, bytes_left: max_bytes(max_payload), deadline: Instant::now() + PAGE_TIME })
+    }
+
+    /// The items that fill the page, and one more to learn whether it is the last.
+    fn wanted(&self) -> usize {
+        self.limit - self.items.len() + 1
+    }
+
+    /// Adds an item unless the page is full. The first one always fits.
+    fn push(&mut self, item: T) -> bool {
+        let bytes = json_len(&item) + 1;
+        if self.items.len() == self.limit || (bytes > self.bytes_left && !self.items.is_empty()) {
+            return false;
+        }
+        self.bytes_left = self.bytes_left.saturating_sub(bytes);
+        self.items.push(item);
+        true
+    }
+
+    fn is_late(&self) -> bool {
+        Instant::now() >= self.deadline
+    }
+
+    fn into_items(self) -> Vec<T> {
+        self.items
+    }
 }

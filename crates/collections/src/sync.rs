@@ -9,9 +9,8 @@ use futures_util::future::join_all;
 
 use crate::collection::Collection;
 
-mod backlog;
 mod client;
-mod search;
+mod fetch_plan;
 mod server;
 mod state;
 // Public only for its fuzz target.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use rhio_crdt::{Properties, Reference, json_len, references, replace_references};
 use serde_json::Value;
 
-use super::page::max_bytes;
+use super::max_bytes;
 use super::view::{Found, View};
 use crate::collection::Collection;
 use crate::error::Error;

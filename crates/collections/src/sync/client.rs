@@ -9,8 +9,7 @@ use rhio_crdt::{Digests, Seen, SignedDelta};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::backlog::{Backlog, Outlook};
-use super::search::Search;
+use super::fetch_plan::{Backlog, Outlook, Search};
 use super::state::{MemberState, State};
 use super::wire::{self, Query, Request, Response, Summary};
 use crate::collection::Collection;

@@ -3,17 +3,15 @@
 //! A voter has two properties, one for each [`Origin`]. The manual one wins, so no timing lets a validator overwrite an
 //! operator. [`rhio_crdt::Definition::admit`] refuses deltas that touch another voter's properties.
 
-mod ballot;
 mod tally;
 
 use std::collections::BTreeSet;
 
-pub use ballot::{Ballot, MAX_REASON_LEN, Origin};
 use rhio_core::id::{BlobHash, PublicKey};
 pub use rhio_crdt::VOTES as NAME;
 use rhio_crdt::{Op, Write};
 use serde_json::Value;
-pub use tally::{Tally, Verdict, Vote};
+pub use tally::{Ballot, MAX_REASON_LEN, Origin, Tally, Verdict, Vote};
 
 use crate::{Collection, Collections, Error, Member};
 

@@ -1,10 +1,13 @@
 //! Group commit: plans the waiting writes, appends their deltas in one pipeline, applies them and replies.
 
 use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_crdt::{Key, KeyLookup, SignedDelta};
+use p2panda_core::SigningKey;
+use rhio_crdt::{Delta, Key, KeyLookup, SignedDelta};
 use rhio_nats::fault::ServerFault;
+use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 
 use super::checkpoint::Anchor;
@@ -12,7 +15,6 @@ use super::draft::{Author, Draft, Plan, now};
 use super::fold::{Message, Own};
 use super::keys::KeyQuery;
 use super::session::{Fault, Session};
-use super::signing::Signer;
 use crate::error::Error;
 use crate::request::{QueuedWrite, Written};
 use crate::store::{Op, Rejection, Slot, StoreError};
@@ -22,6 +24,8 @@ const MAX_BATCH_WEIGHT: usize = 2 << 20;
 /// How long one check of the delta stream serves concurrent writes. A check costs as much as several writes, and could
 /// never exclude a loss between it and the append. A client that writes alone always gets a check.
 const CHECK_VALIDITY: Duration = Duration::from_millis(20);
+/// Enough signatures to pay for waking a thread.
+const CHUNK_LEN: usize = 48;
 
 /// A write that waits for its batch.
 pub(super) struct Pending {
@@ -241,4 +245,41 @@ fn abort(in_flight: Vec<InFlight>, queue: &mut VecDeque<Pending>, fault: Fault) 
 fn refusal(rejection: &Rejection) -> Error {
     let status = if matches!(rejection, Rejection::TooLarge(_)) { 413 } else { 503 };
     Error { status, ..Error::not_applied(rejection) }
+}
+
+/// Signs a batch's deltas on other threads, while the worker plans the rest of it.
+struct Signer {
+    key: Arc<SigningKey>,
+    chunks: Vec<JoinHandle<Vec<SignedDelta>>>,
+    rest: Vec<Delta>,
+}
+
+impl Signer {
+    fn new(key: Arc<SigningKey>) -> Self {
+        Self { key, chunks: Vec::new(), rest: Vec::new() }
+    }
+
+    fn push(&mut self, delta: Delta) {
+        self.rest.push(delta);
+        if self.rest.len() == CHUNK_LEN {
+            let key = Arc::clone(&self.key);
+            let chunk = std::mem::take(&mut self.rest);
+            self.chunks.push(spawn_blocking(move || sign(&key, chunk)));
+        }
+    }
+
+    /// The signed deltas, in order. It fails only while the runtime shuts down.
+    async fn finish(self) -> Result<Vec<SignedDelta>, JoinError> {
+        let mut signed = Vec::new();
+        let last = sign(&self.key, self.rest);
+        for chunk in self.chunks {
+            signed.extend(chunk.await?);
+        }
+        signed.extend(last);
+        Ok(signed)
+    }
+}
+
+fn sign(key: &SigningKey, deltas: Vec<Delta>) -> Vec<SignedDelta> {
+    deltas.into_iter().map(|delta| SignedDelta::sign(key, delta)).collect()
 }

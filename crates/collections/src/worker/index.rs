@@ -7,9 +7,8 @@ use rhio_crdt::{EntityState, Seen};
 use tokio::time::Instant;
 
 use super::admission::{Rejected, admit};
-use super::cache::Entry;
+use super::cache::{Entry, Filter};
 use super::checkpoint::{Checkpoint, Horizon};
-use super::presence::Filter;
 use super::session::{Fault, Session, retry};
 use super::stored::Stored;
 use crate::store::{Op, Rejection, StoreError, record_id};

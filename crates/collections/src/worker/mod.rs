@@ -8,7 +8,6 @@
 //! | `open` | resumes from the checkpoint or rebuilds |
 //! | `commit` | stores a batch of writes |
 //! | `draft` | plans that batch on speculative states |
-//! | `signing` | signs its deltas meanwhile |
 //! | `view` | writes and repairs the KV bucket |
 //! | `fold` | applies the delta stream |
 //! | `index` | loads and flushes states |
@@ -17,7 +16,7 @@
 //! | `purge` | deletes the deltas of erased entities |
 //! | `capacity` | keeps serving reads while storage is full |
 //! | `session` | the state that these share, and the checks for lost data |
-//! | `admission`, `cache`, `checkpoint`, `presence`, `purge_plan`, `recovery`, `stored` | decisions and formats, without IO |
+//! | `admission`, `cache`, `checkpoint`, `purge_plan`, `recovery`, `stored` | decisions and formats, without IO |
 
 pub(crate) mod admission;
 mod cache;
@@ -29,13 +28,11 @@ mod fold;
 mod index;
 mod keys;
 mod open;
-mod presence;
 mod purge;
 mod purge_plan;
 mod recovery;
 mod reissue;
 mod session;
-mod signing;
 mod stored;
 mod view;
 

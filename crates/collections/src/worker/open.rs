@@ -9,9 +9,8 @@ use rhio_crdt::Definition;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::cache::Cache;
+use super::cache::{Cache, Presence};
 use super::checkpoint::Checkpoint;
-use super::presence::Presence;
 use super::purge_plan::Purge;
 use super::recovery::Carryover;
 use super::session::{Fault, Session, holds};

@@ -10,9 +10,8 @@ use rhio_crdt::Definition;
 use rhio_nats::fault::ServerFault;
 use tokio::time::{Instant, timeout};
 
-use super::cache::Cache;
+use super::cache::{Cache, Presence};
 use super::checkpoint::{Anchor, Checkpoint};
-use super::presence::Presence;
 use super::purge_plan::Purge;
 use crate::collection::Collection;
 use crate::store::{Part, Store, StoreError, StreamInfo, StreamReader, Writer};
