@@ -1,11 +1,22 @@
-//! Verifies the signatures and order of the messages that a stream holds.
+//! Reads a stream's messages without consuming them, and verifies their signatures and order.
+
+use std::time::Duration;
 
 use rhio_core::messages::signed::SubjectMapping;
 use rhio_core::settings::nats::Nats;
-use rhio_nats::client::connect::{ConnectSettings, connect};
+use rhio_nats::client::Client;
+use rhio_nats::client::connect::{ConnectError, ConnectSettings, connect};
+use rhio_nats::client::inspector::{AccountInspector, StreamError};
+use rhio_nats::connection::raw::exchange::AskError;
+use rhio_nats::jetstream::facts::Retention;
+use rhio_nats::read::scan::Scan;
+use rhio_nats::read::{ReadError, ScannedMessage};
+use rhio_nats::sender::Sender;
+use thiserror::Error;
 
-use crate::reading::{InspectError, Reader};
 use crate::received::{Received, Report, Verifier};
+
+const INFO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads a stream from its first message to its current last one, and verifies each.
 pub struct Inspection {
@@ -42,5 +53,74 @@ impl Inspection {
         let received = self.verifier.receive(found.subject, found.headers, found.payload);
         self.report.add(&received.verdict);
         Ok(Some((found.seq, received)))
+    }
+}
+
+/// A stream cannot be read.
+#[derive(Debug, Error)]
+pub enum InspectError {
+    /// The connection to NATS failed.
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    /// The connection or a request failed, for a stream whose messages are read one by one.
+    #[error(transparent)]
+    Ask(#[from] AskError),
+    /// The stream does not exist, or its info is unavailable.
+    #[error("stream '{0}': {1}")]
+    Stream(String, StreamError),
+    /// Reading its messages failed.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+/// Reads a stream's messages under a filter, in order, up to its current end.
+pub enum Reader {
+    /// Through a consumer, for a stream with limits retention.
+    Scan(Box<Scan>),
+    /// One request for each message, because a consumer on a queue would remove messages or be rejected.
+    Single {
+        sender: Box<Sender>,
+        stream: String,
+        filter: String,
+        /// The sequence from which the next message is requested.
+        next: u64,
+        /// The last sequence to read.
+        last: u64,
+    },
+}
+
+impl Reader {
+    /// Starts at the sequence `from`. With `headers_only`, payloads may be omitted.
+    pub async fn open(
+        client: &Client,
+        settings: &Nats,
+        stream: &str,
+        filter: &str,
+        from: u64,
+        headers_only: bool,
+    ) -> Result<Self, InspectError> {
+        let info = AccountInspector::new(client, INFO_TIMEOUT).stream(stream).await;
+        let info = info.map_err(|error| InspectError::Stream(stream.to_owned(), error))?;
+        if info.retention == Retention::Limits {
+            return Ok(Self::Scan(Box::new(Scan::named(client, stream, filter, from, headers_only).await?)));
+        }
+        let mut sender = Box::new(Sender::connect(settings.clone()).await?);
+        let last = sender.last(stream, filter).await?.map_or(0, |last| last.seq);
+        Ok(Self::Single { sender, stream: stream.to_owned(), filter: filter.to_owned(), next: from, last })
+    }
+
+    /// The next message; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<ScannedMessage>, ReadError> {
+        match self {
+            Self::Scan(scan) => scan.next().await,
+            Self::Single { sender, stream, filter, next, last } => {
+                if next > last {
+                    return Ok(None);
+                }
+                let found = sender.next(stream, filter, *next).await?.filter(|found| found.seq <= *last);
+                *next = found.as_ref().map_or(u64::MAX, |found| found.seq.saturating_add(1));
+                Ok(found.map(ScannedMessage::from))
+            }
+        }
     }
 }

@@ -13,7 +13,7 @@ use rhio_nats::sender::{CapturingStream, Sender};
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 
-use crate::reading::Reader;
+use crate::inspection::Reader;
 
 /// The timeout for a search. After it, the search uses what it has found so far.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);

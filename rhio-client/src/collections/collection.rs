@@ -12,13 +12,11 @@ use serde_json::Value;
 
 use super::client::{Client, parse, request};
 use super::error::Error;
-use super::listing::Listing;
 #[cfg(feature = "commands")]
 use super::model::Exported;
 use super::model::{Delta, Entity, Erasure, Listed, Lossless, Properties};
-use super::patch::Patch;
-use super::query::{Query, Read};
-use super::write::{Parts, Write};
+use super::query::{Listing, Query, Read};
+use super::write::{Parts, Patch, Write};
 use crate::datasets::address;
 
 /// A collection whose entities have the properties `T`, from [`Client::collection`].

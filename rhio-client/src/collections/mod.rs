@@ -33,9 +33,7 @@ mod batch;
 mod client;
 mod collection;
 mod error;
-mod listing;
 mod model;
-mod patch;
 mod query;
 mod votes;
 mod write;
@@ -46,13 +44,11 @@ pub use batch::{BatchError, BatchReport, ItemError};
 pub use client::Client;
 pub use collection::Collection;
 pub use error::Error;
-pub use listing::Listing;
 pub use model::{
     Candidate, CollectionInfo, Delta, DeltaOp, Entity, Erasure, Listed, Lossless, Op, Properties, Version,
 };
-pub use patch::Patch;
-pub use query::Query;
+pub use query::{Listing, Query};
 pub use votes::{Vote, Votes};
-pub use write::Write;
+pub use write::{Patch, Write};
 
 pub use crate::datasets::Verdict;

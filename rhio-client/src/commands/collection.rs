@@ -8,9 +8,8 @@ use rhio_core::text::{visible, visible_json};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::changes::{Assignment, Input, assignment};
 use super::console::{Console, Failure, to_json};
-use super::entity::{Address, Conditions, Key};
+use super::entity::{Address, Assignment, Conditions, Input, Key, assignment};
 use super::erase::Erase;
 use super::export::Export;
 use super::import::Import;

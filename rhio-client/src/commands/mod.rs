@@ -1,7 +1,6 @@
 //! The commands of `rhio` and `rhio-client` that use a node's API. Not a stable API.
 
 mod arguments;
-mod changes;
 mod collection;
 mod console;
 mod entity;

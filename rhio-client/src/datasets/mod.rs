@@ -33,8 +33,6 @@ mod read;
 pub(crate) mod refresh;
 pub(crate) mod retry;
 mod transport;
-mod trust;
-mod unchanged;
 mod upload;
 
 pub use catalog::{Object, Page, Pages, Query, Verdict};
@@ -44,8 +42,7 @@ pub use download::Downloaded;
 pub(crate) use download::place;
 pub use error::Error;
 pub use folders::{Event, Summary};
-pub use http_transport::HttpTransport;
+pub use http_transport::{HttpTransport, Trust, explain_tls_error};
 pub use read::{Reader, Stat};
 pub use transport::{Body, Sending, Transport};
-pub use trust::{Trust, explain_tls_error};
 pub use upload::Stored;

@@ -1,4 +1,4 @@
-//! Uploading one object.
+//! Uploads one object, and finds out whether a file needs no upload because the bucket has its content already.
 
 use std::io;
 use std::path::Path;
@@ -19,6 +19,8 @@ use tokio::time::{sleep, timeout};
 use super::address;
 use super::client::{Client, request};
 use super::error::Error;
+use super::files::{self, blocking};
+use super::read::content_uri;
 use super::retry::Retry;
 use super::transport::Body;
 use crate::import::Progress;
@@ -26,6 +28,7 @@ use crate::import::Progress;
 const CHUNK_LEN: usize = 256 * 1024;
 /// After the last byte, the node gets the timeout plus one second for this many bytes to store the object.
 const MIN_STORE_RATE: u64 = 4 * 1024 * 1024;
+const HASH_HEADER: &str = "x-rhio-hash";
 
 /// An object that the node has stored and published.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +45,17 @@ pub struct Stored {
     /// Whether the bucket had this content already. Only [`Client::upload_folder`] skips files.
     #[serde(default)]
     pub skipped: bool,
+}
+
+/// The part of a catalog page that names the buckets.
+#[derive(Deserialize)]
+struct Listing {
+    catalogs: Vec<Catalog>,
+}
+
+#[derive(Deserialize)]
+struct Catalog {
+    bucket: String,
 }
 
 impl Client {
@@ -117,6 +131,30 @@ impl Client {
         let stored: Stored = self.json(self.successful(response.map_err(Error::Connection)?).await?).await?;
         let expected = BlobHash::from_bytes(hasher.finalize().into());
         if stored.hash == expected { Ok(stored) } else { Err(Error::Mismatch { expected, actual: stored.hash }) }
+    }
+
+    /// The bucket that the node publishes, if it publishes exactly one.
+    pub(super) async fn only_bucket(&self) -> Option<String> {
+        let Listing { mut catalogs } = self.get_json("/api/v1/catalog?node=self&limit=1").await.ok()?;
+        let last = catalogs.pop()?;
+        catalogs.is_empty().then_some(last.bucket)
+    }
+
+    /// The object under this key, if it has the file's content. `None` on any doubt or error.
+    pub(super) async fn unchanged(&self, path: &Path, bucket: &str, key: &str) -> Option<Stored> {
+        let address = format!("self/{bucket}/{key}");
+        let listed = self.head(&address).await.ok()?;
+        let size = listed.size;
+        let hash = listed.hash?;
+        let compare = move |path: &Path| files::is_current(path, size, Some(hash)).map_err(Error::file(path));
+        if !blocking(path, compare).await.ok()? {
+            return None;
+        }
+        // The catalog may lag a delete or an overwrite, and a read could be served from another key or a replica.
+        let head = Request::head(content_uri(&address).ok()?).header(HASH_HEADER, hash.to_string());
+        let response = self.send(request(head, Body::empty()).ok()?).await.ok()?;
+        let stored = Stored { bucket: bucket.to_owned(), key: key.to_owned(), hash, size, skipped: true };
+        response.headers().contains_key(HASH_HEADER).then_some(stored)
     }
 }
 

@@ -5,7 +5,6 @@
 mod args;
 mod lines;
 mod objects;
-mod progress;
 mod show;
 mod signers;
 
@@ -66,7 +65,7 @@ async fn run(Cli { options, command }: Cli) -> Outcome {
             let within = Duration::from_secs(timeout);
             let importing = rhio_client::import(nats(&options)?, &path, bucket, key, within);
             let hash = match io::stderr().is_terminal() {
-                true => progress::show(importing, nats(&options)?, &path, key).await?,
+                true => show::import_progress(importing, nats(&options)?, &path, key).await?,
                 false => importing.await?,
             };
             done(&if options.json { json!({ "hash": hash.to_string() }).to_string() } else { hash.to_string() })

@@ -1,9 +1,14 @@
 //! Formats and prints output. Untrusted text is escaped, so that it cannot control a terminal or forge a line.
 
 use std::io::{self, Write};
+use std::path::Path;
 
 use data_encoding::BASE64;
-use rhio_client::{Invalid, Place, PublishError, Receipt, Received, Report, SubjectMapping, Verdict};
+use indicatif::{ProgressBar, ProgressStyle};
+use rhio_client::{
+    BlobHash, ImportError, Invalid, Nats, Place, Progress, PublishError, Receipt, Received, Report, SubjectMapping,
+    Verdict, watch_import,
+};
 use rhio_core::shell::quoted;
 use rhio_core::text::{visible, visible_json};
 use rhio_key::redact;
@@ -13,6 +18,7 @@ use crate::signers::Signers;
 
 /// The maximum bytes of a payload on one line. `--json` prints all of it.
 const MAX_SHOWN_LEN: usize = 16 * 1024;
+const BAR_TEMPLATE: &str = "{bar:30} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
 
 /// Prints and flushes one line, with control characters escaped. Returns `false` if the pipe is closed, as by `head`.
 pub fn line(text: &str) -> io::Result<bool> {
@@ -161,4 +167,26 @@ pub fn published(result: &Result<Receipt, PublishError>, as_json: bool) -> Strin
         }
         (Err(error), false) => format!("error: {error}"),
     }
+}
+
+/// Waits for an import, and draws a bar on standard error meanwhile.
+pub async fn import_progress(
+    importing: impl Future<Output = Result<BlobHash, ImportError>>,
+    nats: Nats,
+    path: &Path,
+    key: Option<&str>,
+) -> Result<BlobHash, ImportError> {
+    let bar = ProgressBar::new(0);
+    bar.set_style(ProgressStyle::with_template(BAR_TEMPLATE).unwrap_or_else(|_| ProgressStyle::default_bar()));
+    let watching = watch_import(nats, path, key, |Progress { done, size }| {
+        bar.set_length(size);
+        bar.set_position(done);
+    });
+    let outcome = tokio::select! {
+        outcome = importing => outcome,
+        // Unreachable: the watch never ends.
+        () = watching => Err(ImportError::Unreadable),
+    };
+    bar.finish_and_clear();
+    outcome
 }
