@@ -4,50 +4,49 @@
 //! | --- | --- |
 //! | `node` | applies each revision: tests new settings, then updates or restarts the router |
 //! | `replica` | runs the router or stands by, as the election decides |
-//! | `port`, `identity` | the UDP port in either role; this process's name among the replicas |
-//! | `listeners` | the TCP ports of the API and the S3 gateway |
+//! | `port` | the UDP port in either role |
 //! | `instance` | one router with the tasks that use it |
 //! | `collections` | what each configured collection needs of the engine and the router |
-//! | `nats`, `s3` | connect at startup, and test new settings |
+//! | `nats` | connects at startup, and tests new settings |
 //! | `source` | loads the configuration on SIGHUP and when its files change |
 //! | `revision` | what a reload changes; no IO |
 //! | `reload_health`, `summary` | what health and the log say about the configuration |
 
-use std::convert::Infallible;
-use std::sync::Arc;
-
-use anyhow::{Context, Result};
-use p2panda_core::SigningKey;
-use rhio_blobs::outboard::OutboardStore;
-use rhio_config::{Config, Loaded, Overrides};
-use rhio_core::id::PublicKey;
-use rhio_process::signals::Signals;
-use rhio_router::Metrics;
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-use tracing::info;
-
-use crate::status::checks::Subject;
-use crate::status::overview::{self, Overview};
-
 mod collection_peers;
 mod collections;
-mod identity;
 mod instance;
-mod listeners;
 mod nats;
 mod node;
 mod port;
 mod reload_health;
 mod replica;
 mod revision;
-mod s3;
 mod source;
 mod summary;
 
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, anyhow};
+use p2panda_core::SigningKey;
+use rhio_blobs::outboard::OutboardStore;
+use rhio_config::{Config, Loaded, Overrides};
+use rhio_core::id::PublicKey;
+use rhio_process::signals::Signals;
+use rhio_router::Metrics;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::info;
+
+use crate::certificate::Certificate;
+use crate::server::http::{self, BindError};
+use crate::status::checks::Subject;
+use crate::status::overview::{self, Overview};
+
 use instance::Host;
-use listeners::Listeners;
 use node::Node;
 use port::Port;
 use reload_health::ReloadHealth;
@@ -67,7 +66,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals:
         .with_context(|| format!("cannot use 'blobs_dir' {}", config.blobs_dir.display()))?;
     let overview = observe(config, me, &port)?;
     let host = Host { key, network_id: config.network_id.clone(), outboards, overview: Arc::clone(&overview) };
-    let identity = config.ha_enabled.then(|| identity::record(port.number));
+    let identity = config.ha_enabled.then(|| replica::lease_record(port.number));
     let mut replica = Replica::new(host, port, identity);
 
     // HTTP answers while the node waits for NATS, and while the router restarts.
@@ -120,4 +119,44 @@ fn observe(config: &Config, me: PublicKey, port: &Port) -> Result<Arc<Overview>>
     summary::expect(&overview.checks, config);
     overview.checks.record(&Subject::Network, Ok(()));
     Ok(Arc::new(overview))
+}
+
+/// The TCP ports of the API and the S3 gateway, which share an address and a certificate.
+struct Listeners {
+    api: Option<TcpListener>,
+    gateway: Option<TcpListener>,
+    certificate: Option<Arc<Certificate>>,
+    tls: Option<TlsAcceptor>,
+}
+
+impl Listeners {
+    fn bind(config: &Config) -> Result<Self> {
+        let address = config.http_bind_address;
+        let api = match config.http_bind_port {
+            0 => None,
+            port => Some(http::bind(address, port)?),
+        };
+        let gateway = config.s3_gateway.as_ref().map(|settings| http::bind(address, settings.bind_port));
+        let gateway = gateway.transpose().map_err(gateway_error)?;
+        let tls_files = config.api_tls.as_ref().filter(|_| api.is_some() || gateway.is_some());
+        let certificate = tls_files.map(|files| Certificate::load("api.tls", files)).transpose()?;
+        let tls = certificate.as_ref().map(Certificate::acceptor).transpose()?;
+        Ok(Self { api, gateway, certificate, tls })
+    }
+
+    fn spawn(self, tasks: &TaskTracker, overview: &Arc<Overview>, stop: &CancellationToken) {
+        if let Some(listener) = self.api {
+            tasks.spawn(http::run(listener, self.tls.clone(), Arc::clone(overview), stop.clone()));
+        }
+        if let Some(listener) = self.gateway {
+            tasks.spawn(http::run_s3_gateway(listener, self.tls, Arc::clone(overview), stop.clone()));
+        }
+        if let Some(certificate) = self.certificate {
+            tasks.spawn(http::reload_certificate(certificate, stop.clone()));
+        }
+    }
+}
+
+fn gateway_error(BindError { address, reason }: BindError) -> anyhow::Error {
+    anyhow!("failed to bind S3 gateway address {address}: {reason}; free the port or change s3_gateway.bind_port")
 }

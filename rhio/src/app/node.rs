@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
+use futures_util::{StreamExt, stream};
 use rhio_api::model::CheckState;
-use rhio_config::Config;
-use rhio_router::Buckets;
+use rhio_config::{Config, SubscribeBucket};
 use rhio_router::traces::Traces;
+use rhio_router::{Buckets, Diagnostic};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -21,7 +22,7 @@ use super::nats::{self, Connection};
 use super::reload_health::ReloadHealth;
 use super::replica::Replica;
 use super::revision::{self, Change, Revision, Update};
-use super::{collections, s3, summary};
+use super::{collections, summary};
 use crate::status::checks::{self, Dependencies, Subject};
 use crate::status::overview::Overview;
 use crate::telemetry::otlp::Export;
@@ -30,6 +31,10 @@ use crate::telemetry::otlp::Export;
 const RETRY: Duration = Duration::from_secs(2);
 /// How long a NATS client may take to send what it has buffered before it is dropped.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout for testing all buckets together.
+const S3_TEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most buckets that are tested at once.
+const MAX_S3_TESTS: usize = 32;
 
 /// The configuration in effect, and what was opened for it.
 pub struct Node {
@@ -189,7 +194,7 @@ impl Node {
         // A section that is added has nothing to break, and one that is removed nothing to test.
         if self.applied.config.s3.is_some() && new.config.s3.is_some() {
             let names = revision::buckets(&new.config);
-            s3::test(&buckets, &new.config, &self.healthy(names, Subject::Bucket)).await?;
+            test_s3(&buckets, &new.config, &self.healthy(names, Subject::Bucket)).await?;
         }
         Ok(if change == Change::Credentials { Step::Rotate } else { Step::Replace(buckets) })
     }
@@ -264,4 +269,25 @@ fn export(overview: &Overview, config: &Config) -> Result<(Traces, Export), Stri
 async fn flush(nats: &Connection) {
     // Everything that counts was acknowledged by JetStream, or is sent again.
     let _ = tokio::time::timeout(FLUSH_TIMEOUT, nats.client.flush()).await;
+}
+
+/// Tests new S3 settings. They work if they reach every entry's prefix in a `required` bucket, and at least one
+/// entry's.
+async fn test_s3(buckets: &Buckets, config: &Config, required: &BTreeSet<String>) -> Result<(), String> {
+    let published = config.publish.s3_buckets.iter().map(|entry| (entry.bucket.clone(), entry.filter.prefix.clone()));
+    let subscribed = config.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::destination);
+    let scopes: BTreeSet<_> = published.chain(subscribed).collect();
+    let deadline = Instant::now() + S3_TEST_TIMEOUT;
+    let check = async |(name, prefix): &(String, String)| {
+        let listed = async { buckets.find_in(name, prefix)?.check().await.map_err(|error| Diagnostic::from(&error)) };
+        let error = match tokio::time::timeout_at(deadline, listed).await {
+            Ok(outcome) => outcome.err()?.to_string(),
+            Err(_) => format!("bucket '{name}': timed out after {} s", S3_TEST_TIMEOUT.as_secs()),
+        };
+        Some((required.contains(name), error))
+    };
+    let outcomes: Vec<_> = stream::iter(&scopes).map(check).buffered(MAX_S3_TESTS).collect().await;
+    let all_failed = outcomes.iter().all(Option::is_some);
+    let blocking = outcomes.into_iter().flatten().find(|(is_required, _)| *is_required || all_failed);
+    blocking.map_or(Ok(()), |(_, error)| Err(error))
 }

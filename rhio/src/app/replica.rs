@@ -2,6 +2,7 @@
 //! the router while the process leads, and forwards peers' UDP packets to the leader while it stands by. A term is one
 //! uninterrupted period of holding the lease. Without `ha.enabled` the process always leads.
 
+use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use rhio_config::Config;
 use rhio_nats::lease::{Election, ElectionRole, Lease, Record};
 use tracing::warn;
 
+use super::collections;
 use super::instance::{Clients, Host, Instance};
 use super::port::Port;
-use super::{collections, identity};
 use crate::status::role::Leader;
 
 /// How long a departing standby keeps forwarding, so that the leader's close reaches the peers behind it.
@@ -71,7 +72,7 @@ impl Replica {
                 let key = self.host.key.as_bytes();
                 let start = || Election::start(&nats.client, Arc::clone(&nats.state), key, me.clone());
                 let election = self.election.get_or_insert_with(start);
-                let digest = identity::digest(config);
+                let digest = config_digest(config);
                 let role = election.role.borrow_and_update().clone();
                 let differing = match &role {
                     ElectionRole::Standby { leader: Some(leader), .. } if leader.differs_from(&digest) => Some(leader),
@@ -193,4 +194,34 @@ async fn stop_router(host: &Host, slot: &mut Option<Instance>) -> bool {
 
 fn leader_of(record: &Record) -> Leader {
     Leader { replica: record.replica.clone(), replica_id: record.replica_id.clone() }
+}
+
+/// The record that identifies this process in the lease, before its first term. `port` is the UDP port that it has bound.
+pub fn lease_record(port: u16) -> Record {
+    let replica_id = format!("{:032x}", fastrand::u128(..));
+    let host = read_trimmed("/proc/sys/kernel/hostname").unwrap_or_else(|| replica_id[..8].to_owned());
+    // Replicas on one host differ by port.
+    let replica = if port == Config::default().bind_port { host } else { format!("{host}:{port}") };
+    Record { replica_id, replica, socket_id: socket_id(port).unwrap_or_default(), ..Record::default() }
+}
+
+/// Equal for replicas of one build that have the same peers, publications, subscriptions and collections.
+fn config_digest(config: &Config) -> String {
+    let entries = (config.desired(), &config.collections, &config.validation);
+    blake3::hash(format!("{entries:?}").as_bytes()).to_hex()[..16].to_owned()
+}
+
+/// Equal only for processes that cannot have their port at the same time. It lets a restarted process skip its predecessor's
+/// lease.
+fn socket_id(port: u16) -> Option<String> {
+    let boot = read_trimmed("/proc/sys/kernel/random/boot_id")?;
+    let namespace = fs::read_link("/proc/self/ns/net").ok()?;
+    // Clones of one virtual machine's snapshot share the boot id.
+    let host = read_trimmed("/proc/sys/kernel/hostname")?;
+    let hash = blake3::hash(format!("{boot} {host} {} {port}", namespace.display()).as_bytes());
+    Some(hash.to_hex()[..32].to_owned())
+}
+
+fn read_trimmed(path: &str) -> Option<String> {
+    fs::read_to_string(path).ok().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty())
 }

@@ -219,13 +219,13 @@ pub enum ProofAction {
     Export {
         /// The arguments.
         #[command(flatten)]
-        args: proof::export::Args,
+        args: proof::ExportArgs,
         /// How to reach the daemon.
         #[command(flatten)]
         target: Target,
     },
     /// Verify a proof file offline; exits with 1 if it is invalid
-    Verify(proof::verify::Args),
+    Verify(proof::VerifyArgs),
 }
 
 /// The subcommands of `rhio peers`.
@@ -289,9 +289,9 @@ impl Command {
             Self::Receipts(target) => cli.with_node(target, |node| receipts::list(node, json)),
             Self::Wait(args) => cli.with_node(args.target.clone(), |node| receipts::wait(node, args, json)),
             Self::Proof(ProofAction::Export { args, target }) => {
-                cli.with_node(target, |node| proof::export::run(node, args, json))
+                cli.with_node(target, |node| proof::export(node, args, json))
             }
-            Self::Proof(ProofAction::Verify(args)) => proof::verify::run(&args, json),
+            Self::Proof(ProofAction::Verify(args)) => proof::verify(&args, json),
             Self::Pin(args) => send(args.request(Verb::Pin)),
             Self::Unpin(args) => send(args.request(Verb::Unpin)),
             Self::Pause(args) => send(args.request(Verb::Pause)),

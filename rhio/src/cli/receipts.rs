@@ -20,8 +20,6 @@ use super::render::table::{Cell, Column, Row, table};
 use super::render::text::Tone;
 use crate::terminal;
 
-mod strict;
-
 /// The duration of one poll.
 const POLL: Duration = Duration::from_secs(1);
 /// How long a response may take beyond that.
@@ -85,11 +83,11 @@ pub async fn wait(node: NodeClient, options: WaitArgs, json: bool) -> CommandRes
     let deadline = Instant::now() + options.timeout;
     let mut last = None;
     let is_unsafe: fn(&Wait) -> bool =
-        if options.strict { |wait| !strict::violations(wait).is_empty() } else { |_| false };
+        if options.strict { |wait| !strict_violations(wait).is_empty() } else { |_| false };
     let outcome = poll(&node, &options, deadline, is_unsafe, &mut last).await;
     let Some(mut wait) = last else { return Err(outcome.err().unwrap_or_default()) };
     wait.error = outcome.err().or(wait.error);
-    if options.strict && wait.state == WaitState::Done && !strict::is_empty(&wait) {
+    if options.strict && wait.state == WaitState::Done && !covers_nothing(&wait) {
         wait.error = finish_audits(&node, &options, deadline, &mut wait).await.err();
     }
     if wait.state != WaitState::Failed && is_unsafe(&wait) {
@@ -103,7 +101,7 @@ pub async fn wait(node: NodeClient, options: WaitArgs, json: bool) -> CommandRes
     }
     wait.audits.iter().filter_map(warning).for_each(|warning| terminal::report("warning", warning));
     if is_done {
-        if strict::is_empty(&wait) {
+        if covers_nothing(&wait) {
             let warning = format!("'{}' holds none of this node's data, so nothing was checked", wait.target);
             terminal::report("warning", warning);
         }
@@ -131,12 +129,12 @@ async fn finish_audits(
     deadline: Instant,
     wait: &mut Wait,
 ) -> Result<(), String> {
-    let rest = WaitArgs { node: strict::pending_nodes(wait), copies: None, ..options.clone() };
+    let rest = WaitArgs { node: pending_nodes(wait), copies: None, ..options.clone() };
     if rest.node.is_empty() {
         return Ok(());
     }
     let mut last = None;
-    let outcome = poll(node, &rest, deadline, |wait| strict::pending_nodes(wait).is_empty(), &mut last).await;
+    let outcome = poll(node, &rest, deadline, |wait| pending_nodes(wait).is_empty(), &mut last).await;
     for audit in last.into_iter().flat_map(|last| last.audits) {
         if let Some(pending) = wait.audits.iter_mut().find(|pending| pending.node == audit.node) {
             *pending = audit;
@@ -147,7 +145,7 @@ async fn finish_audits(
 
 /// Fails a wait that does not meet `--strict`.
 fn report_unsafe(mut wait: Wait, json: bool) -> ExitCode {
-    let mut reasons = strict::violations(&wait);
+    let mut reasons = strict_violations(&wait);
     reasons.extend(wait.error.take());
     terminal::report("error", format_args!("'{}' is not safe to delete", wait.target));
     reasons.iter().for_each(|reason| terminal::report("note", reason));
@@ -234,6 +232,85 @@ async fn poll(
             }
             Err((_, true)) if Instant::now() + RETRY_DELAY < deadline => sleep(RETRY_DELAY).await,
             Err((reason, _)) => return Err(reason),
+        }
+    }
+}
+
+/// Whether the target holds none of this node's data.
+fn covers_nothing(wait: &Wait) -> bool {
+    wait.objects.unwrap_or(0) + wait.messages.unwrap_or(0) == 0
+}
+
+/// Why `--strict` finds the target not safe to delete, each reason with its remedy. Besides signing for it, each node
+/// must have checked that it still has its copies (an audit), and must not follow the author's deletes. Until the wait
+/// is done, this returns only the reasons that waiting does not resolve.
+fn strict_violations(wait: &Wait) -> Vec<String> {
+    let is_done = wait.state == WaitState::Done;
+    if is_done && covers_nothing(wait) {
+        return vec![format!("'{}' holds none of this node's data; check the name and the prefix", wait.target)];
+    }
+    let violation = |node: &String| {
+        let audit = wait.audits.iter().find(|audit| audit.node == *node);
+        if audit.is_some_and(|audit| audit.follows_deletes == Some(true)) {
+            return Some(format!(
+                "{node} has 'deletes: follow', so deleting these objects here deletes its copies too; set 'deletes: keep' there"
+            ));
+        }
+        unaudited(node, audit).filter(|_| is_done)
+    };
+    wait.nodes.iter().filter_map(violation).collect()
+}
+
+fn unaudited(node: &str, audit: Option<&Audit>) -> Option<String> {
+    Some(match audit.map_or(AuditState::Pending, |audit| audit.state) {
+        AuditState::Audited => return None,
+        AuditState::Pending => format!("{node} has not checked its copies yet; try again with a longer --timeout"),
+        AuditState::Offline => {
+            format!("{node} is not connected, so its copies were not checked; try again once it is connected")
+        }
+        AuditState::Failed => format!(
+            "{node} failed to check its copies: {}; see 'rhio status' there",
+            audit.and_then(|audit| audit.error.as_deref()).unwrap_or_default()
+        ),
+    })
+}
+
+/// The nodes whose audit has no result yet.
+fn pending_nodes(wait: &Wait) -> Vec<String> {
+    let has_result =
+        |node: &str| wait.audits.iter().any(|audit| audit.node == node && audit.state != AuditState::Pending);
+    wait.nodes.iter().filter(|node| !has_result(node)).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_an_audited_node_that_keeps_its_copies_passes() {
+        for (state, objects, audit, expected) in [
+            ("done", 1, Some(("audited", Some(false))), None),
+            ("done", 0, Some(("audited", Some(false))), Some("check the name")),
+            ("done", 1, Some(("audited", Some(true))), Some("deletes: keep")),
+            ("done", 1, Some(("offline", None)), Some("not connected")),
+            ("done", 1, Some(("failed", None)), Some("failed to check")),
+            ("done", 1, Some(("pending", None)), Some("longer --timeout")),
+            ("done", 1, None, Some("longer --timeout")),
+            ("waiting", 0, None, None),
+            ("waiting", 1, Some(("offline", None)), None),
+            ("waiting", 1, Some(("audited", Some(true))), Some("deletes: keep")),
+        ] {
+            let audit = audit
+                .map(|(state, follows)| json!({ "node": "b", "state": state, "lost": 0, "follows_deletes": follows }));
+            let wait = json!({
+                "target": "out", "nodes": ["b"], "state": state, "token": "", "objects": objects, "foreign": 0,
+                "missing": [], "audits": audit.as_slice(),
+            });
+            let wait: Wait = serde_json::from_value(wait).unwrap();
+            let found = strict_violations(&wait).concat();
+            assert!(expected.map_or(found.is_empty(), |text| found.contains(text)), "{found:?} for {wait:?}");
         }
     }
 }

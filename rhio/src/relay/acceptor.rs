@@ -19,11 +19,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
+use super::clients::RelayState;
 use super::connection;
-use super::handshake::{Socket, accept_websocket, send_login_result};
-use super::login::{Binding, authenticate};
+use super::handshake::{Binding, Socket, accept_websocket, authenticate, send_login_result};
 use super::metrics::Refusal;
-use super::state::RelayState;
 
 /// Maximum connections that have not finished their handshake. A further one replaces the one that has been idle longest.
 const MAX_PENDING: usize = 2048;

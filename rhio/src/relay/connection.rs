@@ -1,4 +1,4 @@
-//! Serves one authenticated client connection.
+//! Serves one authenticated client connection, and limits the rate at which the client sends.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -11,11 +11,8 @@ use rhio_core::wire::relay::{RelayFrame, ping, read};
 use tokio::time::timeout;
 use tokio_websockets::Message;
 
-use super::clients::{Key, SendQueue, SendQueueReceiver, WeakSendQueue};
-use super::handshake::Socket;
-use super::login::Binding;
-use super::rate_limiter::RateLimiter;
-use super::state::RelayState;
+use super::clients::{Key, RelayState, SendQueue, SendQueueReceiver, WeakSendQueue};
+use super::handshake::{Binding, Socket};
 
 /// Idle time before the relay pings a client. Clients also ping after 15 s without traffic.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
@@ -25,6 +22,8 @@ const MAX_UNANSWERED_PINGS: u32 = 2;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum recipients that are tracked for a disconnect notice.
 const MAX_RECIPIENTS: usize = 4096;
+/// The burst size, as a duration at the configured rate.
+const BURST: Duration = Duration::from_millis(100);
 
 /// Forwards packets from and to `node` until the connection ends.
 pub(super) async fn serve(socket: Socket, node: Key, binding: Binding, state: &RelayState) -> Result<()> {
@@ -97,4 +96,43 @@ async fn write_loop(mut sink: SplitSink<Socket, Message>, mut receiver: SendQueu
     }
     timeout(WRITE_TIMEOUT, sink.close()).await.context(timed_out)??;
     Ok(())
+}
+
+/// A limit in bytes per second. The caller drops excess packets: queueing them would delay acknowledgements and inflate
+/// the nodes' RTT estimates.
+#[derive(Debug, Default)]
+struct RateLimiter {
+    /// When the bytes allowed so far will have drained at the configured rate.
+    free_at: Option<Instant>,
+}
+
+impl RateLimiter {
+    /// Whether `bytes` may pass now; if so, they count against the limit. A `rate` of `None` is unlimited.
+    fn try_acquire(&mut self, bytes: usize, rate: Option<u64>, now: Instant) -> bool {
+        let Some(rate) = rate else { return true };
+        let begins = self.free_at.map_or(now, |free| free.max(now));
+        if begins - now > BURST {
+            return false;
+        }
+        self.free_at = Some(begins + Duration::from_secs_f64(bytes as f64 / rate.max(1) as f64));
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn throughput_is_capped_at_the_rate() {
+        let (mut limiter, start) = (RateLimiter::default(), Instant::now());
+        // Offers 1 MB/s: one packet of 1,000 bytes per millisecond.
+        let passed = |limiter: &mut RateLimiter, rate| {
+            (0..10_000).filter(|n| limiter.try_acquire(1000, rate, start + Duration::from_millis(*n))).count()
+        };
+        assert_eq!(passed(&mut limiter, None), 10_000);
+        let half = passed(&mut limiter, Some(500_000));
+        assert!((5000..5100).contains(&half), "{half} of 10,000");
+        assert_eq!(passed(&mut RateLimiter::default(), Some(2_000_000)), 10_000);
+    }
 }

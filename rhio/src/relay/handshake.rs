@@ -1,19 +1,22 @@
-//! The WebSocket upgrade that precedes a login, and the result that follows it.
+//! Everything before a client may send packets: the WebSocket upgrade, the login, and its result. The login
+//! authenticates the client's key, and shows whether its signature is bound to this relay.
 
 use std::convert::Infallible;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use data_encoding::BASE64;
-use futures_util::SinkExt as _;
+use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use rhio_core::wire::relay::{MAX_MESSAGE, admitted, refused};
-use rhio_net::relay::login::{CLIENT_AUTH_HEADER, ProtocolVersion};
+use rhio_core::id::PublicKey;
+use rhio_core::wire::relay::{CHALLENGE_LEN, DecodeError, MAX_MESSAGE, admitted, challenge, refused, verify_challenge};
+use rhio_net::relay::login::{CLIENT_AUTH_HEADER, ProtocolVersion, verify_session, verify_url};
+use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
@@ -24,6 +27,7 @@ const MAX_HEADER: usize = 16 * 1024;
 const RELAY_PATH: &str = "/relay";
 /// The endpoint for latency probes.
 const PING_PATH: &str = "/ping";
+
 /// The versions of the protocol, the newest first. They differ in the login, and in messages that this relay does not send.
 const VERSIONS: [ProtocolVersion; 3] = [ProtocolVersion::V3, ProtocolVersion::V2, ProtocolVersion::V1];
 /// Hashed with the client's key to form `Sec-WebSocket-Accept` (RFC 6455).
@@ -39,7 +43,7 @@ pub(super) struct Upgraded {
     pub(super) socket: Socket,
     pub(super) version: ProtocolVersion,
     /// The client's signature over its TLS session, unverified.
-    pub(super) auth_header: Option<HeaderValue>,
+    auth_header: Option<HeaderValue>,
 }
 
 /// Serves one HTTP request, and returns the WebSocket if it was an upgrade. Version 3 is offered only by a relay that
@@ -124,6 +128,59 @@ fn upgrade_headers(request: &HeaderMap, version: ProtocolVersion) -> Option<Head
 pub(super) async fn send_login_result(socket: &mut Socket, refusal: Option<&str>) -> Result<()> {
     let message = refusal.map_or_else(admitted, refused);
     Ok(socket.send(Message::binary(message)).await?)
+}
+
+/// What a client's signature covers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Binding {
+    /// Its TLS session with this relay.
+    Tls,
+    /// One of this relay's URLs.
+    Url,
+    /// Only a challenge, which another relay may have passed on to the node.
+    Unbound,
+}
+
+impl Binding {
+    /// The value of the `login` field in logs.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Tls => "tls",
+            Self::Url => "url",
+            Self::Unbound => "unbound",
+        }
+    }
+}
+
+/// The client's key, or `None` if its signature covers none of `urls`. The client still waits for the decision.
+pub(super) async fn authenticate(upgraded: &mut Upgraded, urls: &[String]) -> Result<Option<(PublicKey, Binding)>> {
+    let Upgraded { socket, version, auth_header } = upgraded;
+    let session = |label: &[u8], context: &[u8]| keying_material(socket.get_ref(), label, context);
+    if let Some(node) = auth_header.as_ref().and_then(|header| verify_session(header.as_bytes(), session)) {
+        return Ok(Some((node, Binding::Tls)));
+    }
+    let mut random = [0; CHALLENGE_LEN];
+    SystemRandom::new().fill(&mut random).map_err(|_| anyhow!("failed to generate a random challenge"))?;
+    socket.send(Message::binary(challenge(&random))).await?;
+    let response = socket.next().await.context("client disconnected during the handshake")??;
+    ensure!(response.is_binary(), "client sent a non-binary handshake response");
+    if *version < ProtocolVersion::V3 {
+        return Ok(Some((verify_challenge(response.as_payload(), &random)?, Binding::Unbound)));
+    }
+    match verify_url(response.as_payload(), &random, urls) {
+        Err(DecodeError::Signature) => Ok(None),
+        verified => Ok(Some((verified?, Binding::Url))),
+    }
+}
+
+/// Keying material of a TLS 1.3 session. In TLS 1.2, a man in the middle can give two sessions the same (RFC 7627).
+fn keying_material(stream: &Stream, label: &[u8], context: &[u8]) -> Option<[u8; 32]> {
+    let Either::Right(tls) = stream else { return None };
+    let (_, session) = tls.get_ref();
+    if session.protocol_version()? != rustls::ProtocolVersion::TLSv1_3 {
+        return None;
+    }
+    session.export_keying_material([0; 32], label, Some(context)).ok()
 }
 
 #[cfg(test)]

@@ -6,10 +6,7 @@ mod acceptor;
 mod clients;
 mod connection;
 mod handshake;
-mod login;
 mod metrics;
-mod rate_limiter;
-mod state;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -33,8 +30,8 @@ use crate::certificate::Certificate;
 use crate::config_file::FileWatcher;
 use crate::server::http::{self, BindError};
 use acceptor::Acceptor;
+use clients::RelayState;
 use metrics::Metrics;
-use state::RelayState;
 
 const CONFIG_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

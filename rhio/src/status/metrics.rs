@@ -15,7 +15,7 @@ use rhio_api::times::{epoch_millis, epoch_seconds};
 use rhio_router::{ErrorCode, Rejection, Status};
 
 use super::health::is_reached_via_replica;
-use super::original_metrics;
+use super::original;
 use super::overview::Overview;
 use super::role::RoleState;
 use crate::telemetry::logging;
@@ -72,7 +72,7 @@ pub fn render(overview: &Overview) -> prometheus::Result<String> {
     let forks = status.recent_forks.len() as f64;
     page.single("rhio_forks", "Recently detected log forks (conflicting signed operations)", forks)?;
     objects(&page, &status)?;
-    let original = original_metrics::gather(&status)?;
+    let original = original::metrics(&status)?;
     let Status { publications, mut subscriptions, peers: known, .. } = status;
     // Subscriptions can share a bucket, so their `local` label includes the prefix.
     // One without a bucket has only the prefix.

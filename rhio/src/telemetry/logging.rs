@@ -1,22 +1,24 @@
-//! Logs: one line per event to standard error, as text or JSON.
+//! Logs: one line per event to standard error, as text or JSON, through a filter that a reload can replace.
 
 mod escape;
-mod filter;
 mod panic;
 mod rate_limit;
 mod spans;
 
 use std::io::IsTerminal;
+use std::sync::OnceLock;
 
 use prometheus::IntCounter;
 pub use rhio_config::{LogFilter, LogFilterError, LogFormat};
 use rhio_process::stderr;
-use tracing::{Subscriber, info};
-use tracing_subscriber::Layer;
+use tracing::level_filters::LevelFilter;
+use tracing::subscriber::Interest;
+use tracing::{Metadata, Subscriber, info};
 use tracing_subscriber::fmt::MakeWriter;
-use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::layer::{Context, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
+use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
 use escape::{JsonEvents, TextEvents, TextFields};
 pub use panic::exit_on_panic;
@@ -26,7 +28,7 @@ use spans::SpanFields;
 /// Sends this process's log lines to standard error from now on. Each call site is rate-limited.
 pub fn init(filter: &LogFilter, format: LogFormat) -> Result<(), TryInitError> {
     let rate_limit = RateLimitLayer::default();
-    let filter = filter::Reloadable::install(&directives(filter));
+    let filter = ReloadableFilter::install(&directives(filter));
     let registry = tracing_subscriber::registry().with(filter).with(rate_limit.clone());
     // NO_COLOR by its own convention: any value but the empty one.
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|v| v.is_empty());
@@ -38,7 +40,7 @@ pub fn init(filter: &LogFilter, format: LogFormat) -> Result<(), TryInitError> {
 
 /// Applies a reloaded `log_level`, which the configuration has validated.
 pub fn set_level(level: &str) {
-    if LogFilter::parse(level).is_ok_and(|filter| filter::replace(&directives(&filter))) {
+    if LogFilter::parse(level).is_ok_and(|filter| replace_filter(&directives(&filter))) {
         info!(code = "log_level_changed", log_level = level, "applied the new log level");
     }
 }
@@ -72,6 +74,41 @@ where
         LogFormat::Text => {
             Box::new(SpanFields.and_then(lines.with_ansi(colours).fmt_fields(TextFields).event_format(TextEvents)))
         }
+    }
+}
+
+static FILTER_HANDLE: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+
+/// [`reload::Layer`] takes a lock whenever a span is entered or left. Our directives name only targets and levels, so this
+/// forwards only the calls whose results `tracing` caches for each call site.
+struct ReloadableFilter(reload::Layer<EnvFilter, Registry>);
+
+impl ReloadableFilter {
+    /// Only the first one in a process can be replaced.
+    fn install(directives: &str) -> Self {
+        let (layer, handle) = reload::Layer::new(EnvFilter::new(directives));
+        let _ = FILTER_HANDLE.set(handle);
+        Self(layer)
+    }
+}
+
+/// Returns whether the filter has changed.
+fn replace_filter(directives: &str) -> bool {
+    let (Some(handle), new) = (FILTER_HANDLE.get(), EnvFilter::new(directives)) else { return false };
+    handle.with_current(|current| current.to_string() != new.to_string()).unwrap_or(false) && handle.reload(new).is_ok()
+}
+
+impl Layer<Registry> for ReloadableFilter {
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
+        self.0.register_callsite(metadata)
+    }
+
+    fn enabled(&self, metadata: &Metadata<'_>, context: Context<'_, Registry>) -> bool {
+        self.0.enabled(metadata, context)
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        self.0.max_level_hint()
     }
 }
 

@@ -1,21 +1,79 @@
-//! Runs requests within a memory budget and a deadline.
+//! Runs requests to collections within a memory budget and a deadline, and defines the JSON of their results.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rhio_collections::{Collection, Error, Written};
-use rhio_crdt::{Token, Write};
+use rhio_collections::query::{DeltaPage, EntityPage, IdPage};
+use rhio_collections::{Collection, Erasure, Error, Written};
+use rhio_core::lines;
+use rhio_crdt::{Properties, Token, Write};
 use ring::rand::{SecureRandom, SystemRandom};
+use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
-use super::batch;
-use super::request::Request;
-use super::response::Output;
+use super::request::{Request, decode_line};
 use crate::server::class::COLLECTION_TIMEOUT;
 use crate::server::command;
 use crate::status::overview::Overview;
+
+/// The most lines that a batch's result lists of each kind.
+const MAX_ERRORS: usize = 1000;
+/// An error may quote a property name of any length.
+const MAX_ERROR_CHARS: usize = 400;
+
+/// A request's result. It serializes to the HTTP body.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub enum Output {
+    /// An entity that was read or written.
+    Entity {
+        id: String,
+        /// In the requested view.
+        properties: Properties,
+        /// Its ETag, without quotes.
+        #[serde(skip)]
+        version: String,
+        /// Whether the request created it.
+        #[serde(skip)]
+        created: bool,
+    },
+    /// A delete, or a retried write whose entity has been deleted since.
+    Deleted {
+        id: String,
+        /// Always true.
+        deleted: bool,
+    },
+    /// An erasure that the request has started.
+    Erased {
+        /// Always true.
+        deleted: bool,
+        #[serde(flatten)]
+        erasure: Erasure,
+    },
+    Erasure(Erasure),
+    Batch(BatchResult),
+    Ids(IdPage),
+    Entities(EntityPage),
+    Deltas(DeltaPage),
+    Count {
+        count: u64,
+    },
+}
+
+#[derive(Serialize)]
+pub struct ErrorBody<'a> {
+    error: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path: Option<&'a str>,
+}
+
+impl<'a> From<&'a Error> for ErrorBody<'a> {
+    fn from(error: &'a Error) -> Self {
+        Self { error: &error.message, path: error.path.as_deref() }
+    }
+}
 
 /// What to do about a write that failed with 504.
 pub const UNKNOWN_OUTCOME: &str = "the write may have been stored; a retry with the same idempotency key is safe";
@@ -65,7 +123,7 @@ impl Executor {
         let collection = self.collection(collection)?;
         // Only here is it certain that nothing has changed.
         collection.ready().await?;
-        let running = timeout_at(started + COLLECTION_TIMEOUT, batch::run(&collection, &lines, keep_newest)).await;
+        let running = timeout_at(started + COLLECTION_TIMEOUT, write_batch(&collection, &lines, keep_newest)).await;
         let timed_out = |_| Error::new(504, "the batch timed out; a part may be stored, and it is safe to repeat it");
         running.map_err(timed_out)?.map(Output::Batch)
     }
@@ -153,4 +211,60 @@ fn generate_id(collection: &Collection, request: &Write) -> Result<String, Error
     let mut random = [0; 16];
     SystemRandom::new().fill(&mut random).map_err(|_| Error::new(500, "the system provides no random numbers"))?;
     Ok(hex::encode(random))
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct BatchResult {
+    written: u64,
+    unchanged: u64,
+    failed: u64,
+    /// The first bad lines.
+    pub errors: Vec<BadLine>,
+    /// The first lines that kept only the newest of several values of an `all` property.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    collapsed: Vec<usize>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct BadLine {
+    line: usize,
+    status: u16,
+    error: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    path: Option<String>,
+}
+
+/// Puts the entity of each JSON line, in order. A bad line does not stop the others. After an error, any part may be
+/// stored.
+async fn write_batch(collection: &Collection, body: &[u8], keep_newest: bool) -> Result<BatchResult, Error> {
+    let writes = lines::numbered(body)
+        .map(|(number, line)| (number, decode_line(line).map(|write| Write { keep_newest, ..write })));
+    let mut batch = collection.batch(writes);
+    let mut result = BatchResult::default();
+    while let Some((line, outcome)) = batch.next().await {
+        match outcome {
+            Ok(Written { delta: None, .. }) => result.unchanged += 1,
+            Ok(Written { dropped_values, .. }) => {
+                result.written += 1;
+                if dropped_values && result.collapsed.len() < MAX_ERRORS {
+                    result.collapsed.push(line);
+                }
+            }
+            Err(error) if error.status >= 500 => {
+                let message =
+                    format!("line {line}: {error}; other lines may be stored, and it is safe to repeat the batch");
+                return Err(Error::new(504, message));
+            }
+            Err(Error { status, message, path, .. }) => {
+                result.failed += 1;
+                if result.errors.len() < MAX_ERRORS {
+                    let shorten = |text: String| text.chars().take(MAX_ERROR_CHARS).collect();
+                    result.errors.push(BadLine { line, status, error: shorten(message), path: path.map(shorten) });
+                }
+            }
+        }
+        // A run of bad lines never waits.
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(result)
 }

@@ -1,21 +1,23 @@
-//! The handler of commands.
+//! The HTTP handlers of operators' commands and of validation votes.
 
 use std::sync::Arc;
 
 use axum::Json;
+use axum::body::Body;
+use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path, Query, Request as HttpRequest, State};
 use axum::http::Uri;
 use axum::response::IntoResponse;
 use axum::routing::{MethodFilter, MethodRouter, on};
-use rhio_api::CommandError;
 use rhio_api::operations::Verb;
+use rhio_api::{CommandError, model};
 use serde_json::{Map, Value};
 
-use super::error::refusal;
+use super::error::{ErrorResponse, refusal};
 use super::limits::read_body;
-use crate::server::command;
 use crate::server::options::Options;
 use crate::server::request::Request;
+use crate::server::{command, votes};
 use crate::status::overview::Overview;
 
 /// `name` is the command's argument on a route whose path has it as a static segment.
@@ -66,4 +68,19 @@ fn with_options(verb: Verb, name: String, uri: &Uri, body: &[u8]) -> Result<Requ
         }
     }
     Ok(Request::json(verb, &options))
+}
+
+pub async fn read_votes(
+    State(overview): State<Arc<Overview>>,
+    hash: Result<Path<String>, PathRejection>,
+) -> Result<Json<model::Votes>, ErrorResponse> {
+    Ok(Json(votes::get(&overview, &hash?.0).await?))
+}
+
+pub async fn cast_vote(
+    State(overview): State<Arc<Overview>>,
+    hash: Result<Path<String>, PathRejection>,
+    body: Body,
+) -> Result<Json<model::Votes>, ErrorResponse> {
+    Ok(Json(votes::put(&overview, &hash?.0, &read_body(body).await?).await?))
 }

@@ -31,7 +31,7 @@ use crate::server::request::MAX_REQUEST_LEN;
 use crate::server::tunnel::call::{Call, Connection};
 use crate::server::{collections, command};
 use crate::status::overview::{MAX_COMMANDS, Overview};
-use crate::status::{original_health, standby};
+use crate::status::{original, standby};
 
 const STATUS: &str = HttpOp::Status.path();
 const HEALTH: &str = HttpOp::Health.path();
@@ -107,8 +107,7 @@ impl Report {
             Self::Status => Json(status).into_response(),
             Self::Health(HealthFormat::Rhio) => Json(status.health).into_response(),
             Self::Health(HealthFormat::Original) => {
-                Json(original_health::translate(&status.health, &status.publications, &status.subscriptions))
-                    .into_response()
+                Json(original::health(&status.health, &status.publications, &status.subscriptions)).into_response()
             }
         }
     }

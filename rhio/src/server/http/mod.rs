@@ -18,7 +18,6 @@ mod routes;
 pub mod s3;
 mod status;
 pub mod tunnelled;
-mod votes;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;

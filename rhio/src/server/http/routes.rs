@@ -8,7 +8,7 @@ use axum::{Json, Router};
 use rhio_api::operations::{HttpOp, Method, Operation};
 
 use super::limits::{self, Limits};
-use super::{authorized, collections, commands, dashboard, error, forwarding, objects, receipts, s3, status, votes};
+use super::{authorized, collections, commands, dashboard, error, forwarding, objects, receipts, s3, status};
 use crate::server::collections::Executor;
 use crate::status::overview::Overview;
 
@@ -93,7 +93,7 @@ fn handler(method: MethodFilter, op: HttpOp) -> MethodRouter<Arc<Overview>> {
         HttpOp::Receipts => on(method, receipts::receipts),
         HttpOp::Wait => on(method, receipts::wait),
         HttpOp::Proof => on(method, receipts::proof),
-        HttpOp::Votes => on(method, votes::read),
-        HttpOp::Vote => on(method, votes::cast),
+        HttpOp::Votes => on(method, commands::read_votes),
+        HttpOp::Vote => on(method, commands::cast_vote),
     }
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::ErrorResponse;
 use crate::status::overview::Overview;
-use crate::status::{health, metrics, operations, original_health};
+use crate::status::{health, metrics, operations, original};
 
 type Shared = State<Arc<Overview>>;
 
@@ -51,7 +51,7 @@ pub async fn health(State(overview): Shared, uri: Uri) -> Result<Response, Error
     Ok(match format {
         HealthFormat::Rhio => Json(health).into_response(),
         HealthFormat::Original => {
-            Json(original_health::translate(&health, &status.publications, &status.subscriptions)).into_response()
+            Json(original::health(&health, &status.publications, &status.subscriptions)).into_response()
         }
     })
 }

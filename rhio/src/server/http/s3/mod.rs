@@ -2,12 +2,10 @@
 //!
 //! | module | job |
 //! | --- | --- |
-//! | `server` | authenticates a request, and runs it here or at the leader |
-//! | `admission` | bounds the requests in flight |
+//! | `server` | authenticates a request, bounds those in flight, and runs it here or at the leader |
 //! | `listing`, `object` | the operations on a bucket and on an object |
 //! | `response` | errors, and the headers that every response has |
 
-mod admission;
 mod listing;
 mod object;
 mod response;

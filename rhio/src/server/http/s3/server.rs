@@ -1,4 +1,5 @@
-//! Authenticates a request, and runs it here or at the leader.
+//! The S3 gateway's server: authenticates a request, bounds the requests in flight, and runs each here or at the
+//! leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,9 +15,9 @@ use axum::routing::get;
 use http_body_util::BodyExt;
 use rhio_blobs::bucket::s3::gateway::{self, Code, Operation, RequestHead, S3Error};
 use rhio_config::{GatewayBucket, S3Gateway};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::admission::Admission;
 use super::response::{HOST_ID, REQUEST_ID, finish, from_router, host_id, unavailable, xml};
 use super::{listing, object};
 use crate::server::access::Access;
@@ -29,6 +30,10 @@ use crate::status::overview::Overview;
 const FORWARDED_PREFIX: &str = "/s3";
 /// After the first byte, the router and the connection time out a transfer that stalls.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_IN_FLIGHT: usize = 128;
+/// Query engines send bursts, which should wait rather than back off.
+const MAX_QUEUED: usize = 512;
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Server {
     overview: Arc<Overview>,
@@ -181,4 +186,44 @@ fn counted(overview: Arc<Overview>, operation: Option<&Operation>, response: Res
             frame
         }))
     })
+}
+
+/// A concurrency limit with a bounded queue.
+struct Admission {
+    in_flight: Arc<Semaphore>,
+    queued: Semaphore,
+}
+
+impl Admission {
+    fn new() -> Self {
+        Self { in_flight: Arc::new(Semaphore::new(MAX_IN_FLIGHT)), queued: Semaphore::new(MAX_QUEUED) }
+    }
+
+    /// Waits for a permit, which the request must keep until its response is sent.
+    async fn admit(&self) -> Result<OwnedSemaphorePermit, S3Error> {
+        let busy = || S3Error::new(Code::SlowDown, format!("{MAX_IN_FLIGHT} requests are already in flight"));
+        let _queued = self.queued.try_acquire().map_err(|_| busy())?;
+        let permit = timeout(QUEUE_TIMEOUT, Arc::clone(&self.in_flight).acquire_owned()).await;
+        permit.ok().and_then(Result::ok).ok_or_else(busy)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_full_queue_gets_slow_down_and_a_queued_request_gets_the_next_permit() {
+        let admission = Admission { in_flight: Arc::new(Semaphore::new(1)), queued: Semaphore::new(1) };
+        let running = admission.admit().await.unwrap();
+        let mut queued = pin!(admission.admit());
+        assert!(queued.as_mut().now_or_never().is_none());
+        assert_eq!(admission.admit().now_or_never().unwrap().unwrap_err().code, Code::SlowDown);
+        drop(running);
+        assert!(queued.await.is_ok());
+    }
 }

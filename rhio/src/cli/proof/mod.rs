@@ -1,5 +1,0 @@
-//! `rhio proof`: exports and verifies proof files.
-
-pub mod export;
-mod report;
-pub mod verify;
