@@ -7,7 +7,6 @@
 
 pub mod auth;
 pub(crate) mod eviction;
-pub(crate) mod handshake;
 pub mod idle;
 pub mod listener;
 pub mod pool;

@@ -1,17 +1,16 @@
-//! Reads, pauses and moves applications' durable consumers, for failover between sites. The standby site keeps paused
-//! copies of the primary site's consumers. While a consumer is *on standby*, the settings that NATS would apply despite
-//! the pause are *suspended*: moved from its configuration into its metadata.
+//! Reads, pauses and moves applications' durable consumers, for failover between sites. Configurations stay JSON, so
+//! that a copy has exactly the original's fields. Names must be valid subject tokens.
 //!
-//! Configurations stay JSON, so that a copy has exactly the original's fields. Names must be valid subject tokens.
-
-mod standby;
+//! A consumer is *on standby* while rhio keeps it paused: a *copy* of one at the primary site, or a *demoted* one of a
+//! site that was the primary. Despite the pause, `inactive_threshold` would delete it, and a push consumer would keep
+//! sending heartbeats. So these settings are *suspended*: moved into the consumer's metadata, where they survive the
+//! loss of rhio's state.
 
 use rhio_core::subject::Filter;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use thiserror::Error;
 
-pub use self::standby::Mode;
 use crate::client::Client;
 use crate::connection::version;
 use crate::jetstream;
@@ -27,6 +26,32 @@ const STANDBY_UNTIL: &str = "2200-01-01T00:00:00Z";
 const DEFAULT_THRESHOLD_NANOS: u64 = 5_000_000_000;
 /// Most consumers of one stream that are listed.
 const MAX_LISTED: usize = 16_384;
+const METADATA_KEY: &str = "rhio.suspended";
+const THRESHOLD: &str = "inactive_threshold";
+/// NATS cannot update these. Flow control requires heartbeats.
+const HEARTBEATS: [&str; 2] = ["idle_heartbeat", "flow_control"];
+
+/// Which settings a consumer has in effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// All of them.
+    Live,
+    /// It does not expire. It keeps its heartbeats, because only re-creating it would stop them.
+    Demoted,
+    /// It does not expire, and sends nothing.
+    Copy,
+}
+
+impl Mode {
+    /// The settings that it suspends.
+    fn suspends(self) -> &'static [&'static str] {
+        match self {
+            Self::Live => &[],
+            Self::Demoted => &[THRESHOLD],
+            Self::Copy => &[THRESHOLD, HEARTBEATS[0], HEARTBEATS[1]],
+        }
+    }
+}
 
 #[derive(Debug, Error)]
 pub enum ConsumerError {
@@ -115,7 +140,7 @@ impl ConsumerSnapshot {
 
     /// Whether an update can give it these heartbeat settings. Otherwise it has to be re-created.
     pub fn can_update(&self, config: &Map<String, Value>, mode: Mode) -> bool {
-        standby::HEARTBEATS.iter().all(|key| {
+        HEARTBEATS.iter().all(|key| {
             let current = self.config.get(*key).filter(|_| !self.suspended.contains(key));
             current == config.get(*key).filter(|_| !mode.suspends().contains(key))
         })
@@ -151,7 +176,7 @@ impl ConsumerState {
         }
         Ok(ConsumerSnapshot {
             is_standby: self.config.get("pause_until").and_then(Value::as_str) == Some(STANDBY_UNTIL),
-            suspended: standby::restore(&mut self.config),
+            suspended: restore(&mut self.config),
             deliveries: self.delivered.consumer_seq,
             name: self.name,
             config: self.config,
@@ -241,12 +266,12 @@ pub async fn apply(client: &Client, stream: &str, name: &str, change: Change<'_>
     };
     let (verb, body) = match change {
         Change::Create(config, mode) => {
-            let mut config = standby::suspend(config, mode);
+            let mut config = suspend(config, mode);
             config.insert("pause_until".to_owned(), STANDBY_UNTIL.into());
             create("create", config)
         }
         Change::CreateActive(config) => create("create", config.clone()),
-        Change::Update(config, mode) => create("update", standby::suspend(config, mode)),
+        Change::Update(config, mode) => create("update", suspend(config, mode)),
         Change::Delete => ("DELETE", json!({})),
         // Sequence 0 would mean the ack floor.
         Change::Reset(seq) => ("RESET", json!({ "seq": seq.max(1) })),
@@ -261,8 +286,37 @@ fn failed(request: String, error: &jetstream::Error) -> ConsumerError {
     ConsumerError::Request { request, reason: error.to_string() }
 }
 
+/// The configuration to send to the server.
+fn suspend(config: &Map<String, Value>, mode: Mode) -> Map<String, Value> {
+    let mut config = config.clone();
+    let removed: Map<String, Value> = mode.suspends().iter().filter_map(|key| config.remove_entry(*key)).collect();
+    if !removed.is_empty()
+        && let Value::Object(metadata) = config.entry("metadata").or_insert_with(|| Map::new().into())
+    {
+        metadata.insert(METADATA_KEY.to_owned(), Value::Object(removed).to_string().into());
+    }
+    config
+}
+
+/// Turns the server's configuration into the application's. Returns the settings that are suspended.
+fn restore(config: &mut Map<String, Value>) -> Vec<&'static str> {
+    let stored = config.get_mut("metadata").and_then(Value::as_object_mut).and_then(|it| it.remove(METADATA_KEY));
+    let mut values: Map<String, Value> =
+        stored.and_then(|stored| serde_json::from_str(stored.as_str()?).ok()).unwrap_or_default();
+    let mut suspended = Vec::new();
+    for &key in Mode::Copy.suspends() {
+        if let Some(value) = values.remove(key).filter(|_| !config.contains_key(key)) {
+            config.insert(key.to_owned(), value);
+            suspended.push(key);
+        }
+    }
+    suspended
+}
+
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -277,5 +331,27 @@ mod tests {
             serde_json::from_value::<ConsumerState>(info).unwrap().into_snapshot().is_ok()
         };
         assert_eq!([[1, 1], [1, 8], [5, 8]].map(is_available), [true, true, false]);
+    }
+
+    fn object(value: Value) -> Map<String, Value> {
+        serde_json::from_value(value).unwrap()
+    }
+
+    #[test]
+    fn suspended_settings_are_restored() {
+        let original = object(json!({ "inactive_threshold": 40, "idle_heartbeat": 5, "metadata": { "a": "b" } }));
+        for (mode, expected) in [(Mode::Live, 0), (Mode::Demoted, 1), (Mode::Copy, 2)] {
+            let mut stored = suspend(&original, mode);
+            assert_eq!(stored.len(), original.len() - expected);
+            assert_eq!(restore(&mut stored).len(), expected);
+            assert_eq!(stored, original);
+        }
+    }
+
+    #[test]
+    fn metadata_restores_no_other_setting() {
+        let mut config = object(json!({ "metadata": { METADATA_KEY: r#"{"deliver_subject": "$KV.a.b"}"# } }));
+        assert!(restore(&mut config).is_empty());
+        assert_eq!(config, object(json!({ "metadata": {} })));
     }
 }

@@ -29,8 +29,7 @@ use crate::read::single::{get, get_all, get_lossy};
 use crate::read::{ReadError, ScannedMessage, Start, StreamReader, first_stored_after};
 
 mod consumer;
-pub mod deliveries;
-mod inspect;
+pub mod inspect;
 mod lossy_subject;
 mod progress;
 mod queue;

@@ -13,7 +13,6 @@ mod guests;
 mod incoming;
 mod joining;
 mod negotiation;
-mod path_probe;
 pub mod report;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -23,8 +23,7 @@ use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 use crate::endpoint::NetworkError;
-use crate::udp::version_probe::{HOLD_OFF, is_leader_probe};
-use crate::udp::{self, buffers};
+use crate::udp::{self, HOLD_OFF, is_leader_probe};
 use listener::Listener;
 
 /// The maximum number of forwarded sources. Each has a socket.
@@ -226,7 +225,7 @@ impl Proxy {
 fn connect(local: Option<IpAddr>, leader: SocketAddr) -> io::Result<UdpSocket> {
     let socket = udp::bind_for(local, leader)?;
     rustix::net::connect(&socket, &leader)?;
-    let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&socket, buffers::RECOMMENDED_SIZE);
+    let _ = rustix::net::sockopt::set_socket_recv_buffer_size(&socket, udp::RECOMMENDED_BUFFER_SIZE);
     Ok(socket)
 }
 

@@ -9,9 +9,15 @@
 //!
 //! Files are written under a temporary name and renamed. They are never modified or synced; one that a power cut
 //! destroys is rebuilt from the object.
+//!
+//! An [`Assembly`] builds an outboard from ranges of content that arrive in any order, as the parts of a download do.
+
+#[doc(hidden)]
+use eviction::{Quota, for_each_file};
+mod eviction;
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,14 +27,8 @@ use std::time::SystemTime;
 use bao_tree::{BaoTree, TreeNode};
 use rhio_core::id::BlobHash;
 
-use crate::hashing::tree::{self, ChainingValue};
-use crate::hashing::{GROUP, MAX_SIZE};
-#[doc(hidden)]
-pub use assembly::Assembly;
-use eviction::{Quota, for_each_file};
-
-mod assembly;
-mod eviction;
+use crate::hashing::tree::{self, ChainingValue, GROUP_CHUNKS};
+use crate::hashing::{GROUP, Hasher, MAX_SIZE};
 
 const SUFFIX: &str = ".obao4";
 /// The name prefix of a temporary file.
@@ -336,6 +336,53 @@ pub(crate) struct PairCache {
     /// Their offset in the file.
     start: Option<u64>,
     pairs: Vec<[ChainingValue; 2]>,
+}
+
+/// The chaining values of a blob's groups, in a temporary file.
+#[derive(Debug)]
+pub struct Assembly {
+    store: OutboardStore,
+    hash: BlobHash,
+    size: u64,
+    leaves: File,
+    /// Bytes that were added, including repeated ones.
+    added: AtomicU64,
+}
+
+impl Assembly {
+    /// Starts on a blob of more than one group.
+    pub fn new(store: &OutboardStore, hash: BlobHash, size: u64) -> io::Result<Self> {
+        let (leaves, path) = store.0.create_draft()?;
+        fs::remove_file(path)?;
+        Ok(Self { store: store.clone(), hash, size, leaves, added: AtomicU64::new(0) })
+    }
+
+    /// Adds whole groups at this offset; only the blob's last may be shorter. [`Self::finish`] detects any failure.
+    pub fn add(&self, offset: u64, content: &[u8]) {
+        let first = offset / GROUP as u64;
+        let hash = |(group, data)| tree::subtree(group * GROUP_CHUNKS, data, false);
+        let leaves: Vec<ChainingValue> = (first..).zip(content.chunks(GROUP)).map(hash).collect();
+        if self.leaves.write_all_at(leaves.as_flattened(), first * size_of::<ChainingValue>() as u64).is_ok() {
+            self.added.fetch_add(content.len() as u64, Ordering::Relaxed);
+        }
+    }
+
+    /// Stores the outboard, once. `None` when a range is missing. It blocks for about 10 ms per GiB of content.
+    pub fn finish(&self) -> io::Result<Option<Outboard>> {
+        if self.added.load(Ordering::Relaxed) < self.size {
+            return Ok(None);
+        }
+        let mut file = BufReader::new(&self.leaves);
+        let leaves = (0..self.size.div_ceil(GROUP as u64)).map(|_| {
+            let mut leaf = ChainingValue::default();
+            file.read_exact(&mut leaf).map(|()| leaf)
+        });
+        match Hasher::from_leaves(self.store.draft(), leaves) {
+            Ok((hash, draft)) if hash == self.hash => draft.keep(hash, self.size).map(Some),
+            Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
+            _ => Ok(None),
+        }
+    }
 }
 
 #[cfg(test)]

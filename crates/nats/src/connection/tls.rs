@@ -1,8 +1,11 @@
-//! The TLS client configuration for NATS: trusted CAs and the client certificate. Files are read again for every
-//! handshake.
+//! TLS for NATS connections: the client configuration, with trusted CAs and the client certificate, whose files are
+//! read again for every handshake. Also detects a server with `handshake_first`, which sends nothing until the client
+//! has started the TLS handshake.
 
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rhio_core::settings::nats::{ClientCert, Endpoint, Tls};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -13,10 +16,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio::time::timeout;
 
 use super::auth::{AuthError, read};
 
 const CA: &str = "nats.tls.ca";
+/// How long the usual order is tried alone. A server logs an error for a handshake that it does not expect.
+const HEAD_START: Duration = Duration::from_millis(500);
 
 /// The client configuration for these settings. It stays valid when the files are replaced. Fails if a file is unusable
 /// now, or the system has no CAs.
@@ -191,4 +197,41 @@ fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'st
         Ok(found) => Ok(found),
         Err(error) => Err(failed(format!("contains a malformed PEM certificate: {error}"))),
     }
+}
+
+/// What a failed attempt shows about the server.
+pub(crate) trait HandshakeFailure {
+    /// The server closed the connection without sending anything.
+    fn is_closed_without_data(&self) -> bool;
+    /// The server responded to the handshake in TLS.
+    fn is_from_tls_server(&self) -> bool;
+}
+
+/// Whether this error of rustls means that the peer sent something other than TLS.
+pub(crate) fn is_plain_text(reason: &str) -> bool {
+    reason.contains("corrupt message")
+}
+
+/// Runs `info_first`, and `tls_first` beside it if the server sends nothing. The error is that of `info_first`, unless
+/// the other attempt has reached a TLS server.
+pub(crate) async fn in_either_order<T, E: HandshakeFailure>(
+    info_first: impl Future<Output = Result<T, E>>,
+    tls_first: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let mut info_first = pin!(info_first);
+    let mut tls_first = pin!(tls_first);
+    let counts = |outcome: &Result<T, E>| outcome.as_ref().err().is_none_or(E::is_from_tls_server);
+    let usual = match timeout(HEAD_START, &mut info_first).await {
+        Ok(usual) => usual,
+        Err(_) => tokio::select! {
+            biased;
+            usual = &mut info_first => usual,
+            other = &mut tls_first => return if counts(&other) { other } else { info_first.await },
+        },
+    };
+    if !usual.as_ref().is_err_and(E::is_closed_without_data) {
+        return usual;
+    }
+    let other = tls_first.await;
+    if counts(&other) { other } else { usual }
 }

@@ -1,6 +1,12 @@
 //! Queries about a stream that this node publishes: its identity, which sequences it holds (its *extent*), and where
 //! its messages come from. NATS may change a stream's `Created` time on a restore or an edit, so rhio keeps an id of
 //! its own.
+//!
+//! The delivery counters of a work queue's consumers show whether the messages that have left the queue were consumed,
+//! and not lost.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::messages::headers;
@@ -8,7 +14,9 @@ use rhio_core::receipts::coverage::Extent;
 use rhio_core::subject::Filter;
 
 use super::{SourceError, SourceStream};
+use crate::fault::ServerFault;
 use crate::jetstream::Detail;
+use crate::jetstream::consumer::ConsumerState;
 use crate::jetstream::subjects::replaces;
 use crate::jetstream::types::{RetentionPolicy, StreamInfo, unix_nanos};
 use crate::jetstream::wire::GetRequest;
@@ -16,6 +24,28 @@ use crate::leader;
 use crate::read::ScannedMessage;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::single::get_lossy;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A stream's counters at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Deliveries {
+    /// The deliveries and redeliveries of each consumer, by its name and creation time.
+    pub by_consumer: BTreeMap<String, u64>,
+    /// The delivered messages that are not acknowledged.
+    pub ack_pending: u64,
+    /// The messages that this client has deleted to restore their order.
+    pub own_deletes: u64,
+}
+
+/// Why the counters are unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListConsumersError {
+    /// The user may not list consumers.
+    Denied,
+    /// NATS did not list all of them.
+    Incomplete,
+}
 
 fn extent(info: &StreamInfo) -> Extent {
     Extent {
@@ -92,5 +122,25 @@ impl SourceStream {
         let last = self.stream.last_message(subject).await.map_err(|error| self.failed(error))?;
         let key = last.as_ref().and_then(|last| last.headers.get(headers::PUBLIC_KEY));
         Ok(key.is_some_and(|key| key.as_str() == author.to_string()))
+    }
+
+    /// The current counters. Fails if a consumer is unavailable, or they need more than one page.
+    pub async fn deliveries(&self) -> Result<Deliveries, ListConsumersError> {
+        let mut pooled = self.client.pool.checkout().await.map_err(|_| ListConsumersError::Incomplete)?;
+        let page = self.client.jetstream.over(&mut pooled, REQUEST_TIMEOUT).list_consumers(&self.name).await;
+        let page = page.map_err(|error| match error.fault() {
+            ServerFault::Forbidden => ListConsumersError::Denied,
+            _ => ListConsumersError::Incomplete,
+        })?;
+        let consumers = page.consumers.ok_or(ListConsumersError::Incomplete)?;
+        if consumers.len() < page.total || page.missing.is_some_and(|missing| !missing.is_empty()) {
+            return Err(ListConsumersError::Incomplete);
+        }
+        let count = |of: &ConsumerState| (format!("{} {}", of.name, of.created), of.delivered.consumer_seq);
+        Ok(Deliveries {
+            by_consumer: consumers.iter().map(count).collect(),
+            ack_pending: consumers.iter().map(|of| of.num_ack_pending).sum(),
+            own_deletes: self.client.polls.deletes(&self.name),
+        })
     }
 }

@@ -13,8 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::udp;
-use crate::udp::version_probe::{HOLD_OFF, VersionProbe};
+use crate::udp::{self, HOLD_OFF, VersionProbe};
 
 /// Source ports per round and address family.
 const PORTS_PER_ROUND: usize = 4;

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::report::ConnectionFailure;
-use super::{DialReason, LOG_INTERVAL, Links, path_probe};
+use super::{DialReason, LOG_INTERVAL, Links, failover};
 use crate::connection::{CloseReason, Connection};
 use crate::endpoint::NetworkError;
 use crate::endpoint::port_search::DialUrgency;
@@ -80,7 +80,7 @@ impl Links {
                         return;
                     }
                     ended = connection.closed() => ended,
-                    () = path_probe::until_unacknowledged(&connection) => {
+                    () = failover::until_unacknowledged(&connection) => {
                         info!(
                             code = "peer_path_stalled",
                             peer = %peer,

@@ -1,15 +1,24 @@
-//! Recovers quickly when a peer's process is replaced, by a standby instance or by a restart. It records lost
-//! connections, so that dials are more aggressive for a while, and closes an old connection that is dead while a new
-//! one works.
+//! Detects and replaces connections that no longer work.
+//!
+//! When a peer's process is replaced, by a standby instance or by a restart, the lost connection is recorded, so that
+//! dials are more aggressive for a while. An old connection that is dead while a new one works is closed.
+//!
+//! A probe detects a connection that only receives. When the accepting node's address changes, NAT traversal opens a
+//! path to the new address. iroh switches only to a path with a lower RTT, so it may close the new path and keep
+//! sending to the old address. The peer's packets still arrive and reset the idle timeout, so the connection would hang
+//! for over 20 s.
 
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use iroh::endpoint::{PathEvent, SendStream};
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
-use super::{Links, MAX_LINKS, path_probe};
+use super::{Links, MAX_LINKS};
+use crate::congestion::windows::IDLE_TIMEOUT;
 use crate::connection::Connection;
 use crate::endpoint::port_search::DialUrgency;
 
@@ -70,8 +79,34 @@ async fn is_dead(older: &Connection, newer: &Connection) -> bool {
     let received = || older.quic.stats().udp_rx.datagrams;
     let before = received();
     let rtt = older.quic.paths().iter().map(|path| path.rtt()).max().unwrap_or_default();
-    let Ok(Some(_probe)) = timeout(PROBE_TIMEOUT, path_probe::send(older)).await else { return false };
+    let Ok(Some(_probe)) = timeout(PROBE_TIMEOUT, send_probe(older)).await else { return false };
     sleep(PROBE_TIMEOUT + 4 * rtt).await;
     // The round trip on the newer connection rules out that either process was merely stalled.
-    received() == before && path_probe::probe(newer).await && newer.close_reason().is_none() && received() == before
+    received() == before && probe(newer).await && newer.close_reason().is_none() && received() == before
+}
+
+/// Probes the connection whenever one of its paths closes. Returns when a probe gets no acknowledgement within the idle timeout.
+pub(super) async fn until_unacknowledged(connection: &Connection) {
+    let mut events = connection.quic.path_events();
+    while let Some(event) = events.next().await {
+        if matches!(event, PathEvent::Closed { .. } | PathEvent::Lagged { .. }) && !probe(connection).await {
+            return;
+        }
+    }
+    // The connection has ended by itself.
+    std::future::pending().await
+}
+
+/// Sends an empty stream, which every node ignores. `None` when the connection has ended.
+async fn send_probe(connection: &Connection) -> Option<SendStream> {
+    let (mut send, _receive) = connection.open_bi().await.ok()?;
+    // Ahead of bulk data on a slow link. Either call fails only when the connection has ended.
+    send.set_priority(i32::MAX).and_then(|()| send.finish()).ok()?;
+    Some(send)
+}
+
+/// Waits for the acknowledgement of a probe. Returns `false` on timeout.
+pub(super) async fn probe(connection: &Connection) -> bool {
+    let Some(send) = send_probe(connection).await else { return true };
+    tokio::time::timeout(IDLE_TIMEOUT, send.stopped()).await.is_ok()
 }

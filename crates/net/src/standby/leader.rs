@@ -11,8 +11,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::warn;
 
-use crate::udp;
-use crate::udp::version_probe::VersionProbe;
+use crate::udp::{self, VersionProbe};
 
 pub(super) const MAX_ADDRESSES: usize = 32;
 /// The interval between probes of an address, until one responds.

@@ -9,7 +9,7 @@ use rustix::net::{AddressFamily, SocketType, sockopt};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-use crate::udp::{self, buffers};
+use crate::udp;
 
 /// How many times port 0 is tried, because the port that IPv4 gets may be in use for IPv6.
 const MAX_PICKS: usize = 8;
@@ -47,7 +47,7 @@ impl Listener {
         if address.is_ipv6() {
             sockopt::set_ipv6_v6only(&socket, true)?;
         }
-        let _ = sockopt::set_socket_recv_buffer_size(&socket, buffers::REQUESTED_SIZE);
+        let _ = sockopt::set_socket_recv_buffer_size(&socket, udp::REQUESTED_BUFFER_SIZE);
         rustix::net::bind(&socket, &address)?;
         let socket = std::net::UdpSocket::from(socket);
         // This also makes the socket non-blocking.

@@ -1,25 +1,39 @@
-//! The resources that all of a node's stream publications (which sign and serve local messages) and subscriptions (which
-//! write other nodes' messages) share. The router creates one [`Context`] when it starts.
+//! What all of a node's stream publications and subscriptions share: connections, memory [`Budgets`], and the
+//! [`Registry`] of those that are running. The router creates one [`Context`] when it starts.
+//!
+//! A publication signs local messages into logs and serves them. A subscription keeps replicas of a peer's logs, and
+//! writes their messages.
 
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use p2panda_core::SigningKey;
-use rhio_core::id::PublicKey;
+use rhio_core::budget::Budget;
+use rhio_core::id::{LogId, PublicKey};
 use rhio_core::messages::subscriber::applier::Outgoing;
+use rhio_core::subject::Filter;
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
 use rhio_nats::source::SharedReaders;
 use rhio_nats::state::{StateError, StateStore};
+use tokio::sync::watch;
 
 use super::consumer_state::ConsumerState;
 use super::intent_log::IntentLogs;
-use super::registry::Registry;
+use super::publication::Publication;
+use super::subscription::Subscription;
 use crate::replication;
+use crate::replication::logs::replica::LogReplica;
 use crate::runtime::barrier::Barrier;
-use crate::runtime::budgets::Budgets;
 use crate::status::metrics::Metrics;
 use crate::status::traces::Traces;
+
+/// Bytes of messages that wait to be signed.
+const UNSIGNED: usize = 8 << 20;
+/// Bytes of the ring buffers from which recently signed batches are sent.
+const RINGS: usize = 12 << 20;
+/// Bytes of messages in flight to destination streams.
+const STAGED: usize = 8 << 20;
 
 /// Fetches the blobs (objects, named by their hash) that replicated messages reference.
 pub trait BlobQueue: Send + Sync {
@@ -63,5 +77,71 @@ impl Context {
     /// Identifies what stores the state stream's acknowledged writes: one run of a server, or a replica set.
     pub fn state_host_id(&self) -> String {
         self.state.storage_id(self.server_id())
+    }
+}
+
+/// Both lists, in the order of the configuration.
+#[derive(Debug, Default)]
+pub struct Registry {
+    publications: watch::Sender<Vec<Arc<Publication>>>,
+    subscriptions: watch::Sender<Vec<Arc<Subscription>>>,
+}
+
+impl Registry {
+    pub fn publications(&self) -> Vec<Arc<Publication>> {
+        self.publications.borrow().clone()
+    }
+
+    pub fn watch_publications(&self) -> watch::Receiver<Vec<Arc<Publication>>> {
+        self.publications.subscribe()
+    }
+
+    pub fn set_publications(&self, publications: Vec<Arc<Publication>>) {
+        self.publications.send_replace(publications);
+    }
+
+    pub fn subscriptions(&self) -> Vec<Arc<Subscription>> {
+        self.subscriptions.borrow().clone()
+    }
+
+    pub fn set_subscriptions(&self, subscriptions: Vec<Arc<Subscription>>) {
+        self.subscriptions.send_replace(subscriptions);
+    }
+
+    /// The publication that has this log.
+    pub fn publisher_of(&self, log: LogId) -> Option<Arc<Publication>> {
+        self.publications.borrow().iter().find(|publication| publication.has(log)).cloned()
+    }
+
+    /// The replicas of another author's log: one for each subscription that has any of it.
+    pub fn replicas_of(&self, log: LogId) -> Vec<(Arc<Subscription>, Arc<LogReplica>)> {
+        self.subscriptions.borrow().iter().filter_map(|of| Some((Arc::clone(of), of.replicas.find(log)?))).collect()
+    }
+
+    /// The publications that overlap a filter: those that this subscriber may read, and those that it may not. A
+    /// readable one is omitted if a wider one on the same stream covers it.
+    pub fn matching(&self, filter: &Filter, subscriber: &PublicKey) -> (Vec<Arc<Publication>>, Vec<Arc<Publication>>) {
+        let list = self.publications.borrow();
+        let matching = list.iter().filter(|p| p.filter.overlaps(filter)).cloned();
+        let (admitted, refused): (Vec<_>, Vec<_>) = matching.partition(|p| p.readership.admits(subscriber));
+        let wider = |p: &Publication| {
+            admitted
+                .iter()
+                .any(|other| other.stream == p.stream && other.filter != p.filter && other.filter.covers(&p.filter))
+        };
+        (admitted.iter().filter(|p| !wider(p)).cloned().collect(), refused)
+    }
+}
+
+#[derive(Debug)]
+pub struct Budgets {
+    pub(crate) unsigned: Arc<Budget>,
+    pub(crate) rings: Arc<Budget>,
+    pub(crate) staged: Arc<Budget>,
+}
+
+impl Default for Budgets {
+    fn default() -> Self {
+        Self { unsigned: Budget::new(UNSIGNED), rings: Budget::new(RINGS), staged: Budget::new(STAGED) }
     }
 }

@@ -19,7 +19,6 @@ pub mod publication;
 pub mod publisher;
 pub mod receipts;
 pub mod records;
-pub mod registry;
 pub mod subscriber;
 pub mod subscription;
 pub mod verify;

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::error_span;
 
 use crate::replication::forwarding::redirect::Redirector;
-use crate::replication::notices::foreign::ForeignAuthors;
+use crate::replication::notices::store::ForeignAuthors;
 use crate::replication::server::readership::Readership;
 use crate::runtime::supervisor::Supervised;
 use crate::status::EntryStatus;

@@ -1,19 +1,29 @@
-//! The node's identity, connections and settings, shared by all tasks that work on buckets.
+//! What all tasks that work on buckets share: the node's identity, connections and settings, and the [`Registry`] of
+//! its running publications and subscriptions.
+//!
+//! A `LogId` names a catalog, the signed log of a bucket's changes. A full replica stores all of a bucket's objects,
+//! and a shard member only its share.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use p2panda_core::SigningKey;
-use rhio_core::id::PublicKey;
+use rhio_core::id::{LogId, PublicKey};
+use rhio_core::object::ObjectKey;
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
 use rhio_nats::state::StateStore;
+use tokio::sync::{Mutex, watch};
 
 use super::blob_requests::BlobRequests;
-use super::registry::Registry;
+use super::partial_readers::PartialReaders;
+use super::publication::BucketPublication;
+use super::shard_copies::ShardCopies;
 use super::store::ObjectStore;
+use super::subscription::BucketSubscription;
 use super::validation::Validation;
 use crate::replication;
+use crate::replication::logs::replica::LogReplica;
 
 pub struct Context {
     pub me: PublicKey,
@@ -43,5 +53,60 @@ impl Context {
     /// lost.
     pub fn state_server(&self) -> String {
         self.state.storage_id(self.client.server_id())
+    }
+}
+
+/// Both lists, in the order of the configuration.
+#[derive(Debug, Default)]
+pub struct Registry {
+    publications: watch::Sender<Vec<Arc<BucketPublication>>>,
+    subscriptions: watch::Sender<Vec<Arc<BucketSubscription>>>,
+    /// Held while a subscription selects the numbered slot under which its checkpoints are stored.
+    pub slots: Mutex<()>,
+    pub partial_readers: PartialReaders,
+    pub shard_copies: ShardCopies,
+}
+
+impl Registry {
+    pub fn publications(&self) -> Vec<Arc<BucketPublication>> {
+        self.publications.borrow().clone()
+    }
+
+    pub fn set_publications(&self, publications: Vec<Arc<BucketPublication>>) {
+        self.publications.send_replace(publications);
+    }
+
+    pub fn subscriptions(&self) -> Vec<Arc<BucketSubscription>> {
+        self.subscriptions.borrow().clone()
+    }
+
+    pub fn set_subscriptions(&self, subscriptions: Vec<Arc<BucketSubscription>>) {
+        self.subscriptions.send_replace(subscriptions);
+    }
+
+    pub fn publication(&self, bucket: &str) -> Option<Arc<BucketPublication>> {
+        self.publications.borrow().iter().find(|publication| publication.bucket.name() == bucket).cloned()
+    }
+
+    /// Whether a publication covers this key.
+    pub fn publishes(&self, bucket: &str, key: &ObjectKey) -> bool {
+        self.publication(bucket).is_some_and(|publication| publication.filter.admits(key.as_str()))
+    }
+
+    pub fn publisher_of(&self, log: LogId) -> Option<Arc<BucketPublication>> {
+        self.publications.borrow().iter().find(|publication| publication.has_log(log)).cloned()
+    }
+
+    /// The subscriptions that other readers may fetch from.
+    pub fn full_replicas(&self) -> Vec<Arc<BucketSubscription>> {
+        self.subscriptions.borrow().iter().filter(|one| one.is_full_replica()).cloned().collect()
+    }
+
+    /// The longest copy of another author's catalog, among full replicas and shard members. The members serve it so that a new
+    /// owner can get its share while the author is unreachable.
+    pub fn replica_of(&self, log: LogId) -> Option<(Arc<BucketSubscription>, Arc<LogReplica>)> {
+        let serving = self.subscriptions().into_iter().filter(|one| one.is_full_replica() || one.shard().is_some());
+        let replicas = serving.filter_map(|one| Some((Arc::clone(&one), one.catalog_copies.find(log)?)));
+        replicas.max_by_key(|(one, replica)| (replica.end().borrow().head.map(|head| head.seq), one.is_full_replica()))
     }
 }

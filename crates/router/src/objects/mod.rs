@@ -20,7 +20,6 @@ pub mod publication;
 pub mod publisher;
 pub mod reader;
 pub mod receipts;
-pub mod registry;
 pub mod shard_copies;
 pub mod shards;
 pub mod state_monitor;

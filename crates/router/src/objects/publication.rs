@@ -31,7 +31,7 @@ use tracing::{error_span, warn};
 use super::failures::ObjectFailures;
 use super::validation::Candidate;
 use crate::replication::forwarding::redirect::Redirector;
-use crate::replication::notices::foreign::ForeignAuthors;
+use crate::replication::notices::store::ForeignAuthors;
 use crate::replication::server::readership::Readership;
 use crate::runtime::supervisor::Supervised;
 use crate::status::EntryStatus;

@@ -3,9 +3,22 @@
 //! The worker follows the catalog, the author's signed log of the bucket's changes, and keeps a [`TransferPlan`] of the
 //! outstanding work. `fetch` selects all keys, pinned prefixes, or this node's share of a shard (a group that divides
 //! the keys).
+//!
+//! [`Resync`] passes `rhio resync` requests to the worker, and their results back. A resync lists the destination
+//! bucket, and fetches the missing objects again.
+
+pub mod handover;
+pub mod keys;
+pub mod losses;
+pub mod no_bucket;
+pub mod pins;
+pub mod queries;
+pub mod selection;
+pub mod sources;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_api::model::HeldBack;
@@ -24,7 +37,7 @@ use tracing::error_span;
 use tracing::field::Empty;
 
 use super::bucket::probe::Overlap;
-use super::bucket::{capabilities, commit_markers};
+use super::bucket::{self, commit_markers};
 use super::failures::ObjectFailures;
 use super::validation::Candidate;
 use crate::replication::control::Control;
@@ -37,19 +50,8 @@ use keys::KeyMap;
 use losses::Losses;
 use pins::Pins;
 use queries::QueryHandle;
-use resync::Resync;
 use selection::Selection;
 use sources::Sources;
-
-pub mod handover;
-pub mod keys;
-pub mod losses;
-pub mod no_bucket;
-pub mod pins;
-pub mod queries;
-pub mod resync;
-pub mod selection;
-pub mod sources;
 
 #[derive(Debug)]
 pub struct BucketSubscription {
@@ -281,7 +283,7 @@ impl BucketSubscription {
     /// What the destination can do, as far as it is detected.
     pub fn capabilities(&self) -> BucketCapabilities {
         let BucketCapabilities { conditional_put, matching_etags, .. } = self.snapshot.lock().detected;
-        BucketCapabilities { conditional_put, matching_etags, ..capabilities::of(&*self.bucket) }
+        BucketCapabilities { conditional_put, matching_etags, ..bucket::capabilities(&*self.bucket) }
     }
 
     pub fn strategy(&self) -> WriteStrategy {
@@ -317,5 +319,63 @@ impl Supervised for BucketSubscription {
 
     fn stop(&self) -> &CancellationToken {
         &self.stop
+    }
+}
+
+/// Requests are numbered from 1. A result also completes all earlier requests.
+#[derive(Clone, Copy, Debug, Default)]
+struct ResyncCounters {
+    requested: u64,
+    completed: u64,
+    missing: u64,
+}
+
+/// Pending requests. They outlive a connection to the author.
+#[derive(Debug, Default)]
+pub struct Resync(watch::Sender<ResyncCounters>);
+
+impl Resync {
+    /// Requests a resync and returns how many objects are missing. After a timeout the request stays queued.
+    pub async fn request(&self, timeout: Duration) -> Option<u64> {
+        let mut results = self.0.subscribe();
+        let mut id = 0;
+        self.0.send_modify(|counters| {
+            counters.requested += 1;
+            id = counters.requested;
+        });
+        let completed = results.wait_for(|counters| counters.completed >= id);
+        tokio::time::timeout(timeout, completed).await.ok()?.ok().map(|counters| counters.missing)
+    }
+
+    /// Waits for a pending request that is newer than `after`, and returns its id.
+    pub async fn requested(&self, after: u64) -> u64 {
+        let is_pending = |counters: &ResyncCounters| counters.requested > counters.completed.max(after);
+        // It cannot fail while `self` holds the sender.
+        self.0.subscribe().wait_for(is_pending).await.map_or(after, |counters| counters.requested)
+    }
+
+    pub fn complete(&self, id: u64, missing: u64) {
+        self.0.send_modify(|counters| *counters = ResyncCounters { completed: id, missing, ..*counters });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_stays_pending_until_its_own_result() {
+        let resync = Resync::default();
+        assert_eq!(resync.request(Duration::from_millis(1)).await, None);
+        let worker = async {
+            assert_eq!(resync.requested(1).await, 2);
+            resync.complete(1, 5);
+            assert_eq!(resync.requested(0).now_or_never(), Some(2));
+            resync.complete(2, 7);
+        };
+        assert_eq!(tokio::join!(resync.request(Duration::from_secs(60)), worker).0, Some(7));
+        assert_eq!(resync.requested(0).now_or_never(), None);
     }
 }

@@ -35,7 +35,7 @@ use crate::replication::grants::Grants;
 use crate::replication::instances::Instances;
 use crate::replication::logs::forks::Forks;
 use crate::replication::receipt_store::Receipts;
-use crate::replication::receipts::uplink;
+use crate::replication::receipts::exchange;
 use crate::replication::{duplicate_keys, server};
 use crate::runtime::clock::now_millis;
 use crate::status::metrics::Metrics;
@@ -57,7 +57,7 @@ pub use commands::Command;
 pub use commands::jobs::JobKind;
 use commands::jobs::Jobs;
 use contexts::Contexts;
-use membership::advertised_logs::AdvertisedLogs;
+use membership::gossip::AdvertisedLogs;
 use membership::{Membership, gossip};
 pub use queries::catalog::{BucketPage, BucketQuery, CatalogInfo, CatalogObject, CatalogPage, CatalogQuery, ObjectRef};
 pub use queries::objects::{ObjectPage, is_object_cursor};
@@ -228,7 +228,7 @@ impl Router {
         tasks.spawn_cancellable(async move { grants.persist().await });
         tasks.spawn_cancellable(async move { cx.forks.load().await });
         tasks.spawn_cancellable(duplicate_keys::run(Arc::clone(replication)));
-        tasks.spawn_cancellable(uplink::run(Arc::clone(replication)));
+        tasks.spawn_cancellable(exchange::run_uplink(Arc::clone(replication)));
         tasks.spawn_cancellable(notices::run(self.contexts.clone()));
         let cx = self.contexts.clone();
         tasks.spawn_cancellable(async move {

@@ -1,7 +1,6 @@
 //! What every worker runs on: supervision with retries and backoff, timeouts, memory budgets and quotas.
 
 pub mod barrier;
-pub mod budgets;
 pub mod clock;
 pub mod log_throttle;
 pub mod poll_timer;

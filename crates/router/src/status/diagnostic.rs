@@ -3,6 +3,13 @@
 //!
 //! Errors of the lower crates are mapped to codes here, by exhaustive matches and never by their text. The router's own
 //! errors are mapped beside their types.
+//!
+//! Errors in the replication of a *collection* have remedies of their own. That is a document store whose members
+//! exchange signed changes (deltas) through streams that rhio manages itself, so the usual advice to edit a stream or
+//! subscription would be wrong.
+
+mod codes;
+mod nats;
 
 use std::fmt;
 
@@ -11,10 +18,6 @@ use rhio_core::text::without_digits;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::report::ConnectionFailure;
 use rhio_net::stream::StreamError;
-
-mod codes;
-mod collections;
-mod nats;
 
 pub use codes::ErrorCode;
 
@@ -130,6 +133,37 @@ where
 {
     fn from(error: &E) -> Self {
         Self::new(error.into(), error.to_string())
+    }
+}
+
+impl ErrorCode {
+    /// The suggested fix when a collection's replication has this error.
+    pub fn collection_remedy(self) -> &'static str {
+        match self {
+            Self::StreamMissing => {
+                "do not create it; rhio recreates a collection's streams and recovers the deltas from the other members; \
+                 if this persists, see the collection's error in 'rhio status'"
+            }
+            Self::NotPublished | Self::NothingPublished => {
+                "on that member, configure the collection with this node in 'members' (for votes, 'validation.voters'); \
+                 if it is, 'rhio status' there shows whether the name resolves and the collection runs"
+            }
+            Self::PeerNotJoined => Self::CollectionMemberUnresolved.remedy(),
+            Self::SubscriptionOverlaps => {
+                "list that member once in the collection's 'members', by name or by public key"
+            }
+            Self::NoReplicaHasData => {
+                "start that member; meanwhile rhio fetches its deltas from any other member that has them"
+            }
+            Self::NotCaptured | Self::StreamChanges | Self::StreamReadOnly | Self::StreamForgetsConsumers => {
+                "undo the change to the collection's delta stream (nats stream edit), and remove any account mapping of \
+                 'rhio-deltas.>'"
+            }
+            Self::StreamFullMessages | Self::StreamFullPerSubject | Self::StreamFullBytes => {
+                "raise or remove that limit of the collection's delta stream (nats stream edit); it must not discard messages"
+            }
+            other => other.remedy(),
+        }
     }
 }
 

@@ -22,7 +22,6 @@ pub mod fuzzing;
 #[doc(hidden)]
 pub mod gateway;
 mod list;
-mod options;
 mod probe;
 mod protocol;
 mod read;
@@ -42,9 +41,9 @@ use super::{
 };
 pub use client::retry::S3Stats;
 use client::{BucketClient, DetectedBehavior};
+pub use config::WriteOptions;
 pub use config::{S3Config, S3Credentials, S3Login};
 use list::{ListCaches, Lister};
-pub use options::WriteOptions;
 use probe::{ProbeState, Prober};
 use protocol::headers::ADOPTED_ATTRIBUTE;
 use read::{Reader, lookup};

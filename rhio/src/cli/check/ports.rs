@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rhio_config::Config;
 use rhio_net::endpoint::{NetworkError, check_port};
-use rhio_net::udp::buffers::{RECOMMENDED_SIZE, granted};
+use rhio_net::udp::{RECOMMENDED_BUFFER_SIZE, granted_buffer_sizes};
 
 use super::environment::Environment;
 use super::{CheckResult, Item, Plan};
@@ -54,7 +54,7 @@ async fn udp(env: &Environment) -> CheckResult {
 
 /// Checks the UDP buffer sizes. Small buffers reduce throughput over long distances, and break nothing.
 fn buffers() -> CheckResult {
-    let (receive, send) = match granted() {
+    let (receive, send) = match granted_buffer_sizes() {
         Ok(granted) => granted,
         Err(error) => {
             return CheckResult::warn(
@@ -66,7 +66,7 @@ fn buffers() -> CheckResult {
     let detail = format!("receive buffer {}, send buffer {}", bytes(receive as u64), bytes(send as u64));
     let remedy = "for high throughput at high RTT: sysctl -w net.core.rmem_max=7340032 net.core.wmem_max=7340032 on the \
                   host, and restart rhio";
-    let is_small = receive.min(send) < RECOMMENDED_SIZE;
+    let is_small = receive.min(send) < RECOMMENDED_BUFFER_SIZE;
     CheckResult { remedy: is_small.then(|| remedy.to_owned()), ..CheckResult::ok(detail) }
 }
 

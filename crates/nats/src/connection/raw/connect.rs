@@ -21,12 +21,11 @@ use super::websocket::WebSocket;
 use super::{ReadHalf, WriteHalf};
 use crate::connection::auth::{self, AuthError};
 use crate::connection::eviction::limit_buffers;
-use crate::connection::handshake::{self, is_plain_text};
 use crate::connection::protocol::encode::{ClientInfo, Login, WriteBuffer};
 use crate::connection::protocol::info::ServerInfo;
 use crate::connection::protocol::parse::{ParseError, Parser, ServerOp};
 use crate::connection::servers::Servers;
-use crate::connection::tls;
+use crate::connection::tls::{self, is_plain_text};
 use crate::fault::{is_auth_error, is_connection_limit};
 
 /// The timeout for resolving a name, and for the TCP connection to each of its addresses.
@@ -57,7 +56,7 @@ pub enum ConnectError {
     Auth(AuthError),
 }
 
-impl handshake::Failure for ConnectError {
+impl tls::HandshakeFailure for ConnectError {
     fn is_closed_without_data(&self) -> bool {
         // async-nats reports this only as text.
         matches!(self, Self::Unreachable { reason, .. } if reason.contains("got nothing"))
@@ -202,7 +201,7 @@ impl EndpointFailure {
     }
 }
 
-impl handshake::Failure for EndpointFailure {
+impl tls::HandshakeFailure for EndpointFailure {
     fn is_closed_without_data(&self) -> bool {
         matches!(self, Self::Closed(FIRST_OPERATION))
     }
@@ -312,7 +311,7 @@ async fn open(
                     outcome => return outcome,
                 }
             }
-            let (session, info) = handshake::either(info_first(), tls_first()).await?;
+            let (session, info) = tls::in_either_order(info_first(), tls_first()).await?;
             servers.set_tls_first(session.is_secure);
             Ok((session, info))
         }

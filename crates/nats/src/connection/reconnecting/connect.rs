@@ -17,7 +17,7 @@ use super::monitor::{Monitor, addresses};
 use crate::connection::listener::shared::SharedListener;
 use crate::connection::raw::connect::ConnectError;
 use crate::connection::servers::Servers;
-use crate::connection::{auth, handshake, tls};
+use crate::connection::{auth, tls};
 use crate::fault::{is_auth_error, is_connection_limit};
 
 /// The backoff between rounds of attempts to reconnect.
@@ -59,7 +59,7 @@ pub(crate) async fn connect(
     } else if servers.endpoint.iter().all(Endpoint::is_websocket) {
         attempt(&monitor, settings, false).await?
     } else {
-        handshake::either(attempt(&monitor, settings, false), attempt(&monitor, settings, true)).await?
+        tls::in_either_order(attempt(&monitor, settings, false), attempt(&monitor, settings, true)).await?
     };
     let server_errors = Arc::clone(&monitor.server_errors);
     Ok(Reconnecting { client, server_errors, pins_server, round_trip_start: Default::default() })

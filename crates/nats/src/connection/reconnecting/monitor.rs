@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use rhio_core::settings::nats::Nats;
 
 use super::server_errors::ServerErrors;
-use crate::connection::handshake;
 use crate::connection::listener::shared::SharedListener;
 use crate::connection::protocol::denied::Denied;
 use crate::connection::servers::Servers;
+use crate::connection::tls;
 use crate::fault::is_auth_error;
 
 /// After a connection that lasted less than this, the next attempt backs off.
@@ -179,7 +179,7 @@ impl Monitor {
             );
         } else {
             self.server_errors.set_auth_error(None);
-            let is_mismatch = failure.contains("got nothing") || handshake::is_plain_text(&failure);
+            let is_mismatch = failure.contains("got nothing") || tls::is_plain_text(&failure);
             let hint = if is_mismatch { " (if the server's handshake_first has changed, restart rhio)" } else { "" };
             tracing::warn!(
                 code = "nats_connect_failed",

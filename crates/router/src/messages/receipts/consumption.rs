@@ -1,7 +1,7 @@
 //! Distinguishes the consumption of a destination work queue from a purge, so that this node does not confirm purged
 //! messages to their author. A consumed message was delivered first, so removals that exceed the deliveries are a purge.
 
-use rhio_nats::source::deliveries::Deliveries;
+use rhio_nats::source::inspect::Deliveries;
 
 /// The balance of one queue's deliveries and removals.
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@ use rhio_core::receipts::coverage::{Coverage, CoverageDelta, Extent};
 use rhio_core::receipts::format::ReceiptScope;
 use rhio_core::receipts::replay::Replay;
 use rhio_core::subject::Filter;
-use rhio_nats::source::deliveries::ListConsumersError;
+use rhio_nats::source::inspect::ListConsumersError;
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};

@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 use super::source::{Source, SourceReader};
-use crate::objects::bucket::capabilities;
+use crate::objects::bucket;
 use crate::objects::context::Context;
 use crate::objects::store::transfers::TransferMeter;
 use crate::objects::transfer::checkpoint::CheckpointedUpload;
@@ -40,7 +40,7 @@ pub async fn store(
     progress: &TransferMeter,
 ) -> Result<Hashed<OutboardDraft>, CommandError> {
     let size = source.size;
-    let capabilities = capabilities::of(&**bucket);
+    let capabilities = bucket::capabilities(&**bucket);
     let part_size = capabilities.buffered_part_size(size.unwrap_or(NOMINAL_SIZE));
     let mut reader = SourceReader::new(source, cx.store.outboards.draft());
     let mut first = None;

@@ -24,7 +24,7 @@ use tracing::{debug, warn};
 use super::hashing::{self, HashError};
 use super::redirect;
 use crate::objects::context::Context;
-use crate::objects::forwarder::content;
+use crate::objects::forwarder;
 use crate::objects::publication::{BucketPublication, Location};
 use crate::objects::store::transfers::Direction;
 use crate::runtime::clock::now_millis;
@@ -250,7 +250,7 @@ async fn access_revoked(cx: &Context, peer: &PublicKey, location: &Location) {
     let key = &location.key;
     let admits = |it: Arc<BucketPublication>| it.readership.admits(peer) && it.filter.admits(key.as_str());
     let is_reader = || cx.registry.publication(bucket).is_some_and(admits);
-    while is_reader() || content::admits(cx, peer, location) {
+    while is_reader() || forwarder::admits(cx, peer, location) {
         tokio::time::sleep(ACCESS_CHECK_INTERVAL).await;
     }
 }
@@ -268,7 +268,7 @@ pub(super) async fn find(
     // Prefers an object without a recent read failure.
     let best = locations.min_by_key(|(publication, location)| publication.read_failures.has(location.key.as_str()));
     let Some((publication, location)) = best else {
-        let location = content::locate(cx, peer, hash).await.ok_or(BlobError::NotFound)?;
+        let location = forwarder::locate(cx, peer, hash).await.ok_or(BlobError::NotFound)?;
         return Ok((None, location));
     };
     Ok((Some(Arc::clone(publication)), location))

@@ -11,7 +11,7 @@ use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::writer::bucket::SideFile;
 
-use crate::objects::bucket::origin::origin_hash;
+use crate::objects::bucket::origin_hash;
 use crate::objects::bucket::verified::VerifiedVersion;
 use crate::objects::context::Context;
 

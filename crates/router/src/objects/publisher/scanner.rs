@@ -30,15 +30,13 @@ use crate::objects::publication::BucketPublication;
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use lanes::Lanes;
-use listings::{Event, Listings};
+use listings::{Event, Listings, TableListing};
 use metadata_rescan::MetadataRescan;
-use table_listing::TableListing;
 
 mod lanes;
 mod listings;
 mod metadata_rescan;
 mod requests;
-mod table_listing;
 
 /// The longest sleep. The scheduler counts wall-clock time, which may jump.
 const MAX_SLEEP_MS: u64 = 1_000;

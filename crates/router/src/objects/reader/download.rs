@@ -26,7 +26,7 @@ use tracing::{debug, warn};
 use super::failure::{Failure, summarize};
 use super::source::{Delivered, RequestedObject, Source};
 use crate::objects::context::Context;
-use crate::objects::forwarder::content;
+use crate::objects::forwarder;
 use crate::objects::publication::Location;
 use crate::objects::store::transfers::{Direction, TransferMeter};
 use crate::objects::subscription::BucketSubscription;
@@ -123,7 +123,7 @@ impl SharedDownload {
             return cx.registry.publication(bucket)?.locate(hash);
         }
         for subscription in self.subscriptions() {
-            if let Some(location) = content::find(cx, &subscription, hash).await.filter(|found| found.size == *size) {
+            if let Some(location) = forwarder::find(cx, &subscription, hash).await.filter(|found| found.size == *size) {
                 return Some(location);
             }
         }

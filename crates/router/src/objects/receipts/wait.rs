@@ -20,7 +20,7 @@ use rhio_core::receipts::objects::{NodeReceipts, ObjectBarrier};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::objects::bucket::origin::origin_hash;
+use crate::objects::bucket::origin_hash;
 use crate::objects::bucket::probe::is_probe;
 use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, CatalogEnd};

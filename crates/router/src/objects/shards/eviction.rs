@@ -14,8 +14,7 @@ use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::objects::bucket::is_denied_by_policy;
-use crate::objects::bucket::origin::{is_replica_of, origin_hash};
+use crate::objects::bucket::{is_denied_by_policy, is_replica_of, origin_hash};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::destination::Destination;

@@ -12,7 +12,7 @@ use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use tokio::time::{sleep, timeout};
 
-use crate::objects::bucket::origin::is_replica_of;
+use crate::objects::bucket::is_replica_of;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::pins::NOTICE;
 use crate::objects::transfer::error::TransferError;

@@ -2,7 +2,6 @@
 //! and checkpoints their completion.
 
 pub mod checkpoint;
-mod denial;
 pub mod error;
 mod lost_pins;
 pub mod missing;

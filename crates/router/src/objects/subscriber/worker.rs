@@ -4,10 +4,14 @@
 //! An entry is checkpointed only after the bucket has its object whole. After a crash, the entries since the last
 //! checkpoint are applied again and find their objects. Between sessions the catalog is parked, so that it can still be
 //! queried.
+//!
+//! The author's denial of access is persisted. The node serves reads from its stored catalog, so otherwise a restart
+//! would make a revoked bucket readable while the author is offline.
 
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_blobs::bucket::{Bucket, BucketError};
@@ -15,12 +19,15 @@ use rhio_core::id::PublicKey;
 use rhio_core::objects::publisher::polling;
 use rhio_core::settings::router::Fetch;
 use rhio_core::wire::{CloseCode, Interest};
+use rhio_nats::state::subject::StateSubject;
+use rhio_nats::state::{StateError, StateStore};
+use tracing::debug;
 
 use super::checkpoint::{LocalCatalog, bind_generation, load, publish_progress, reset};
 use super::error::SubscribeError;
 use super::scheduler::abort_obsolete_uploads;
 use super::session::Session;
-use super::{denial, lost_pins, missing, replicas};
+use super::{lost_pins, missing, replicas};
 use crate::objects::context::Context;
 use crate::objects::fencing::suspects::JournalVersion;
 use crate::objects::subscription::BucketSubscription;
@@ -34,7 +41,10 @@ use crate::replication::client::{Fault, LogConsumer, Subscriber};
 use crate::replication::control::Control;
 use crate::replication::logs::replica::LogReplicas;
 use crate::runtime::supervisor::{self, BoxedTask, Supervised};
+use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
+
+const DENIAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTask {
     let handover_start = shards::worker::start_time(&cx, &subscription);
@@ -45,7 +55,7 @@ pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTask
             BucketSubscriber { subscription, destination: Arc::clone(&destination), generation: Mutex::default() };
         tokio::select! {
             () = supervisor::run(Subscriber::new(replication, subscriber)) => {}
-            never = denial::run(&destination.cx.state, &destination.subscription.status) => match never {},
+            never = persist_denials(&destination.cx.state, &destination.subscription.status) => match never {},
             never = lost_pins::run(&destination) => match never {},
             never = shards::worker::run(&destination, handover_start) => match never {},
         }
@@ -140,7 +150,7 @@ impl LogConsumer for BucketSubscriber {
         let subscription = &self.subscription;
         let destination = &self.destination;
         subscription.queries.park(None);
-        denial::load(&destination.cx.state, &subscription.status).await?;
+        load_denial(&destination.cx.state, &subscription.status).await?;
         let (mut catalog, opened) = load(destination).await?;
         subscription.queries.notify();
         if let Err(error) = self.open_bucket(&catalog).await {
@@ -238,4 +248,30 @@ impl LogConsumer for BucketSubscriber {
     fn diagnostic(failure: &SubscribeError) -> Diagnostic {
         failure.into()
     }
+}
+
+/// Reads the stored refusal. It must precede the catalog, which would otherwise be served for a moment.
+async fn load_denial(state: &StateStore, status: &EntryStatus) -> Result<(), StateError> {
+    let (_, stored) = state.record(&StateSubject::Denied(status.state_key())).await?;
+    status.restore_denied(stored.unwrap_or(false));
+    Ok(())
+}
+
+/// Stores each change. Runs beside the subscription's worker, and is dropped with it.
+async fn persist_denials(state: &StateStore, status: &EntryStatus) -> Infallible {
+    let mut changes = status.watch_denied();
+    while changes.changed().await.is_ok() {
+        while let Err(error) = store_denial(state, status).await {
+            // The worker reports a failure of the state stream.
+            debug!(parent: status.span(), %error, "failed to store the author's refusal; retrying");
+            tokio::time::sleep(DENIAL_RETRY_INTERVAL).await;
+        }
+    }
+    pending().await
+}
+
+async fn store_denial(state: &StateStore, status: &EntryStatus) -> Result<(), StateError> {
+    let (handle, stored) = state.record(&StateSubject::Denied(status.state_key())).await?;
+    let is_denied = status.is_denied();
+    if stored.unwrap_or(false) == is_denied { Ok(()) } else { state.write_record(handle, &is_denied).await }
 }

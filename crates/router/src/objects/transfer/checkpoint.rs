@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{debug, warn};
 
 use super::error::TransferError;
-use crate::objects::bucket::{capabilities, is_denied_by_policy};
+use crate::objects::bucket::{self, is_denied_by_policy};
 use crate::objects::context::Context;
 use crate::runtime::clock::now_micros;
 use crate::runtime::supervisor::retry;
@@ -66,7 +66,7 @@ impl MultipartCheckpoint {
             hash,
             size,
             modified,
-            part: capabilities::of(bucket).part_size(size),
+            part: bucket::capabilities(bucket).part_size(size),
             id: None,
             begun: now_micros() / 1000,
             confirmed: BTreeMap::new(),
@@ -121,7 +121,7 @@ impl<'a> CheckpointedUpload<'a> {
     ) -> Result<Self, TransferError> {
         let (handle, stored) = cx.state.upload(&name(bucket.name(), &put.key)).await?;
         if let Some(record) = stored.and_then(|bytes| read(&bytes)) {
-            let can_complete = capabilities::of(bucket).allows_part_size(put.size, record.part);
+            let can_complete = bucket::capabilities(bucket).allows_part_size(put.size, record.part);
             match &record.id {
                 Some(id) if record.is_of(put) && can_complete => {
                     let id = Upload { key: put.key.clone(), id: id.clone() };

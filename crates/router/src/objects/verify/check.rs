@@ -11,7 +11,7 @@ use rhio_core::objects::ObjectVersion;
 use rhio_core::objects::subscriber::transfer_plan::{Deletes, Expectation};
 
 use super::report::Finding;
-use crate::objects::bucket::origin::is_replica_of;
+use crate::objects::bucket::is_replica_of;
 use crate::objects::context::Context;
 use crate::objects::integrity::{Integrity, check_copy, query};
 use crate::objects::subscription::BucketSubscription;

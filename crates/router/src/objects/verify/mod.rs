@@ -1,18 +1,25 @@
-//! Runs `rhio verify` for a bucket: compares the destination with the catalog, the author's signed log of its objects,
-//! up to the cut (the catalog's length at the start). The subscription's plan supplies the expected state of each key.
+//! Runs `rhio verify` for a bucket: compares the destination with the catalog, the author's signed log of its objects.
+//! This only reports; it records and repairs nothing.
 //!
-//! A listing finds the extra objects, and clears the copies that have the source's size and ETag. Every other object of
-//! the catalog is then checked on its own. This only reports; it records and repairs nothing.
+//! It first waits for the current end of the catalog (the *cut*), and for the transfers up to there. The subscription's
+//! plan then supplies the expected state of each key. A listing finds the extra objects, and clears the copies that
+//! have the source's size and ETag. Every other object of the catalog is then checked on its own.
+
+mod check;
+mod report;
 
 use std::collections::HashSet;
+use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use futures_util::{StreamExt, stream};
 use rhio_api::model::Verification;
 use rhio_blobs::bucket::Listed;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::{Expectation, TransferPlan};
 use rhio_core::objects::writer::bucket::is_folder_marker;
+use rhio_core::wire::{Interest, LogState};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::context::Context;
 use super::integrity::{fingerprint, query};
@@ -20,18 +27,20 @@ use super::subscriber::missing::author_backlog;
 use super::subscription::BucketSubscription;
 use super::subscription::keys::KeyMap;
 use super::writer::same_bucket;
+use crate::replication::client::log_watch::LogWatch;
 use crate::runtime::progress::Progress;
 use check::Checker;
 use report::{Finding, Report};
-
-mod check;
-mod cut;
-mod report;
 
 /// How many keys one query takes from the plan.
 const PAGE_LEN: usize = 1000;
 const MAX_CONCURRENT: usize = 16;
 const MAX_CONCURRENT_DEEP: usize = 4;
+/// How long a wait may see no progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest wait for transfers. An initial copy may take days.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Compares a subscription's destination with its source. `deep` rehashes every copy.
 pub async fn run(cx: &Context, subscription: &BucketSubscription, deep: bool, progress: &Progress) -> Verification {
@@ -51,7 +60,7 @@ async fn compare(
 ) -> Result<()> {
     ensure!(subscription.has_bucket(), "the subscription has no 'local_bucket'");
     progress.phase("waiting for the catalog", None);
-    match cut::await_catalog(cx, subscription).await {
+    match await_catalog(cx, subscription).await {
         Ok(0) => {}
         Ok(unsigned) => match author_backlog(subscription) {
             Some(stuck) => report.inconclusive(stuck.to_string()),
@@ -62,7 +71,7 @@ async fn compare(
     }
     let log = subscription.catalog();
     let entries = query(subscription, |plan| plan.received()).await?;
-    cut::await_transfers(subscription, entries, progress).await?;
+    await_transfers(subscription, entries, progress).await?;
     let checker = Checker { cx, subscription, cut: entries, deep: report.verification.deep };
     let matching = scan_bucket(&checker, report, progress).await?;
     scan_catalog(&checker, &matching, report, progress).await?;
@@ -178,6 +187,67 @@ async fn check_all(
     while let Some((finding, key)) = checks.next().await {
         report.add(&key, finding)?;
         progress.add(1);
+    }
+    Ok(())
+}
+
+/// Requests the catalog's current state. What the session has last received may be from an author that is gone.
+async fn author_state(cx: &Context, subscription: &BucketSubscription) -> Result<LogState> {
+    let replication = &cx.replication;
+    let author = subscription.author;
+    let connection = replication.links.get(&author).context("the author is not connected")?;
+    let interest = Interest::Bucket(subscription.remote.clone());
+    let opening = LogWatch::open::<anyhow::Error>(replication, &connection, author, interest);
+    let opened = timeout(STALL_TIMEOUT, opening).await.map_err(|_| anyhow!("the author does not respond"))?;
+    let mut watch = opened.context("failed to request the author's catalog")?;
+    let listed = async {
+        loop {
+            if let Some(state) = watch.next().await?.into_iter().find(|state| state.pending.is_some()) {
+                return anyhow::Ok(state);
+            }
+        }
+    };
+    timeout(STALL_TIMEOUT, listed).await.map_err(|_| anyhow!("the author has not listed its whole bucket"))?
+}
+
+/// Waits until the local catalog is complete and has reached the author's head. Returns the number of changes that the
+/// author has noticed but not signed.
+async fn await_catalog(cx: &Context, subscription: &BucketSubscription) -> Result<u64> {
+    let state = author_state(cx, subscription).await?;
+    let deadline = Instant::now() + STALL_TIMEOUT;
+    loop {
+        let is_same_log = subscription.catalog() == Some(state.descriptor.id());
+        let (received, is_complete) = query(subscription, |plan| (plan.received(), plan.is_complete())).await?;
+        if is_same_log && is_complete && received >= state.total.items {
+            return Ok(state.pending.unwrap_or(0));
+        }
+        ensure!(Instant::now() < deadline, "the author's catalog has not arrived completely");
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Waits for the transfers before the cut, as long as they make progress.
+async fn await_transfers(subscription: &BucketSubscription, cut: u64, progress: &Progress) -> Result<()> {
+    let started = Instant::now();
+    let mut initial = None;
+    let mut fewest = u64::MAX;
+    let mut last_progress = started;
+    while !subscription.control.is_paused()
+        && last_progress.elapsed() < STALL_TIMEOUT
+        && started.elapsed() < TRANSFER_TIMEOUT
+    {
+        let outstanding = query(subscription, move |plan| plan.outstanding(cut)).await?;
+        if outstanding.objects == 0 {
+            break;
+        }
+        if outstanding.is_transferring || outstanding.objects < fewest {
+            fewest = fewest.min(outstanding.objects);
+            last_progress = Instant::now();
+        }
+        let total: u64 = *initial.get_or_insert(outstanding.objects);
+        progress.phase("waiting for transfers", Some(total));
+        progress.add(total.saturating_sub(outstanding.objects));
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::destination::Destination;
-use crate::objects::bucket::origin::origin_hash;
+use crate::objects::bucket::origin_hash;
 use crate::objects::transfer::checkpoint;
 use crate::objects::transfer::error::TransferError;
 

@@ -10,7 +10,6 @@ pub mod delta;
 pub mod destination;
 pub mod download;
 pub mod fetcher;
-pub mod freshness;
 pub mod inspect;
 pub mod multipart;
 pub mod omitted;

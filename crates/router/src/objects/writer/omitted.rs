@@ -15,7 +15,7 @@ use rhio_net::protocol::service::CONFIRM_DELETE;
 use serde::{Deserialize, Serialize};
 
 use super::{adoption, source_query};
-use crate::objects::bucket::origin::is_replica_of;
+use crate::objects::bucket::is_replica_of;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfer::error::TransferError;

@@ -1,8 +1,10 @@
 //! Holds notices in memory: this node's own, and those that its peers have sent.
 //!
-//! A notice warns a subscriber that a publication is blocked, or skips items that were replicated from another author.
-//! The subscriber responds with a report of the skipped items that it does not get elsewhere.
+//! A notice warns a subscriber that a publication is blocked, or skips *foreign* items: those that were replicated into
+//! its source stream or bucket from another author. [`ForeignAuthors`] collects those authors, to which the subscriber
+//! must subscribe too. It responds with a report of the skipped items that it does not get elsewhere.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
@@ -16,6 +18,8 @@ use crate::runtime::quotas::Quotas;
 
 /// Notice streams that are served in total, and for one peer: its own, one of a dead connection, and those of `verify`.
 const MAX_STREAMS: (usize, usize) = (2048, 8);
+/// A bound is needed because any application can write the header or metadata that names an author.
+const MAX_AUTHORS: usize = 1024;
 
 /// The notices of one local publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,5 +78,26 @@ impl Default for NoticeStore {
             reports: LatestNotices::default(),
             streams: Quotas::new(MAX_STREAMS.0, MAX_STREAMS.1),
         }
+    }
+}
+
+/// Indexed by hex digits, because parsing a key is too slow for each message.
+#[derive(Debug, Default)]
+pub struct ForeignAuthors(Mutex<BTreeMap<Vec<u8>, PublicKey>>);
+
+impl ForeignAuthors {
+    /// Records an item's author. Anything but a key in hex digits is ignored.
+    pub fn record(&self, hex: &[u8]) {
+        let mut authors = self.0.lock();
+        if authors.len() < MAX_AUTHORS
+            && !authors.contains_key(hex)
+            && let Some(author) = std::str::from_utf8(hex).ok().and_then(|hex| hex.parse().ok())
+        {
+            authors.insert(hex.to_vec(), author);
+        }
+    }
+
+    pub fn all(&self) -> BTreeSet<PublicKey> {
+        self.0.lock().values().copied().collect()
     }
 }

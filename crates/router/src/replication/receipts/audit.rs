@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::destinations::{Destination, DistinctDestinations, Probe};
-use super::uplink;
+use super::exchange;
 use crate::replication::context::Context;
 use crate::runtime::clock::now_micros;
 
@@ -112,8 +112,8 @@ impl AuditResult {
         follows_deletes: bool,
         destinations: Vec<Destination>,
     ) -> Self {
-        uplink::expedite(cx);
-        uplink::sign(cx, author);
+        exchange::expedite(cx);
+        exchange::sign(cx, author);
         let next_version = now_micros();
         let own = cx.receipts.signed_by(cx.me, author);
         let versions = own.iter().map(|receipt| (name(receipt), receipt.claim().version)).collect();

@@ -1,7 +1,6 @@
 //! How nodes become peers: by invite and join. Also starts the gossip through which they learn each other's addresses,
 //! and which node stores whose data.
 
-pub mod advertised_logs;
 pub mod gossip;
 mod invites;
 mod store;

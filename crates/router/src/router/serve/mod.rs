@@ -3,10 +3,20 @@
 //! That is either an extension frame, whose kind names a protocol, or one of the base protocol's: `Watch` lists this
 //! node's signed logs, `Seek` lists those of a given author, `Pull` requests a log, `Blob` an object's content, and
 //! `Hello` opens gossip.
+//!
+//! A log is an author's chain of signed operations, and a bucket's log is called its catalog. A pull goes to the
+//! publication that owns the log, or to the subscription that forwards it. With `Want::Settle` it goes the other way:
+//! the peer is the author, and recovers the end of its own log from this node.
+
+mod audits;
+mod author_queries;
+mod destination_probes;
+pub mod peer_requests;
+mod replica_watch;
 
 use std::time::Duration;
 
-use rhio_core::wire::{CloseCode, Frame, Interest};
+use rhio_core::wire::{CloseCode, Frame, Interest, Pull, Want};
 use rhio_net::links::Incoming;
 use rhio_net::protocol::{content, delta, exists, join, notices, partial, receipts, service, shard};
 use rhio_net::stream::{self, StreamError};
@@ -16,22 +26,20 @@ use tracing::{debug, warn};
 
 use super::contexts::Contexts;
 use super::tasks::Tasks;
+use crate::messages::forwarder;
+use crate::messages::publisher::served_log::{MessagePull, ServedMessages};
 use crate::messages::publisher::watch;
+use crate::objects::forwarder::serve_catalog;
 use crate::objects::publisher::content_server::{self, BlobError, RequestOptions};
+use crate::objects::publisher::served_log::ServedCatalog;
 use crate::objects::publisher::{exists_server, hash_server, redirect, watch as bucket_watch};
 use crate::objects::shards;
-use crate::replication::receipts::downlink;
+use crate::replication::receipts::exchange;
+use crate::replication::recovery;
+use crate::replication::server::{self, LogRequest};
 use crate::replication::session_error::SessionError;
 use crate::runtime::quotas::Quotas;
 use crate::runtime::supervisor::BoxedTask;
-
-mod audits;
-mod author_queries;
-mod destination_probes;
-pub mod peer_requests;
-mod pull;
-mod replica_watch;
-
 use peer_requests::PeerRequests;
 
 /// How long a peer may take to send a stream's first frame.
@@ -104,8 +112,9 @@ async fn serve_stream(cx: &Contexts, services: &PeerRequests, mut incoming: Inco
         Ok(Ok(Some(partial::NOTICE))) => cx.objects.registry.partial_readers.serve(incoming).await.map_err(Into::into),
         Ok(Ok(Some(notices::REQUEST))) => Box::pin(super::notices::serve(cx, incoming)).await,
         Ok(Ok(Some(receipts::REQUEST))) => {
-            let serving =
-                downlink::serve(&cx.replication, incoming, |reader, author, log| cx.may_read(reader, author, log));
+            let serving = exchange::serve_downlink(&cx.replication, incoming, |reader, author, log| {
+                cx.may_read(reader, author, log)
+            });
             Box::pin(serving).await.map_err(Into::into)
         }
         Ok(Ok(Some(receipts::AUDIT_REQUEST))) => Box::pin(audits::serve(cx, incoming)).await,
@@ -145,7 +154,7 @@ async fn serve_request(cx: &Contexts, mut incoming: Incoming, deadline: Instant)
         }
         Frame::Seek { author, interest } => replica_watch::serve(cx, incoming, author, &interest).await,
         Frame::Hello { seen_at } => cx.replication.gossip.serve(incoming, seen_at).await.map_err(Into::into),
-        Frame::Pull(pull) => Box::pin(pull::serve(cx, incoming, pull)).await,
+        Frame::Pull(pull) => Box::pin(serve_pull(cx, incoming, pull)).await,
         Frame::Blob => serve_content(cx, incoming, RequestOptions::PLAIN).await,
         _ => Err(StreamError::Unexpected.into()),
     }
@@ -169,5 +178,69 @@ async fn serve_content(cx: &Contexts, incoming: Incoming, options: RequestOption
         }
         // The content server has logged any other error.
         Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Serves a pull until everything is sent or the peer closes the stream.
+async fn serve_pull(cx: &Contexts, mut incoming: Incoming, pull: Pull) -> Result<(), SessionError> {
+    let started = Instant::now();
+    // An author that recovers its log must query all peers before any of them stores or forwards more of it.
+    let barrier = match pull.want {
+        Want::Settle => Some(recovery::pause_subscriptions(&cx.replication, incoming.peer).await),
+        Want::Messages { .. } | Want::Bucket => None,
+    };
+    let outcome = match &barrier {
+        Some(None) => Err(SessionError::Refused(CloseCode::Unavailable)),
+        _ => route_pull(cx, &mut incoming, pull).await,
+    };
+    match &outcome {
+        Ok(()) if barrier.is_some() => {
+            recovery::wait(&mut incoming, started).await;
+            incoming.writer.finish().await;
+        }
+        Ok(()) => {}
+        Err(error) => {
+            incoming.reader.stop(error.code());
+            incoming.writer.reset(error.code());
+        }
+    }
+    outcome
+}
+
+async fn route_pull(cx: &Contexts, incoming: &mut Incoming, pull: Pull) -> Result<(), SessionError> {
+    let Pull { log, next, held, want } = pull;
+    let peer = incoming.peer;
+    let request = LogRequest { log, next, held };
+    if want == Want::Settle {
+        // A recovering author requests its own log. It gets every stored copy, including those of removed
+        // subscriptions.
+        let copies = cx.replication.state.copies(peer, log).await?;
+        return recovery::serve(&cx.replication, incoming, &copies, next).await;
+    }
+    let Contexts { replication, messages, objects } = cx;
+    let forwards = replication.forwarding.enabled;
+    let unavailable = SessionError::Refused(CloseCode::Unavailable);
+    // `floors` are the source positions that the subscriber has reached in earlier logs.
+    if let Want::Messages { filter, floors } = want {
+        return match messages.registry.publisher_of(log) {
+            Some(publication) if publication.readership.admits(&peer) => {
+                let pull = MessagePull { peer, connection: &incoming.connection, log, next, filter, floors };
+                let source = ServedMessages::open(messages, publication, pull).await?;
+                server::serve(replication, incoming, &request, &source).await
+            }
+            None if forwards => {
+                forwarder::serve(messages, incoming, &request, messages.registry.replicas_of(log), filter, floors).await
+            }
+            _ => Err(unavailable),
+        };
+    }
+    match (objects.registry.publisher_of(log), objects.registry.replica_of(log)) {
+        (Some(publication), _) if publication.readership.admits(&peer) => {
+            server::serve(replication, incoming, &request, &ServedCatalog::of(objects, publication, log)).await
+        }
+        (None, Some((subscription, replica))) if forwards => {
+            serve_catalog(objects, incoming, &request, subscription, replica).await
+        }
+        _ => Err(unavailable),
     }
 }

@@ -13,7 +13,7 @@ use super::body::{UploadBody, UploadProgress};
 use super::error_chain::error_chain;
 use super::response::{MAX_DOCUMENT_LEN, MAX_ERROR_LEN, SendError, XmlBody, buffered, retry_after, sanitize};
 use super::retry::{FailureKind, TransientError};
-use super::{BucketClient, http_client};
+use super::{BucketClient, server_state};
 use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::s3::protocol::request::{Operation, Request};
 use crate::bucket::{BucketError, Content, Denied};
@@ -134,7 +134,7 @@ impl BucketClient {
             (false, false) => FailureKind::Closed,
         };
         let reason = error_chain(&error.without_url());
-        match http_client::proxy(&self.server.endpoint, &self.base) {
+        match server_state::proxy(&self.server.endpoint, &self.base) {
             Some(proxy) => TransientError::new(
                 kind,
                 format!("request through the proxy {proxy} (HTTP_PROXY, HTTPS_PROXY or ALL_PROXY) failed: {reason}"),

@@ -1,31 +1,34 @@
 //! The HTTP client of one bucket. It signs and sends requests, retries transient errors, and resumes interrupted
 //! downloads.
+//!
+//! [`DetectedBehavior`] records how the server deviates from S3, as requests reveal it, so that later requests avoid
+//! what it rejects, and each deviation causes only one warning.
 
 mod attempt;
 mod body;
 mod credentials;
-mod detected;
 mod error_chain;
-mod http_client;
 mod response;
 pub(crate) mod retry;
 mod server_state;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::{Mutex, MutexGuard};
 use reqwest::header::{CONTENT_RANGE, ETAG, HeaderValue, IF_MATCH, RANGE};
 use reqwest::{Method, Response, StatusCode, Url};
 
 use super::protocol::error::ErrorResponse;
 use super::protocol::request::{Operation, Request};
 use super::protocol::{headers, xml};
-use crate::bucket::{BucketError, Condition, Content};
+use crate::bucket::{BucketError, Condition, Content, ServerBehavior};
 use attempt::{ClassifiedResponse, Payload};
 use body::{Interrupted, Resume};
-pub(crate) use detected::DetectedBehavior;
 use response::{MAX_DOCUMENT_LEN, SendError};
 use retry::{Retries, TransientError};
+
 pub(crate) use server_state::ServerState;
 
 #[derive(Clone)]
@@ -218,5 +221,31 @@ fn first_byte(response: &Response) -> Option<u64> {
         _ if !response.status().is_success() => None,
         Some(_) => headers::content_range(response.headers()).map(|(range, _)| range.start),
         None => (response.status() == StatusCode::OK).then_some(0),
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct DetectedBehavior {
+    behavior: Mutex<ServerBehavior>,
+    warned_topics: Mutex<HashSet<&'static str>>,
+}
+
+impl DetectedBehavior {
+    /// `part_size` is the configured one, which [`ServerBehavior`] reports.
+    pub(crate) fn new(part_size: Option<u64>) -> Self {
+        Self { behavior: Mutex::new(ServerBehavior { part_size, ..ServerBehavior::default() }), ..Self::default() }
+    }
+
+    pub(crate) fn behavior(&self) -> MutexGuard<'_, ServerBehavior> {
+        self.behavior.lock()
+    }
+
+    /// Records a warning, and returns whether it is the first on its topic.
+    pub(crate) fn is_first_warning(&self, topic: &'static str) -> bool {
+        self.warned_topics.lock().insert(topic)
+    }
+
+    pub(crate) fn has_warned(&self, topic: &'static str) -> bool {
+        self.warned_topics.lock().contains(topic)
     }
 }

@@ -2,13 +2,17 @@
 //!
 //! An entry without a size, ETag or time gets a HEAD. A key is masked if the server lists U+FFFD ([`MASK`]) in place of
 //! a character that XML forbids; the real key is then found with prefix queries.
+//!
+//! The results of these requests are cached, so that later listings need not repeat them. A value is evicted once a
+//! complete listing no longer has its entry.
 
-mod cache;
 mod cursor;
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher as _, Hash, RandomState};
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
 use rhio_core::object::ObjectKey;
 
 use super::client::BucketClient;
@@ -17,7 +21,6 @@ use super::protocol::xml::{self, ListEntry, MASK, NameFidelity};
 use super::protocol::{headers, is_probe_key};
 use super::read::{Reader, lookup};
 use crate::bucket::{BucketError, Etag, Listed, Page, Skipped, Unfit};
-use cache::ListCache;
 use cursor::Cursor;
 
 const PAGE_SIZE: u32 = 1000;
@@ -25,6 +28,8 @@ const PAGE_SIZE: u32 = 1000;
 const CONCURRENCY: usize = 16;
 /// The maximum number of requests to recover one masked key.
 const MAX_UNMASK_REQUESTS: usize = 256;
+/// About 100 MiB. Further entries are looked up with every listing.
+const MAX_CACHED_ENTRIES: usize = 500_000;
 
 /// Caches the results of those further requests between listings.
 #[derive(Debug, Default)]
@@ -167,5 +172,60 @@ impl Lister<'_> {
             }
         }
         Ok(None)
+    }
+}
+
+#[derive(Debug)]
+struct ListCache<T> {
+    /// Entries are stored as a keyed hash of 128 bits.
+    hashers: [RandomState; 2],
+    /// Each value, and whether the running listing has used it.
+    values: Mutex<HashMap<[u64; 2], (T, bool)>>,
+}
+
+impl<T> Default for ListCache<T> {
+    fn default() -> Self {
+        Self { hashers: Default::default(), values: Mutex::default() }
+    }
+}
+
+impl<T: Clone> ListCache<T> {
+    fn get(&self, entry: &impl Hash) -> Option<T> {
+        let mut values = self.values.lock();
+        let (value, is_used) = values.get_mut(&self.id(entry))?;
+        *is_used = true;
+        Some(value.clone())
+    }
+
+    fn insert(&self, entry: &impl Hash, value: T) {
+        let mut values = self.values.lock();
+        if values.len() < MAX_CACHED_ENTRIES {
+            values.insert(self.id(entry), (value, true));
+        }
+    }
+
+    /// Drops what was not used since the last call.
+    fn end_listing(&self) {
+        self.values.lock().retain(|_, (_, is_used)| std::mem::take(is_used));
+    }
+
+    fn id(&self, entry: &impl Hash) -> [u64; 2] {
+        self.hashers.each_ref().map(|hasher| hasher.hash_one(entry))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_stays_while_listings_repeat_it() {
+        let cache = ListCache::default();
+        cache.insert(&"kept", 1);
+        cache.insert(&"deleted", 2);
+        cache.end_listing();
+        assert_eq!(cache.get(&"kept"), Some(1));
+        cache.end_listing();
+        assert_eq!((cache.get(&"kept"), cache.get(&"deleted")), (Some(1), None));
     }
 }

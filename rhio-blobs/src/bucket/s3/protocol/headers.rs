@@ -13,7 +13,7 @@ use rhio_core::object::{AUTHOR_ATTRIBUTE, Attributes, HASH_ATTRIBUTE, MAX_ETAG_L
 use time::OffsetDateTime;
 use time::format_description::well_known::{Rfc2822, Rfc3339};
 
-use crate::bucket::s3::options::{STORAGE_CLASS, needs_restore};
+use crate::bucket::s3::config::{STORAGE_CLASS, needs_restore};
 use crate::bucket::{Etag, Labels, Object, Origin};
 
 /// The write record, `KEY-ATTRIBUTES[-ETAG[-CRC]]`: half of the key's hash, the digest of the attributes, the expected

@@ -1,9 +1,13 @@
 //! Reads objects and their metadata: HeadObject, GetObject and GetObjectTagging.
+//!
+//! Where ETags are not MD5s, as under SSE-KMS, a CRC shows whether an object is still the one that rhio wrote with a
+//! single PUT. rhio records the content's CRC-64/NVME in the object's metadata, and compares that with the CRC that the
+//! server reports. This takes only a HEAD, so it works after a restart, and even if the object is archived.
+//!
+//! Tags and metadata that cannot be replicated are logged as a warning the first time, then at debug level.
 
-mod crc;
 mod encoding;
 pub(crate) mod lookup;
-mod warnings;
 
 use std::ops::Range;
 
@@ -11,13 +15,17 @@ use futures_util::future::BoxFuture;
 use reqwest::header::{HeaderMap, HeaderName, IF_MATCH, RANGE};
 use reqwest::{Method, Response, StatusCode};
 use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
+use tracing::{debug, warn};
 
 use super::client::BucketClient;
 use super::protocol::error::is_permission_denied;
 use super::protocol::request::{Request, quoted};
-use super::protocol::{headers, xml};
+use super::protocol::{checksum, headers, xml};
 use crate::bucket::{BucketError, Content, Etag, Object};
 use encoding::send_for_stored_bytes;
+
+/// The maximum number of attribute names in one log line.
+const MAX_LOGGED_NAMES: usize = 10;
 
 type Tags = Vec<(String, String)>;
 
@@ -42,7 +50,7 @@ impl<'a> Reader<'a> {
         // It may be the response to a GET, which holds a connection.
         drop(response);
         let mut object = self.parse_object(key, &headers).await?;
-        crc::verify(self.client, key, &headers, &mut object).await?;
+        verify_crc(self.client, key, &headers, &mut object).await?;
         Ok(self.is_stored_object(key, &object).await?.then_some(object))
     }
 
@@ -152,7 +160,7 @@ impl<'a> Reader<'a> {
         }
         let report = |error: &BucketError| {
             self.client.detected.behavior().unreadable_tags = true;
-            warnings::log_unreadable_tags(self.client, key, error);
+            log_unreadable_tags(self.client, key, error);
         };
         let tags = self.get_tags(key).await;
         match &tags {
@@ -170,7 +178,7 @@ impl<'a> Reader<'a> {
         if !tags.is_empty() {
             object.attributes = object.attributes.tagged(tags);
         }
-        warnings::log_unsupported(self.client, key, &object.attributes.lacking(names));
+        log_unsupported(self.client, key, &object.attributes.lacking(names));
         Ok(object)
     }
 
@@ -229,5 +237,79 @@ impl<'a> Reader<'a> {
     /// S3 responds to a missing key with 403 unless `s3:ListBucket` applies, which a condition on `s3:prefix` prevents.
     async fn is_absent_below_prefix(&self, key: &ObjectKey) -> bool {
         !self.client.prefix.is_empty() && lookup::is_absent(self.client, key).await
+    }
+}
+
+/// Corrects [`Object::is_as_written`] after an ETag mismatch. An object whose metadata was recorded for another key
+/// (`is_elsewhere`) is an application's copy in any case.
+async fn verify_crc(
+    client: &BucketClient,
+    key: &ObjectKey,
+    headers: &HeaderMap,
+    object: &mut Object,
+) -> Result<(), BucketError> {
+    if object.is_as_written != Some(false) || object.is_elsewhere {
+        return Ok(());
+    }
+    if let Some(expected) = headers::recorded_crc(headers)
+        && let Some(stored) = Box::pin(stored_crc(client, key, &object.etag)).await?
+    {
+        object.is_as_written = Some(stored == expected);
+    } else if object.is_encrypted
+        && headers::is_archived(headers)
+        && checksum::is_md5(&object.etag)
+        && !headers::is_recorded_as_multipart(headers)
+    {
+        // There is no sign of a change, and the content cannot be read to check.
+        object.is_as_written = None;
+    }
+    Ok(())
+}
+
+/// Fetches the CRC in a separate HEAD, because on AWS that needs KMS permissions and a plain HEAD does not.
+async fn stored_crc(client: &BucketClient, key: &ObjectKey, version: &Etag) -> Result<Option<String>, BucketError> {
+    let response = client.send(Request::new(Method::HEAD).key(key).header("x-amz-checksum-mode", "ENABLED")).await?;
+    if !response.status().is_success() {
+        let rejection = client.read_error(response).await;
+        return if rejection.is_transient() { Err(rejection.into_error()) } else { Ok(None) };
+    }
+    let headers = response.headers();
+    Ok(headers::reported_crc(headers).filter(|_| headers::has_version(headers, version)).map(str::to_owned))
+}
+
+fn log_unreadable_tags(client: &BucketClient, key: &ObjectKey, error: &BucketError) {
+    let bucket = client.name.as_str();
+    if client.detected.is_first_warning("unreadable tags") {
+        warn!(
+            code = "s3_tags_unreadable",
+            bucket,
+            %key,
+            %error,
+            "failed to read object tags; publishing without them (logged once); check s3:GetObjectTagging"
+        );
+    } else {
+        debug!(bucket, %key, %error, "failed to read object tags; publishing without them");
+    }
+}
+
+/// Logs the attributes that exceed the replication limits, if there are any.
+fn log_unsupported(client: &BucketClient, key: &ObjectKey, names: &[&str]) {
+    if names.is_empty() {
+        return;
+    }
+    let bucket = client.name.as_str();
+    let named = names.get(..MAX_LOGGED_NAMES).unwrap_or(names).join(", ");
+    if client.detected.is_first_warning("unsupported attributes") {
+        let rule = "text only, 8 KiB in total, names of letters, digits, '-', '_' and '.'";
+        warn!(
+            code = "s3_metadata_unsupported",
+            bucket,
+            %key,
+            attributes = named,
+            limits = rule,
+            "publishing object without the attributes that exceed the replication limits (logged once)"
+        );
+    } else {
+        debug!(bucket, %key, attributes = named, "publishing object without unsupported attributes");
     }
 }

@@ -10,7 +10,7 @@ use super::negotiation::Negotiation;
 use super::object_lock::explain_denial;
 use super::optional_headers::{Header, Operation};
 use super::{Writer, limits};
-use crate::bucket::s3::options::STORAGE_CLASS;
+use crate::bucket::s3::config::STORAGE_CLASS;
 use crate::bucket::s3::protocol::request::{Request, encoded};
 use crate::bucket::s3::protocol::{checksum, headers, xml};
 use crate::bucket::s3::read::Reader;

@@ -2,7 +2,7 @@
 //! [`BucketError::NotAtOnce`] then tells the caller to retry with a multipart upload, or with smaller parts.
 
 use crate::bucket::s3::client::DetectedBehavior;
-use crate::bucket::s3::options::WriteOptions;
+use crate::bucket::s3::config::WriteOptions;
 use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::{BucketError, Limits, ServerBehavior};
 

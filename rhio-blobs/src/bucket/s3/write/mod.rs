@@ -10,7 +10,6 @@ mod multipart;
 mod negotiation;
 mod object_lock;
 mod optional_headers;
-mod part_crc;
 mod put;
 
 use std::sync::atomic::AtomicBool;
@@ -18,10 +17,10 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 
 use super::client::BucketClient;
-use super::options::WriteOptions;
+use super::config::WriteOptions;
+pub(super) use multipart::PartCrcs;
 pub(super) use multipart::Uploader;
 use optional_headers::HeaderSupport;
-pub(super) use part_crc::PartCrcs;
 
 /// A bucket's write options, and what earlier writes with them have shown.
 #[derive(Debug, Default)]

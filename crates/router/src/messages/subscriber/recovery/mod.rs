@@ -7,6 +7,5 @@ pub mod early;
 pub mod identity;
 pub mod original;
 pub mod peaks;
-mod rejections;
 pub mod retry;
 pub mod start;

@@ -65,7 +65,6 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
         clear_lag(&mut report);
     }
     let write_strategy = || format!("{}; {}", subscription.strategy(), subscription.capabilities());
-    let held_back = subscription.held_back();
     let mut described = model::Subscription {
         bucket: non_empty(subscription.bucket.name()),
         prefix: non_empty(&keys.prefix),
@@ -79,7 +78,7 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
         notices,
         write_strategy: subscription.has_bucket().then(write_strategy),
         handover: subscription.shard().map(|_| handover(subscription.handover.status())),
-        held_back: held_back.map(|held| model::HeldBack { undecided: held.undecided, invalid: held.invalid }),
+        held_back: subscription.held_back(),
         ..api::subscription(status, &report, Kind::Bucket, remote.clone())
     };
     set_peers(builder, &mut described, subscription.author, subscription.provider());

@@ -4,8 +4,13 @@
 //! Every step can be repeated after a crash. Each backup has origin metadata (author and content hash), so no release
 //! publishes it. Backups expire by their date, so each is dated when it is taken, even if its content was backed up
 //! before.
+//!
+//! The latest backup is `<prefix><key>`, and older ones are `<prefix><key>.~<hash>~`. If those names cannot be used, a
+//! backup is `<prefix>.by-hash/<hash>`. Objects are copied on the server if it can, and through this process otherwise.
 
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Labels, Object};
+use std::ops::Range;
+
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Etag, Labels, Object, Written};
 use rhio_core::id::BlobHash;
 use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
 use rhio_core::objects::writer::bucket::is_folder_marker;
@@ -13,18 +18,17 @@ use tracing::{debug, info, warn};
 
 use super::destination::Destination;
 use super::inspect::has_content;
-use crate::objects::bucket::is_denied_by_policy;
-use crate::objects::bucket::origin::origin_hash;
+use super::verify;
+use crate::objects::bucket::{self, is_denied_by_policy, origin_hash};
+use crate::objects::transfer::checkpoint::CheckpointedUpload;
 use crate::objects::transfer::error::TransferError;
+use crate::objects::transfer::multipart::{PartUploads, layout};
 use crate::runtime::clock::now_millis;
-use copier::Copier;
-use names::Names;
-
-mod copier;
-mod names;
+use crate::runtime::quotas::PoolPermit;
 
 /// How long the retries of a replacement reuse its backup, in milliseconds.
 const MAX_REUSE_MS: u64 = 3_600_000;
+const BY_HASH: &str = ".by-hash";
 
 /// Backs up a replica that was just inspected, unless its `successor` has the same content. After an error it must stay.
 ///
@@ -227,5 +231,138 @@ impl Backups<'_> {
         let matches = has_content(self.bucket, name, found, &hash, object.size).await?;
         hashes.insert(name, &found.etag, &hash, matches);
         Ok(matches)
+    }
+}
+
+struct Copier<'a> {
+    destination: &'a Destination,
+    bucket: &'a dyn Bucket,
+    from: &'a ObjectKey,
+    object: &'a Object,
+    to: &'a ObjectKey,
+    /// The copy's metadata and tags.
+    labels: Labels,
+}
+
+impl Copier<'_> {
+    /// The result is `checked` if the server has confirmed that both objects are equal.
+    async fn run(&self, condition: &Condition) -> Result<Written<Etag>, TransferError> {
+        verify::precondition(self.bucket, self.to, condition).await?;
+        match self.attempt(condition).await {
+            // Some versioned buckets take a deleted object for an existing one.
+            Err(TransferError::Bucket(BucketError::Conflict)) if *condition == Condition::Absent => {
+                verify::precondition(self.bucket, self.to, condition).await?;
+                self.attempt(&Condition::None).await
+            }
+            result => result,
+        }
+    }
+
+    async fn attempt(&self, condition: &Condition) -> Result<Written<Etag>, TransferError> {
+        let bucket = self.bucket;
+        let size = self.object.size;
+        let capabilities = bucket::capabilities(bucket);
+        if size <= capabilities.max_copy {
+            match bucket.copy((self.from, &self.object.etag), self.to, &self.labels, condition).await {
+                Ok(written) => return Ok(written),
+                Err(error @ (BucketError::Conflict | BucketError::Changed)) => return Err(error.into()),
+                Err(error) => {
+                    let span = self.destination.subscription.status.span();
+                    debug!(parent: span, key = %self.from, %error, "server-side copy failed; streaming the backup");
+                }
+            }
+        }
+        let what = if size <= capabilities.buffered_part_size(size).min(capabilities.max_put) {
+            let (content, _memory) = self.read(0..size).await?;
+            bucket.put(self.to, content, &self.labels, condition).await?.what
+        } else {
+            self.multipart(condition).await?
+        };
+        Ok(Written { what, checked: false })
+    }
+
+    /// An interrupted upload is not resumed. It is aborted by the retry or at the next start.
+    async fn multipart(&self, condition: &Condition) -> Result<Etag, TransferError> {
+        let cx = &self.destination.cx;
+        let mut upload = CheckpointedUpload::import(cx, self.bucket, self.to, self.object.size, &self.labels).await?;
+        let result = self.upload_parts(&upload, condition).await;
+        let ended = upload.end(result.is_ok()).await;
+        result.and_then(|etag| ended.map(|()| etag))
+    }
+
+    async fn upload_parts(
+        &self,
+        upload: &CheckpointedUpload<'_>,
+        condition: &Condition,
+    ) -> Result<Etag, TransferError> {
+        let mut uploads = PartUploads::new(1, Vec::new());
+        for (number, range) in layout(self.object.size, upload.record.part) {
+            uploads.ready().await?;
+            uploads.start(async move {
+                let offset = range.start;
+                let (content, _memory) = self.read(range).await?;
+                Ok::<_, TransferError>(self.bucket.put_part(&upload.id, number, offset, content).await?)
+            });
+        }
+        let parts = uploads.finish().await?.what;
+        verify::precondition(self.bucket, self.to, condition).await?;
+        Ok(self.bucket.complete(&upload.id, &parts, condition).await?.what)
+    }
+
+    /// Opens a range, with the memory that writing it takes.
+    async fn read(&self, range: Range<u64>) -> Result<(Content, PoolPermit), TransferError> {
+        let Destination { cx, reserved, .. } = self.destination;
+        let cost = (range.end - range.start).min(self.bucket.limits().held);
+        let memory = cx.store.reserve_memory(reserved, cost).await.ok_or(TransferError::Stopped)?;
+        Ok((self.bucket.read(self.from, &self.object.etag, range).await?, memory))
+    }
+}
+
+/// Where the versions of one local key go. Names that would be too long are left out.
+struct Names<'a> {
+    prefix: &'a str,
+    key: &'a ObjectKey,
+}
+
+impl Names<'_> {
+    /// The key of the version that was replaced or deleted last.
+    fn latest(&self) -> Option<ObjectKey> {
+        // An author's key must not be able to block the last resort.
+        let is_reserved = self.key.as_str().split('/').next() == Some(BY_HASH);
+        ObjectKey::new(format!("{}{}", self.prefix, self.key)).ok().filter(|_| !is_reserved)
+    }
+
+    /// The keys for any other version, in order of preference.
+    fn versioned(&self, hash: &BlobHash) -> Vec<ObjectKey> {
+        let hash = hash.to_string();
+        let suffixed = self.latest().map(|latest| format!("{latest}.~{hash:.16}~"));
+        let by_hash = format!("{}{BY_HASH}/{hash}", self.prefix);
+        suffixed.into_iter().chain([by_hash]).filter_map(|name| ObjectKey::new(name).ok()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rhio_core::object::MAX_KEY_LEN;
+
+    use super::*;
+
+    fn all(key: &str) -> Vec<String> {
+        let key = ObjectKey::new(key).unwrap();
+        let names = Names { prefix: ".old/", key: &key };
+        let versioned = names.versioned(&BlobHash::from_bytes([0xab; 32]));
+        names.latest().iter().chain(&versioned).map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn every_key_has_a_backup_name() {
+        let by_hash = format!(".old/.by-hash/{}", "ab".repeat(32));
+        assert_eq!(all("d/k"), [".old/d/k", ".old/d/k.~abababababababab~", by_hash.as_str()]);
+        let longest = "k".repeat(MAX_KEY_LEN);
+        for key in [".by-hash", ".by-hash/k", longest.as_str()] {
+            assert_eq!(all(key), [by_hash.as_str()]);
+        }
+        let long = "k".repeat(MAX_KEY_LEN - 5);
+        assert_eq!(all(&long), [format!(".old/{long}"), by_hash]);
     }
 }
