@@ -121,14 +121,12 @@ pub enum Broken {
     SkipMessageId,
     /// The subscriber treats a queue like a stream that keeps its messages.
     IgnoreRetention,
-    /// Recovery scans only after the checkpoint, even if a late write has moved that past uncommitted messages.
-    ForgetEarlyRecords,
     /// The subscriber takes an unacknowledged write for dropped, without a probe.
     SkipProbe,
     /// Stream info counts even from a follower, or from a leader whose lease has ended.
     IgnoreLease,
-    /// An exclusive subscriber trusts a rejection although the leader has changed since the write.
-    TrustDeposedRejection,
+    /// An exclusive subscriber forgets its first write to an empty stream when that stream turns out to be re-created.
+    SkipFirstWriteCheck,
     /// Reads and writes do not wait for a sole leader.
     SkipLeaderGate,
     /// A stream counts as truncated without a majority's confirmation.

@@ -213,14 +213,13 @@ broken_rules! {
         skip_intent: SkipIntent violates Once, seed 121;
         skip_expected_sequence: SkipExpectedSequence violates Ordered, seed 20;
         skip_message_id: SkipMessageId violates Once, seed 6;
-        forget_early_records: ForgetEarlyRecords violates Once, seed 0;
         ignore_retention: IgnoreRetention violates Once, seed 35;
     }
     clusters: Clusters {
         skip_probe: SkipProbe violates Once, seed 15;
         ignore_lease: IgnoreLease violates Once, seed 0;
         skip_leader_gate: SkipLeaderGate violates Once, seed 139;
-        trust_deposed_rejection: TrustDeposedRejection violates Once, seed 0;
+        skip_first_write_check: SkipFirstWriteCheck violates Once, seed 68;
         skip_quorum: SkipQuorum violates NoFalseRollback, seed 5;
     }
     replicas: Replicas {

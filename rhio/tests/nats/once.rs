@@ -25,6 +25,7 @@ cases! {
     deduplicated_stream_is_resynced_after_a_purge: resync(DEDUPLICATE);
     exclusive_queue_is_recreated_under_load: recreation(EXCLUSIVE, "workqueue");
     exclusive_stream_is_recreated_under_load: recreation(EXCLUSIVE, "limits");
+    an_empty_exclusive_queue_is_recreated_during_its_first_write: recreation_while_empty(EXCLUSIVE);
     exclusive_stream_is_forwarded: forwarding(EXCLUSIVE);
     deduplicated_stream_is_forwarded: forwarding(DEDUPLICATE);
 }
@@ -284,6 +285,26 @@ async fn recreation(mode: Mode, retention: &str) {
     destination.create_consumer(worker).await.unwrap();
     eventually!(SOON, "the refill", destination.get_info().await.unwrap().state.last_sequence > sent);
     pair.publisher = load.stop().await;
+    pair.finish().await;
+}
+
+/// The new queue has the same last sequence as the old one, so it accepts the first message's condition.
+async fn recreation_while_empty(mode: Mode) {
+    let settings = json!({"retention": "workqueue"});
+    let mut pair = Pair::new(mode, settings.clone()).await;
+    pair.b.rhio.allow_event("stream-missing");
+    pair.start().await;
+    pair.publish(Some((0, PublishFault::Hold))).await;
+    pair.until_fault().await;
+    delete_stream(&pair.b, "S").await;
+    pair.b.create_stream_with("S", &["s.>"], settings).await;
+    let worker = pull::Config { durable_name: Some("worker".into()), ..Default::default() };
+    stream(&pair.b, "S").await.create_consumer(worker).await.unwrap();
+    pair.proxy.release();
+    pair.assert_delivered().await;
+    // The restart ends a session that has not noticed the new stream.
+    pair.b.rhio.terminate().await;
+    pair.b.start().await;
     pair.finish().await;
 }
 

@@ -27,12 +27,13 @@ impl IntentLogs {
         if let Some(log) = logs.get(stream).filter(|log| log.id == id) {
             return Arc::clone(log);
         }
+        let inherited = logs.get(stream).and_then(|replaced| replaced.intents.lock().for_successor());
         let log = Arc::new(IntentLog {
             state: Arc::clone(state),
             stream: stream.to_owned(),
             id,
             process: fastrand::u64(..),
-            intents: Mutex::default(),
+            intents: Mutex::new(inherited.unwrap_or_default()),
             turn: Arc::default(),
         });
         logs.insert(stream.to_owned(), Arc::clone(&log));

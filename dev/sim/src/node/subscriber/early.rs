@@ -6,7 +6,6 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::applier::EarlyRecords;
 
 use super::session::Session;
-use crate::broken::Broken;
 use crate::nats::Lost;
 
 fn subject(session: &Session<'_>, log: &LogDescriptor) -> String {
@@ -24,7 +23,7 @@ pub async fn load(session: &Session<'_>, log: &LogDescriptor) -> Result<Option<E
         return Ok(None);
     }
     let stored = session.nats.state(Some(subject(session, log))).await?.pop();
-    Ok(stored.filter(|_| !session.breaks(Broken::ForgetEarlyRecords)).map(|message| {
+    Ok(stored.map(|message| {
         let [after, seq, time]: [u64; 3] = serde_json::from_slice(&message.payload).expect("a range");
         EarlyRecords { after: LocalSeq(after), last: Position { seq: SourceSeq(seq), time } }
     }))

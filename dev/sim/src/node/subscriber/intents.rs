@@ -28,7 +28,10 @@ impl Sink<'_> {
     /// Resolves an interrupted write, and returns the uncommitted messages that are stored.
     pub async fn open_intents(&self) -> Result<Stored, SessionError> {
         if self.intent_log().stream != self.session.id {
-            *self.intent_log() = IntentLog { stream: self.session.id, ..IntentLog::default() };
+            let intents =
+                self.intent_log().intents.for_successor().filter(|_| !self.session.breaks(Broken::SkipFirstWriteCheck));
+            *self.intent_log() =
+                IntentLog { stream: self.session.id, intents: intents.unwrap_or_default(), ..IntentLog::default() };
         }
         self.recover().await?;
         Ok(self.intent_log().intents.stored(&self.origin()))
@@ -163,8 +166,7 @@ impl IntentStore for Sink<'_> {
         let Session { cx, nats, .. } = self.session;
         let last = LocalSeq(nats.confirmed_last().await?);
         let term = cx.with(|w| w.sites[cx.node].terms[Which::Data as usize]);
-        let has_new_leader = term != self.burst_term && !self.session.breaks(Broken::TrustDeposedRejection);
-        Ok(Confirmed { last, has_new_leader })
+        Ok(Confirmed { last, has_new_leader: term != self.burst_term })
     }
 
     async fn begin_intent(

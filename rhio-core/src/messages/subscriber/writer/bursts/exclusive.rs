@@ -29,12 +29,20 @@ impl<D: IntentStore> Bursts<'_, D> {
                 return Err(WriteError::Changed.into());
             }
             self.writer.last_seq = base;
-            let positions: Vec<_> = rest.iter().map(|record| record.position).collect();
+            // An empty stream that was re-created meets the same condition. So its first record is written alone, and
+            // resolved like a failed write, which checks the stream's identity.
+            let is_first = base == LocalSeq(0);
+            let intended = rest.get(..1).filter(|_| is_first).unwrap_or(&rest);
+            let positions: Vec<_> = intended.iter().map(|record| record.position).collect();
             let is_shared = self.destination.is_shared(&turn);
             self.destination.begin_intent(&mut turn, base, &positions).await?;
-            let Some(Interrupted { end, evidence }) = self.send_intended(&rest, is_shared).await? else {
-                self.destination.complete_intent(&mut turn, self.writer.last_seq);
-                return Ok(Some(self.writer.last_seq));
+            let Interrupted { end, evidence } = match self.send_intended(intended, is_shared).await? {
+                Some(interrupted) => interrupted,
+                None if is_first => Interrupted { end: self.writer.last_seq, evidence: vec![Evidence::Intended] },
+                None => {
+                    self.destination.complete_intent(&mut turn, self.writer.last_seq);
+                    return Ok(Some(self.writer.last_seq));
+                }
             };
             let resolution = Box::pin(self.destination.resolve_intent(&mut turn, end, evidence)).await?;
             if let Err(rejection) = self.destination.check_retryable() {
