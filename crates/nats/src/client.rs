@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
+use rhio_core::messages::subscriber::writer::LeaderWait;
 use rhio_core::settings::nats::Credentials;
 use rhio_core::subject::Filter;
 use thiserror::Error;
@@ -21,7 +22,7 @@ use crate::connection::pool::Pool;
 use crate::connection::raw::exchange::AskError;
 use crate::connection::reconnecting::{self, Reconnecting, RequestErrorKind, Subject};
 use crate::jetstream::JetStream;
-use crate::leader::gate::{Connection, Gate, LeaderWait};
+use crate::leader::gate::{Connection, Gate};
 
 pub mod connect;
 mod domain_server;

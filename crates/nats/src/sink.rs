@@ -47,9 +47,7 @@ mod publish;
 mod read;
 mod remover;
 mod replies;
-mod tally;
 
-pub use crate::leader::gate::LeaderWait;
 use acks::{Acks, Clustering};
 use burst::{BATCH_REPLY_ID, Burst};
 use checks::control_line::ControlLines;
@@ -60,7 +58,6 @@ pub use error::{Overlap, SinkError};
 pub use info::{PolledState, StreamUsage};
 pub use read::{Presence, TransformedRecords, is_queryable};
 pub use remover::Remover;
-pub use tally::{Tally, Verdict};
 
 /// Timeout for connecting, over all configured servers.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rhio_core::messages::subscriber::writer::LeaderWait;
 use tokio::time::{Instant, timeout_at};
 
 use super::quorum::Leadership;
@@ -33,21 +34,9 @@ const RIVAL_WINDOW: Duration = Duration::from_millis(200);
 /// Added to the reply ids of the gate's requests, so that they differ from those of writes on the same connection.
 const MARK_OFFSET: u64 = 1 << 46;
 
-/// How a wait for a sole leader has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaderWait {
-    /// There was one all along, or the stream is unavailable for a reason that the next request will report.
-    Unchanged,
-    /// There is one again, after a time with none or two.
-    Elected,
-    /// There is still none, or two.
-    TimedOut,
-}
-
-impl LeaderWait {
-    pub(crate) fn into_result(self) -> Result<(), NoLeader> {
-        if self == Self::TimedOut { Err(NoLeader) } else { Ok(()) }
-    }
+/// Fails unless the wait has ended with a sole leader.
+pub(crate) fn require_leader(wait: LeaderWait) -> Result<(), NoLeader> {
+    if wait == LeaderWait::TimedOut { Err(NoLeader) } else { Ok(()) }
 }
 
 /// The connection whose requests are held back. Another server may reach other leaders.

@@ -13,7 +13,7 @@ use crate::connection::pool::PooledConnection;
 use crate::connection::raw::exchange::Exchange;
 use crate::jetstream::RawRequests;
 use crate::jetstream::wire::{Api, GetRequest, LastRequest, StoredMessage};
-use crate::leader::gate::Raw;
+use crate::leader::gate::{Raw, require_leader};
 
 /// The timeout of one request, or of several that are pipelined.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ pub(crate) async fn checkout(client: &Client, stream: &str) -> Result<PooledConn
 pub(crate) async fn await_leader(client: &Client, exchange: &mut Exchange, stream: &str) -> Result<(), ReadError> {
     let wait = client.await_leader(Raw::new(exchange, |_, _| {}), stream).await;
     let wait = wait.inspect_err(|_| exchange.record_timeout())?;
-    wait.into_result().map_err(|error| ReadError::Nats(error.into()))
+    require_leader(wait).map_err(|error| ReadError::Nats(error.into()))
 }
 
 /// Reads a message, whose subject is `Err` if it is not UTF-8.

@@ -6,12 +6,13 @@
 use std::time::Duration;
 
 use rhio_core::id::LocalSeq;
+use rhio_core::messages::subscriber::writer::{Rejection, Tally};
 use tokio::time::Instant;
 use tracing::info;
 
 use super::acks::Acks;
-use super::tally::{Tally, fault};
 use crate::connection::protocol::parse::Message;
+use crate::fault::ServerFault;
 use crate::jetstream::wire::batch::{self, BatchReply};
 use crate::jetstream::wire::{PubAck, PubReply, ResponseError};
 
@@ -30,6 +31,8 @@ pub(super) struct Burst {
     batch: Option<u64>,
     first_reply_id: u64,
     pub tally: Tally,
+    /// The first rejection that a retry would not overcome.
+    pub permanent_rejection: Option<ResponseError>,
 }
 
 impl Burst {
@@ -44,7 +47,7 @@ impl Burst {
 
     /// Starts the next burst, of `len` records.
     pub fn begin(&mut self, first_reply_id: u64, len: usize, batch: Option<u64>) {
-        *self = Self { batch, first_reply_id, tally: Tally::new(len), ..*self };
+        *self = Self { batch, first_reply_id, tally: Tally::new(len), permanent_rejection: None, ..*self };
     }
 
     /// Passes a reply to the tally and to `acks`. Returns it if it is the ack of another stream.
@@ -62,8 +65,8 @@ impl Burst {
                     let is_duplicate = index == 0 && PubAck::read(message).is_ok_and(|ack| ack.duplicate);
                     self.tally.ack(index, LocalSeq(*seq), is_duplicate);
                 }
-                PubReply::Rejected { stream, error } if *stream == own.name => self.tally.reject(index, error),
-                PubReply::NoResponders => self.tally.reject(index, &ResponseError::NoResponders),
+                PubReply::Rejected { stream, error } if *stream == own.name => self.reject(index, error, Tally::reject),
+                PubReply::NoResponders => self.reject(index, &ResponseError::NoResponders, Tally::reject),
                 PubReply::Stored { .. } | PubReply::Rejected { .. } | PubReply::Other => {}
             }
         }
@@ -92,7 +95,7 @@ impl Burst {
                     );
                 }
                 if self.batch == Some(id) {
-                    self.tally.fail_batch(index, &error);
+                    self.reject(index, &error, Tally::fail_batch);
                 }
             }
             _ if self.batch != Some(id) => {}
@@ -101,5 +104,27 @@ impl Burst {
             BatchReply::Other => {}
         }
         None
+    }
+
+    /// Classifies a rejection, and passes it to the tally through `record`.
+    fn reject(&mut self, index: usize, error: &ResponseError, record: fn(&mut Tally, usize, Rejection) -> bool) {
+        let rejection = match fault(error) {
+            ServerFault::Full(_) => Rejection::OverLimit,
+            fault if fault.is_id_conflict() => Rejection::IdConflict,
+            _ => Rejection::Other,
+        };
+        if record(&mut self.tally, index, rejection) && !fault(error).is_retryable_write() {
+            self.permanent_rejection.get_or_insert_with(|| error.clone());
+        }
+    }
+}
+
+pub(super) fn fault(error: &ResponseError) -> ServerFault {
+    match error {
+        ResponseError::NoResponders => ServerFault::Missing,
+        ResponseError::Server { err_code, description, .. } => {
+            ServerFault::from_api_error((*err_code).into(), description)
+        }
+        ResponseError::Unreadable => ServerFault::Other,
     }
 }

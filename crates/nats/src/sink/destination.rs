@@ -14,8 +14,8 @@ use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
 use rhio_core::subject::Filter;
 
 use super::acks::StreamId;
+use super::burst::fault;
 use super::error::SinkError;
-use super::tally::fault;
 use crate::client::Client;
 use crate::connection::raw::Denied;
 use crate::connection::raw::exchange::{AskError, Exchange};

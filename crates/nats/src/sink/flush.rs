@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rhio_core::id::LocalSeq;
 use rhio_core::messages::subscriber::burst::StreamEnd;
+use rhio_core::messages::subscriber::writer::LeaderWait;
 use rhio_core::subject::Filter;
 use tokio::time::{Instant, sleep};
 
@@ -19,7 +20,7 @@ use crate::connection::protocol::parse::Message;
 use crate::connection::raw::exchange::AskError;
 use crate::fault::ServerFault;
 use crate::leader;
-use crate::leader::gate::{LeaderWait, Raw};
+use crate::leader::gate::Raw;
 use crate::read::single::checkout;
 
 /// Timeout of a probe that follows this connection's records.

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use rhio_core::id::LocalSeq;
+use rhio_core::messages::subscriber::writer::Tally;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::acks::Outcome;
-use super::tally::Tally;
 use super::{Sink, SinkError};
 use crate::connection::raw::Incoming;
 use crate::connection::raw::exchange::Exchange;
@@ -63,10 +63,10 @@ impl Sink {
 
     /// Checks that the rest of the last burst can be sent again. Fails after a permanent rejection, such as by a limit.
     pub fn check_retryable(&self) -> Result<(), SinkError> {
-        self.tally().permanent_rejection.clone().map_or(Ok(()), |rejection| Err(self.destination.rejected(rejection)))
+        self.burst.permanent_rejection.clone().map_or(Ok(()), |rejection| Err(self.destination.rejected(rejection)))
     }
 
-    /// The error for an [id conflict](Tally::has_id_conflict) that outlasts everything in flight.
+    /// The error for a conflict with a known `Nats-Msg-Id` that outlasts everything in flight.
     pub fn id_conflict(&self) -> SinkError {
         let window = self.destination.config().duplicate_window;
         let reason = format!(

@@ -25,6 +25,7 @@ use crate::jetstream::creation::storage_type;
 use crate::jetstream::types::{DiscardPolicy, ErrorCode, StreamConfig, StreamMessage, unix_nanos};
 use crate::jetstream::{self, Appender, Detail, Error, JetStream, Stream};
 use crate::leader;
+use crate::leader::gate::require_leader;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::{ReadError, ScannedMessage};
 
@@ -132,7 +133,7 @@ impl StateStream {
     pub async fn await_leader(&self) -> Result<(), StateError> {
         let wait = self.client.await_leader(self.client.reconnecting.scatter_gather(), self.name()).await;
         let wait = wait.map_err(|error| StateError::Request { stream: self.name().to_owned(), error })?;
-        wait.into_result().map_err(|error| self.failed(self.client.jetstream.explain(error)))
+        require_leader(wait).map_err(|error| self.failed(self.client.jetstream.explain(error)))
     }
 
     /// The last message of a subject.

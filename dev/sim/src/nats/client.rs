@@ -4,6 +4,7 @@
 //! in its NATS layer and not in rhio-core, so they are restated here.
 
 use bytes::Bytes;
+use rhio_core::messages::subscriber::writer::LeaderWait;
 
 use crate::base::{MS, NodeId, SECOND};
 use crate::broken::Broken;
@@ -23,17 +24,6 @@ const RETRY_INTERVAL: u64 = 200 * MS;
 /// A request that was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket(RequestId);
-
-/// How a wait for a sole leader has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaderWait {
-    /// There was one all along.
-    Unchanged,
-    /// There is one again, after a time with none or two.
-    Elected,
-    /// There is still none, or two.
-    TimedOut,
-}
 
 /// A process's handle of its connection.
 #[derive(Clone)]

@@ -7,7 +7,7 @@ mod publish;
 mod queue;
 mod server;
 
-pub use client::{LeaderWait, Nats, Ticket};
+pub use client::{Nats, Ticket};
 
 pub use crate::model::clients::{Lost, QueueRequest, Request, Response, Which};
 pub use crate::model::stream::Info;

@@ -23,4 +23,5 @@ pub mod window;
 #[allow(missing_docs)]
 pub mod write_strategy;
 #[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod writer;

@@ -31,11 +31,12 @@ use crate::log::record::Position;
 
 mod bursts;
 mod destination;
+mod tally;
 
 pub use destination::{
-    Ack, AckRequest, BurstKind, Confirmed, Destination, DestinationError, IntentStore, Leadership, Replies, Verdict,
-    WriteError,
+    Ack, AckRequest, BurstKind, Confirmed, Destination, DestinationError, IntentStore, LeaderWait, WriteError,
 };
+pub use tally::{Rejection, Replies, Tally, Verdict};
 
 /// How long the destination may take to acknowledge a message.
 pub const ACK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,9 +50,7 @@ const MAX_IN_FLIGHT: u64 = 8192;
 /// What is fixed for a session.
 #[derive(Clone, Copy, Debug)]
 pub struct WriterConfig {
-    /// The subscription's options.
     pub options: WriteOptions,
-    /// What the stream guarantees.
     pub capabilities: StreamCapabilities,
     /// Newer messages on a subject replace older ones, as in a KV bucket.
     pub replaces_by_subject: bool,
@@ -164,7 +163,6 @@ impl Writer {
         }
     }
 
-    /// Its configuration.
     pub fn config(&self) -> &WriterConfig {
         &self.config
     }
@@ -236,9 +234,6 @@ impl Writer {
 
     /// Writes the records of consecutive operations. Bursts are stored when this returns; pipelined records wait for
     /// [`on_ack`](Self::on_ack).
-    ///
-    /// # Errors
-    /// When the stream rejects or drops a record, is replaced, or does not reply in time.
     pub async fn write<D: IntentStore>(
         &mut self,
         destination: &mut D,
@@ -273,9 +268,6 @@ impl Writer {
     /// Writes some records of an operation in bursts, and returns the last sequence that is known to hold one of them.
     ///
     /// [`drain`](Self::drain) precedes the first part, and [`finish_parts`](Self::finish_parts) follows the last.
-    ///
-    /// # Errors
-    /// See [`write`](Self::write).
     pub async fn write_part<D: IntentStore>(
         &mut self,
         destination: &mut D,
@@ -302,9 +294,7 @@ impl Writer {
     }
 
     /// Records the reply to a reserved record: its sequence, or `None` for a rejection.
-    ///
-    /// # Errors
-    /// When the sequence shows that the stream was recreated.
+    /// Fails if the sequence shows that the stream was recreated.
     pub fn on_reserved_ack(&mut self, reservation: Reservation, seq: Option<LocalSeq>) -> Result<(), WriteError> {
         self.unacknowledged = self.unacknowledged.saturating_sub(1);
         if seq.is_some_and(|seq| seq <= reservation.before) {
@@ -320,9 +310,6 @@ impl Writer {
     }
 
     /// Handles a reply that arrives between writes.
-    ///
-    /// # Errors
-    /// When the stream rejected or dropped a record, has another writer, or was recreated.
     pub fn on_ack<E: From<WriteError>>(&mut self, history: &mut WriteHistory, ack: Ack<E>, now: u64) -> Result<(), E> {
         self.last_ack_at = now;
         let index = self.in_flight.partition_point(|operation| operation.first_mark + operation.records <= ack.mark);
@@ -352,9 +339,6 @@ impl Writer {
     }
 
     /// Waits for the acks of all pipelined records. A burst would discard them.
-    ///
-    /// # Errors
-    /// See [`on_ack`](Self::on_ack); or on a timeout.
     pub async fn drain<D: Destination>(
         &mut self,
         destination: &mut D,
@@ -465,9 +449,6 @@ impl Writer {
 
 /// Takes an exclusive stream's turn for writes that need no intent, because they are compared with the stream before each
 /// attempt.
-///
-/// # Errors
-/// When the turn or the state stream times out.
 pub async fn untracked_turn<D: IntentStore>(destination: &mut D) -> Result<D::Turn, D::Error> {
     let (mut turn, _) = destination.take_turn().await?;
     destination.store_outcome(&mut turn).await?;

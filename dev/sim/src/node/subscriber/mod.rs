@@ -1,5 +1,6 @@
 //! The subscriber: chooses a provider, and replicates an author's logs one after another.
 
+mod burst;
 mod early;
 mod error;
 mod intents;
@@ -8,7 +9,6 @@ mod recovery;
 mod rejections;
 mod session;
 mod sink;
-mod tally;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

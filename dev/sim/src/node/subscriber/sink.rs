@@ -9,16 +9,16 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::headers::Condition;
 use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
-use rhio_core::messages::subscriber::writer::{Ack, AckRequest, BurstKind, Destination, Leadership, Replies, Verdict};
+use rhio_core::messages::subscriber::writer::{Ack, AckRequest, BurstKind, Destination, LeaderWait, Tally};
 
+use super::burst::Burst;
 use super::error::SessionError;
 use super::session::Session;
-use super::tally::Tally;
 use crate::base::{MS, SECOND};
 use crate::broken::Broken;
 use crate::model::publish::{BatchPart, Publish, Rejection, Reply, ReplyTo};
 use crate::model::stream::MESSAGE_ID;
-use crate::nats::{LeaderWait, Request, Response, Which};
+use crate::nats::{Request, Response, Which};
 use crate::node::store::headers_of;
 
 /// How long records are sent one at a time after the server has declined a batch.
@@ -31,7 +31,7 @@ pub struct Sink<'a> {
     /// Added to the writer's marks. The daemon opens a connection per log, whereas these logs share one.
     mark_offset: u64,
     acks: VecDeque<Ack<SessionError>>,
-    tally: Tally,
+    burst: Burst,
     /// The highest sequence that an ack has named.
     last_acked: u64,
     has_acks: bool,
@@ -52,7 +52,7 @@ impl<'a> Sink<'a> {
             log,
             mark_offset: session.cx.now(),
             acks: VecDeque::new(),
-            tally: Tally::default(),
+            burst: Burst::default(),
             last_acked: last.0,
             has_acks: false,
             declined_at: None,
@@ -79,7 +79,7 @@ impl<'a> Sink<'a> {
             if reply == Reply::Rejected(Rejection::TooManyBatches) {
                 self.declined_at = Some(self.session.cx.now());
             }
-            self.tally.add(reply_to, reply);
+            self.burst.add(reply_to, reply);
             let ReplyTo::Mark(mark) = reply_to else { continue };
             let Some(mark) = mark.checked_sub(self.mark_offset) else { continue };
             let result = match reply {
@@ -158,12 +158,8 @@ impl Destination for Sink<'_> {
         Ok(())
     }
 
-    async fn await_leader(&mut self) -> Result<Leadership, SessionError> {
-        Ok(match self.session.nats.await_leader(Which::Data).await? {
-            LeaderWait::Unchanged => Leadership::Unchanged,
-            LeaderWait::Elected => Leadership::Elected,
-            LeaderWait::TimedOut => Leadership::Unsettled,
-        })
+    async fn await_leader(&mut self) -> Result<LeaderWait, SessionError> {
+        Ok(self.session.nats.await_leader(Which::Data).await?)
     }
 
     async fn publish(&mut self, records: &[Outgoing], first_mark: u64, acks: AckRequest) -> Result<(), SessionError> {
@@ -180,7 +176,7 @@ impl Destination for Sink<'_> {
         let is_batch = records.len() > 1 && self.allows_batches() && !self.session.breaks(Broken::SkipBatch);
         let allows_gaps = self.session.breaks(Broken::AllowBatchGaps);
         self.burst_term = self.session.nats.known_term();
-        self.tally = Tally::new(first_mark, records.len());
+        self.burst = Burst::new(first_mark, records.len());
         for (index, record) in records.iter().enumerate() {
             let part = BatchPart { id: first_mark, index, is_last: index + 1 == records.len(), allows_gaps };
             let reply_to = if is_batch { ReplyTo::Batch(part) } else { ReplyTo::Mark(first_mark + index as u64) };
@@ -196,21 +192,17 @@ impl Destination for Sink<'_> {
 
     async fn receive_replies(&mut self, silence: Duration) -> Result<(), SessionError> {
         self.read_replies();
-        while self.tally.verdicts.contains(&Verdict::Unknown) && self.receive(silence).await? {}
+        while self.burst.tally.is_pending() && self.receive(silence).await? {}
         self.acks.clear();
         Ok(())
     }
 
-    fn verdicts(&self) -> impl ExactSizeIterator<Item = Verdict> {
-        self.tally.verdicts.iter().copied()
-    }
-
-    fn replies(&self) -> Replies {
-        self.tally.replies()
+    fn tally(&self) -> &Tally {
+        &self.burst.tally
     }
 
     fn check_retryable(&self) -> Result<(), SessionError> {
-        if self.tally.is_overrun { Err(SessionError::Rejected(Rejection::Overrun)) } else { Ok(()) }
+        if self.burst.is_overrun { Err(SessionError::Rejected(Rejection::Overrun)) } else { Ok(()) }
     }
 
     fn id_conflict(&self) -> SessionError {

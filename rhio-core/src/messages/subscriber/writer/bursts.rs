@@ -6,7 +6,8 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use super::destination::{Destination, DestinationError, IntentStore, Leadership, Verdict, WriteError};
+use super::destination::{Destination, DestinationError, IntentStore, LeaderWait, WriteError};
+use super::tally::Verdict;
 use super::{ELECTION_TIMEOUT, WriteHistory, Writer, untracked_turn};
 use crate::id::LocalSeq;
 use crate::log::record::Position;
@@ -112,12 +113,12 @@ impl<D: Destination> Bursts<'_, D> {
 
     /// Waits for a sole leader. Returns whether there has been one since the last call, so that replies can be trusted.
     async fn has_stable_leader(&mut self) -> Result<bool, D::Error> {
-        let leadership = self.destination.await_leader().await?;
-        if leadership == Leadership::Elected {
+        let wait = self.destination.await_leader().await?;
+        if wait == LeaderWait::Elected {
             // A deposed leader can use up the whole timeout, and a new session could not find what a queue has consumed.
             self.progress_at = self.destination.now();
         }
-        Ok(leadership == Leadership::Unchanged)
+        Ok(wait == LeaderWait::Unchanged)
     }
 
     /// Starts a burst and assigns its marks, once the stream has a sole leader.
@@ -138,9 +139,9 @@ impl<D: Destination> Bursts<'_, D> {
 
     /// Whether the replies allow that exactly the first `count` records of the burst are stored.
     fn may_be_prefix(&self, count: usize) -> bool {
-        let verdicts = self.destination.verdicts();
+        let verdicts = self.destination.tally().verdicts();
         let contradiction = |index| if index < count { Verdict::Rejected } else { Verdict::Acked };
-        count <= verdicts.len() && verdicts.enumerate().all(|(index, verdict)| verdict != contradiction(index))
+        count <= verdicts.len() && verdicts.iter().enumerate().all(|(index, verdict)| *verdict != contradiction(index))
     }
 
     /// The stream's end after the burst. `None` unless one leader was in charge throughout the probe.

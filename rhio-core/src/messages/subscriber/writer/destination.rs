@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use super::tally::Tally;
 use crate::id::LocalSeq;
 use crate::log::record::Position;
 use crate::messages::headers::Condition;
@@ -90,39 +91,15 @@ impl BurstKind {
     }
 }
 
-/// What the replies show about one record of a burst. An ack overrides a rejection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// It may be stored or not.
-    Unknown,
-    /// It is stored.
-    Acked,
-    /// It is not stored.
-    Rejected,
-}
-
-/// A summary of the replies to the last burst.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Replies {
-    /// The length of the acknowledged prefix.
-    pub acked: usize,
-    /// The highest sequence in an ack. The flow acks of a batch have none.
-    pub last: Option<LocalSeq>,
-    /// The ack of the first record named an earlier copy of it.
-    pub has_duplicates: bool,
-    /// The first record was rejected because of an earlier attempt with its id, which is not stored.
-    pub has_id_conflict: bool,
-}
-
 /// The result of waiting for a sole stream leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Leadership {
-    /// There has been one since the last wait.
+pub enum LeaderWait {
+    /// There has been one since the last wait, or the stream is unavailable for a reason that the next request reports.
     Unchanged,
     /// There is one again, after a time with none or two.
     Elected,
     /// There is still none, or two.
-    Unsettled,
+    TimedOut,
 }
 
 /// The stream's state, confirmed by a majority of its replicas.
@@ -167,7 +144,7 @@ pub trait Destination {
     fn check_subject(&mut self, subject: &[u8]) -> impl Future<Output = Result<(), Self::Error>>;
 
     /// Waits until the connection reaches a sole leader, or for a timeout.
-    fn await_leader(&mut self) -> impl Future<Output = Result<Leadership, Self::Error>>;
+    fn await_leader(&mut self) -> impl Future<Output = Result<LeaderWait, Self::Error>>;
 
     /// Sends pipelined records with consecutive marks.
     fn publish(
@@ -177,7 +154,7 @@ pub trait Destination {
         acks: AckRequest,
     ) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// Sends a burst with consecutive marks, and resets the [verdicts](Self::verdicts).
+    /// Sends a burst with consecutive marks, and resets the [tally](Self::tally).
     fn send_burst(
         &mut self,
         records: &[Outgoing],
@@ -191,19 +168,13 @@ pub trait Destination {
     /// Receives replies until each record of the burst has a verdict, or none arrives for `silence`.
     fn receive_replies(&mut self, silence: Duration) -> impl Future<Output = Result<(), Self::Error>>;
 
-    /// One verdict per record of the last burst, from all replies so far, however they were received.
-    fn verdicts(&self) -> impl ExactSizeIterator<Item = Verdict>;
+    /// All replies to the last burst so far, however they were received.
+    fn tally(&self) -> &Tally;
 
-    /// A summary of the same replies.
-    fn replies(&self) -> Replies;
-
-    /// Checks that the rest of the last burst can be sent again.
-    ///
-    /// # Errors
-    /// When the stream has rejected a record for a lasting reason, such as a limit.
+    /// Checks that the rest of the last burst can be sent again. Fails after a lasting rejection, such as by a limit.
     fn check_retryable(&self) -> Result<(), Self::Error>;
 
-    /// The error for an [id conflict](Replies::has_id_conflict) that outlasts everything in flight.
+    /// The error for an [id conflict](super::Rejection::IdConflict) that outlasts everything in flight.
     fn id_conflict(&self) -> Self::Error;
 
     /// Queries the stream's end with a probe that follows the records on `subject`. `None` if there is no leader.

@@ -12,10 +12,10 @@ use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
 use rhio_core::messages::subscriber::intent::{Evidence, Resolution};
 use rhio_core::messages::subscriber::writer::{
-    ACK_TIMEOUT, Ack, AckRequest, BurstKind, Confirmed, Destination, IntentStore, Leadership, Replies, Verdict,
+    ACK_TIMEOUT, Ack, AckRequest, BurstKind, Confirmed, Destination, IntentStore, LeaderWait, Tally,
 };
 use rhio_core::subject::Filter;
-use rhio_nats::sink::{self, LeaderWait, Sink};
+use rhio_nats::sink::Sink;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
@@ -113,12 +113,8 @@ impl Destination for NatsDestination<'_> {
         Ok(self.sink.check_captures(subject).await?)
     }
 
-    async fn await_leader(&mut self) -> Result<Leadership, ApplyError> {
-        Ok(match self.sink.await_leader().await? {
-            LeaderWait::Unchanged => Leadership::Unchanged,
-            LeaderWait::Elected => Leadership::Elected,
-            LeaderWait::TimedOut => Leadership::Unsettled,
-        })
+    async fn await_leader(&mut self) -> Result<LeaderWait, ApplyError> {
+        Ok(self.sink.await_leader().await?)
     }
 
     async fn publish(&mut self, records: &[Outgoing], first_mark: u64, acks: AckRequest) -> Result<(), ApplyError> {
@@ -159,22 +155,8 @@ impl Destination for NatsDestination<'_> {
         Ok(self.sink.receive_burst(silence).await?)
     }
 
-    fn verdicts(&self) -> impl ExactSizeIterator<Item = Verdict> {
-        self.sink.tally().verdicts().iter().map(|verdict| match verdict {
-            sink::Verdict::Unknown => Verdict::Unknown,
-            sink::Verdict::Acked => Verdict::Acked,
-            sink::Verdict::Rejected => Verdict::Rejected,
-        })
-    }
-
-    fn replies(&self) -> Replies {
-        let tally = self.sink.tally();
-        Replies {
-            acked: tally.acked(),
-            last: tally.last(),
-            has_duplicates: tally.has_duplicates(),
-            has_id_conflict: tally.has_id_conflict(),
-        }
+    fn tally(&self) -> &Tally {
+        self.sink.tally()
     }
 
     fn check_retryable(&self) -> Result<(), ApplyError> {

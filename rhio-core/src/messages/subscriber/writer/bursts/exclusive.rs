@@ -7,7 +7,8 @@ use super::ordered::{ORDERED, SINGLE};
 use crate::id::LocalSeq;
 use crate::messages::subscriber::applier::Outgoing;
 use crate::messages::subscriber::intent::Evidence;
-use crate::messages::subscriber::writer::destination::{BurstKind, IntentStore, Verdict, WriteError};
+use crate::messages::subscriber::writer::destination::{BurstKind, IntentStore, WriteError};
+use crate::messages::subscriber::writer::tally::Verdict;
 
 /// An intent whose records were not all acknowledged.
 struct Interrupted {
@@ -77,7 +78,7 @@ impl<D: IntentStore> Bursts<'_, D> {
                     }
                 }
                 let mut evidence = vec![Evidence::Intended; acked];
-                evidence.extend(self.destination.verdicts().map(|verdict| match verdict {
+                evidence.extend(self.destination.tally().verdicts().iter().map(|verdict| match verdict {
                     Verdict::Acked => Evidence::Intended,
                     Verdict::Rejected => rejected,
                     Verdict::Unknown => Evidence::Unknown,

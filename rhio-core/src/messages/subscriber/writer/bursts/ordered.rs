@@ -43,7 +43,7 @@ impl<D: Destination> Bursts<'_, D> {
                 Box::pin(self.destination.check_capacity(record)).await?;
             }
             let interrupted_at = self.attempt(burst, kind).await?;
-            let replies = self.destination.replies();
+            let replies = self.destination.tally().replies();
             // The previous attempt ended with nothing in flight, so no commit will resolve a second conflict.
             if had_id_conflict && replies.has_id_conflict {
                 return Err(self.destination.id_conflict());
@@ -94,7 +94,7 @@ impl<D: Destination> Bursts<'_, D> {
         let mut end = None;
         loop {
             self.destination.receive_replies(PROBE_AFTER).await?;
-            let replies = self.destination.replies();
+            let replies = self.destination.tally().replies();
             match replies.last {
                 Some(last) if last > self.burst.before => {
                     self.writer.last_seq = last;
@@ -150,7 +150,7 @@ impl<D: Destination> Bursts<'_, D> {
             let index = burst.iter().position(|record| record.position == position)?;
             Some(StoredPrefix { len: index + 1, last: Some(seq) })
         });
-        let replies = self.destination.replies();
+        let replies = self.destination.tally().replies();
         Ok(StoredPrefix { len: replies.acked.min(growth), last: replies.last }.max(found.unwrap_or_default()))
     }
 }

@@ -10,7 +10,7 @@ use crate::messages::subscriber::applier::Outgoing;
 use crate::messages::subscriber::burst::{BurstLimit, OutOfOrder, StreamEnd};
 use crate::messages::subscriber::intent::{Evidence, Intents, Origin, Resolution};
 use crate::messages::subscriber::writer::{
-    Ack, AckRequest, BurstKind, Confirmed, Destination, DestinationError, IntentStore, Leadership, Replies, Verdict,
+    Ack, AckRequest, BurstKind, Confirmed, Destination, DestinationError, IntentStore, LeaderWait, Rejection, Tally,
     WriteError,
 };
 
@@ -77,9 +77,7 @@ pub struct Stream {
     pub intents: Intents,
     pub turns: usize,
     ids: BTreeSet<u64>,
-    verdicts: Vec<Verdict>,
-    last_acked: Option<LocalSeq>,
-    has_duplicates: bool,
+    tally: Tally,
     is_full: bool,
     has_acked: bool,
     has_new_leader: bool,
@@ -112,7 +110,6 @@ impl Stream {
         match condition {
             Some(Condition::LastOfStream(expected)) if expected != self.last() => return Err(Failure::Conflict),
             Some(Condition::Unique(_)) if !self.ids.insert(record.position.seq.0) => {
-                self.has_duplicates = true;
                 let index = self.messages.iter().position(|message| *message == Some(record.position)).unwrap();
                 return Ok(LocalSeq(index as u64 + 1));
             }
@@ -161,8 +158,8 @@ impl Destination for Stream {
         Ok(())
     }
 
-    async fn await_leader(&mut self) -> Result<Leadership, Failure> {
-        Ok(if self.is_leaderless { Leadership::Unsettled } else { Leadership::Unchanged })
+    async fn await_leader(&mut self) -> Result<LeaderWait, Failure> {
+        Ok(if self.is_leaderless { LeaderWait::TimedOut } else { LeaderWait::Unchanged })
     }
 
     async fn publish(&mut self, records: &[Outgoing], first_mark: u64, acks: AckRequest) -> Result<(), Failure> {
@@ -179,9 +176,7 @@ impl Destination for Stream {
 
     async fn send_burst(&mut self, records: &[Outgoing], first_mark: u64, kind: BurstKind) -> Result<(), Failure> {
         self.bursts.push(records.len());
-        self.verdicts = vec![Verdict::Unknown; records.len()];
-        self.last_acked = None;
-        self.has_duplicates = false;
+        self.tally = Tally::new(records.len());
         self.has_new_leader = false;
         let is_batch = records.len() > 1 && self.allows_batches;
         let mut loses_acks = false;
@@ -192,7 +187,7 @@ impl Destination for Stream {
                 Some(Fault::Dropped | Fault::LeaderFails) => break,
                 Some(Fault::Full) => {
                     self.is_full = true;
-                    self.verdicts[index] = Verdict::Rejected;
+                    self.tally.reject(index, Rejection::OverLimit);
                     self.acks.push_front(Ack { mark, result: Err(Failure::Full) });
                     break;
                 }
@@ -200,14 +195,17 @@ impl Destination for Stream {
                 Some(Fault::DeposedLeaderRejects) => {
                     loses_acks = true;
                     self.has_new_leader = true;
-                    self.verdicts[index..].fill(Verdict::Rejected);
+                    self.tally.fail_batch(index, Rejection::Other);
                 }
                 Some(Fault::ForeignWrite) | None => {}
             }
+            let before = self.last();
             let result = self.append(record, kind.condition(index as u64, record));
             if !loses_acks {
-                self.verdicts[index] = if result.is_ok() { Verdict::Acked } else { Verdict::Rejected };
-                self.last_acked = self.last_acked.max(result.ok());
+                match result {
+                    Ok(seq) => self.tally.ack(index, seq, seq <= before),
+                    Err(_) => _ = self.tally.reject(index, Rejection::Other),
+                }
                 self.has_acked |= result.is_ok();
                 self.acks.push_back(Ack { mark, result });
             }
@@ -228,13 +226,8 @@ impl Destination for Stream {
         Ok(())
     }
 
-    fn verdicts(&self) -> impl ExactSizeIterator<Item = Verdict> {
-        self.verdicts.iter().copied()
-    }
-
-    fn replies(&self) -> Replies {
-        let acked = self.verdicts().take_while(|verdict| *verdict == Verdict::Acked).count();
-        Replies { acked, last: self.last_acked, has_duplicates: self.has_duplicates, has_id_conflict: false }
+    fn tally(&self) -> &Tally {
+        &self.tally
     }
 
     fn check_retryable(&self) -> Result<(), Failure> {
