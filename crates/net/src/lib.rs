@@ -31,4 +31,7 @@ pub mod standby;
 pub mod stream;
 pub mod udp;
 
+pub use connection::Connection;
 pub use endpoint::settings;
+pub use links::Incoming;
+pub use stream::{FrameReader, FrameWriter, StreamError};

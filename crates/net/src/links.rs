@@ -502,13 +502,8 @@ impl Links {
             for older in links.iter() {
                 self.close_if_dead(peer, older.connection.clone(), connection.clone());
             }
-            links.push(Link {
-                connection: connection.clone(),
-                dialled,
-                is_introduced,
-                since: SystemTime::now(),
-                window: 0,
-            });
+            let since = SystemTime::now();
+            links.push(Link { connection: connection.clone(), dialled, is_introduced, since, window: 0 });
             self.resize_windows(&mut live);
             self.inner.stats.lock().update(peer, |record| record.connects += 1);
         }
@@ -531,13 +526,8 @@ impl Links {
                 () = &mut exchange => continue,
                 () = &mut admitted, if !is_established => {
                     is_established = true;
-                    info!(
-                        code = "peer_connected",
-                        peer = %peer,
-                        peer_name,
-                        direction = if dialled { "out" } else { "in" },
-                        "connected to peer"
-                    );
+                    let direction = if dialled { "out" } else { "in" };
+                    info!(code = "peer_connected", peer = %peer, peer_name, direction, "connected to peer");
                     continue;
                 }
                 accepted = connection.accept_bi() => accepted,
@@ -550,29 +540,26 @@ impl Links {
                 break;
             }
         }
-        if let Some(reason) = connection.close_reason() {
-            match reason {
-                CloseReason::ByPeer(CloseCode::Refused) => {
-                    let is_due = self.record_refusal(peer, ConnectionRefusal::ByPeer);
-                    if self.is_only_introduced(&peer) {
-                        debug!(peer = %peer, "an introduced replica rejected the connection");
-                    } else if is_due {
-                        let me = self.inner.me;
-                        warn!(
-                            code = "peer_rejected_this_node",
-                            peer = %peer,
-                            peer_name,
-                            "peer rejected the connection; add this node's public key {me} to the peer's 'nodes'"
-                        );
-                    }
+        match connection.close_reason() {
+            Some(CloseReason::ByPeer(CloseCode::Refused)) => {
+                let is_due = self.record_refusal(peer, ConnectionRefusal::ByPeer);
+                if self.is_only_introduced(&peer) {
+                    debug!(peer = %peer, "an introduced replica rejected the connection");
+                } else if is_due {
+                    let me = self.inner.me;
+                    warn!(
+                        code = "peer_rejected_this_node",
+                        peer = %peer,
+                        peer_name,
+                        "peer rejected the connection; add this node's public key {me} to the peer's 'nodes'"
+                    );
                 }
-                reason if is_established => {
-                    info!(code = "peer_disconnected", peer = %peer, peer_name, %reason, "disconnected from peer")
-                }
-                reason => debug!(peer = %peer, %reason, "connection closed right after the handshake"),
             }
-        } else {
-            debug!(peer = %peer, "stopped serving the connection");
+            Some(reason) if is_established => {
+                info!(code = "peer_disconnected", peer = %peer, peer_name, %reason, "disconnected from peer")
+            }
+            Some(reason) => debug!(peer = %peer, %reason, "connection closed right after the handshake"),
+            None => debug!(peer = %peer, "stopped serving the connection"),
         }
         let reason = connection.close_reason();
         if matches!(reason, Some(CloseReason::TimedOut | CloseReason::ByPeer(CloseCode::Shutdown))) {

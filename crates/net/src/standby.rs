@@ -59,13 +59,9 @@ impl Forwarder {
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
         for listener in listeners {
-            let proxy = Proxy {
-                local: address,
-                listener: Arc::new(listener),
-                table: Arc::clone(&table),
-                tasks: tasks.clone(),
-                stop: stop.clone(),
-            };
+            let listener = Arc::new(listener);
+            let table = Arc::clone(&table);
+            let proxy = Proxy { local: address, listener, table, tasks: tasks.clone(), stop: stop.clone() };
             tasks.spawn(stop.clone().run_until_cancelled_owned(proxy.run()));
         }
         let (advertised, addresses) = watch::channel(Vec::new());

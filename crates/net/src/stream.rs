@@ -4,8 +4,6 @@
 //! messages. On a slow link it is sent packed (compressed with zstd), or [`compact`] (without the fields that the
 //! receiver can compute, and compressed against the history of earlier batches).
 
-#![expect(clippy::indexing_slicing, reason = "the buffer is filled first")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
@@ -115,15 +113,8 @@ pub struct FrameReader {
 impl FrameReader {
     /// Reads frames of protocol version 1 from this stream.
     pub fn new(stream: RecvStream) -> Self {
-        Self {
-            stream,
-            version: Version::V1,
-            buffer: BytesMut::new(),
-            received: 0,
-            compact: None,
-            is_requester: false,
-            savings: None,
-        }
+        let buffer = BytesMut::new();
+        Self { stream, version: Version::V1, buffer, received: 0, compact: None, is_requester: false, savings: None }
     }
 
     /// Reads from this stream of a connection, in the connection's protocol version.
@@ -133,11 +124,9 @@ impl FrameReader {
 
     /// The next frame, or `None` when the peer has finished the stream. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Frame>, StreamError> {
-        if !self.fill(HEADER_LEN, HEADER_LEN).await? {
+        let Some(header) = self.peek_header().await? else {
             return if self.buffer.is_empty() { Ok(None) } else { Err(StreamError::Truncated) };
-        }
-        let mut header = [0; HEADER_LEN];
-        header.copy_from_slice(&self.buffer[..HEADER_LEN]);
+        };
         if self.is_requester && self.version >= Version::V2 && extension::kind(header) == Some(compact::KIND) {
             return self.next_compact(header).await.map(Some);
         }
@@ -216,13 +205,9 @@ impl FrameReader {
         while self.buffer.len() < len {
             // Never past the frame: what follows `Blob` belongs to another protocol.
             let want = (total_len - self.buffer.len()).min(MAX_READ_LEN);
-            match self.stream.read_chunk(want).await? {
-                Some(chunk) => {
-                    self.received += chunk.len() as u64;
-                    self.buffer.extend_from_slice(&chunk);
-                }
-                None => return Ok(false),
-            }
+            let Some(chunk) = self.stream.read_chunk(want).await? else { return Ok(false) };
+            self.received += chunk.len() as u64;
+            self.buffer.extend_from_slice(&chunk);
         }
         Ok(true)
     }
@@ -349,11 +334,8 @@ impl FrameWriter {
         self.is_mid_frame = true;
         self.written += frame.len() as u64;
         while !frame.is_empty() {
-            let max_len = self
-                .send_state
-                .as_ref()
-                .map_or(MAX_WRITE_LEN, |send_state| send_state.max_write_len().min(MAX_WRITE_LEN));
-            let chunk = frame.split_to(frame.len().min(max_len));
+            let max_len = self.send_state.as_deref().map_or(MAX_WRITE_LEN, SendState::max_write_len);
+            let chunk = frame.split_to(frame.len().min(max_len).min(MAX_WRITE_LEN));
             let write = async {
                 if let Some(send_state) = &self.send_state {
                     send_state.acquire(chunk.len(), urgent).await;

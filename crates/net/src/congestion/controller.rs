@@ -38,15 +38,8 @@ impl ControllerFactory for PathControllerFactory {
         let estimator = Estimator::new(current_mtu, (now, UNIX_EPOCH.elapsed().unwrap_or_default()));
         let library = self.forced.map(|controller| build_library_controller(controller, now, current_mtu));
         let is_forced = library.is_some();
-        Box::new(PathController {
-            library,
-            is_forced,
-            estimator,
-            mtu: current_mtu,
-            send_state: Arc::clone(&self.send_state),
-            path,
-            lost: 0,
-        })
+        let send_state = Arc::clone(&self.send_state);
+        Box::new(PathController { library, is_forced, estimator, mtu: current_mtu, send_state, path, lost: 0 })
     }
 }
 
@@ -189,15 +182,8 @@ impl Controller for PathController {
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
-        Box::new(Self {
-            library: self.library.as_ref().map(|library| library.clone_box()),
-            is_forced: self.is_forced,
-            estimator: self.estimator.clone(),
-            mtu: self.mtu,
-            send_state: Arc::clone(&self.send_state),
-            path: self.path,
-            lost: self.lost,
-        })
+        let library = self.library.as_ref().map(|library| library.clone_box());
+        Box::new(Self { library, estimator: self.estimator.clone(), send_state: Arc::clone(&self.send_state), ..*self })
     }
 
     fn initial_window(&self) -> u64 {

@@ -46,7 +46,7 @@ const FAST_RATE: u64 = 60_000_000;
 const SLOW_RATE: u64 = 1_000_000;
 
 /// The send state of one connection. The congestion controller updates it, and writers wait on it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct SendState {
     /// Bytes written to the connection and not yet acknowledged.
     pub(super) unacked: AtomicU64,
@@ -74,20 +74,8 @@ pub(crate) struct SendState {
 
 impl SendState {
     pub(crate) fn new(node_limit: Arc<RateLimit>, compression: Compression) -> Arc<Self> {
-        Arc::new(Self {
-            unacked: AtomicU64::new(0),
-            window: AtomicU64::new(0),
-            rate: AtomicU64::new(0),
-            min_rtt: AtomicU64::new(0),
-            active_path: AtomicU64::new(0),
-            acked: AtomicU64::new(0),
-            lost: AtomicU64::new(0),
-            capacity: Notify::new(),
-            queue: WriteQueue::default(),
-            burst: AtomicU64::new(MAX_BURST),
-            limits: [Arc::default(), node_limit],
-            compression,
-        })
+        let limits = [Arc::default(), node_limit];
+        Arc::new(Self { burst: AtomicU64::new(MAX_BURST), limits, compression, ..Self::default() })
     }
 
     /// Sets this connection's rate limit in bytes per second; `None` removes it.

@@ -83,10 +83,8 @@ impl WindowBudget {
     /// The settings of a connection that this node dials.
     pub(crate) fn outbound_config(&self) -> (QuicTransportConfig, Arc<SendState>) {
         let connections = self.connections.load(Ordering::Relaxed) + 1;
-        self.transport(
-            fair_share(RECEIVE_TOTAL, connections).min(CONNECTION_WINDOW),
-            fair_share(SEND_TOTAL, connections).min(SEND_WINDOW),
-        )
+        let receive_window = fair_share(RECEIVE_TOTAL, connections).min(CONNECTION_WINDOW);
+        self.transport(receive_window, fair_share(SEND_TOTAL, connections).min(SEND_WINDOW))
     }
 
     /// The settings of a connection that a peer makes. Its window is opened when the peer is admitted.

@@ -216,18 +216,15 @@ impl Gossip {
                 state.records.mark_known(&signed);
             }
             advertisements.iter_mut().for_each(|advertisements| drop(advertisements.borrow_and_update()));
-            let due = self
-                .advertiser()
-                .map(|advertiser| advertiser.due(&peer, &mut state.advertisements))
-                .unwrap_or_default();
+            let due = self.advertiser().map(|advertiser| advertiser.due(&peer, &mut state.advertisements));
+            let due = due.unwrap_or_default();
             let has_more = due.len() >= MAX_PER_ROUND;
             for signed in due {
                 send(&mut writer, Frame::Claim(signed.raw().clone())).await?;
                 state.advertisements.mark_known(&signed);
             }
-            if let Some(signed) =
-                self.introducer().and_then(|introducer| introducer.due(&peer, state.introduction.as_ref()))
-            {
+            let due = self.introducer().and_then(|introducer| introducer.due(&peer, state.introduction.as_ref()));
+            if let Some(signed) = due {
                 send(&mut writer, Frame::Invitation(signed.raw().clone())).await?;
                 state.introduction = Some(signed);
             }

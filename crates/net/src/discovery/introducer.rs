@@ -62,15 +62,8 @@ impl Drop for SessionGuard<'_> {
 impl Introducer {
     pub fn new(key: SigningKey, links: Links, own_addresses: Arc<OwnAddresses>, logs: Arc<dyn AdvertisedLogs>) -> Self {
         let me = key.verifying_key().into();
-        Self {
-            me,
-            key,
-            links,
-            own_addresses,
-            logs,
-            table: Mutex::new(Introductions::new(me)),
-            sessions: Mutex::default(),
-        }
+        let table = Mutex::new(Introductions::new(me));
+        Self { me, key, links, own_addresses, logs, table, sessions: Mutex::default() }
     }
 
     /// Registers a gossip session with `peer` until the guard is dropped.

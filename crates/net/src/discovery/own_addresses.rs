@@ -38,10 +38,7 @@ impl OwnAddresses {
 
     /// Resolves the configured names, unless the last result is recent.
     pub async fn resolve_configured(&self) {
-        let is_recent = {
-            let resolved = self.resolved.lock();
-            resolved.as_ref().is_some_and(|(_, at)| at.elapsed() <= RESOLVE_INTERVAL)
-        };
+        let is_recent = self.resolved.lock().as_ref().is_some_and(|(_, at)| at.elapsed() <= RESOLVE_INTERVAL);
         if self.configured.is_empty() || is_recent {
             return;
         }

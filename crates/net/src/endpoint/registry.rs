@@ -50,9 +50,8 @@ impl ConnectionRegistry {
     /// Closes the connections whose direct paths all lead to these addresses.
     pub(crate) fn close_from(&self, addresses: &[SocketAddr]) {
         let is_listed = |remote: &SocketAddr| {
-            addresses
-                .iter()
-                .any(|at| at.port() == remote.port() && at.ip().to_canonical() == remote.ip().to_canonical())
+            let ip = remote.ip().to_canonical();
+            addresses.iter().any(|at| at.port() == remote.port() && at.ip().to_canonical() == ip)
         };
         for connection in self.connections(None) {
             let paths = connection.paths();

@@ -77,14 +77,11 @@ impl Capabilities {
         let mut payload = Decoder::new(payload_of(KIND, frame)?);
         let mut names = BTreeSet::new();
         let mut count = 0;
+        let max = Self::MAX_NAMES as u64;
         while payload.remaining() > 0 {
             count += 1;
-            if count > Self::MAX_NAMES as u64 {
-                return Err(DecodeError::TooLarge {
-                    what: "capability count",
-                    got: count,
-                    max: Self::MAX_NAMES as u64,
-                });
+            if count > max {
+                return Err(DecodeError::TooLarge { what: "capability count", got: count, max });
             }
             let len = payload.u8("a capability")?;
             let name = payload.take(len.into(), "a capability")?;

@@ -64,11 +64,7 @@ impl AddressDiscovery {
     /// Serves until stopped.
     pub async fn run(self, stop: CancellationToken) {
         let Self(endpoint) = self;
-        loop {
-            let incoming = tokio::select! {
-                () = stop.cancelled() => break,
-                incoming = endpoint.accept() => incoming,
-            };
+        while let Some(incoming) = stop.run_until_cancelled(endpoint.accept()).await {
             let Some(incoming) = incoming else { return };
             let open = endpoint.open_connections();
             if open >= MAX_CONNECTIONS {

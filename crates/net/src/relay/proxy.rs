@@ -56,12 +56,8 @@ impl RelayProxy {
         let Self { listener, relays, .. } = self;
         let relays = Arc::new(relays);
         let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        loop {
-            let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
-            let accepted = tokio::select! {
-                () = stop.cancelled() => return,
-                accepted = listener.accept() => accepted,
-            };
+        while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
+            let Some(accepted) = stop.run_until_cancelled(listener.accept()).await else { return };
             let Ok((client, _)) = accepted else {
                 // Out of file descriptors, most likely.
                 sleep(RETRY_INTERVAL).await;
