@@ -21,8 +21,7 @@ use rhio_core::log::operation::Head;
 use rhio_core::sources::providers::{Gap, Providers};
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState, Pull};
 use rhio_nats::state::StateError;
-use rhio_net::connection::Connection;
-use rhio_net::stream::{self, FrameReader, FrameWriter, StreamError};
+use rhio_net::{Connection, FrameReader, FrameWriter, StreamError, stream};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -33,8 +32,7 @@ use super::logs::replica::{LogReplica, LogReplicas};
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{MAX_BACKOFF, RetryAction, Supervised, Worker, WriteConflicts};
 use crate::runtime::timeouts::{PeerError, RESPONSE_TIMEOUT, within};
-use crate::status::diagnostic::{Diagnostic, ErrorCode};
-use crate::status::{EntryStatus, Lag, Rejection};
+use crate::status::{Diagnostic, EntryStatus, ErrorCode, Lag, Rejection};
 use log_watch::LogWatch;
 use source_selection::{Provider, ProviderQuery, find};
 
@@ -190,15 +188,8 @@ pub struct Subscriber<F> {
 impl<F: LogConsumer> Subscriber<F> {
     pub fn new(cx: Arc<Context>, consumer: F) -> Self {
         let providers = Providers::new(consumer.author(), cx.me);
-        Self {
-            cx,
-            consumer,
-            providers,
-            is_stuck: false,
-            was_on_replica: false,
-            unavailable_on: None,
-            conflicts: WriteConflicts::default(),
-        }
+        let conflicts = WriteConflicts::default();
+        Self { cx, consumer, providers, is_stuck: false, was_on_replica: false, unavailable_on: None, conflicts }
     }
 
     /// Records the outcome for the next source selection.

@@ -82,11 +82,8 @@ async fn request(peer: PublicKey, connection: &Connection) -> Option<InstanceId>
 
 /// A health condition for each key that several nodes use, with the node that it is about.
 pub fn conditions(cx: &Context) -> Vec<(String, Diagnostic)> {
-    let duplicates = cx.instances.duplicates(Instant::now());
-    duplicates
-        .iter()
-        .map(|(peer, count)| (format!("node {}", cx.short_name(peer)), diagnose(cx, peer, *count)))
-        .collect()
+    let condition = |(peer, count)| (format!("node {}", cx.short_name(&peer)), diagnose(cx, &peer, count));
+    cx.instances.duplicates(Instant::now()).into_iter().map(condition).collect()
 }
 
 fn diagnose(cx: &Context, peer: &PublicKey, count: usize) -> Diagnostic {

@@ -188,9 +188,8 @@ impl Grants {
     pub fn revocations(&self, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
         let superseded = self.superseded.lock();
         let was_admitted = |offer: &Offer| {
-            superseded
-                .iter()
-                .any(|grant| grant.statement().offer == *offer && grant.statement().admission.admits(reader))
+            let mut grants = superseded.iter().map(|grant| grant.statement());
+            grants.any(|grant| grant.offer == *offer && grant.admission.admits(reader))
         };
         let revokes = |grant: &&Arc<SignedGrant>| {
             let body = grant.statement();

@@ -11,9 +11,7 @@ use rhio_core::log::operation::{Head, Operation};
 use rhio_core::messages::publisher::signer::{self, MAX_RECLAIM_PAUSE, RemoteReplica, ReplicaResponse};
 use rhio_core::wire::{Batch, Frame, Pull, Want};
 use rhio_nats::state::LogSubject;
-use rhio_net::connection::Connection;
-use rhio_net::links::Incoming;
-use rhio_net::stream::{self, FrameReader, FrameWriter, StreamError};
+use rhio_net::{Connection, FrameReader, FrameWriter, Incoming, StreamError, stream};
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::Instant;
 

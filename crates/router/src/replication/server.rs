@@ -22,10 +22,8 @@ use rhio_core::messages::select::Selected;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Batch, CloseCode, Frame};
 use rhio_nats::state::{LogSubject, StateReader};
-use rhio_net::connection::Connection;
-use rhio_net::links::Incoming;
 use rhio_net::protocol::skipped;
-use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
+use rhio_net::{Connection, FrameReader, FrameWriter, Incoming, StreamError};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -208,14 +206,8 @@ pub async fn serve(
             return Err(SessionError::Refused(source.refuse(mismatch)));
         }
     };
-    debug!(
-        parent: source.status().span(),
-        peer = %peer,
-        log = %request.log.short(),
-        from = session.next().0,
-        "serving log"
-    );
     let from = session.next();
+    debug!(parent: source.status().span(), %peer, log = %request.log.short(), from = from.0, "serving log");
     source.resumed(from).await?;
     let session = Mutex::new(session);
     let flow = Mutex::default();

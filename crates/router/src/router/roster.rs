@@ -170,10 +170,9 @@ impl Roster {
         digest: &str,
     ) -> Result<(), CommandError> {
         match self.peers.iter().find(|peer| peer.joined_with.as_deref() == Some(digest)) {
-            Some(peer) => Err(CommandError::conflict(format!(
-                "the token is already used: this node has joined '{}' with it",
-                peer.name
-            ))),
+            Some(Peer { name, .. }) => {
+                Err(CommandError::conflict(format!("the token is already used: this node has joined '{name}' with it")))
+            }
             None => self.check_unused(configured, name, inviter),
         }
     }

@@ -12,8 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use crate::status::EntryStatus;
-use crate::status::diagnostic::Diagnostic;
+use crate::status::{Diagnostic, EntryStatus};
 
 /// The delay after a first failure.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);

@@ -179,17 +179,13 @@ impl EntryStatus {
         Self { id: id.into(), name: name.into(), span, inner: Arc::new(Mutex::new(inner)), denied: Default::default() }
     }
 
-    fn with<T>(&self, change: impl FnOnce(&mut Inner) -> T) -> T {
-        change(&mut self.inner.lock())
-    }
-
     pub fn report(&self) -> Report {
-        self.with(|inner| inner.report())
+        self.inner.lock().report()
     }
 
     /// The errors that degrade health, apart from the state [`State::Waiting`].
     pub fn conditions(&self) -> Vec<Diagnostic> {
-        self.with(|inner| inner.conditions(Instant::now()))
+        self.inner.lock().conditions(Instant::now())
     }
 
     /// The entry's id in the API.
@@ -204,7 +200,7 @@ impl EntryStatus {
 
     /// The name that the configuration gives it.
     pub fn label(&self) -> Option<String> {
-        self.with(|inner| inner.label.clone())
+        self.inner.lock().label.clone()
     }
 
     /// Whether a command that names `name` means this entry: by its id, or by its label.
@@ -213,19 +209,20 @@ impl EntryStatus {
     }
 
     pub fn set_label(&self, label: Option<String>) {
-        self.with(|inner| inner.label = label);
+        self.inner.lock().label = label;
     }
 
     pub fn set_collection(&self, is_collection: bool) {
-        self.with(|inner| inner.is_collection = is_collection);
+        self.inner.lock().is_collection = is_collection;
     }
 
     pub fn is_collection(&self) -> bool {
-        self.with(|inner| inner.is_collection)
+        self.inner.lock().is_collection
     }
 
     pub fn set_paused(&self, is_paused: bool) {
-        match (self.with(|inner| std::mem::replace(&mut inner.is_paused, is_paused)), is_paused) {
+        let was_paused = std::mem::replace(&mut self.inner.lock().is_paused, is_paused);
+        match (was_paused, is_paused) {
             (false, true) => {
                 info!(parent: self.span(), code = "subscription_paused", "subscription is paused, by `rhio pause` or by its 'paused' key");
             }
@@ -245,10 +242,10 @@ impl EntryStatus {
     }
 
     pub fn set_active(&self) {
-        let (before, is_flapping) = self.with(|inner| {
-            let before = std::mem::replace(&mut inner.report.state, State::Active);
-            (before, inner.change_log.suppressed() > 0)
-        });
+        let mut inner = self.inner.lock();
+        let before = std::mem::replace(&mut inner.report.state, State::Active);
+        let is_flapping = inner.change_log.suppressed() > 0;
+        drop(inner);
         match before {
             State::Active | State::Paused => {}
             State::Waiting(_) if is_flapping => debug!(parent: self.span(), "replication is active"),
@@ -259,21 +256,20 @@ impl EntryStatus {
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
-        self.with(|inner| matches!(inner.report.state, State::Waiting(_)))
+        matches!(self.inner.lock().report.state, State::Waiting(_))
     }
 
     /// Sets or clears an outage, during which an active entry is reported as waiting.
     pub(crate) fn set_outage(&self, outage: Option<Diagnostic>) {
-        self.with(|inner| {
-            if let Some(diagnostic) = outage.as_ref().filter(|_| inner.outage.is_none()) {
-                inner.count_error(diagnostic);
-            }
-            inner.outage = outage;
-        });
+        let mut inner = self.inner.lock();
+        if let Some(diagnostic) = outage.as_ref().filter(|_| inner.outage.is_none()) {
+            inner.count_error(diagnostic);
+        }
+        inner.outage = outage;
     }
 
     pub(crate) fn has_outage(&self) -> bool {
-        self.with(|inner| inner.outage.is_some())
+        self.inner.lock().outage.is_some()
     }
 
     /// Whether the subscription was refused, and not admitted since. An outage of the author does not change it.
@@ -299,7 +295,7 @@ impl EntryStatus {
         let full = |diagnostic: &Diagnostic| {
             matches!(diagnostic.error_code(), ErrorCode::StateFull | ErrorCode::NatsStorageFull)
         };
-        self.with(|inner| matches!(&inner.report.state, State::Waiting(diagnostic) if full(diagnostic)))
+        matches!(&self.inner.lock().report.state, State::Waiting(diagnostic) if full(diagnostic))
     }
 
     /// Sets the state to waiting. A new error is logged at once, and a persistent one every minute.
@@ -308,7 +304,8 @@ impl EntryStatus {
             self.set_denied(true);
         }
         let diagnostic = diagnostic.of_collection(self.is_collection());
-        let log = self.with(|inner| {
+        let log = {
+            let mut inner = self.inner.lock();
             let before = match &inner.report.state {
                 State::Waiting(before) => Some(before),
                 State::Starting | State::Active | State::Paused => None,
@@ -326,7 +323,7 @@ impl EntryStatus {
                 inner.logged_at = Some(Instant::now());
             }
             due && !inner.is_paused
-        });
+        };
         if log {
             self.log_waiting(&diagnostic);
         }
@@ -347,9 +344,9 @@ impl EntryStatus {
     /// Logs pending losses, subject to the rate limit.
     fn log_losses(&self) {
         let (mut lost, Unlogged { skipped, possibly_lost, deletes }) =
-            self.with(|inner| inner.losses.take_unlogged(Instant::now()));
+            self.inner.lock().losses.take_unlogged(Instant::now());
         let gone = lost.unsealed.saturating_add(lost.unfetched);
-        if gone > 0 && self.with(|inner| inner.is_collection) {
+        if gone > 0 && self.inner.lock().is_collection {
             (lost.unsealed, lost.unfetched) = (0, 0);
             info!(
                 parent: self.span(),
@@ -400,26 +397,25 @@ impl EntryStatus {
 
     /// The failure to log again now, if any.
     fn due_reminder(&self, now: Instant) -> Option<Diagnostic> {
-        self.with(|inner| {
-            let diagnostic = match &inner.report.state {
-                _ if inner.is_paused => return None,
-                State::Active | State::Paused => return None,
-                State::Waiting(diagnostic) => diagnostic.clone(),
-                State::Starting if inner.has_recent_progress() => return None,
-                State::Starting => not_started(),
-            };
-            let logged = inner.logged_at.unwrap_or(inner.created_at);
-            (now.saturating_duration_since(logged) >= LOG_INTERVAL).then(|| {
-                inner.logged_at = Some(now);
-                diagnostic
-            })
+        let mut inner = self.inner.lock();
+        let diagnostic = match &inner.report.state {
+            _ if inner.is_paused => return None,
+            State::Active | State::Paused => return None,
+            State::Waiting(diagnostic) => diagnostic.clone(),
+            State::Starting if inner.has_recent_progress() => return None,
+            State::Starting => not_started(),
+        };
+        let logged = inner.logged_at.unwrap_or(inner.created_at);
+        (now.saturating_duration_since(logged) >= LOG_INTERVAL).then(|| {
+            inner.logged_at = Some(now);
+            diagnostic
         })
     }
 
     /// Reports an error about one item, such as an object, while the rest continues. Logging is rate-limited.
     pub fn report_error(&self, diagnostic: &Diagnostic) {
         let diagnostic = &diagnostic.clone().of_collection(self.is_collection());
-        if self.with(|inner| inner.record_error(diagnostic)) {
+        if self.inner.lock().record_error(diagnostic) {
             warn!(parent: self.span(), code = diagnostic.code(), remedy = diagnostic.remedy(), "{diagnostic}");
         } else {
             debug!(parent: self.span(), code = diagnostic.code(), "{diagnostic}");
@@ -428,33 +424,33 @@ impl EntryStatus {
 
     /// Counts signed or applied items.
     pub fn count_done(&self, done: Count) {
-        self.with(|inner| {
-            inner.report.done += done;
-            inner.report.last_progress = Some(SystemTime::now());
-        });
+        let mut inner = self.inner.lock();
+        inner.report.done += done;
+        inner.report.last_progress = Some(SystemTime::now());
     }
 
     /// Counts object versions that the author has announced.
     pub fn count_announced(&self, objects: u64) {
-        self.with(|inner| inner.report.announced += objects);
+        self.inner.lock().report.announced += objects;
     }
 
     /// Counts an attempt to fetch and write an object.
     pub fn count_write(&self, is_written: bool) {
-        self.with(|inner| if is_written { inner.report.writes += 1 } else { inner.report.failed_writes += 1 });
+        let report = &mut self.inner.lock().report;
+        if is_written { report.writes += 1 } else { report.failed_writes += 1 }
     }
 
     /// Counts a signed batch of items.
     pub fn count_operation(&self) {
-        self.with(|inner| inner.report.operations += 1);
+        self.inner.lock().report.operations += 1;
     }
 
     pub fn count_verified(&self, count: Count) {
-        self.with(|inner| inner.report.verified += count);
+        self.inner.lock().report.verified += count;
     }
 
     pub fn count_sent(&self, count: Count) {
-        self.with(|inner| inner.report.sent += count);
+        self.inner.lock().report.sent += count;
     }
 
     /// Counts messages that do not arrive. Those that `absence` does not explain are lost: they are logged as a
@@ -463,19 +459,20 @@ impl EntryStatus {
         if lost.items() == 0 {
             return;
         }
-        self.with(|inner| {
-            // A collection erases messages by design, and detects a real loss of them itself.
-            let counted = if inner.is_collection { Lost { unsealed: 0, unfetched: 0, ..lost } } else { lost };
-            inner.report.lost = inner.report.lost.plus(counted);
-            inner.losses.add(lost, absence, Instant::now());
-            inner.report.last_progress = Some(SystemTime::now());
-        });
+        let mut inner = self.inner.lock();
+        // A collection erases messages by design, and detects a real loss of them itself.
+        let counted = if inner.is_collection { Lost { unsealed: 0, unfetched: 0, ..lost } } else { lost };
+        inner.report.lost = inner.report.lost.plus(counted);
+        inner.losses.add(lost, absence, Instant::now());
+        inner.report.last_progress = Some(SystemTime::now());
+        drop(inner);
         self.log_losses();
     }
 
     /// Counts an object that the author deleted before it was replicated.
     pub fn count_missed_object(&self) {
-        self.with(|inner| inner.report.lost = inner.report.lost.plus(Lost { unfetched: 1, ..Lost::default() }));
+        let report = &mut self.inner.lock().report;
+        report.lost = report.lost.plus(Lost { unfetched: 1, ..Lost::default() });
     }
 
     /// Counts an upper bound of further lost records.
@@ -483,17 +480,17 @@ impl EntryStatus {
         if possibly_lost.items() == 0 || self.is_collection() {
             return;
         }
-        self.with(|inner| {
-            inner.report.possibly_lost = inner.report.possibly_lost.plus(possibly_lost);
-            inner.losses.add_possibly_lost(possibly_lost);
-        });
+        let mut inner = self.inner.lock();
+        inner.report.possibly_lost = inner.report.possibly_lost.plus(possibly_lost);
+        inner.losses.add_possibly_lost(possibly_lost);
+        drop(inner);
         self.log_losses();
     }
 
     /// Counts absent KV messages, any of which may have been a delete marker.
     pub fn count_possibly_missed_deletes(&self, count: u64) {
         if count > 0 {
-            self.with(|inner| inner.losses.add_deletes(count));
+            self.inner.lock().losses.add_deletes(count);
             self.log_losses();
         }
     }
@@ -503,7 +500,7 @@ impl EntryStatus {
         if let Some(diagnostic) = &failure {
             self.report_error(diagnostic);
         }
-        self.with(|inner| inner.cleanup_failure = failure);
+        self.inner.lock().cleanup_failure = failure;
     }
 
     /// Counts a record that cannot be replicated. Applications can produce many, so the log names a few and gives a count
@@ -515,46 +512,42 @@ impl EntryStatus {
 
     /// Sets the checkpoint, and the source timestamp of its last record.
     pub fn set_end(&self, end: LogEnd, newest: Option<SystemTime>) {
-        self.with(|inner| {
-            inner.report.end = Some(end);
-            inner.newest = newest.or(inner.newest);
-        });
+        let mut inner = self.inner.lock();
+        inner.report.end = Some(end);
+        inner.newest = newest.or(inner.newest);
     }
 
     /// Sets when the author announced the oldest missing item.
     pub fn set_missing_since(&self, missing: Option<SystemTime>) {
-        self.with(|inner| inner.missing_since = missing);
+        self.inner.lock().missing_since = missing;
     }
 
     pub fn set_lag(&self, lag: Lag) {
-        self.with(|inner| {
-            inner.report.lag = lag;
-            if lag.messages == Some(0) {
-                inner.caught_up_at = Some(SystemTime::now());
-            }
-        });
+        let mut inner = self.inner.lock();
+        inner.report.lag = lag;
+        if lag.messages == Some(0) {
+            inner.caught_up_at = Some(SystemTime::now());
+        }
     }
 
     /// Counts data rejected from a peer.
     pub fn count_rejection(&self, why: Rejection, diagnostic: &Diagnostic) {
-        self.with(|inner| {
-            inner.add_rejection(why);
-            inner.count_error(diagnostic);
-        });
+        let mut inner = self.inner.lock();
+        inner.add_rejection(why);
+        inner.count_error(diagnostic);
     }
 
     /// Counts one item rejected from a peer. Returns whether to log it, under the rate limit of
     /// [`report_error`](Self::report_error).
     pub fn count_item_rejection(&self, why: Rejection, diagnostic: &Diagnostic) -> bool {
-        self.with(|inner| {
-            inner.add_rejection(why);
-            inner.record_error(diagnostic)
-        })
+        let mut inner = self.inner.lock();
+        inner.add_rejection(why);
+        inner.record_error(diagnostic)
     }
 
     /// Counts a restart after a stall.
     pub fn count_restart(&self) {
-        self.with(|inner| inner.report.restarts += 1);
+        self.inner.lock().report.restarts += 1;
     }
 }
 

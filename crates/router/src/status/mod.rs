@@ -11,6 +11,7 @@ mod report;
 pub mod traces;
 
 pub use conditions::{RecentLosses, summarize};
+pub use diagnostic::{Diagnostic, ErrorCode};
 pub use entry::EntryStatus;
 pub use losses::{Absence, AbsenceRule};
 pub use report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};

@@ -219,9 +219,8 @@ fn count_attributes(count: Count) -> [KeyValue; 2] {
 fn links(records: &[SourceRecord]) -> (Vec<Link>, u32) {
     let mut contexts: Vec<Context> = Vec::new();
     let mut dropped = 0;
-    for context in
-        records.iter().filter_map(|source| Context::parse(headers::get(source.record.headers(), TRACEPARENT)?))
-    {
+    let parents = records.iter().filter_map(|source| headers::get(source.record.headers(), TRACEPARENT));
+    for context in parents.filter_map(Context::parse) {
         if contexts.contains(&context) {
             continue;
         }

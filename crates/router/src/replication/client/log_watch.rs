@@ -15,9 +15,8 @@ use rhio_core::id::PublicKey;
 use rhio_core::peers::grant::{SignedGrant, listed};
 use rhio_core::statement::StatementError;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState};
-use rhio_net::connection::Connection;
 use rhio_net::discovery::gossip::Gossip;
-use rhio_net::stream::{self, FrameReader, FrameWriter, StreamError};
+use rhio_net::{Connection, FrameReader, FrameWriter, StreamError, stream};
 
 use crate::replication::context::Context;
 use crate::replication::grants::Grants;

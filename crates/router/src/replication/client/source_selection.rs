@@ -19,8 +19,7 @@ use rhio_core::peers::limits::REPLICA_IDLE_TIMEOUT;
 use rhio_core::sources::providers::{Gap, Providers, distance};
 use rhio_core::sources::redirect::{DIAL_TIMEOUT, redirect_targets};
 use rhio_core::wire::Interest;
-use rhio_net::connection::Connection;
-use rhio_net::stream::{self, StreamError};
+use rhio_net::{Connection, StreamError, stream};
 use thiserror::Error;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -30,8 +29,7 @@ use crate::replication::context::Context;
 use crate::replication::grants::Grants;
 use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::{PeerError, PeerTimeout};
-use crate::status::diagnostic::Diagnostic;
-use crate::status::{EntryStatus, Rejection};
+use crate::status::{Diagnostic, EntryStatus, Rejection};
 
 /// How long the author may be unreachable before replicas are tried and the status shows it.
 const AUTHOR_TIMEOUT: Duration = Duration::from_secs(3);
@@ -237,15 +235,8 @@ async fn try_replicas(
             continue;
         };
         let preempted = author_returns(cx, query.author, providers.author_backoff(now_millis()));
-        match LogWatch::open_on_replica::<ReplicaError>(
-            cx,
-            &connection,
-            query.author,
-            query.interest.clone(),
-            preempted,
-        )
-        .await
-        {
+        let interest = query.interest.clone();
+        match LogWatch::open_on_replica::<ReplicaError>(cx, &connection, query.author, interest, preempted).await {
             Ok(watch) => {
                 info!(
                     parent: query.status.span(),
@@ -265,12 +256,7 @@ async fn try_replicas(
                 providers.ban(peer, now_millis());
             }
             Err(error) => {
-                debug!(
-                    parent: query.status.span(),
-                    peer = %peer,
-                    error = %error,
-                    "replica cannot serve this subscription"
-                );
+                debug!(parent: query.status.span(), %peer, %error, "replica cannot serve this subscription");
                 providers.failed(peer, now_millis());
             }
         }

@@ -53,12 +53,8 @@ struct Issued {
 impl GrantIssuer {
     pub fn new(cx: &Context, offer: Offer) -> Self {
         let valid_for = cx.forwarding.valid_for;
-        let renew = if valid_for.is_zero() {
-            MAX_RENEW_INTERVAL
-        } else {
-            (valid_for / RENEWALS_PER_VALIDITY).min(MAX_RENEW_INTERVAL)
-        };
-        Self { offer, renew, last: None, version: None, is_expedited: false }
+        let renew = if valid_for.is_zero() { MAX_RENEW_INTERVAL } else { valid_for / RENEWALS_PER_VALIDITY };
+        Self { offer, renew: renew.min(MAX_RENEW_INTERVAL), last: None, version: None, is_expedited: false }
     }
 
     /// How often to call [`issue`](Self::issue) when nothing signals a change.
@@ -138,13 +134,8 @@ impl GrantIssuer {
     fn sign(&mut self, cx: &Context, terms: &Terms, until: u64) -> Arc<SignedGrant> {
         let before = cx.grants.get(cx.me, self.offer.name());
         let version = self.next_version(before.as_ref().map(|grant| grant.statement().version));
-        let grant = Grant {
-            offer: self.offer.clone(),
-            version,
-            until,
-            admission: Admission::of(&terms.readers, salt(cx, version)),
-            logs: terms.logs.clone(),
-        };
+        let admission = Admission::of(&terms.readers, salt(cx, version));
+        let grant = Grant { offer: self.offer.clone(), version, until, admission, logs: terms.logs.clone() };
         // Readers that lose access still have to be notified.
         if let Some(before) = before.filter(|before| !before.statement().admission.is_kept_by(&terms.readers)) {
             cx.grants.record_superseded(before);

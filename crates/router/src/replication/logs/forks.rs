@@ -16,8 +16,7 @@ use rhio_core::log::fork::Fork;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::wire::{Frame, Pull, Want};
 use rhio_nats::state::StateStore;
-use rhio_net::connection::Connection;
-use rhio_net::stream;
+use rhio_net::{Connection, stream};
 use tracing::warn;
 
 use super::replica::LogReplica;

@@ -146,11 +146,6 @@ impl LogReplicas {
 }
 
 fn replica(descriptor: LogDescriptor, subject: LogSubject, end: Tail) -> Arc<LogReplica> {
-    Arc::new(LogReplica {
-        log: descriptor.id(),
-        descriptor,
-        subject,
-        query_timed_out: Mutex::default(),
-        end: watch::Sender::new(end),
-    })
+    let end = watch::Sender::new(end);
+    Arc::new(LogReplica { log: descriptor.id(), descriptor, subject, query_timed_out: Mutex::default(), end })
 }

@@ -21,10 +21,8 @@ use rhio_core::codec::DecodeError;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::receipts::format::{MAX_RECEIPT_LEN, NumberSet, Receipt, ReceiptClaim};
 use rhio_core::wire::CloseCode;
-use rhio_net::connection::Connection;
-use rhio_net::links::Incoming;
 use rhio_net::protocol::receipts::{CAPABILITY, RECEIPT, REQUEST};
-use rhio_net::stream::{self, FrameReader, FrameWriter, StreamError};
+use rhio_net::{Connection, FrameReader, FrameWriter, Incoming, StreamError, stream};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
@@ -248,15 +246,8 @@ fn update(cx: &Context, author: PublicKey, subscription: u64, statement: &Statem
         return;
     }
     let version = previous.as_ref().map_or(0, |receipt| receipt.claim().version.saturating_add(1)).max(now_micros());
-    let claim = ReceiptClaim {
-        author,
-        log: *log,
-        subscription,
-        version,
-        time: now_millis(),
-        head: *head,
-        scope: scope.clone(),
-    };
+    let time = now_millis();
+    let claim = ReceiptClaim { author, log: *log, subscription, version, time, head: *head, scope: scope.clone() };
     let receipt = Receipt::sign(&cx.key, claim, numbers.clone());
     // Signing drops the numbers that do not fit.
     if !is_signed(receipt.numbers()) {

@@ -31,12 +31,8 @@ fn confirm_prune(contexts: &Contexts, name: &str) -> Option<Result<String, Comma
 }
 
 fn confirm_object_deletes(contexts: &Contexts, name: &str) -> Result<String, CommandError> {
-    let publication = contexts
-        .objects
-        .registry
-        .publications()
-        .into_iter()
-        .find(|entry| entry.bucket.name() == name || entry.status.has_name(name));
+    let mut publications = contexts.objects.registry.publications().into_iter();
+    let publication = publications.find(|entry| entry.bucket.name() == name || entry.status.has_name(name));
     let Some(publication) = publication else { return confirm_subscription_deletes(contexts, name) };
     if !publication.folder.holds_deletes() {
         return confirm_subscription_deletes(contexts, name).map_err(|error| match error.kind {

@@ -15,8 +15,7 @@ use crate::objects::subscription::BucketSubscription;
 use crate::router::contexts::Contexts;
 use crate::router::reply::counted;
 use crate::runtime::clock::now_nanos;
-use crate::status::State;
-use crate::status::diagnostic::{Diagnostic, ErrorCode};
+use crate::status::{Diagnostic, ErrorCode, State};
 
 /// How long a resync is awaited for its result. It continues after that.
 const RESYNC_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -91,11 +90,9 @@ pub fn describe_unrestored(report: ResyncReport) -> Vec<String> {
     let outdated = "would follow a newer one on the same subject; purge the subjects that `rhio verify` names at the \
                     destination, and resync again (docs/guides/verify.md#restore-a-subject)";
     let over_limit = "would exceed the destination's limits; raise them and resync again";
-    [(report.outdated, outdated), (report.over_limit, over_limit)]
-        .into_iter()
-        .filter(|(count, _)| *count > 0)
-        .map(|(count, reason)| format!("left out {} that {reason}", counted(count, "missing message")))
-        .collect()
+    let counts = [(report.outdated, outdated), (report.over_limit, over_limit)];
+    let line = |(count, reason)| format!("left out {} that {reason}", counted(count, "missing message"));
+    counts.into_iter().filter(|(count, _)| *count > 0).map(line).collect()
 }
 
 async fn resync_bucket(subscription: &BucketSubscription) -> String {

@@ -10,11 +10,8 @@ use std::time::Duration;
 
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
-use rhio_net::connection::Connection;
-use rhio_net::links::Incoming;
 use rhio_net::protocol::notices::CAPABILITY;
-use rhio_net::rpc;
-use rhio_net::stream::{self, StreamError};
+use rhio_net::{Connection, Incoming, StreamError, rpc, stream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;

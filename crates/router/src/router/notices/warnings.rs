@@ -102,12 +102,8 @@ impl<'a> NoticeSnapshot<'a> {
             // An older release does not report whether it subscribes to their author too.
             Some(SkipWarning { is_total: warning.is_total && !is_older_release(&peer), since, ..warning })
         };
-        since
-            .into_iter()
-            .filter(|(peer, _)| readership.admits(peer))
-            .filter_map(of_reader)
-            .take(MAX_SUBSCRIBERS)
-            .collect()
+        let admitted = since.into_iter().filter(|(peer, _)| readership.admits(peer));
+        admitted.filter_map(of_reader).take(MAX_SUBSCRIBERS).collect()
     }
 
     /// What a reader lacks of a publication's skipped items: those that it has reported, or else all but its own.

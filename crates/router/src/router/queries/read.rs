@@ -65,20 +65,14 @@ impl Router {
 
 /// Checks that the object has content, and that the range is within it.
 pub(super) fn wanted(object: &CatalogObject, range: &Range<u64>) -> Result<RequestedObject, CommandError> {
-    let key = object.key.clone();
-    let size = object.size;
+    let CatalogObject { author, ref bucket, ref key, size, is_local, .. } = *object;
     let Some(hash) = object.hash else {
         let reason = format!("the author cannot read '{key}'; run 'rhio status' on the author");
         return Err(CommandError::unavailable(reason));
     };
     if range.start > range.end || range.end > size {
-        return Err(CommandError::new(
-            ErrorKind::InvalidRange,
-            format!("the range is outside '{key}', which has {size} bytes"),
-        ));
+        let reason = format!("the range is outside '{key}', which has {size} bytes");
+        return Err(CommandError::new(ErrorKind::InvalidRange, reason));
     }
-    let author = object.author;
-    let bucket = object.bucket.clone();
-    let is_local = object.is_local;
-    Ok(RequestedObject { author, bucket, key, hash, size, is_local })
+    Ok(RequestedObject { author, bucket: bucket.clone(), key: key.clone(), hash, size, is_local })
 }

@@ -140,12 +140,8 @@ pub(super) async fn report(cx: &Contexts) -> Vec<ReaderReceipt> {
         let readers = readers(cx, &publication.readership, log.as_slice());
         let nodes: Vec<_> = readers.keys().copied().collect();
         let lacking = timeout_at(deadline, wait::lacking(&cx.objects, &publication, &nodes)).await;
-        let source = Source {
-            id: publication.status.id(),
-            stream: None,
-            subject: None,
-            bucket: Some(publication.bucket.name()),
-        };
+        let bucket = Some(publication.bucket.name());
+        let source = Source { id: publication.status.id(), stream: None, subject: None, bucket };
         all.extend(rows(cx, &snapshot, &source, readers, &lacking.unwrap_or_else(timed_out)));
     }
     for publication in cx.messages.registry.publications() {
@@ -156,12 +152,8 @@ pub(super) async fn report(cx: &Contexts) -> Vec<ReaderReceipt> {
             wait.lacking(&cx.messages, &publication, &nodes).await
         });
         let lacking = lacking.await.unwrap_or_else(timed_out);
-        let source = Source {
-            id: publication.status.id(),
-            stream: Some(&publication.stream),
-            subject: Some(publication.filter.to_string()),
-            bucket: None,
-        };
+        let subject = Some(publication.filter.to_string());
+        let source = Source { id: publication.status.id(), stream: Some(&publication.stream), subject, bucket: None };
         all.extend(rows(cx, &snapshot, &source, readers, &lacking));
     }
     all

@@ -81,10 +81,8 @@ impl State {
     fn into_response(self, target: String, nodes: Vec<String>, token: String) -> Wait {
         let total = |unit| self.parts.iter().find(|part| part.unit == unit).map(|part| part.total);
         let name = |index: usize| nodes.get(index).cloned();
-        let missing = self
-            .parts
-            .iter()
-            .flat_map(|part| part.missing.iter().map(move |missing| describe_missing(missing, part.unit, name)));
+        let missing =
+            self.parts.iter().flat_map(|part| part.missing.iter().map(move |of| describe_missing(of, part.unit, name)));
         let audits = self.audits.into_iter().zip(&nodes).map(|(audit, node)| Audit { node: node.clone(), ..audit });
         Wait {
             target,
@@ -252,10 +250,8 @@ impl Router {
         }
         let copies = request.copies.unwrap_or(nodes.len());
         if !(1..=nodes.len()).contains(&copies) {
-            return Err(CommandError::invalid(format!(
-                "copies must be 1 to {}, the number of different nodes",
-                nodes.len()
-            )));
+            let reason = format!("copies must be 1 to {}, the number of different nodes", nodes.len());
+            return Err(CommandError::invalid(reason));
         }
         if copies < nodes.len() && !streams.is_empty() {
             return Err(CommandError::invalid("copies applies only to buckets"));
@@ -351,10 +347,8 @@ fn start_audits(cx: &Contexts, target: &Target) -> Auditor {
     let subjects = stream_publications(cx, target).iter().map(|publication| publication.filter.to_string()).collect();
     let identify = target.nodes.len() > 1;
     let request = audit::Request { bucket, prefix: prefix.unwrap_or_default(), subjects, identify, probe: None };
-    let grace = Duration::from_millis(
-        (cx.objects.started + RECONNECT_MILLIS).saturating_sub(now_millis()).min(RECONNECT_MILLIS),
-    );
-    Auditor::start(&cx.replication, &target.nodes, &request, Instant::now() + grace)
+    let grace = (cx.objects.started + RECONNECT_MILLIS).saturating_sub(now_millis()).min(RECONNECT_MILLIS);
+    Auditor::start(&cx.replication, &target.nodes, &request, Instant::now() + Duration::from_millis(grace))
 }
 
 fn node_audit(cx: &Contexts, target: &Target, node: &PublicKey, audits: &Audits) -> Audit {
@@ -404,22 +398,14 @@ async fn evaluate(
     if let Some(wait) = stream {
         let MissingItems(missing) = wait.evaluate(&cx.messages, nodes, audits).await?;
         let foreign = wait.barrier.foreign();
-        parts.push(Part {
-            unit: MissingUnit::Messages,
-            total: wait.snapshot.messages.saturating_sub(foreign),
-            foreign,
-            missing,
-        });
+        let total = wait.snapshot.messages.saturating_sub(foreign);
+        parts.push(Part { unit: MissingUnit::Messages, total, foreign, missing });
     }
     if let Some(wait) = bucket {
         let MissingItems(missing) = wait.evaluate(&cx.objects, nodes, *copies, audits).await?;
         let rejected: u64 = wait.barrier.rejected.0.iter().map(|missing| missing.count).sum();
-        parts.push(Part {
-            unit: MissingUnit::Objects,
-            total: wait.barrier.total() + rejected,
-            foreign: wait.barrier.foreign(),
-            missing,
-        });
+        let total = wait.barrier.total() + rejected;
+        parts.push(Part { unit: MissingUnit::Objects, total, foreign: wait.barrier.foreign(), missing });
     }
     Ok(parts)
 }

@@ -4,8 +4,7 @@
 
 use tokio::sync::watch;
 
-use crate::status::EntryStatus;
-use crate::status::diagnostic::Diagnostic;
+use crate::status::{Diagnostic, EntryStatus};
 
 /// The state of loading the joined peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -52,17 +52,15 @@ fn directory(desired: &DesiredEntries, settings: &Settings, me: PublicKey) -> Di
     let subjects = publish.nats_subjects.iter().map(|entry| &entry.allow);
     let buckets = publish.s3_buckets.iter().map(|entry| &entry.allow);
     let authors = subscribe.nats_subjects.iter().map(|entry| &entry.author);
+    let authors = authors.chain(subscribe.s3_buckets.iter().map(|entry| &entry.author));
     let members = subscribe.s3_buckets.iter().flat_map(|entry| entry.fetch.members());
+    let members = members.filter(|member| **member != PeerRef::Key(me));
     Directory {
         nodes: nodes.iter().map(|node| (node.public_key, node.endpoints.clone())).collect(),
         names: nodes.iter().filter_map(|node| Some((node.public_key, node.name.clone()?))).collect(),
         admits_any_node: desired.is_open,
         subscribers: subjects.chain(buckets).flatten().flatten().filter_map(|peer| peer.resolve(nodes)).collect(),
-        authors: authors
-            .chain(subscribe.s3_buckets.iter().map(|entry| &entry.author))
-            .chain(members.filter(|member| **member != PeerRef::Key(me)))
-            .filter_map(|peer| peer.resolve(nodes))
-            .collect(),
+        authors: authors.chain(members).filter_map(|peer| peer.resolve(nodes)).collect(),
         dials_known_peers: settings.discovery,
         max_rate: desired.max_rate,
         max_rates: nodes.iter().filter_map(|node| Some((node.public_key, node.max_rate?))).collect(),

@@ -8,9 +8,8 @@ use rhio_core::id::PublicKey;
 use rhio_core::settings::router::Deletes;
 use rhio_core::subject::Filter;
 use rhio_core::wire::CloseCode;
-use rhio_net::links::Incoming;
 use rhio_net::protocol::receipts::AUDIT_REQUEST;
-use rhio_net::rpc;
+use rhio_net::{Incoming, rpc};
 use tokio::time::timeout;
 
 use super::destination_probes;

@@ -14,8 +14,7 @@ use rhio_core::subject::Filter;
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::subject::StateSubject;
 use rhio_net::protocol::receipts::AUDIT_REQUEST;
-use rhio_net::rpc;
-use rhio_net::stream::{FrameReader, FrameWriter};
+use rhio_net::{FrameReader, FrameWriter, rpc};
 use tokio::time::timeout;
 use tracing::debug;
 

@@ -17,9 +17,8 @@ mod replica_watch;
 use std::time::Duration;
 
 use rhio_core::wire::{CloseCode, Frame, Interest, Pull, Want};
-use rhio_net::links::Incoming;
 use rhio_net::protocol::{content, delta, exists, join, notices, partial, receipts, service, shard};
-use rhio_net::stream::{self, StreamError};
+use rhio_net::{Incoming, StreamError, stream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, warn};

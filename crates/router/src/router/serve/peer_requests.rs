@@ -51,19 +51,15 @@ impl PeerRequests {
         let quotas = Arc::new(Quotas::new(MAX_CONCURRENT, MAX_CONCURRENT_PER_PEER));
         let requests = Self { contexts, handlers: Arc::default(), quotas };
         let services: [(&'static str, Builtin); 7] = [
-            (service::DESCRIBE, |contexts, peer, body| Box::pin(describe::serve(&contexts.messages, peer, body))),
-            (service::INSTANCE, |contexts, _, _| {
-                Box::pin(async move { Some(Bytes::copy_from_slice(&contexts.replication.instances.own)) })
+            (service::DESCRIBE, |cx, peer, body| Box::pin(describe::serve(&cx.messages, peer, body))),
+            (service::INSTANCE, |cx, _, _| {
+                Box::pin(async move { Some(Bytes::copy_from_slice(&cx.replication.instances.own)) })
             }),
-            (service::LOCATE, |contexts, peer, body| {
-                Box::pin(consumers::locate::serve(&contexts.messages, peer, body))
-            }),
-            (service::BACKLOG, |contexts, peer, body| {
-                Box::pin(consumers::backlog::serve(&contexts.messages, peer, body))
-            }),
-            (service::DIGESTS, |contexts, peer, body| Box::pin(verify::server::serve(&contexts.messages, peer, body))),
-            (service::CONFIRM_DELETE, |contexts, peer, body| Box::pin(omitted::serve(&contexts.objects, peer, body))),
-            (service::OMISSIONS, |contexts, peer, body| Box::pin(author_queries::serve(contexts, peer, body))),
+            (service::LOCATE, |cx, peer, body| Box::pin(consumers::locate::serve(&cx.messages, peer, body))),
+            (service::BACKLOG, |cx, peer, body| Box::pin(consumers::backlog::serve(&cx.messages, peer, body))),
+            (service::DIGESTS, |cx, peer, body| Box::pin(verify::server::serve(&cx.messages, peer, body))),
+            (service::CONFIRM_DELETE, |cx, peer, body| Box::pin(omitted::serve(&cx.objects, peer, body))),
+            (service::OMISSIONS, |cx, peer, body| Box::pin(author_queries::serve(cx, peer, body))),
         ];
         for (name, serve) in services {
             let contexts = requests.contexts.clone();

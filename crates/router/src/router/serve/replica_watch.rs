@@ -12,8 +12,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::peers::grant::SignedGrant;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState, MAX_LOGS};
-use rhio_net::links::Incoming;
-use rhio_net::stream::StreamError;
+use rhio_net::{Incoming, StreamError};
 
 use crate::replication::logs::replica::LogReplica;
 use crate::replication::session_error::SessionError;
@@ -42,11 +41,8 @@ pub async fn serve(
     let mut sent_logs: Option<Vec<LogState>> = None;
     loop {
         grants.borrow_and_update();
-        let governing = if cx.replication.forwarding.enabled {
-            cx.replication.grants.governing(author, interest, &peer)
-        } else {
-            Vec::new()
-        };
+        let forwards = cx.replication.forwarding.enabled;
+        let governing = if forwards { cx.replication.grants.governing(author, interest, &peer) } else { Vec::new() };
         let logs =
             if peer == author { logs_for_author(cx, author, interest) } else { granted_logs(cx, author, &governing) };
         if logs.is_empty() {

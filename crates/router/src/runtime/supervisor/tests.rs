@@ -3,8 +3,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::status::State;
-use crate::status::diagnostic::ErrorCode;
+use crate::status::{ErrorCode, State};
 
 struct Entry {
     status: EntryStatus,

@@ -91,12 +91,11 @@ fn of_state_fault(fault: ServerFault) -> ErrorCode {
 impl From<&ConnectError> for ErrorCode {
     fn from(error: &ConnectError) -> Self {
         match error {
-            ConnectError::Unauthorized { .. } => Self::NatsCredentials,
+            ConnectError::Unauthorized { .. } | ConnectError::Auth(_) => Self::NatsCredentials,
             ConnectError::Tls { .. } => Self::NatsTls,
             ConnectError::ConnectionLimit { .. } => Self::NatsConnectionLimit,
             ConnectError::Unreachable { .. } => Self::NatsUnreachable,
             ConnectError::File { .. } => Self::NatsFile,
-            ConnectError::Auth(_) => Self::NatsCredentials,
         }
     }
 }

@@ -43,10 +43,10 @@ fn waiting_or_slow_start_is_logged_every_minute() {
 fn flapping_entry_is_rate_limited() {
     let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
     let is_logged = || {
-        let before = entry.with(|inner| inner.logged_at);
+        let before = entry.inner.lock().logged_at;
         entry.set_active();
         entry.set_waiting(Diagnostic::new(ErrorCode::StreamFullBytes, "full"));
-        entry.with(|inner| inner.logged_at) != before
+        entry.inner.lock().logged_at != before
     };
     assert_eq!((0..20).filter(|_| is_logged()).count(), MAX_CHANGES as usize);
     assert_eq!(
@@ -72,7 +72,7 @@ fn last_applied_record_bounds_the_lag_age() {
 fn an_entry_that_does_not_start_or_has_an_altered_message_degrades_health() {
     let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
     let causes = |after: Duration| {
-        let conditions = entry.with(|inner| inner.conditions(Instant::now() + after));
+        let conditions = entry.inner.lock().conditions(Instant::now() + after);
         conditions.iter().map(Diagnostic::error_code).collect::<Vec<_>>()
     };
     assert_eq!((causes(Duration::ZERO), causes(LOG_INTERVAL)), (vec![], vec![ErrorCode::NotStarted]));

@@ -20,8 +20,7 @@ use crate::router::contexts::Contexts;
 use crate::router::notices::{NoticeSnapshot, SkipWarning};
 use crate::router::reconcile::Reconciled;
 use crate::runtime::clock::now_millis;
-use crate::status::diagnostic::Diagnostic;
-use crate::status::{EntryStatus, api, summarize};
+use crate::status::{Diagnostic, EntryStatus, api, summarize};
 
 mod peers;
 mod publications;

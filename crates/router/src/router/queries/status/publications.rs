@@ -12,8 +12,7 @@ use rhio_core::peers::grant::Offer;
 use super::{BucketStats, Builder, add_failures, expiry, non_empty};
 use crate::messages::publication::Publication;
 use crate::objects::publication::BucketPublication;
-use crate::status::diagnostic::{Diagnostic, ErrorCode};
-use crate::status::{LogEnd, api};
+use crate::status::{Diagnostic, ErrorCode, LogEnd, api};
 
 pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
     let Publication { status, readership, .. } = publication;
