@@ -142,14 +142,8 @@ pub(crate) struct Batch {
 
 impl Batch {
     pub fn new<T>(collection: &Collection<T>) -> Self {
-        Self {
-            collection: collection.untyped(),
-            body: Vec::new(),
-            lines: 0,
-            refused: Vec::new(),
-            done: 0,
-            keep_newest: false,
-        }
+        let collection = collection.untyped();
+        Self { collection, body: Vec::new(), lines: 0, refused: Vec::new(), done: 0, keep_newest: false }
     }
 
     /// A batch that takes `all` properties as an export lists them, if the node's release can.

@@ -115,13 +115,11 @@ impl Client {
 }
 
 /// A request, with a JSON body if there is one.
-pub(super) fn request(head: http::request::Builder, json: Option<String>) -> Result<Request<Bytes>, Error> {
-    let head = match &json {
-        Some(json) => {
-            head.header(CONTENT_TYPE, HeaderValue::from_static("application/json")).header(CONTENT_LENGTH, json.len())
-        }
-        None => head,
-    };
+pub(super) fn request(mut head: http::request::Builder, json: Option<String>) -> Result<Request<Bytes>, Error> {
+    if let Some(json) = &json {
+        head =
+            head.header(CONTENT_TYPE, HeaderValue::from_static("application/json")).header(CONTENT_LENGTH, json.len());
+    }
     head.body(json.unwrap_or_default().into())
         .map_err(|error| Error::argument(format_args!("invalid request: {error}")))
 }

@@ -15,7 +15,7 @@ use super::error::Error;
 #[cfg(feature = "commands")]
 use super::model::Exported;
 use super::model::{Delta, Entity, Erasure, Listed, Lossless, Properties};
-use super::query::{Listing, Query, Read};
+use super::query::{Decode, Listing, Query, Read};
 use super::write::{Parts, Patch, Write};
 use crate::datasets::address;
 
@@ -158,13 +158,7 @@ impl<T> Collection<T> {
         entity(&self.client.send(request(Request::get(uri), None)?).await?)
     }
 
-    fn listing<I>(
-        &self,
-        resource: &str,
-        read: Read,
-        query: Query,
-        decode: fn(Value) -> Result<I, Error>,
-    ) -> Listing<I> {
+    fn listing<I>(&self, resource: &str, read: Read, query: Query, decode: Decode<I>) -> Listing<I> {
         Listing::new(self.client.clone(), format!("{}/{resource}", self.path), read, query, decode)
     }
 

@@ -144,17 +144,13 @@ pub struct Listing<T> {
     /// How many more items may be requested.
     wanted: usize,
     page: VecDeque<Value>,
-    decode: fn(Value) -> Result<T, Error>,
+    decode: Decode<T>,
 }
 
+pub(super) type Decode<T> = fn(Value) -> Result<T, Error>;
+
 impl<T> Listing<T> {
-    pub(super) fn new(
-        client: Client,
-        path: String,
-        read: Read,
-        query: Query,
-        decode: fn(Value) -> Result<T, Error>,
-    ) -> Self {
+    pub(super) fn new(client: Client, path: String, read: Read, query: Query, decode: Decode<T>) -> Self {
         Self { client, path, read, wanted: query.limit.unwrap_or(usize::MAX), query, page: VecDeque::new(), decode }
     }
 

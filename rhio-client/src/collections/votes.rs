@@ -76,9 +76,8 @@ impl Client {
         while let Some(page) = pages.next().await? {
             match page.objects.first() {
                 Some(object) if object.key == key => {
-                    return object
-                        .hash
-                        .ok_or_else(|| Error::NotFound(format!("the catalog has no hash for {address}")));
+                    let unhashed = || Error::NotFound(format!("the catalog has no hash for {address}"));
+                    return object.hash.ok_or_else(unhashed);
                 }
                 Some(_) => break,
                 None => {}

@@ -24,15 +24,13 @@ pub struct Write<T> {
     parts: Result<Parts, Error>,
     if_match: Option<Version>,
     idempotency_key: Option<String>,
-    decode: fn(&Response<Bytes>) -> Result<T, Error>,
+    decode: Decode<T>,
 }
 
+type Decode<T> = fn(&Response<Bytes>) -> Result<T, Error>;
+
 impl<T> Write<T> {
-    pub(super) fn new(
-        client: Client,
-        parts: Result<Parts, Error>,
-        decode: fn(&Response<Bytes>) -> Result<T, Error>,
-    ) -> Self {
+    pub(super) fn new(client: Client, parts: Result<Parts, Error>, decode: Decode<T>) -> Self {
         Self { client, parts, if_match: None, idempotency_key: None, decode }
     }
 

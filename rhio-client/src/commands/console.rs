@@ -138,10 +138,8 @@ impl Console {
             }
             Event::Advanced(bytes) => self.bar.inc(*bytes),
             Event::Ignored(path) => {
-                self.note(
-                    "warning",
-                    format_args!("skipped {}: a link, special file or partial download", path.display()),
-                );
+                let path = path.display();
+                self.note("warning", format_args!("skipped {path}: a link, special file or partial download"));
             }
             Event::Failed(name, error) => {
                 self.error(&format!("{name}: {error}"), &json!({ field: name, "error": error.to_string() }));
@@ -161,10 +159,8 @@ impl Console {
         let unwritten = unwritten.map(|error| Failure::new(format_args!("failed to write standard output: {error}")));
         let Some(Failure { reason, status, path }) = outcome.err().or(unwritten) else { return ExitCode::SUCCESS };
         let error = redact::urls(&reason);
-        self.error(
-            &reason,
-            &path.map_or_else(|| json!({ "error": error }), |path| json!({ "error": error, "path": path })),
-        );
+        let value = path.map_or_else(|| json!({ "error": error }), |path| json!({ "error": error, "path": path }));
+        self.error(&reason, &value);
         ExitCode::from(status)
     }
 }
@@ -179,9 +175,6 @@ pub fn to_json(value: &impl Serialize) -> String {
 
 /// Fails unless every object of a folder succeeded.
 pub fn complete(Summary { succeeded, failed }: Summary) -> Result<(), Failure> {
-    if failed == 0 {
-        Ok(())
-    } else {
-        Err(Failure::new(format_args!("{failed} of {} objects failed", succeeded + failed)))
-    }
+    let total = succeeded + failed;
+    if failed == 0 { Ok(()) } else { Err(Failure::new(format_args!("{failed} of {total} objects failed"))) }
 }

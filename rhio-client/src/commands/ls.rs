@@ -118,10 +118,8 @@ fn as_glob(text: &str) -> Option<String> {
 /// The hex digits shown of a node without a name.
 const SHORT_KEY_LEN: usize = 10;
 
-fn line(
-    Object { node, author, bucket, key, size, hash, modified, local, verdict, .. }: &Object,
-    has_verdicts: bool,
-) -> String {
+fn line(object: &Object, has_verdicts: bool) -> String {
+    let Object { node, author, bucket, key, size, hash, modified, local, verdict, .. } = object;
     let hash = hash.map_or_else(|| "-".to_owned(), |hash| hash.to_string());
     let place = if *local { "local" } else { "remote" };
     let verdict = match verdict {

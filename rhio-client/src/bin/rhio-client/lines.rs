@@ -157,14 +157,12 @@ fn run_prompt(
     // The file does not exist on the first run.
     let _ = editor.load_history(history);
     loop {
-        match editor.readline(prompt) {
-            Ok(line) => {
-                if lines.blocking_send(Ok(line)).is_err() || handled.recv().is_err() {
-                    break;
-                }
-            }
+        let line = match editor.readline(prompt) {
             Err(ReadlineError::Eof | ReadlineError::Interrupted) => break,
-            Err(error) => return Err(error),
+            line => line?,
+        };
+        if lines.blocking_send(Ok(line)).is_err() || handled.recv().is_err() {
+            break;
         }
     }
     editor.save_history(history)

@@ -78,10 +78,8 @@ async fn run(Cli { options, command }: Cli) -> Outcome {
         Some(Command::Id) => {
             let key = rhio_key::load(&options.key_path()).map_err(|error| match &error {
                 IdentityError::Missing(path) => {
-                    format!(
-                        "{error}; create one with `rhio-client keygen {}`",
-                        rhio_core::shell::operand(path.display())
-                    )
+                    let path = rhio_core::shell::operand(path.display());
+                    format!("{error}; create one with `rhio-client keygen {path}`")
                 }
                 _ => error.to_string(),
             })?;
@@ -144,9 +142,8 @@ async fn publish_one(options: &Options, text: String, headers: Vec<String>) -> O
     let mut message = Message::new(subject(options)?, text);
     for (number, header) in (1..).zip(headers) {
         // The header is not quoted: it may hold a token.
-        let (name, value) = header
-            .split_once(':')
-            .ok_or_else(|| Failure(format!("header {number} has no colon; use 'Name: value'"), 2))?;
+        let no_colon = || Failure(format!("header {number} has no colon; use 'Name: value'"), 2);
+        let (name, value) = header.split_once(':').ok_or_else(no_colon)?;
         message = message.header(name, value.trim());
     }
     let published = publisher(options).await?.publish(message).await?;

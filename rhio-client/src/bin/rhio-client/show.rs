@@ -153,16 +153,13 @@ pub fn published(result: &Result<Receipt, PublishError>, as_json: bool) -> Strin
     match (result, as_json) {
         (Ok(receipt), true) => {
             let kept = receipt.kept.as_ref().map(|kept| json!({ "stream": kept.stream, "sequence": kept.seq }));
-            visible_json(
-                &json!({ "number": receipt.number, "hash": receipt.hash.to_string(), "stored": kept }).to_string(),
-            )
+            let value = json!({ "number": receipt.number, "hash": receipt.hash.to_string(), "stored": kept });
+            visible_json(&value.to_string())
         }
         (Err(error), true) => visible_json(&json!({ "error": error.to_string() }).to_string()),
         (Ok(receipt), false) => {
-            let place = receipt
-                .kept
-                .as_ref()
-                .map(|kept| format!(", stored in stream {} at sequence {}", kept.stream, kept.seq));
+            let kept = receipt.kept.as_ref();
+            let place = kept.map(|kept| format!(", stored in stream {} at sequence {}", kept.stream, kept.seq));
             format!("sent as number {}{}", receipt.number, place.unwrap_or_default())
         }
         (Err(error), false) => format!("error: {error}"),
