@@ -27,11 +27,7 @@ pub(crate) async fn publish(
     let payload = serde_json::to_vec(event).unwrap_or_default();
     let id = blake3::hash(dedup_key.as_bytes()).to_hex();
     let publishing = Box::pin(cx.client.publish_confirmed(subject, Some(id.as_str()), Bytes::from(payload)));
-    match tokio::time::timeout(PUBLISH_TIMEOUT, publishing).await {
-        Ok(result) => result.map_err(|error| StreamError::Lost(error.to_string())),
-        Err(_) => Err(StreamError::Lost(format!(
-            "timeout: failed to publish an event to NATS within {} s",
-            PUBLISH_TIMEOUT.as_secs()
-        ))),
-    }
+    let timed_out = |_| format!("timeout: failed to publish an event to NATS within {} s", PUBLISH_TIMEOUT.as_secs());
+    let published = tokio::time::timeout(PUBLISH_TIMEOUT, publishing).await.map_err(timed_out);
+    published.and_then(|result| result.map_err(|error| error.to_string())).map_err(StreamError::Lost)
 }

@@ -316,12 +316,8 @@ impl BucketPublication {
         let inventory = self.inventory();
         let readable = inventory.find(hash).find(|(key, _)| !self.read_failures.has(key.as_str()));
         let (key, known) = readable.or_else(|| inventory.find(hash).next())?;
-        Some(Location {
-            bucket: Arc::clone(&self.bucket),
-            key: key.clone(),
-            etag: Etag(known.etag().into_owned()),
-            size: known.size(),
-        })
+        let etag = Etag(known.etag().into_owned());
+        Some(Location { bucket: Arc::clone(&self.bucket), key: key.clone(), etag, size: known.size() })
     }
 }
 

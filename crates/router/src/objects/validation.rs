@@ -76,15 +76,8 @@ impl Validation {
 
 impl Candidate {
     pub(crate) fn of(author: PublicKey, bucket: &str, put: &Put, local: Option<(String, String)>) -> Self {
+        let Put { hash, size, .. } = *put;
         let content_type = put.attributes.get("content-type").map(str::to_owned);
-        Self {
-            author,
-            bucket: bucket.to_owned(),
-            key: put.key.clone(),
-            hash: put.hash,
-            size: put.size,
-            content_type,
-            local,
-        }
+        Self { author, bucket: bucket.to_owned(), key: put.key.clone(), hash, size, content_type, local }
     }
 }

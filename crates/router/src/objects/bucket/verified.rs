@@ -41,10 +41,8 @@ impl VerifiedVersion {
 
     /// `false` also if the state stream does not respond.
     pub async fn is_recorded(&self, state: &StateStore) -> bool {
-        let entries = self.entries(state).await;
-        entries
-            .inspect_err(|error| debug!(%error, "failed to read verified ETags"))
-            .is_ok_and(|all| all.contains(&self.entry))
+        let entries = self.entries(state).await.inspect_err(|error| debug!(%error, "failed to read verified ETags"));
+        entries.is_ok_and(|all| all.contains(&self.entry))
     }
 
     pub async fn record(&self, state: &StateStore) {

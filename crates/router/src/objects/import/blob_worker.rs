@@ -184,11 +184,8 @@ async fn fetch(cx: &Context, target: &ImportTarget, request: &BlobRequest) -> Re
     let (to, source) = blob_download::source(request.hash, size);
     let labels = Labels::of_author(Attributes::default(), request.hash.to_string(), request.author.to_string());
     // An application may write the key during the download.
-    let condition = if cx.blob_requests.attempts(&request.hash) < CONDITIONAL_ATTEMPTS {
-        Condition::Absent
-    } else {
-        Condition::None
-    };
+    let is_conditional = cx.blob_requests.attempts(&request.hash) < CONDITIONAL_ATTEMPTS;
+    let condition = if is_conditional { Condition::Absent } else { Condition::None };
     let storing = target::store(cx, target, &key, source, &labels, &condition, &progress);
     match tokio::join!(storing, blob_download::feed(download, to)) {
         (Ok(put), _) if put.hash == request.hash => Ok(StoredBlob { key, size }),
@@ -211,10 +208,9 @@ async fn find_existing(
     let Some(object) = object else { return Ok(None) };
     let is_same = has_content(&*target.bucket, key, &object, &request.hash, object.size).await;
     if !is_same.map_err(|error| CommandError::unavailable(error.to_string()))? {
-        return Err(CommandError::conflict(format!(
-            "key '{key}' in bucket '{}' already holds an object with different content",
-            target.bucket.name()
-        )));
+        let bucket = target.bucket.name();
+        let message = format!("key '{key}' in bucket '{bucket}' already holds an object with different content");
+        return Err(CommandError::conflict(message));
     }
     Ok(Some(StoredBlob { key: key.clone(), size: object.size }))
 }

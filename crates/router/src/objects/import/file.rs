@@ -48,11 +48,8 @@ pub async fn import(cx: &Context, config: &Import, request: FileImport) -> Resul
     let opened = tokio::task::spawn_blocking(move || open(&path, &dirs)).await;
     let OpenedFile { file, size, time, relative } =
         opened.map_err(|_| CommandError::new(ErrorKind::Internal, "failed to open the file"))??;
-    let key = match request.key {
-        Some(key) => key,
-        None => relative
-            .ok_or_else(|| CommandError::invalid("the file name is not valid UTF-8; set \"key\" in the request"))?,
-    };
+    let not_utf8 = || CommandError::invalid("the file name is not valid UTF-8; set \"key\" in the request");
+    let key = request.key.or(relative).ok_or_else(not_utf8)?;
     let key = ObjectKey::new(key).map_err(|error| CommandError::invalid(error.to_string()))?;
     let labels = Labels { attributes: attributes(&key, None, time), ..Labels::default() };
     let bucket = target.bucket.name();
@@ -83,11 +80,9 @@ struct OpenedFile {
 
 /// Opens a file if it is below one of `dirs` after symbolic links are resolved.
 fn open(path: &Path, dirs: &[PathBuf]) -> Result<OpenedFile, CommandError> {
+    let forbidden = |message: &str| CommandError::new(ErrorKind::Forbidden, message);
     if dirs.is_empty() {
-        return Err(CommandError::new(
-            ErrorKind::Forbidden,
-            "file import is disabled; set 'import.dirs' in the configuration",
-        ));
+        return Err(forbidden("file import is disabled; set 'import.dirs' in the configuration"));
     }
     if !path.is_absolute() {
         return Err(CommandError::invalid("the path must be absolute"));
@@ -95,17 +90,12 @@ fn open(path: &Path, dirs: &[PathBuf]) -> Result<OpenedFile, CommandError> {
     // Every failure outside the directories gets this error, so that a client cannot probe for other files.
     let outside = || {
         let names: Vec<String> = dirs.iter().map(|dir| dir.display().to_string()).collect();
-        CommandError::new(
-            ErrorKind::Forbidden,
-            format!("the file is outside the directories in 'import.dirs' ({})", names.join(", ")),
-        )
+        forbidden(&format!("the file is outside the directories in 'import.dirs' ({})", names.join(", ")))
     };
     let seems_inside = dirs.iter().any(|dir| path.starts_with(dir));
     let unreadable = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::NotFound if seems_inside => CommandError::not_found("file not found"),
-        std::io::ErrorKind::PermissionDenied if seems_inside => {
-            CommandError::new(ErrorKind::Forbidden, "failed to read the file: permission denied")
-        }
+        std::io::ErrorKind::PermissionDenied if seems_inside => forbidden("failed to read the file: permission denied"),
         _ if seems_inside => CommandError::new(ErrorKind::Internal, format!("failed to read the file: {error}")),
         _ => outside(),
     };
@@ -166,12 +156,9 @@ fn source(mut file: File, size: u64) -> Source {
             }
         }
     });
-    Source {
-        body: Box::pin(stream::poll_fn(move |cx| pieces.poll_recv(cx))),
-        size: Some(size),
-        hash: None,
-        wrong_size: CommandError::conflict("the file changed during the import; retry when it is complete"),
-    }
+    let body = Box::pin(stream::poll_fn(move |cx| pieces.poll_recv(cx)));
+    let wrong_size = CommandError::conflict("the file changed during the import; retry when it is complete");
+    Source { body, size: Some(size), hash: None, wrong_size }
 }
 
 async fn log_progress(path: &str, progress: &TransferMeter) -> Infallible {

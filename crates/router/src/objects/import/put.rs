@@ -73,12 +73,8 @@ pub async fn put(
 
     let cancel = cx.store.stop.child_token();
     let _cancel_on_drop = cancel.clone().drop_guard();
-    let source = Source {
-        body: cancellable(body, cancel),
-        size: request.size,
-        hash: request.hash,
-        wrong_size: CommandError::invalid("the content does not have the announced size; nothing was stored"),
-    };
+    let wrong_size = CommandError::invalid("the content does not have the announced size; nothing was stored");
+    let source = Source { body: cancellable(body, cancel), size: request.size, hash: request.hash, wrong_size };
     let labels = Labels { attributes: attributes(&key, request.content_type, None), ..Labels::default() };
     let cx = Arc::clone(cx);
     let size = request.size.unwrap_or(0);

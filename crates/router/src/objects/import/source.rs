@@ -40,12 +40,8 @@ impl SourceReader {
     /// Whether any content is left. It is an error to have more or less than the announced size.
     pub async fn has_more(&mut self) -> Result<bool, CommandError> {
         while self.pending.is_empty() {
-            let idle = |_| {
-                CommandError::new(
-                    ErrorKind::RequestTimeout,
-                    format!("no data arrived for {} s", IDLE_TIMEOUT.as_secs()),
-                )
-            };
+            let seconds = IDLE_TIMEOUT.as_secs();
+            let idle = |_| CommandError::new(ErrorKind::RequestTimeout, format!("no data arrived for {seconds} s"));
             let piece = tokio::time::timeout(IDLE_TIMEOUT, self.source.body.next()).await.map_err(idle)?.transpose()?;
             let is_end = piece.is_none();
             self.pending = piece.unwrap_or_default();

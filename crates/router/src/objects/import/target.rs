@@ -36,11 +36,8 @@ pub(crate) fn find(cx: &Context, config: &Import, requested: Option<&str>) -> Re
         let message = "this node publishes no bucket; if several nodes share a NATS account, address the one that does";
         return first.map(ImportTarget::published).ok_or_else(|| CommandError::not_found(message));
     };
-    cx.registry.publication(name).map(ImportTarget::published).ok_or_else(|| {
-        CommandError::not_found(format!(
-            "bucket '{name}' is not published by this node; import into a published bucket"
-        ))
-    })
+    let message = || format!("bucket '{name}' is not published by this node; import into a published bucket");
+    cx.registry.publication(name).map(ImportTarget::published).ok_or_else(|| CommandError::not_found(message()))
 }
 
 /// Writes an object. `labels` are its metadata and tags. If they name an origin, the content is another node's, and
@@ -55,7 +52,8 @@ pub(crate) async fn store(
     progress: &TransferMeter,
 ) -> Result<Put, CommandError> {
     let bucket = &target.bucket;
-    if cx.store.is_backup(bucket.name(), key.as_str()) {
+    let name = bucket.name();
+    if cx.store.is_backup(name, key.as_str()) {
         return Err(CommandError::invalid(format!("key '{key}' is under a 'backup_prefix'; use another key")));
     }
     let catalog = target.publication.as_ref().filter(|_| labels.origin.is_none());
@@ -65,15 +63,13 @@ pub(crate) async fn store(
             true => "matches the publication's 'exclude'".to_owned(),
             false => format!("is outside the published prefix '{}'", filter.prefix),
         };
-        let message = format!("key '{key}' {reason}; set \"key\" to one that bucket '{}' publishes", bucket.name());
+        let message = format!("key '{key}' {reason}; set \"key\" to one that bucket '{name}' publishes");
         return Err(CommandError::invalid(message));
     }
     let guard = target.publication.as_ref().map(|publication| publication.begin_import(key));
     if matches!(guard, Some(None)) {
-        let message = format!(
-            "another import to key '{key}' in bucket '{}' is in progress; retry when it has finished",
-            bucket.name()
-        );
+        let message =
+            format!("another import to key '{key}' in bucket '{name}' is in progress; retry when it has finished");
         return Err(CommandError::conflict(message));
     }
     let Hashed { hash, size, sink: hash_tree } =
@@ -90,9 +86,8 @@ pub(crate) async fn store(
         // The bucket has dropped the origin metadata, so the next listing would publish the object as this node's own.
         bucket.delete_version(key, &object.etag).await.map_err(|error| CommandError::unavailable(error.to_string()))?;
         let message = format!(
-            "published bucket '{}' does not preserve the metadata that marks an object as replicated; set \
-             'import.bucket' to a bucket that is not published",
-            bucket.name()
+            "published bucket '{name}' does not preserve the metadata that marks an object as replicated; set \
+             'import.bucket' to a bucket that is not published"
         );
         return Err(CommandError::conflict(message));
     }
@@ -102,9 +97,8 @@ pub(crate) async fn store(
         && !publication.announce(put.clone()).await
     {
         return Err(CommandError::unavailable(format!(
-            "the file is stored in bucket '{}', but the catalog update is delayed; rhio publishes the object once \
-             the catalog is writable",
-            bucket.name()
+            "the file is stored in bucket '{name}', but the catalog update is delayed; rhio publishes the object once \
+             the catalog is writable"
         )));
     }
     Ok(put)

@@ -110,20 +110,14 @@ impl<'a> CatalogWriter<'a> {
         if end.complete {
             publication.set_complete();
         }
+        let subject = cx.state.own_subject(log);
         let writer = Self {
             cx,
             publication,
             server,
             appending: None,
             log: Writer::new(cx.key.clone(), log, end.head, end.total),
-            view: CatalogEnd {
-                subject: cx.state.own_subject(log),
-                descriptor,
-                log,
-                head: end.head,
-                total: end.total,
-                pending: None,
-            },
+            view: CatalogEnd { subject, descriptor, log, head: end.head, total: end.total, pending: None },
             state_seq: end.state_seq,
             old_epochs: older,
             marks,
@@ -142,11 +136,8 @@ impl<'a> CatalogWriter<'a> {
 
     /// Fails if the server has restarted, and may have lost acknowledged writes.
     pub fn check_server(&self) -> Result<(), PublishError> {
-        if self.cx.state_server() == self.server {
-            Ok(())
-        } else {
-            Err(PublishError::LogUncertain("the NATS server restarted"))
-        }
+        let is_same = self.cx.state_server() == self.server;
+        if is_same { Ok(()) } else { Err(PublishError::LogUncertain("the NATS server restarted")) }
     }
 
     /// Adds an imported object. `done` is signalled once its entry is durable.

@@ -198,13 +198,8 @@ async fn respond(
     let progress = cx.store.transfers.begin(Direction::Send, bucket, &location.key, location.size, Some(peer));
     // The cache's capacity stays reserved while the content is sent.
     let (content, _reservation) = cx.store.content_cache.get(&request.hash).unzip();
-    let source = BlobLocation {
-        bucket: Arc::clone(&location.bucket),
-        key: location.key.clone(),
-        etag: location.etag.clone(),
-        content,
-        outboard,
-    };
+    let Location { bucket, key, etag, .. } = location.clone();
+    let source = BlobLocation { bucket, key, etag, content, outboard };
     let effort = || lane.effort();
     let encoding = if is_chunked { Encoding::Chunks(&effort) } else { Encoding::Plain };
     let sent = tokio::select! {

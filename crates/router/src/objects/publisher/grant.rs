@@ -45,11 +45,9 @@ async fn maintain(cx: &Context, publication: &BucketPublication) {
             issuer.issue(&cx.replication, Terms { readers, logs });
         }
         tokio::select! {
-            changed = views.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-            }
+            changed = views.changed() => if changed.is_err() {
+                return;
+            },
             () = tokio::time::sleep(issuer.poll_interval()) => {}
         }
     }

@@ -114,13 +114,11 @@ pub async fn hash_object(
         // A read also fails if the object is replaced meanwhile, which is not a read error.
         Err(HashError::Bucket(error @ (BucketError::Body(_) | BucketError::Changed))) => {
             let has_changed = bucket.head(key).await.is_ok_and(|now| now.is_none_or(|now| now.etag != object.etag));
-            return Err(match (has_changed, error) {
-                (true, _) => BucketError::Changed.into(),
-                (false, BucketError::Changed) => {
-                    BucketError::Body("GET does not return the ETag that HEAD reports".to_owned()).into()
-                }
-                (false, error) => error.into(),
-            });
+            return Err(HashError::Bucket(match error {
+                _ if has_changed => BucketError::Changed,
+                BucketError::Changed => BucketError::Body("GET does not return the ETag that HEAD reports".to_owned()),
+                error => error,
+            }));
         }
         read => read?,
     };
@@ -250,14 +248,8 @@ async fn hash_whole(
 }
 
 pub fn put(key: &ObjectKey, object: &Object, hash: BlobHash) -> Put {
-    Put {
-        key: key.clone(),
-        hash,
-        size: object.size,
-        modified: object.modified,
-        etag: object.etag.0.clone(),
-        attributes: object.attributes.clone(),
-    }
+    let Object { size, modified, .. } = *object;
+    Put { key: key.clone(), hash, size, modified, etag: object.etag.0.clone(), attributes: object.attributes.clone() }
 }
 
 async fn hash_stream(

@@ -107,10 +107,8 @@ impl<'a> Scanner<'a> {
     /// Schedules a check of objects that may have changed.
     pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
         for key in keys.into_iter().filter(|key| !is_probe(key)) {
-            if self.publication.filter.admits(key.as_str())
-                && !self.publication.is_importing(&key)
-                && !self.is_backup(&key)
-            {
+            let is_published = self.publication.filter.admits(key.as_str());
+            if is_published && !self.publication.is_importing(&key) && !self.is_backup(&key) {
                 self.scheduler.hint(key);
             }
         }

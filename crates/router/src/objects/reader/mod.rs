@@ -118,10 +118,8 @@ impl Reads {
     ) -> Result<Pieces, CommandError> {
         let object = &download.object;
         if object.size == 0 && object.hash != BlobHash::from_bytes(*blake3::hash(&[]).as_bytes()) {
-            return Err(CommandError::new(
-                ErrorKind::BadUpstream,
-                format!("the catalog lists '{}' with an invalid hash", object.key),
-            ));
+            let message = format!("the catalog lists '{}' with an invalid hash", object.key);
+            return Err(CommandError::new(ErrorKind::BadUpstream, message));
         }
         if range.is_empty() {
             return Ok(stream::empty().boxed());

@@ -159,10 +159,7 @@ impl BucketWait {
         let mut checks = Vec::new();
         for object in std::mem::take(&mut page.objects) {
             if cx.store.is_backup(&self.bucket, object.key.as_str()) && !publication.inventory().holds(&object.key) {
-                checks.push(Box::pin(async move {
-                    let result = is_application_object(source, &object.key).await;
-                    (result, object)
-                }));
+                checks.push(Box::pin(async move { (is_application_object(source, &object.key).await, object) }));
             } else {
                 page.objects.push(object);
             }

@@ -223,12 +223,9 @@ impl Handover<'_> {
     fn publish_status(&self) {
         let subscription = &self.destination.subscription;
         let mut reasons = Reasons::default();
-        self.pass
-            .reasons
-            .0
-            .iter()
-            .chain(&self.listing.untracked.0)
-            .for_each(|(reason, count)| reasons.add(reason, *count));
+        for (reason, count) in self.pass.reasons.0.iter().chain(&self.listing.untracked.0) {
+            reasons.add(reason, *count);
+        }
         reasons.0.extend(self.listing.stranded_reason());
         let is_counted = !self.pass.is_partial && !self.listing.awaits_catalog;
         let pending = is_counted.then(|| reasons.0.iter().map(|(_, count)| count).sum());

@@ -1,6 +1,7 @@
 //! Creates the client for the node's own storage from the `s3` section, and opens buckets by name. The storage is an S3
 //! server, a directory with one folder for each bucket, or absent.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -115,14 +116,11 @@ impl Buckets {
 /// Creates the client for an endpoint, with the other settings from `s3`, and sends no request. Fails if `s3.ca` cannot
 /// be read, or the endpoint is invalid.
 pub fn server(s3: &router::S3, endpoint: &str) -> Result<S3Server> {
-    let ca_pem = s3
-        .ca
-        .as_ref()
-        .map(|path| std::fs::read(path).with_context(|| format!("failed to read 's3.ca' {}", path.display())));
+    let read = |path: &Path| std::fs::read(path).with_context(|| format!("failed to read 's3.ca' {}", path.display()));
     let config = S3Config {
         login: login(s3.credentials.as_ref()),
         path_style: s3.path_style,
-        ca_pem: ca_pem.transpose()?,
+        ca_pem: s3.ca.as_deref().map(read).transpose()?,
         ..S3Config::new(endpoint, s3.region.clone())
     };
     S3Server::connect(config).context("failed to create the S3 client from the 's3' section")

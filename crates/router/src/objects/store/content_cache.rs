@@ -99,9 +99,8 @@ impl ContentCache {
 
     pub fn insert(&self, hash: BlobHash, content: Arc<InMemory>, reservation: Reservation) {
         self.touch();
-        self.entries
-            .lock()
-            .insert(hash, Entry { content, since: Instant::now(), sent: 0, reservation: Arc::new(reservation) });
+        let entry = Entry { content, since: Instant::now(), sent: 0, reservation: Arc::new(reservation) };
+        self.entries.lock().insert(hash, entry);
     }
 
     /// The cached content for a request. The caller holds the reservation while it sends.

@@ -83,17 +83,9 @@ impl Transfers {
         peer: Option<PublicKey>,
     ) -> TransferMeter {
         let bucket = bucket.to_owned();
+        let begun = SystemTime::now();
         let running = Arc::new(Running {
-            initial: Transfer {
-                direction,
-                bucket,
-                key: key.clone(),
-                size,
-                done: 0,
-                rate: 0.0,
-                peer,
-                begun: SystemTime::now(),
-            },
+            initial: Transfer { direction, bucket, key: key.clone(), size, done: 0, rate: 0.0, peer, begun },
             since: Instant::now(),
             transferred: AtomicU64::new(0),
             reused: AtomicU64::new(0),

@@ -121,14 +121,9 @@ async fn watch(cx: &Context, subscription: &BucketSubscription, peer: PublicKey)
     let watching = async {
         let interest = Interest::Bucket(subscription.remote.clone());
         let author = subscription.author;
-        let mut watch = LogWatch::open_on_replica::<SubscribeError>(
-            &cx.replication,
-            &connection,
-            author,
-            interest,
-            Box::pin(pending()),
-        )
-        .await?;
+        let never = Box::pin(pending());
+        let mut watch =
+            LogWatch::open_on_replica::<SubscribeError>(&cx.replication, &connection, author, interest, never).await?;
         loop {
             if let Some(state) = watch.next().await?.first() {
                 subscription.sources.join(peer, &connection, state);

@@ -16,11 +16,8 @@ pub struct KeyMap {
 
 impl KeyMap {
     pub fn of(entry: &SubscribeBucket) -> Self {
-        Self {
-            prefix: entry.prefix.clone(),
-            local_prefix: entry.local_prefix.clone(),
-            backup_prefix: entry.backup_prefix.clone(),
-        }
+        let SubscribeBucket { prefix, local_prefix, backup_prefix, .. } = entry;
+        Self { prefix: prefix.clone(), local_prefix: local_prefix.clone(), backup_prefix: backup_prefix.clone() }
     }
 
     pub fn wants(&self, key: &ObjectKey) -> bool {
@@ -52,18 +49,16 @@ impl KeyMap {
         let too_long = |_| BucketError::Unsuitable(format!("with 'local_prefix', its key exceeds {MAX_KEY_LEN} bytes"));
         let local = format!("{}{key}", self.local_prefix);
         if self.is_backup(&local) {
-            return Err(BucketError::Unsuitable(
-                "its key is reserved for the subscription's 'backup_prefix'".to_owned(),
-            ));
+            let reason = "its key is reserved for the subscription's 'backup_prefix'";
+            return Err(BucketError::Unsuitable(reason.to_owned()));
         }
         ObjectKey::new(local).map_err(too_long)
     }
 
     /// The author's key for a local one; `None` outside the scope, and for a backup.
     pub fn remote(&self, local: &str) -> Option<ObjectKey> {
-        ObjectKey::new(local.strip_prefix(&self.local_prefix)?)
-            .ok()
-            .filter(|key| self.wants(key) && !self.is_backup(local))
+        let key = ObjectKey::new(local.strip_prefix(&self.local_prefix)?).ok()?;
+        (self.wants(&key) && !self.is_backup(local)).then_some(key)
     }
 
     /// Includes the names of the folders above the backups, because an object there would block or hide them.

@@ -44,11 +44,8 @@ impl Sources {
     pub fn begin(&self, peer: PublicKey, connection: Connection, is_author: bool) {
         let mut shared = self.state.lock();
         // A replica has nothing until it reports.
-        let available = if is_author {
-            Availability::All
-        } else {
-            Availability::Of(LogId::from_bytes([0; 32]), Progress::default())
-        };
+        let nothing = Availability::Of(LogId::from_bytes([0; 32]), Progress::default());
+        let available = if is_author { Availability::All } else { nothing };
         shared.availability = BTreeMap::from([(peer, available)]);
         shared.connections = BTreeMap::from([(peer, connection)]);
         shared.heads = BTreeMap::new();

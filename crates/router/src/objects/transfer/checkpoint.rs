@@ -275,10 +275,8 @@ pub async fn abort_orphans(cx: &Context) {
 pub async fn sweep(cx: &Context, wanted: impl Fn(&MultipartCheckpoint) -> bool) -> Result<(), TransferError> {
     for stored in cx.state.uploads().await? {
         let Some(record) = read(&stored).filter(|record| !wanted(record)) else { continue };
-        let (Some(bucket), Ok(key)) = (cx.store.bucket_in(&record.bucket, ""), ObjectKey::new(record.key.clone()))
-        else {
-            continue;
-        };
+        let Some(bucket) = cx.store.bucket_in(&record.bucket, "") else { continue };
+        let Ok(key) = ObjectKey::new(record.key) else { continue };
         abort(cx, &*bucket, &key).await?;
     }
     Ok(())

@@ -16,12 +16,14 @@ use crate::objects::context::Context;
 use crate::objects::integrity::{Integrity, check_copy, query};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::adoption;
+use crate::runtime::progress::Progress;
 
 const EXTRA: Finding = Finding::Different(DifferenceKind::Extra);
 
 pub struct Checker<'a> {
     pub cx: &'a Context,
     pub subscription: &'a BucketSubscription,
+    pub progress: &'a Progress,
     /// The number of catalog entries when the verification started. Keys with later entries count as in flight.
     pub cut: u64,
     pub deep: bool,

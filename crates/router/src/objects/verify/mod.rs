@@ -72,9 +72,9 @@ async fn compare(
     let log = subscription.catalog();
     let entries = query(subscription, |plan| plan.received()).await?;
     await_transfers(subscription, entries, progress).await?;
-    let checker = Checker { cx, subscription, cut: entries, deep: report.verification.deep };
-    let matching = scan_bucket(&checker, report, progress).await?;
-    scan_catalog(&checker, &matching, report, progress).await?;
+    let checker = Checker { cx, subscription, progress, cut: entries, deep: report.verification.deep };
+    let matching = scan_bucket(&checker, report).await?;
+    scan_catalog(&checker, &matching, report).await?;
     if report.verification.extra > 0
         && let Some(held) = query(subscription, |plan| plan.deletes_held()).await?
     {
@@ -89,8 +89,9 @@ async fn compare(
 }
 
 /// Reports the extra objects. Returns the fingerprints of the copies that are listed with the source's size and ETag.
-async fn scan_bucket(checker: &Checker<'_>, report: &mut Report, progress: &Progress) -> Result<HashSet<[u8; 16]>> {
+async fn scan_bucket(checker: &Checker<'_>, report: &mut Report) -> Result<HashSet<[u8; 16]>> {
     let subscription = checker.subscription;
+    let progress = checker.progress;
     let cut = checker.cut;
     let mut matching = HashSet::new();
     let mut token = None::<String>;
@@ -110,7 +111,7 @@ async fn scan_bucket(checker: &Checker<'_>, report: &mut Report, progress: &Prog
             matching.extend(matches);
         }
         progress.add((count - unexpected.len()) as u64);
-        check_all(checker, unexpected, report, progress).await?;
+        check_all(checker, unexpected, report).await?;
         token = page.next;
         if token.is_none() {
             same_bucket::check(checker.cx, subscription, identical).await?;
@@ -138,13 +139,9 @@ fn match_page(plan: &TransferPlan, keys: &KeyMap, page: &[Listed], cut: u64) -> 
 }
 
 /// Reports on every key of the plan.
-async fn scan_catalog(
-    checker: &Checker<'_>,
-    matching: &HashSet<[u8; 16]>,
-    report: &mut Report,
-    progress: &Progress,
-) -> Result<()> {
+async fn scan_catalog(checker: &Checker<'_>, matching: &HashSet<[u8; 16]>, report: &mut Report) -> Result<()> {
     let subscription = checker.subscription;
+    let progress = checker.progress;
     let cut = checker.cut;
     let (selected, unselected) = query(subscription, |plan| plan.key_counts()).await?;
     report.verification.excused += unselected;
@@ -166,27 +163,19 @@ async fn scan_catalog(
                 _ => unmatched.push(key),
             }
         }
-        check_all(checker, unmatched, report, progress).await?;
+        check_all(checker, unmatched, report).await?;
         next = after;
     }
     Ok(())
 }
 
-async fn check_all(
-    checker: &Checker<'_>,
-    keys: Vec<ObjectKey>,
-    report: &mut Report,
-    progress: &Progress,
-) -> Result<()> {
+async fn check_all(checker: &Checker<'_>, keys: Vec<ObjectKey>, report: &mut Report) -> Result<()> {
     let limit = if checker.deep { MAX_CONCURRENT_DEEP } else { MAX_CONCURRENT };
-    let checks = stream::iter(keys).map(|key| async move {
-        let finding = checker.check(&key).await;
-        (finding, key)
-    });
+    let checks = stream::iter(keys).map(|key| async move { (checker.check(&key).await, key) });
     let mut checks = checks.buffer_unordered(limit);
     while let Some((finding, key)) = checks.next().await {
         report.add(&key, finding)?;
-        progress.add(1);
+        checker.progress.add(1);
     }
     Ok(())
 }

@@ -103,8 +103,6 @@ pub async fn forget_other(
 
 /// Deletes the record of an object that has been replaced or deleted.
 pub async fn forget(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<(), StateError> {
-    match cx.state.record::<Record>(&subject(bucket, key)).await? {
-        (mut handle, Some(_)) => cx.state.drop_record(&mut handle).await,
-        (_, None) => Ok(()),
-    }
+    let (mut handle, Some(_)) = cx.state.record::<Record>(&subject(bucket, key)).await? else { return Ok(()) };
+    cx.state.drop_record(&mut handle).await
 }

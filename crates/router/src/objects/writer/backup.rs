@@ -209,10 +209,8 @@ impl Backups<'_> {
         let author = self.destination.subscription.author.to_string();
         let hash = version.hash.to_string();
         if !self.destination.cx.store.buckets().are_folders() {
-            return Ok(Labels {
-                modified: Some(version.object.modified),
-                ..Labels::of_author(attributes, hash, author)
-            });
+            let modified = Some(version.object.modified);
+            return Ok(Labels { modified, ..Labels::of_author(attributes, hash, author) });
         }
         // In a folder, `mtime` would become the backup's date.
         let undated = attributes.iter().filter(|(name, _)| *name != MTIME_ATTRIBUTE);

@@ -42,9 +42,8 @@ pub async fn delete(
             backup::keep(destination, key, &object, None).await?;
         }
         // Reading or copying the object takes time, and some servers ignore `If-Match` on a DELETE.
-        let was_read = [ObjectCheck::MatchesOrigin, ObjectCheck::MatchesSideFile]
-            .iter()
-            .any(|check| inspection.evidence.get(*check).is_ok());
+        let has_run = |check| inspection.evidence.get(check).is_ok();
+        let was_read = has_run(ObjectCheck::MatchesOrigin) || has_run(ObjectCheck::MatchesSideFile);
         if (was_read || needs_backup) && bucket.head(key).await?.is_none_or(|current| current.etag != object.etag) {
             return Err(TransferError::CONCURRENT);
         }

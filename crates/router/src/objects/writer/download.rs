@@ -153,13 +153,8 @@ impl BalancedSources {
         if error.is_violation() {
             reject_content(subscription, peer, key, &error);
         } else {
-            debug!(
-                parent: subscription.status.span(),
-                peer = %peer,
-                %key,
-                %error,
-                "failed to fetch an object from a peer"
-            );
+            let span = subscription.status.span();
+            debug!(parent: span, peer = %peer, %key, %error, "failed to fetch an object from a peer");
         }
         self.tried.insert(peer);
         self.remote.wanted.is_rare |= !is_author && error.is_unavailable();
@@ -195,13 +190,8 @@ pub(super) fn reject_content(
             "rejected object content that failed verification; check that peer's version and storage"
         );
     } else {
-        debug!(
-            parent: subscription.status.span(),
-            peer = %peer,
-            %key,
-            %error,
-            "rejected object content that failed verification"
-        );
+        let span = subscription.status.span();
+        debug!(parent: span, peer = %peer, %key, %error, "rejected object content that failed verification");
     }
     subscription.sources.ban(peer);
 }

@@ -76,13 +76,8 @@ async fn is_deleted(
     }
     let replica = subscription.provider().filter(|provider| *provider != subscription.author);
     let Some((replica, hops)) = replica.zip(hops.checked_sub(1)) else { return Ok(None) };
-    let request = Request {
-        author: subscription.author,
-        bucket: subscription.remote.clone(),
-        key: key.as_str().to_owned(),
-        epoch,
-        hops,
-    };
+    let bucket = subscription.remote.clone();
+    let request = Request { author: subscription.author, bucket, key: key.as_str().to_owned(), epoch, hops };
     let body = serde_json::to_vec(&request).map_err(|_| TransferError::Retry(UNCONFIRMED))?;
     Ok(match Box::pin(services::request(&cx.replication, &replica, CONFIRM_DELETE, &body)).await {
         Ok(body) => serde_json::from_slice::<Response>(&body).ok().map(|response| response.is_deleted),

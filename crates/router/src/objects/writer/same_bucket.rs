@@ -60,10 +60,8 @@ pub async fn recheck(cx: &Context, subscription: &BucketSubscription, sample: Op
 /// Fails if the destination is the author's bucket. `sample` is a catalog entry, with the author's key.
 pub async fn check(cx: &Context, subscription: &BucketSubscription, sample: Option<Put>) -> Result<(), TransferError> {
     check_nesting(cx, subscription).await?;
-    match sample {
-        Some(put) => check_sample(cx, subscription, &put).await,
-        None => Ok(()),
-    }
+    let Some(put) = sample else { return Ok(()) };
+    check_sample(cx, subscription, &put).await
 }
 
 async fn check_sample(cx: &Context, subscription: &BucketSubscription, put: &Put) -> Result<(), TransferError> {

@@ -119,28 +119,21 @@ async fn describe(
         }
     }
     let seen = scanned(key, object);
-    Ok(if is_complete && ownership == Ownership::Own {
-        ScanResult::Described(seen, attributes)
-    } else {
-        ScanResult::There(seen)
-    })
+    let is_described = is_complete && ownership == Ownership::Own;
+    Ok(if is_described { ScanResult::Described(seen, attributes) } else { ScanResult::There(seen) })
 }
 
 /// Why a listing entry is skipped, and whether it counts as lag: a pipe is not expected to replicate.
 pub(super) fn skip_reason(skipped: &Skipped) -> (Diagnostic, bool) {
     let name = &skipped.name;
-    let (cause, message) = match &skipped.why {
-        Unfit::Name => {
-            (ErrorCode::ObjectUnsuitable, format!("cannot replicate '{name}': its name is not a valid object key"))
-        }
-        Unfit::Version => (
-            ErrorCode::ObjectUnsuitable,
-            format!("cannot replicate '{name}': the server reports no usable ETag for it"),
-        ),
-        Unfit::Kind(what) => (ErrorCode::NotAnObject, format!("skipped '{name}': it is {what}")),
+    let unsuitable = |why| Diagnostic::new(ErrorCode::ObjectUnsuitable, format!("cannot replicate '{name}': {why}"));
+    let diagnostic = match &skipped.why {
+        Unfit::Name => unsuitable("its name is not a valid object key"),
+        Unfit::Version => unsuitable("the server reports no usable ETag for it"),
+        Unfit::Kind(what) => Diagnostic::new(ErrorCode::NotAnObject, format!("skipped '{name}': it is {what}")),
         Unfit::Unreadable(why) => {
-            (ErrorCode::ObjectUnreadable, format!("failed to read the metadata of '{name}': {why}"))
+            Diagnostic::new(ErrorCode::ObjectUnreadable, format!("failed to read the metadata of '{name}': {why}"))
         }
     };
-    (Diagnostic::new(cause, message), !matches!(skipped.why, Unfit::Kind(_)))
+    (diagnostic, !matches!(skipped.why, Unfit::Kind(_)))
 }
