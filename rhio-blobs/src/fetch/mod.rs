@@ -308,12 +308,8 @@ impl<R: RecvStream> Response<R> {
                     if tree::parent(&pair[0], &pair[1], is_root) != expected {
                         return Err(FetchError::Violation { offset: self.offset });
                     }
-                    if right {
-                        self.expected.push(pair[1]);
-                    }
-                    if left {
-                        self.expected.push(pair[0]);
-                    }
+                    self.expected.extend(right.then_some(pair[1]));
+                    self.expected.extend(left.then_some(pair[0]));
                 }
                 BaoChunk::Leaf { start_chunk, size, is_root, .. } => {
                     let old = self.piece.len();

@@ -271,12 +271,8 @@ impl Response<'_> {
         let (first, second) = pair;
         self.out.extend_from_slice(first);
         self.out.extend_from_slice(second);
-        if right {
-            self.expected.push(*second);
-        }
-        if left {
-            self.expected.push(*first);
-        }
+        self.expected.extend(right.then_some(*second));
+        self.expected.extend(left.then_some(*first));
     }
 
     /// The length of the group that starts at this chunk; 0 if none does.

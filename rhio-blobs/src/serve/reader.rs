@@ -91,9 +91,8 @@ async fn read(
     let mut left = len;
     while let Some(piece) = content.body.next().await {
         let piece = piece.map_err(ServeError::Body)?;
-        left = left
-            .checked_sub(piece.len() as u64)
-            .ok_or_else(|| body("the bucket returned more bytes than it declared"))?;
+        let too_long = || body("the bucket returned more bytes than it declared");
+        left = left.checked_sub(piece.len() as u64).ok_or_else(too_long)?;
         if !piece.is_empty() && sender.send(Ok(piece)).await.is_err() {
             return Ok(());
         }

@@ -118,10 +118,8 @@ impl BucketDir {
     fn resume_walk(&self, token: &str) -> Result<Walk, BucketError> {
         let mut walks = self.root.walks.lock();
         let found = walks.0.iter().position(|(of, walk)| of == token && walk.bucket == self.name);
-        let (_, walk) = found
-            .and_then(|index| walks.0.remove(index))
-            .ok_or_else(|| self.unavailable("the listing's continuation token has expired"))?;
-        Ok(walk)
+        let walk = found.and_then(|index| walks.0.remove(index)).map(|(_, walk)| walk);
+        walk.ok_or_else(|| self.unavailable("the listing's continuation token has expired"))
     }
 
     fn suspend_walk(&self, walk: Walk) -> String {
@@ -134,7 +132,7 @@ impl BucketDir {
         token
     }
 
-    fn unavailable(&self, reason: &str) -> BucketError {
+    pub(super) fn unavailable(&self, reason: &str) -> BucketError {
         BucketError::Unavailable { bucket: self.name.clone(), reason: reason.into() }
     }
 
@@ -194,10 +192,7 @@ impl BucketDir {
         match name {
             Some(Name::Complete(key)) => match (ObjectKey::new(key), entry.metadata()) {
                 (Ok(key), Ok(file)) if self.object(&key) == path => {
-                    let size = file.size();
-                    let etag = etag(&file);
-                    let modified = modified(&file);
-                    page.objects.push(Listed { key, size, etag, modified });
+                    page.objects.push(Listed { key, size: file.size(), etag: etag(&file), modified: modified(&file) });
                 }
                 (_, Err(e)) if is_absent(&e) => {}
                 (_, Err(e)) => {

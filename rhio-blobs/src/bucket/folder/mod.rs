@@ -146,24 +146,20 @@ impl BucketDir {
 
     /// Whether the creation time differs from the recorded one.
     fn is_recreated(&self) -> bool {
-        let mut records = self
-            .state_dirs()
-            .filter_map(|state| fs::read_to_string(state.join("born").join(self.generation_file())).ok());
+        let read = |state: PathBuf| fs::read_to_string(state.join("born").join(self.generation_file())).ok();
         // A record is empty while it is being written, and after a crash at that point.
-        let recorded = records.find(|record| !record.is_empty());
+        let recorded = self.state_dirs().filter_map(read).find(|record| !record.is_empty());
         recorded.zip(self.created_at()).is_some_and(|(recorded, created_at)| recorded != created_at)
     }
 
     fn record_generation(&self) -> Result<(), BucketError> {
         let Some(created_at) = self.created_at() else { return Ok(()) };
-        let recorded = self
-            .create_state_dir("born")
-            .and_then(|folder| fs::write(folder.join(self.generation_file()), &created_at));
+        let write = |folder: &Path| fs::write(folder.join(self.generation_file()), &created_at);
+        let recorded = self.create_state_dir("born").and_then(|folder| write(&folder));
         let shared = self.shared_state().join("born");
         if self.state_path("born") != shared {
             // A record inside the bucket is lost with it. The root may be read-only.
-            let _ =
-                fs::create_dir_all(&shared).and_then(|()| fs::write(shared.join(self.generation_file()), &created_at));
+            let _ = fs::create_dir_all(&shared).and_then(|()| write(&shared));
         }
         recorded.map_err(|error| self.error("record the bucket's creation time", &error))
     }
@@ -228,12 +224,7 @@ impl FolderBucket {
     ) -> Result<T, BucketError> {
         let dir = self.dir.clone();
         let done = tokio::task::spawn_blocking(move || work(&dir)).await;
-        done.unwrap_or_else(|e| {
-            Err(BucketError::Unavailable {
-                bucket: self.dir.name.clone(),
-                reason: format!("file system task was interrupted: {e}"),
-            })
-        })
+        done.unwrap_or_else(|e| Err(self.dir.unavailable(&format!("file system task was interrupted: {e}"))))
     }
 }
 

@@ -56,11 +56,8 @@ impl BucketDir {
     pub(super) fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
         self.check()?;
         let id = unique_id();
-        let info = UploadInfo {
-            key: key.as_str().to_owned(),
-            begun: millis(SystemTime::now()),
-            sidecar: Sidecar::from(labels),
-        };
+        let begun = millis(SystemTime::now());
+        let info = UploadInfo { key: key.as_str().to_owned(), begun, sidecar: Sidecar::from(labels) };
         let write = || {
             let folder = self.create_state_dir("uploads")?.join(&self.name).join(&id);
             fs::create_dir_all(&folder)?;
@@ -111,10 +108,7 @@ impl BucketDir {
         let mut file = file.map_err(|e| failed(&e))?;
         file.seek(SeekFrom::Start(offset)).await.map_err(|e| failed(&e))?;
         let mut hasher = blake3::Hasher::new();
-        write_content(self, &mut file, content, |chunk| {
-            hasher.update(chunk);
-        })
-        .await?;
+        write_content(self, &mut file, content, |chunk| _ = hasher.update(chunk)).await?;
         let etag = Etag(hasher.finalize().to_hex()[..32].to_owned());
         let marker = Marker { offset, size, etag: etag.0.clone() };
         let written = tokio::task::spawn_blocking(move || write_json(&folder, &number.to_string(), &marker)).await;
@@ -167,14 +161,8 @@ impl BucketDir {
             end += part.size;
         }
         let failed = |e: &io::Error| self.error("complete a multipart upload", e);
-        let info: UploadInfo = match read_json(&folder.join(INFO)) {
-            Ok(Some(info)) => info,
-            Ok(None) => return Err(BucketError::NoUpload),
-            Err(e) => return Err(failed(&e)),
-        };
-        if info.key != upload.key.as_str() {
-            return Err(BucketError::NoUpload);
-        }
+        let info = read_json::<UploadInfo>(&folder.join(INFO)).map_err(|e| failed(&e))?;
+        let info = info.filter(|info| info.key == upload.key.as_str()).ok_or(BucketError::NoUpload)?;
         let data = folder.join(DATA);
         // A rewritten part may have been longer before.
         let truncate = || {

@@ -183,11 +183,8 @@ impl Watch {
         let mut needs_listing = false;
         loop {
             let mut ready = fd.readable().await?;
-            let events = match ready.try_io(|fd| read(fd.get_ref())) {
-                Ok(events) => events?,
-                Err(_) => break,
-            };
-            for (folder, flags, name) in events {
+            let Ok(events) = ready.try_io(|fd| read(fd.get_ref())) else { break };
+            for (folder, flags, name) in events? {
                 needs_listing |= self.handle_event(folder, flags, &name, &mut keys, &mut new);
             }
             if keys.len() > MAX_BATCH_KEYS {

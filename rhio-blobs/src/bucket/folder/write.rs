@@ -137,7 +137,7 @@ impl BucketDir {
         self.write_sidecar(key, &new, labels, is_adopted)?;
         let path = self.object(key);
         let mut created = 0;
-        let moved = {
+        {
             let _lock = self.root.install_lock.lock();
             let moved = self.create_parents(&path, &mut created).and_then(|()| self.move_to(file, &path, condition));
             match &moved {
@@ -147,21 +147,15 @@ impl BucketDir {
                     self.remove_empty_folders(&path, created);
                 }
             }
-            moved
-        };
-        moved?;
+            moved?;
+        }
         // Sync each new directory, and the one that contains the topmost.
-        path.ancestors()
-            .skip(1)
-            .take(created + 1)
-            .try_for_each(sync_folder)
-            .map_err(|e| self.error("fsync the directory", &e))?;
+        let synced = path.ancestors().skip(1).take(created + 1).try_for_each(sync_folder);
+        synced.map_err(|e| self.error("fsync the directory", &e))?;
         // The move has changed the ctime. If another writer has replaced the file already, do not return that file's
         // version.
-        let existing = fs::symlink_metadata(&path)
-            .ok()
-            .filter(|existing| fingerprint(existing) == fingerprint(&new))
-            .unwrap_or(new);
+        let existing = fs::symlink_metadata(&path).ok();
+        let existing = existing.filter(|existing| fingerprint(existing) == fingerprint(&new)).unwrap_or(new);
         self.record_ctime_in_sidecar(key, &existing);
         Ok(etag(&existing))
     }

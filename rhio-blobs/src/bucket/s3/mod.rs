@@ -41,8 +41,7 @@ use super::{
 };
 pub use client::retry::S3Stats;
 use client::{BucketClient, DetectedBehavior};
-pub use config::WriteOptions;
-pub use config::{S3Config, S3Credentials, S3Login};
+pub use config::{S3Config, S3Credentials, S3Login, WriteOptions};
 use list::{ListCaches, Lister};
 use probe::{ProbeState, Prober};
 use protocol::headers::ADOPTED_ATTRIBUTE;
@@ -76,11 +75,8 @@ impl S3Bucket {
     #[must_use]
     pub fn with_options(mut self, options: WriteOptions) -> Self {
         self.client.detected = Arc::new(DetectedBehavior::new(options.part_size));
-        Self {
-            list_caches: self.list_caches,
-            write_state: Arc::new(WriteState::new(options)),
-            ..Self::new(self.client)
-        }
+        let write_state = Arc::new(WriteState::new(options));
+        Self { list_caches: self.list_caches, write_state, ..Self::new(self.client) }
     }
 
     /// Restricts listings, checks and probes to the keys with this prefix, so that a policy for the prefix is enough.

@@ -69,10 +69,7 @@ impl<'a> Prober<'a> {
     ) -> Result<bool, BucketError> {
         let _probing = lock.lock().await;
         let known = *field(&mut self.client().detected.behavior());
-        let value = match known {
-            Some(value) => value,
-            None => probe.await?,
-        };
+        let value = if let Some(value) = known { value } else { probe.await? };
         *field(&mut self.client().detected.behavior()) = Some(value);
         Ok(value)
     }
@@ -286,8 +283,7 @@ async fn conflicting_key(prober: &Prober<'_>, key: &ObjectKey) -> Result<Option<
         if !parent.as_str().starts_with(&prober.client().prefix) {
             continue;
         }
-        let found = prober.reader().head_boxed(&parent).await;
-        match found {
+        match prober.reader().head_boxed(&parent).await {
             Ok(Some(_)) => return Ok(Some(parent)),
             // A policy may allow only what is inside a folder.
             Ok(None) | Err(BucketError::Forbidden { .. }) => {}

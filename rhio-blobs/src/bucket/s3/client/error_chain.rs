@@ -5,13 +5,11 @@ use std::error::Error;
 /// Joins the messages of an error and its sources with `: `, skipping those that are already included.
 pub(super) fn error_chain(error: &dyn Error) -> String {
     let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
+    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
         let message = cause.to_string();
         if !text.ends_with(&message) {
             text = format!("{text}: {message}");
         }
-        next = cause.source();
     }
     text
 }

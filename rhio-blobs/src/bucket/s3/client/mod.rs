@@ -99,11 +99,8 @@ impl BucketClient {
         }
         let headers = response.headers().clone();
         let text = self.read_text(response).await?;
-        Ok(if xml::error_document(&text).is_some() {
-            Err(self.parse_error(status, &headers, text.as_bytes()))
-        } else {
-            Ok(text)
-        })
+        let is_error = xml::error_document(&text).is_some();
+        Ok(if is_error { Err(self.parse_error(status, &headers, text.as_bytes())) } else { Ok(text) })
     }
 
     /// Returns the body of a successful response, which may not be valid UTF-8.

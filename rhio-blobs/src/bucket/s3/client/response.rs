@@ -91,22 +91,15 @@ impl BucketClient {
         let broken = |e: reqwest::Error| {
             SendError::Transient(TransientError::new(FailureKind::Failed, error_chain(&e.without_url())))
         };
+        let idle = |_| SendError::idle_timeout_expired(idle_timeout);
         let mut bytes = Vec::new();
-        loop {
-            match timeout(idle_timeout, response.chunk())
-                .await
-                .map_err(|_| SendError::idle_timeout_expired(idle_timeout))?
-                .map_err(broken)?
-            {
-                Some(chunk) if bytes.len() + chunk.len() > max => {
-                    return Err(SendError::Fatal(
-                        self.unavailable(format!("the server's response exceeds {max} bytes")),
-                    ));
-                }
-                Some(chunk) => bytes.extend_from_slice(&chunk),
-                None => return Ok(bytes),
+        while let Some(chunk) = timeout(idle_timeout, response.chunk()).await.map_err(idle)?.map_err(broken)? {
+            if bytes.len() + chunk.len() > max {
+                return Err(SendError::Fatal(self.unavailable(format!("the server's response exceeds {max} bytes"))));
             }
+            bytes.extend_from_slice(&chunk);
         }
+        Ok(bytes)
     }
 
     pub(super) fn bucket_error(&self, error: SendError) -> BucketError {

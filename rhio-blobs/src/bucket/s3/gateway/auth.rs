@@ -82,9 +82,8 @@ impl<'a> Signature<'a> {
         let Some((ALGORITHM, fields)) = authorization.split_once(' ') else { return Err(unsupported_version()) };
         let field = |name: &str| {
             let value = fields.split(',').find_map(|field| field.trim().strip_prefix(name)?.strip_prefix('='));
-            value.ok_or_else(|| {
-                S3Error::new(Code::AuthorizationHeaderMalformed, format!("the Authorization header has no {name}"))
-            })
+            let message = || format!("the Authorization header has no {name}");
+            value.ok_or_else(|| S3Error::new(Code::AuthorizationHeaderMalformed, message()))
         };
         let date = head.header("x-amz-date").or_else(|| head.header("date"));
         let signed_at = date.and_then(|date| parse_amz_date(date).or_else(|| parse_http_date(date)));

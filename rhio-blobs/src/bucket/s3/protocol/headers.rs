@@ -58,13 +58,11 @@ pub(crate) fn object_with(
     let record = write_record(headers);
     let etag = etag(headers).unwrap_or_else(|| derived(headers, size, modified));
     let intended_attributes = record.as_ref().map(|record| record.attributes);
+    let is_as_written = record.as_ref().and_then(|record| record.matches_etag(&etag));
     Ok(Object {
         size,
         is_encrypted: is_encrypted(headers),
-        is_as_written: record
-            .as_ref()
-            .filter(|_| !is_derived_version(&etag))
-            .and_then(|record| record.matches_etag(&etag)),
+        is_as_written: is_as_written.filter(|_| !is_derived_version(&etag)),
         etag,
         modified,
         origin: origin(headers, intended_attributes.unwrap_or_else(|| attributes.digest())),
@@ -254,11 +252,9 @@ pub(crate) fn rhio_metadata(key: &ObjectKey, labels: &Labels) -> Vec<(&'static s
     let mut pairs = Vec::new();
     if let Some(Origin { hash, author, attributes }) = &labels.origin {
         let record = format!("{}-{}", HEXLOWER.encode(&key_hash(key)), HEXLOWER.encode(attributes));
-        pairs.extend([
-            (HASH_ATTRIBUTE, hash.clone()),
-            (AUTHOR_ATTRIBUTE, author.clone()),
-            (WRITE_RECORD_ATTRIBUTE, record),
-        ]);
+        pairs.push((HASH_ATTRIBUTE, hash.clone()));
+        pairs.push((AUTHOR_ATTRIBUTE, author.clone()));
+        pairs.push((WRITE_RECORD_ATTRIBUTE, record));
     }
     if labels.attributes.get(MTIME_ATTRIBUTE).is_none()
         && let Some(modified) = labels.modified

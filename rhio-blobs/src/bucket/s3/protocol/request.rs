@@ -87,10 +87,7 @@ impl Request {
     }
 
     pub(crate) fn maybe_query(self, name: &'static str, value: &Option<String>) -> Self {
-        match value {
-            Some(value) => self.query(name, value),
-            None => self,
-        }
+        if let Some(value) = value { self.query(name, value) } else { self }
     }
 
     pub(crate) fn header(mut self, name: &str, value: impl Into<String>) -> Self {
@@ -160,13 +157,8 @@ impl Request {
         if let Some(credentials) = credentials {
             let text = self.body.as_deref().unwrap_or_default();
             let payload = if has_content { Payload::Content } else { Payload::Text(text) };
-            let input = SigningInput {
-                method: &self.method,
-                url: &url,
-                payload,
-                region: &config.region,
-                now: (config.clock)().into(),
-            };
+            let now = (config.clock)().into();
+            let input = SigningInput { method: &self.method, url: &url, payload, region: &config.region, now };
             let invalid = || BucketError::Forbidden {
                 bucket: bucket.to_owned(),
                 why: Denied::Credentials,
@@ -184,16 +176,13 @@ impl Request {
             url.set_path(&path);
             // URL parsing resolves `.` and `..` segments, even encoded ones, which would address another object.
             if url.path() != path {
-                return Err(BucketError::Unsuitable(
-                    "the key has a '.' or '..' path segment, which a URL cannot address".into(),
-                ));
+                let reason = "the key has a '.' or '..' path segment, which a URL cannot address";
+                return Err(BucketError::Unsuitable(reason.into()));
             }
         }
         if !self.query.is_empty() {
-            let pairs = self
-                .query
-                .iter()
-                .map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, QUERY_ENCODE_SET)));
+            let encode = |value| utf8_percent_encode(value, QUERY_ENCODE_SET);
+            let pairs = self.query.iter().map(|(name, value)| format!("{name}={}", encode(value.as_str())));
             url.set_query(Some(&pairs.collect::<Vec<_>>().join("&")));
         }
         Ok(url)

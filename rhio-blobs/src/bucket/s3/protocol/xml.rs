@@ -200,9 +200,8 @@ pub(crate) fn uploads(text: &str) -> Result<UploadsPage, String> {
         let initiated = upload.initiated.as_deref().and_then(timestamp).unwrap_or(0);
         (upload.key, upload.upload_id, initiated)
     });
-    let next = boolean(&result.is_truncated)
-        .unwrap_or(false)
-        .then_some((result.next_key_marker, result.next_upload_id_marker));
+    let is_truncated = boolean(&result.is_truncated) == Some(true);
+    let next = is_truncated.then_some((result.next_key_marker, result.next_upload_id_marker));
     Ok(UploadsPage { uploads: uploads.collect(), next })
 }
 
@@ -346,9 +345,8 @@ pub(crate) fn latest_parts(mut parts: Vec<TimedPart>) -> Vec<Part> {
 
 fn parse<'a, T: Deserialize<'a>>(text: &'a str, name: &str) -> Result<T, String> {
     // The SDKs ignore the root's name, and servers use others: AIStore has `ListObjectResult`.
-    if root(text)
-        .is_none_or(|root| ["Error", "ErrorResponse", "html"].iter().any(|other| root.eq_ignore_ascii_case(other)))
-    {
+    let is_error = |root: &str| ["Error", "ErrorResponse", "html"].iter().any(|other| root.eq_ignore_ascii_case(other));
+    if root(text).is_none_or(is_error) {
         return Err(unexpected_root(text, name));
     }
     from_str(text).map_err(|e| format!("failed to parse the server's {name} response: {e}"))

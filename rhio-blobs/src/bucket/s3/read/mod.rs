@@ -84,12 +84,8 @@ impl<'a> Reader<'a> {
         let len = range.end.saturating_sub(range.start);
         if len == 0 {
             // HTTP has no empty range.
-            return match self.head(key).await? {
-                Some(object) if headers::is_same_version(&object.etag, version) => {
-                    Ok(Content::from_bytes(bytes::Bytes::new()))
-                }
-                _ => Err(BucketError::Changed),
-            };
+            let is_current = self.head(key).await?.is_some_and(|now| headers::is_same_version(&now.etag, version));
+            return if is_current { Ok(Content::from_bytes(bytes::Bytes::new())) } else { Err(BucketError::Changed) };
         }
         let response = self.get_range(key, version, &range).await?;
         if !headers::has_range(response.status(), response.headers(), &range) {
@@ -102,9 +98,8 @@ impl<'a> Reader<'a> {
     pub(crate) async fn get_tags(&self, key: &ObjectKey) -> Result<Option<Tags>, BucketError> {
         let response = self.client.send(Request::new(Method::GET).key(key).query("tagging", "")).await?;
         if response.status().is_success() {
-            return xml::tags(&self.client.read_text(response).await?)
-                .map(Some)
-                .map_err(|reason| self.client.unavailable(reason));
+            let text = self.client.read_text(response).await?;
+            return xml::tags(&text).map(Some).map_err(|reason| self.client.unavailable(reason));
         }
         let rejection = self.client.read_error(response).await;
         if matches!(rejection.status, StatusCode::NOT_IMPLEMENTED | StatusCode::METHOD_NOT_ALLOWED)
@@ -205,9 +200,8 @@ impl<'a> Reader<'a> {
             response = send_for_stored_bytes(self.client, key, request).await?;
         }
         let response = self.check_get_response(key, response).await?;
-        let response = response
-            .filter(|response| headers::has_version(response.headers(), version))
-            .ok_or(BucketError::Changed)?;
+        let has_version = |response: &Response| headers::has_version(response.headers(), version);
+        let response = response.filter(has_version).ok_or(BucketError::Changed)?;
         if is_rejected {
             self.client.detected.behavior().rejects_conditional_get = true;
         }

@@ -29,9 +29,8 @@ pub(crate) fn current(behavior: &ServerBehavior, options: &WriteOptions) -> Limi
 /// Rejects an object that is too large for one request of this S3 operation.
 pub(crate) fn check_size(len: u64, operation: &str) -> Result<(), BucketError> {
     if len > MAX_PUT {
-        return Err(BucketError::Unsuitable(format!(
-            "{len} bytes exceed the size limit of a single {operation} request"
-        )));
+        let reason = format!("{len} bytes exceed the size limit of a single {operation} request");
+        return Err(BucketError::Unsuitable(reason));
     }
     Ok(())
 }

@@ -18,8 +18,7 @@ use parking_lot::Mutex;
 
 use super::client::BucketClient;
 use super::config::WriteOptions;
-pub(super) use multipart::PartCrcs;
-pub(super) use multipart::Uploader;
+pub(super) use multipart::{PartCrcs, Uploader};
 use optional_headers::HeaderSupport;
 
 /// A bucket's write options, and what earlier writes with them have shown.

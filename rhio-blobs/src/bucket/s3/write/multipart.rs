@@ -84,13 +84,11 @@ impl Uploader<'_> {
         number: u32,
         content: Content,
     ) -> Result<Written<Part>, BucketError> {
-        if !(1..=MAX_PARTS).contains(&number) || content.len > MAX_PUT {
-            return Err(BucketError::Unsuitable(format!(
-                "part {number} ({} bytes) is outside the multipart upload limits",
-                content.len
-            )));
-        }
         let size = content.len;
+        if !(1..=MAX_PARTS).contains(&number) || size > MAX_PUT {
+            let reason = format!("part {number} ({size} bytes) is outside the multipart upload limits");
+            return Err(BucketError::Unsuitable(reason));
+        }
         let request = Request::for_upload(Method::PUT, upload).query("partNumber", number.to_string());
         let sent = match size <= MAX_BUFFERED {
             true => self.send_buffered_part(upload, number, request, BufferedContent::read(content).await?).await?,

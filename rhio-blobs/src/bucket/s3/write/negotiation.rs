@@ -110,15 +110,9 @@ impl<'a> Negotiation<'a> {
         if header_of(self.condition).is_some_and(|header| is_distrusted || !self.sends(header)) {
             self.check_condition().await?;
         }
-        Ok(match self.condition {
-            Condition::None => request,
-            Condition::Absent => {
-                self.add(request.recheck_before_retry(self.condition), Header::IfNoneMatch, || "*".to_owned())
-            }
-            Condition::Is(etag) => {
-                self.add(request.recheck_before_retry(self.condition), Header::IfMatch, || self.format(etag))
-            }
-        })
+        let Some(header) = header_of(self.condition) else { return Ok(request) };
+        let value = || if let Condition::Is(etag) = self.condition { self.format(etag) } else { "*".to_owned() };
+        Ok(self.add(request.recheck_before_retry(self.condition), header, value))
     }
 
     /// Adjusts the next attempt after a rejection. Returns whether there is anything left to try.
@@ -129,10 +123,8 @@ impl<'a> Negotiation<'a> {
         if rejection.is_precondition_failed() {
             return self.retry_with_other_quoting(rejection).await;
         }
-        let should_repeat = self
-            .metadata
-            .as_ref()
-            .is_some_and(|metadata| metadata.should_repeat(rejection, &self.writer.client.detected));
+        let detected = &self.writer.client.detected;
+        let should_repeat = self.metadata.as_ref().is_some_and(|metadata| metadata.should_repeat(rejection, detected));
         self.is_repeat = should_repeat && !self.is_repeat;
         if self.is_repeat || self.optional.omit_next(rejection, &self.writer.state.support.lock()) {
             return Ok(true);

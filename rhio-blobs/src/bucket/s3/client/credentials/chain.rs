@@ -103,16 +103,15 @@ impl Chain {
                 "the environment: {missing} is not set; set both the access key ID and the secret access key"
             ));
         }
+        let context = &self.context;
         let environment = EnvCredentialProvider::new();
-        if let Some(found) = query("the environment", environment.provide_credential(&self.context)).await? {
+        if let Some(found) = query("the environment", environment.provide_credential(context)).await? {
             return Ok(Some(found));
         }
-        if let Some(found) =
-            query("the web identity token", self.web_identity.provide_credential(&self.context)).await?
-        {
+        if let Some(found) = query("the web identity token", self.web_identity.provide_credential(context)).await? {
             return Ok(Some(found));
         }
-        if let Some(found) = query("the shared AWS config files", self.files.provide_credential(&self.context)).await? {
+        if let Some(found) = query("the shared AWS config files", self.files.provide_credential(context)).await? {
             return Ok(Some(found));
         }
         if let Some(profile) = &self.profile {
@@ -121,18 +120,13 @@ impl Chain {
             ));
         }
         if let Some(found) =
-            query("the container credentials endpoint", self.container.provide_credential(&self.context)).await?
+            query("the container credentials endpoint", self.container.provide_credential(context)).await?
         {
             return Ok(Some(found));
         }
         // This provider needs no configuration, so a failure counts as absence.
-        match query(INSTANCE_METADATA, self.instance.provide_credential(&self.context)).await {
-            Ok(found) => Ok(found),
-            Err(reason) => {
-                tracing::debug!("no S3 credentials from {reason}");
-                Ok(None)
-            }
-        }
+        let found = query(INSTANCE_METADATA, self.instance.provide_credential(context)).await;
+        Ok(found.inspect_err(|reason| tracing::debug!("no S3 credentials from {reason}")).unwrap_or(None))
     }
 }
 

@@ -78,12 +78,8 @@ struct State {
 
 impl Default for State {
     fn default() -> Self {
-        Self {
-            stats: S3Stats::default(),
-            budget: Budget::default(),
-            succeeded_at: None,
-            warnings: Throttle::new(WARNING_INTERVAL),
-        }
+        let warnings = Throttle::new(WARNING_INTERVAL);
+        Self { stats: S3Stats::default(), budget: Budget::default(), succeeded_at: None, warnings }
     }
 }
 
