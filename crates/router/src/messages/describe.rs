@@ -62,12 +62,9 @@ pub async fn fetch(cx: &Context, subscription: &Subscription, with_consumers: bo
         Diagnostic::new(code, format!("author {} did not describe '{filter}': {why}", author.short()))
     };
     let patterns = if with_consumers { subscription.consumers() } else { ConsumerPatterns::default() };
-    let request = serde_json::to_vec(&Request {
-        filter: filter.to_string(),
-        consumers: patterns.0.clone(),
-        with_ephemeral: true,
-    })
-    .map_err(|error| failed(ErrorCode::SourceUnavailable, &error.to_string()))?;
+    let request = Request { filter: filter.to_string(), consumers: patterns.0.clone(), with_ephemeral: true };
+    let request =
+        serde_json::to_vec(&request).map_err(|error| failed(ErrorCode::SourceUnavailable, &error.to_string()))?;
     let body = services::request(&cx.replication, author, DESCRIBE, &request)
         .await
         .map_err(|error| services::diagnose(&cx.replication, author, DESCRIBE, &error))?;
@@ -147,13 +144,8 @@ impl Query {
             consumers.len() <= ConsumerPatterns::MAX && consumers.iter().all(|it| ConsumerPatterns::is_valid(it));
         ensure!(is_valid, "the consumer patterns are invalid");
         let filter = Filter::parse(&filter).context("the filter is invalid")?;
-        Ok(Self {
-            peer,
-            filter,
-            consumers: ConsumerPatterns(consumers),
-            with_ephemeral,
-            catch_up_by: Instant::now() + CATCH_UP_TIMEOUT,
-        })
+        let catch_up_by = Instant::now() + CATCH_UP_TIMEOUT;
+        Ok(Self { peer, filter, consumers: ConsumerPatterns(consumers), with_ephemeral, catch_up_by })
     }
 }
 
@@ -195,9 +187,8 @@ async fn add_consumers(cx: &Context, query: &Query, stream: &mut DescribedStream
     stream.leaderless = listing.unavailable.into_iter().find(|name| is_selected(name));
     stream.consumers = listing.durable;
     stream.consumers.extend(listing.ephemeral.into_iter().filter(|it| query.lists_ephemeral(it)));
-    stream
-        .consumers
-        .retain(|consumer| is_selected(&consumer.name) && readable.iter().any(|it| consumer.overlaps(&it.filter)));
+    let is_readable = |consumer: &ConsumerSnapshot| readable.iter().any(|it| consumer.overlaps(&it.filter));
+    stream.consumers.retain(|consumer| is_selected(&consumer.name) && is_readable(consumer));
     stream.consumers.sort_by(|a, b| a.name.cmp(&b.name));
     stream.is_truncated = stream.consumers.len() > MAX_CONSUMERS;
     stream.consumers.truncate(MAX_CONSUMERS);

@@ -258,11 +258,8 @@ impl OmissionCache {
     fn query(&self, operation: &Operation, filter: &Filter) -> Query {
         let rest = self.group.iter().skip_while(|raw| *raw != operation.raw());
         let operations = rest.take(MAX_OPERATIONS).cloned().collect();
-        Query {
-            log: operation.log(),
-            hops: MAX_HOPS,
-            kind: QueryKind::Omissions { filter: filter.clone(), operations },
-        }
+        let kind = QueryKind::Omissions { filter: filter.clone(), operations };
+        Query { log: operation.log(), hops: MAX_HOPS, kind }
     }
 
     fn find(&self, operation: &Operation, filter: &Filter) -> Option<&SignedOmission> {

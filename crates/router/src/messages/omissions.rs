@@ -37,12 +37,9 @@ pub async fn sign(
         // Read last, so that a message trimmed during the scan is not mistaken for a deleted one.
         Ok::<_, SourceError>((absent, source.bounds().await?))
     };
-    let (absent, bounds) = reading
-        .await
-        .inspect_err(
-            |error| debug!(parent: publication.status.span(), %error, "failed to read the source for omissions"),
-        )
-        .ok()?;
+    let span = publication.status.span();
+    let failed = |error: &SourceError| debug!(parent: span, %error, "failed to read the source for omissions");
+    let (absent, bounds) = reading.await.inspect_err(failed).ok()?;
     if bounds.created != source.created() || bounds.is_retention_changed || !cx.lease.is_held() {
         return None;
     }

@@ -47,10 +47,8 @@ pub async fn find_by_position(
             IndexLookup::Absent => return Ok(None),
         };
         while let Some(message) = reader.next().await? {
-            index.insert(
-                source_position(&message),
-                IndexedMessage { local: LocalSeq(message.seq), origin: tag(&message) },
-            );
+            let entry = IndexedMessage { local: LocalSeq(message.seq), origin: tag(&message) };
+            index.insert(source_position(&message), entry);
         }
     }
 }

@@ -31,9 +31,8 @@ pub async fn demote(cx: &Context, subscription: &Subscription, only: Option<&str
     paused.map_err(|error| CommandError::unavailable(format!("failed to demote: {error}; repeat the command")))?;
     if report.consumers.is_empty() && report.notes.is_empty() {
         let selected = only.map_or_else(|| subscription.consumers().0.join("', '"), str::to_owned);
-        return Err(CommandError::conflict(format!(
-            "nothing to demote: no durable consumer here matches '{selected}'"
-        )));
+        let message = format!("nothing to demote: no durable consumer here matches '{selected}'");
+        return Err(CommandError::conflict(message));
     }
     info!(parent: subscription.status.span(), code = "consumers_demoted", "paused the consumers");
     Ok(report)

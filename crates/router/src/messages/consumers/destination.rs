@@ -83,12 +83,8 @@ impl<'a> Destination<'a> {
     /// Pairs a local consumer with the source's. `source_replied` is false if `source` is from a cached snapshot.
     pub fn candidate(&self, name: &str, source: ConsumerAtSite, source_replied: bool) -> Option<PromotionCandidate> {
         let is_one_way = self.ownership.entries.get(name).is_some_and(|entry| entry.is_one_way);
-        Some(PromotionCandidate {
-            local: self.site(name)?,
-            source,
-            is_shared: !is_one_way,
-            is_source_current: source_replied,
-        })
+        let local = self.site(name)?;
+        Some(PromotionCandidate { local, source, is_shared: !is_one_way, is_source_current: source_replied })
     }
 
     /// Whether this site publishes the consumer, so that another site can follow it.

@@ -120,12 +120,8 @@ fn admit(cx: &Context, peer: &PublicKey, body: &[u8]) -> Option<(Arc<Publication
     let request =
         serde_json::from_slice::<Request>(body).ok().filter(|request| request.messages.len() <= MAX_MESSAGES)?;
     let publication = cx.registry.publisher_of(request.log)?;
-    let is_live = publication
-        .logs()
-        .borrow()
-        .live
-        .as_ref()
-        .is_some_and(|live| live.log == request.log && !live.source.is_queue());
+    let live = publication.logs().borrow().live.clone();
+    let is_live = live.is_some_and(|live| live.log == request.log && !live.source.is_queue());
     let shares_consumers = cx.registry.publications().iter().any(|other| {
         other.stream == publication.stream && other.readership.admits(peer) && !other.consumers().is_empty()
     });

@@ -177,9 +177,8 @@ impl<'a> Promotion<'a> {
                     list(&blockers)
                 }
                 Err(error) if is_last => {
-                    return Err(CommandError::unavailable(format!(
-                        "failed to promote: {error}; check 'rhio status', and repeat the command"
-                    )));
+                    let message = format!("failed to promote: {error}; check 'rhio status', and repeat the command");
+                    return Err(CommandError::unavailable(message));
                 }
                 Err(error) => error.to_string(),
             };
@@ -219,11 +218,8 @@ impl<'a> Promotion<'a> {
         if is_drained || force {
             Box::pin(self.prove(&destination, &mut cache, &mut checks, source_replied)).await?;
         }
-        self.fatal_error = self
-            .fatal_error
-            .take()
-            .or_else(|| self.cancellation(&outcomes))
-            .or_else(|| self.nothing_to_do(&checks, &unmatched));
+        let fatal_error = self.fatal_error.take().or_else(|| self.cancellation(&outcomes));
+        self.fatal_error = fatal_error.or_else(|| self.nothing_to_do(&checks, &unmatched));
         let leaderless = leaderless(&cache);
         self.not_compared = leaderless.clone().or_else(|| {
             let name = &checks.iter().find(|check| check.lacks_proof())?.outcome.name;
@@ -448,11 +444,6 @@ fn check_consumer<'a>(destination: &'a Destination<'_>, cache: &RoundCache, outc
     let is_source_idle = followed.zip(outcome.source.as_ref()).is_some_and(|((incarnation, floor), source)| {
         source.stream(cache).is_ok_and(|it| it.incarnation == *incarnation) && *floor == source.consumer.delivered
     });
-    ConsumerCheck {
-        outcome,
-        local: destination.consumers.get(&outcome.name),
-        is_source_idle,
-        proof: None,
-        is_searching: false,
-    }
+    let local = destination.consumers.get(&outcome.name);
+    ConsumerCheck { outcome, local, is_source_idle, proof: None, is_searching: false }
 }

@@ -164,12 +164,8 @@ impl<'a> Scanner<'a> {
             };
             bytes += message.subject.len().max(query.as_ref().map_or(0, |query| query.subject.len()));
             // A copy, so that the batch does not keep the read buffers alive.
-            batch.push(Message {
-                seq: message.seq,
-                subject: Bytes::copy_from_slice(&message.subject),
-                location,
-                query,
-            });
+            let subject = Bytes::copy_from_slice(&message.subject);
+            batch.push(Message { seq: message.seq, subject, location, query });
         }
         Ok(batch)
     }
@@ -189,12 +185,8 @@ impl<'a> Scanner<'a> {
             None => self.destination.cx.me.to_string(),
         };
         let position = source_position(message);
-        Some(Query {
-            seq: position.seq.0,
-            time: position.time,
-            subject: String::from_utf8_lossy(&subject).into_owned(),
-            author,
-        })
+        let subject = String::from_utf8_lossy(&subject).into_owned();
+        Some(Query { seq: position.seq.0, time: position.time, subject, author })
     }
 
     /// Requests from the source the locations that a cursor needs. Without a response they stay unknown.

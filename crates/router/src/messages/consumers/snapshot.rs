@@ -31,10 +31,8 @@ pub async fn refresh(
     let time = now_millis();
     let fetched = tokio::time::timeout(timeout, Box::pin(describe::fetch(cx, subscription, true))).await;
     let description = fetched.map_err(|_| {
-        Diagnostic::new(
-            ErrorCode::SourceUnavailable,
-            format!("the author did not reply within {} s", timeout.as_secs()),
-        )
+        let message = format!("the author did not reply within {} s", timeout.as_secs());
+        Diagnostic::new(ErrorCode::SourceUnavailable, message)
     })??;
     cache.is_stored &= cache.snapshot.as_ref().is_some_and(|known| known.description == description);
     cache.snapshot = Some(Snapshot { description, time });
@@ -85,10 +83,8 @@ pub async fn store(cx: &Context, subscription: &Subscription, cache: &mut RoundC
 pub fn problem(snapshot: &Snapshot) -> Option<Diagnostic> {
     let streams = &snapshot.description.streams;
     if !streams.iter().any(|stream| stream.shares_consumers) {
-        return Some(Diagnostic::new(
-            ErrorCode::ConsumersNotShared,
-            "the author's publication does not set 'consumers'",
-        ));
+        let message = "the author's publication does not set 'consumers'";
+        return Some(Diagnostic::new(ErrorCode::ConsumersNotShared, message));
     }
     let message = "too many consumers match at the source; narrow the 'consumers' patterns";
     streams.iter().any(|stream| stream.is_truncated).then(|| Diagnostic::new(ErrorCode::ConsumerUnsupported, message))

@@ -95,10 +95,8 @@ impl Round<'_> {
             ConsumerRole::Following => Some(outcome.candidate.is_some()),
             ConsumerRole::Local | ConsumerRole::Promoted => None,
         };
-        let pin = outcome
-            .cursor
-            .as_ref()
-            .filter(|cursor| matches!(cursor.stop, Some(StopReason::Absent | StopReason::Unknown)));
+        let cursor = outcome.cursor.as_ref();
+        let pin = cursor.filter(|cursor| matches!(cursor.stop, Some(StopReason::Absent | StopReason::Unknown)));
         let consumer = FollowedConsumer {
             name: outcome.name.clone(),
             role: outcome.role,

@@ -51,39 +51,31 @@ pub async fn find_log(
     match origin {
         Origin::Continued => {}
         Origin::Spare => debug!(parent: status.span(), log = %log.short(), "resuming log"),
-        Origin::Begun(RolloverReason::First) => {
-            info!(
-                parent: status.span(),
-                code = "log_started",
-                log = %log.short(),
-                "started a new signed log of the source stream"
-            )
-        }
-        Origin::Begun(RolloverReason::SourceForgot) => {
-            warn!(
-                parent: status.span(),
-                code = "source_lost_messages",
-                after = %found.after.seq,
-                "source stream lost messages that were already signed; starting a new log; check whether NATS \
-                 crashed or was restored from a backup"
-            )
-        }
-        Origin::Begun(RolloverReason::ReaderSilent) => {
-            warn!(
-                parent: status.span(),
-                code = "log_restarted_unconfirmed",
-                "NATS restarted and not every subscriber could confirm its position; starting a new log; no action \
-                 needed"
-            )
-        }
-        Origin::Begun(RolloverReason::Outgrown) => {
-            info!(
-                parent: status.span(),
-                code = "log_compacted",
-                "signed log lists far more messages than the source stream retains; starting a new log to free \
-                 space"
-            )
-        }
+        Origin::Begun(RolloverReason::First) => info!(
+            parent: status.span(),
+            code = "log_started",
+            log = %log.short(),
+            "started a new signed log of the source stream"
+        ),
+        Origin::Begun(RolloverReason::SourceForgot) => warn!(
+            parent: status.span(),
+            code = "source_lost_messages",
+            after = %found.after.seq,
+            "source stream lost messages that were already signed; starting a new log; check whether NATS \
+             crashed or was restored from a backup"
+        ),
+        Origin::Begun(RolloverReason::ReaderSilent) => warn!(
+            parent: status.span(),
+            code = "log_restarted_unconfirmed",
+            "NATS restarted and not every subscriber could confirm its position; starting a new log; no action \
+             needed"
+        ),
+        Origin::Begun(RolloverReason::Outgrown) => info!(
+            parent: status.span(),
+            code = "log_compacted",
+            "signed log lists far more messages than the source stream retains; starting a new log to free \
+             space"
+        ),
     }
     Ok(found)
 }
@@ -179,11 +171,8 @@ async fn has_revoked_access(cx: &Context, publication: &Publication) -> bool {
 
 /// The known peers that may read the publication.
 pub(super) fn subscribers(cx: &Context, publication: &Publication) -> impl Iterator<Item = PublicKey> {
-    cx.replication
-        .links
-        .configured_peers()
-        .into_iter()
-        .filter(|peer| *peer != cx.me && publication.readership.admits(peer))
+    let peers = cx.replication.links.configured_peers();
+    peers.into_iter().filter(|peer| *peer != cx.me && publication.readership.admits(peer))
 }
 
 /// Requests from every subscriber the operations that this node has signed and lost, and appends them again. Returns
@@ -234,22 +223,18 @@ async fn reclaim_from(
     let outcome = signer::take_back(&log.descriptor, &mut log.tail, reader, &mut appender).await?;
     let appended = appender.appended;
     match outcome {
-        ReclaimOutcome::Foreign => {
-            warn!(
-                code = "recovery_data_rejected",
-                peer = %peer,
-                "rejected log entries from a subscriber that this node did not sign; check that peer's version and \
-                 log"
-            )
-        }
-        ReclaimOutcome::Astray => {
-            warn!(
-                code = "recovery_log_diverged",
-                peer = %peer,
-                "subscriber has log entries that conflict with this node's log; check that no other rhio uses this \
-                 private key"
-            )
-        }
+        ReclaimOutcome::Foreign => warn!(
+            code = "recovery_data_rejected",
+            peer = %peer,
+            "rejected log entries from a subscriber that this node did not sign; check that peer's version and \
+             log"
+        ),
+        ReclaimOutcome::Astray => warn!(
+            code = "recovery_log_diverged",
+            peer = %peer,
+            "subscriber has log entries that conflict with this node's log; check that no other rhio uses this \
+             private key"
+        ),
         ReclaimOutcome::Whole | ReclaimOutcome::Silent => {}
     }
     if appended > 0 {

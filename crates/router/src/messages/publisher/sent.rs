@@ -192,13 +192,7 @@ impl SentStore {
     /// The subscriber's acknowledgement, with what it was sent.
     pub fn acknowledged(&self, offset: LogOffset, skipped: Position) -> SubscriberAck {
         let sent = std::iter::once(&*self.current.borrow()).chain(&self.earlier).cloned().collect();
-        SubscriberAck {
-            peer: self.peer,
-            subjects: self.wanted.subjects.clone(),
-            offset,
-            skipped,
-            trusted_from: self.trusted_from,
-            sent,
-        }
+        let subjects = self.wanted.subjects.clone();
+        SubscriberAck { peer: self.peer, subjects, offset, skipped, trusted_from: self.trusted_from, sent }
     }
 }

@@ -409,12 +409,9 @@ impl ServedLog for ServedMessages {
 
 /// Checks every selected record against its signed digest. The error is the position of the first mismatch.
 fn check(operation: &Operation, selected: &[Selected], records: &[SourceRecord]) -> Result<(), Position> {
-    for (signed, slot) in operation.records().iter().zip(selected) {
-        if slot.slot(records).is_ok_and(|record| record.digest() != signed.digest) {
-            return Err(signed.position);
-        }
-    }
-    Ok(())
+    let mut slots = operation.records().iter().zip(selected);
+    let altered = slots.find(|(signed, slot)| slot.slot(records).is_ok_and(|it| it.digest() != signed.digest));
+    altered.map_or(Ok(()), |(signed, _)| Err(signed.position))
 }
 
 /// Counts the selected records and their bytes.

@@ -53,11 +53,8 @@ impl CopiedHeaderDetector {
         }
         let Some(earlier) = self.remember(stamped.position, message.seq) else { return Ok(false) };
         // rhio writes a message again when it was out of order, but with the same content.
-        let earlier = source
-            .read_range(&publication.filter, (earlier, earlier), false)
-            .next()
-            .await
-            .map_err(SourceError::from)?;
+        let earlier = source.read_range(&publication.filter, (earlier, earlier), false).next().await;
+        let earlier = earlier.map_err(SourceError::from)?;
         Ok(earlier.is_some_and(|earlier| earlier.subject != message.subject || earlier.payload != message.payload))
     }
 

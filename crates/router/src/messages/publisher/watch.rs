@@ -102,9 +102,7 @@ async fn run(
             sent_logs = Some(logs);
         }
         let mut watches: Vec<_> = admitted.iter().chain(&refused).map(|publication| publication.logs()).collect();
-        watches.iter_mut().for_each(|watch| {
-            watch.borrow_and_update();
-        });
+        watches.iter_mut().for_each(watch::Receiver::mark_unchanged);
         let mut changes: FuturesUnordered<_> = watches.iter_mut().map(|watch| watch.changed()).collect();
         tokio::select! {
             frame = incoming.reader.next() => {

@@ -255,9 +255,8 @@ impl MessageSubscriber<'_> {
             for log in logs {
                 let target =
                     resync::Target { log, connection, destination, start: self.start(worker, log, logs).await? };
-                report =
-                    Box::pin(resync::run(cx, subscription, target, &mut *worker.retry_state(log).lock().await, report))
-                        .await?;
+                let retry = worker.retry_state(log);
+                report = Box::pin(resync::run(cx, subscription, target, &mut *retry.lock().await, report)).await?;
             }
             Ok(report)
         };
@@ -287,10 +286,8 @@ impl MessageSubscriber<'_> {
                 Err(Diagnostic::from(&error))
             }
         };
-        subscription
-            .control
-            .update(&cx.state, |requests| requests.resync = requests.resync.filter(|pending| *pending != id))
-            .await?;
+        let control = &subscription.control;
+        control.update(&cx.state, |requests| requests.resync = requests.resync.filter(|it| *it != id)).await?;
         worker.resync_failures = 0;
         subscription.resynced.send_replace(Some((id, outcome)));
         Err(ApplyError::ControlChanged)

@@ -37,10 +37,8 @@ async fn compare(
     // Read before the destination's end, so that every committed message is within that.
     let committed: Vec<u64> = sources.iter().map(source::Source::committed).collect();
     let destination = SourceStream::open(&cx.client, name, filter).await?;
-    ensure!(
-        !destination.is_queue(),
-        "the destination is a work queue or an interest stream, which removes consumed messages"
-    );
+    let is_queue = destination.is_queue();
+    ensure!(!is_queue, "the destination is a work queue or an interest stream, which removes consumed messages");
 
     for source in sources.iter().filter(|source| source.stream.name == *name) {
         let is_source = destination.is_read_by(subscription.author, &source.publication).await?;
@@ -59,10 +57,8 @@ async fn compare(
     Box::pin(destination_pass::run(&sources, &streams, &destination, &matches, report, progress)).await?;
 
     let current = SourceStream::open(&cx.client, name, filter).await?;
-    ensure!(
-        current.created() == destination.created(),
-        "the destination stream was re-created meanwhile; repeat the command"
-    );
+    let is_same_stream = current.created() == destination.created();
+    ensure!(is_same_stream, "the destination stream was re-created meanwhile; repeat the command");
     let state = if subscription.control.is_paused() { "paused" } else { "behind" };
     ensure!(
         is_caught_up || report.in_flight == 0,

@@ -50,10 +50,8 @@ pub async fn discover<'a>(cx: &'a Context, subscription: &'a Subscription) -> Re
     let mut sources = Vec::new();
     for stream in streams(cx, subscription).await? {
         let stream = Arc::new(stream);
-        ensure!(
-            !stream.is_queue(),
-            "the source is a work queue or an interest stream, which removes replicated messages"
-        );
+        let is_queue = stream.is_queue();
+        ensure!(!is_queue, "the source is a work queue or an interest stream, which removes replicated messages");
         for publication in &stream.filters {
             let publication = Filter::parse(publication).map_err(|_| anyhow!(UNEXPECTED))?;
             let filters = publication.intersection(&subscription.filter).zip(subscription.to_local(&publication));

@@ -63,11 +63,9 @@ pub async fn measure(
         let tallies = scans.iter_mut().map(|(.., tally)| tally).collect();
         let scanner = Scanner::new(destination, stream, source_replied);
         Box::pin(scanner.advance(tallies, deadline.saturating_duration_since(Instant::now()))).await?;
-        proofs.extend(
-            scans
-                .into_iter()
-                .filter_map(|(name, expected, scan)| Some((name, BacklogDifference::of(&scan, expected)?))),
-        );
+        for (name, expected, scan) in scans {
+            proofs.extend(BacklogDifference::of(&scan, expected).map(|proof| (name, proof)));
+        }
     }
     Ok(proofs)
 }

@@ -277,9 +277,8 @@ pub async fn completed(recovery: &Recovery<'_>, state: &LogState) -> Result<Opti
 pub async fn load(recovery: &Recovery<'_>, is_interrupted: bool) -> Result<ResumePoint, ApplyError> {
     // A growing stream may still be storing messages from an earlier connection.
     let is_interrupted = is_interrupted || recovery.sink.last_seq().await? > recovery.sink.last_seq_at_open();
-    let point =
-        resume::load(recovery, &recovery.earlier_subscriptions(), recovery, recovery.descriptor, is_interrupted)
-            .await?;
+    let earlier = recovery.earlier_subscriptions();
+    let point = resume::load(recovery, &earlier, recovery, recovery.descriptor, is_interrupted).await?;
     format1::purge_superseded(&recovery.cx.state, recovery.descriptor, recovery.id, is_durable).await?;
     if !point.found.is_empty() {
         info!(

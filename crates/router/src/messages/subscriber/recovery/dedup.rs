@@ -96,9 +96,8 @@ pub async fn compare(
     let mut twins = Twins::scan(recovery, &rivals, after).await?;
     if twins.has_original {
         let Recovery { cx, subscription, destination, .. } = recovery;
-        cx.state
-            .put_record(&records::original(&subscription.stream, destination.id, subscription.author), &true)
-            .await?;
+        let marker = records::original(&subscription.stream, destination.id, subscription.author);
+        cx.state.put_record(&marker, &true).await?;
     }
     let horizon = twins.newest();
     let scanned_from = (after > LocalSeq(0)).then_some(reached);

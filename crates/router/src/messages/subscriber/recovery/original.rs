@@ -193,12 +193,8 @@ impl Matching {
         };
         let share = (SHARED_WINDOW / target.cx.registry.subscriptions().len().max(1)).clamp(MIN_WINDOW, MAX_WINDOW);
         let window = failpoint::setting("RHIO_TEST_ORIGINAL_WINDOW").map_or(share, |window| window as usize);
-        Self {
-            matcher: LegacyCopyMatcher::new(streams, window),
-            unread: extent.first,
-            head: None,
-            recent: VecDeque::new(),
-        }
+        let matcher = LegacyCopyMatcher::new(streams, window);
+        Self { matcher, unread: extent.first, head: None, recent: VecDeque::new() }
     }
 
     /// Matches the operations before `end` that it has not seen.

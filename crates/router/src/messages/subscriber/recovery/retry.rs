@@ -136,13 +136,10 @@ impl RetryState {
 
     /// Records why a write failed, with `in_flight` messages unacknowledged.
     pub fn failed(&mut self, error: &ApplyError, sink: &Sink, in_flight: u64) {
+        use Limit::{Bytes, Messages, Storage};
         let now = self.clock.now();
-        let is_overrun = |fault| {
-            matches!(
-                fault,
-                ServerFault::IngestQueueFull | ServerFault::Full(Limit::Storage | Limit::Messages | Limit::Bytes)
-            )
-        };
+        let is_overrun =
+            |fault| matches!(fault, ServerFault::IngestQueueFull | ServerFault::Full(Storage | Messages | Bytes));
         match error {
             ApplyError::IngestOverflow => self.overrun(in_flight),
             ApplyError::Sink(SinkError::Rejected { fault, .. }) if is_overrun(*fault) => self.overrun(in_flight),

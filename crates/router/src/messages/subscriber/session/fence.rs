@@ -54,9 +54,8 @@ pub async fn connect(
     }
     if subscription.writes.is_idempotent() && !sink.capabilities().acks {
         let reason = "'exclusive' and 'deduplicate' need acknowledgements, and the stream has no_ack".to_owned();
-        return Err(
-            SinkError::Rejected { stream: subscription.stream.clone(), fault: ServerFault::Other, reason }.into()
-        );
+        let stream = subscription.stream.clone();
+        return Err(SinkError::Rejected { stream, fault: ServerFault::Other, reason }.into());
     }
     let overlap = retry.check_blocked(&subscription.stream, &sink)?;
     Box::pin(sink.guard_against_loops(log.source(), overlap)).await?;

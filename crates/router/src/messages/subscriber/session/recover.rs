@@ -49,13 +49,6 @@ pub(super) struct Resumption {
     pub loss_bounds: Option<LossBounds>,
 }
 
-/// What the destination already has of a log.
-struct Stored {
-    point: ResumePoint,
-    transformed: TransformedRecords,
-    guard: Option<DedupGuard>,
-}
-
 /// `state` is the log as the provider lists it now, and `filter` has its subjects.
 pub(super) async fn recover(
     opening: Opening<'_>,
@@ -74,8 +67,7 @@ pub(super) async fn recover(
     if let Some(end) = checkpoint::completed(&recovery, state).await? {
         return Ok(Recovered::Complete(end));
     }
-    let Stored { point, transformed, guard } =
-        find_stored(opening, &recovery, &filter, *is_interrupted, recheck).await?;
+    let (point, transformed, guard) = find_stored(opening, &recovery, &filter, *is_interrupted, recheck).await?;
     let ResumePoint { cursor: checkpoint, state_seq, found, mut floors, .. } = point;
     retry.overwritten.take_if(|(of, _)| *of == log);
 
@@ -120,7 +112,7 @@ async fn find_stored(
     filter: &Filter,
     is_interrupted: bool,
     recheck: Recheck,
-) -> Result<Stored, ApplyError> {
+) -> Result<(ResumePoint, TransformedRecords, Option<DedupGuard>), ApplyError> {
     let Recovery { cx, subscription, descriptor, sink, retry, .. } = *recovery;
     let Assignment { provider, logs, earlier_logs_end, .. } = opening.assignment;
     // Related logs and previous filters.
@@ -146,7 +138,7 @@ async fn find_stored(
     let comparing =
         Box::pin(dedup::compare(recovery, &point.cursor, &mut point.floors, &provider.connection, logs, recheck));
     let guard = opening.halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Halted)??;
-    Ok(Stored { point, transformed, guard })
+    Ok((point, transformed, guard))
 }
 
 /// Whether newer messages replace older ones at the source. The author does not report that. It is inferred from

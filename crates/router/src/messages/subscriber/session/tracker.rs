@@ -59,14 +59,8 @@ impl ReceiptTracker {
         self.spans.add(&mut ranges, (operation.seq().0, has_losses(operation)), records);
         let head = Some(operation.head());
         let after = std::mem::replace(&mut self.head, head);
-        self.staged.push_back(CoverageDelta {
-            after,
-            head,
-            created: self.created,
-            local: 0,
-            stored: ranges,
-            needs_audit,
-        });
+        let delta = CoverageDelta { after, head, created: self.created, local: 0, stored: ranges, needs_audit };
+        self.staged.push_back(delta);
     }
 
     /// The records that the oldest uncommitted `operations` store.

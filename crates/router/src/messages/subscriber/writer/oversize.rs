@@ -31,9 +31,8 @@ impl StreamWriter<'_> {
             if self.retry.skip(record.position) {
                 let seq = record.position.seq.0;
                 let subject = String::from_utf8_lossy(&record.parts.subject);
-                self.subscription
-                    .status
-                    .count_unreplicable(&format!("skipped source message {seq} ('{subject:.200}'): it {reason}"));
+                let message = format!("skipped source message {seq} ('{subject:.200}'): it {reason}");
+                self.subscription.status.count_unreplicable(&message);
             }
             false
         });
