@@ -237,10 +237,8 @@ pub async fn listing(client: &Client, stream: &str) -> Result<Listing, ConsumerE
 /// Reads one consumer. Fails if it is missing or has no leader.
 pub async fn info(client: &Client, stream: &str, name: &str) -> Result<ConsumerSnapshot, ConsumerError> {
     let state = client.jetstream.consumer_state(stream, name).await;
-    state
-        .map_err(|error| failed(format!("INFO.{stream}.{name}"), &error))?
-        .into_snapshot()
-        .map_err(ConsumerError::NoLeader)
+    let state = state.map_err(|error| failed(format!("INFO.{stream}.{name}"), &error))?;
+    state.into_snapshot().map_err(ConsumerError::NoLeader)
 }
 
 #[derive(Clone, Copy, Debug)]

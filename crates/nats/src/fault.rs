@@ -138,16 +138,14 @@ impl ServerFault {
 
 /// The limit that the description of a failed store names.
 fn limit(text: &str) -> Option<Limit> {
-    [
+    let limits = [
         ("maximum messages per subject", Limit::PerSubject),
         ("maximum messages", Limit::Messages),
         ("maximum bytes", Limit::Bytes),
         ("insufficient", Limit::Storage),
         ("no space left", Limit::Storage),
-    ]
-    .into_iter()
-    .find(|(known, _)| text.contains(known))
-    .map(|(_, limit)| limit)
+    ];
+    limits.into_iter().find(|(known, _)| text.contains(known)).map(|(_, limit)| limit)
 }
 
 /// The stream's last sequence, from the rejection of a conditional publish: "wrong last sequence: 17".

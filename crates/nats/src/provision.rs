@@ -109,11 +109,8 @@ async fn create_sized(
     if let Some(estimate) = plan.estimated_max_bytes() {
         // Headroom must not cost replicas.
         let num_replicas = if like.is_some() { state.num_replicas } else { config.num_replicas };
-        let cause = match client
-            .jetstream
-            .ensure_stream(&StreamConfig { num_replicas, ..config.clone() }, None, |_| {})
-            .await
-        {
+        let with_headroom = StreamConfig { num_replicas, ..config.clone() };
+        let cause = match client.jetstream.ensure_stream(&with_headroom, None, |_| {}).await {
             Err(error) if creation::may_be_too_large(&error) => error,
             created => return created.map(drop).map_err(CreateError::Nats),
         };

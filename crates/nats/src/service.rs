@@ -154,12 +154,8 @@ impl Service {
         let endpoint = Arc::new(Endpoint { name: name.into(), subject: subject.into(), stats: Mutex::default() });
         self.registration.endpoints.lock().push(Arc::clone(&endpoint));
         let messages = self.listener.subscribe(vec![subject.into()], Some(GROUP));
-        Ok(Requests {
-            listener: Arc::clone(&self.listener),
-            registration: Arc::clone(&self.registration),
-            endpoint,
-            messages,
-        })
+        let registration = Arc::clone(&self.registration);
+        Ok(Requests { listener: Arc::clone(&self.listener), registration, endpoint, messages })
     }
 }
 
@@ -310,10 +306,8 @@ impl Request {
     async fn send(&self, headers: &str, payload: Bytes) -> Result<(), ClientError> {
         if let Some(subject) = self.message.reply() {
             let headers = &[b"NATS/1.0\r\n", headers.as_bytes(), b"\r\n\r\n"];
-            self.listener
-                .reply(&Publish { subject, reply: None, headers, payload: &payload })
-                .await
-                .map_err(ClientError::of)?;
+            let reply = Publish { subject, reply: None, headers, payload: &payload };
+            self.listener.reply(&reply).await.map_err(ClientError::of)?;
         }
         let mut stats = self.endpoint.stats.lock();
         stats.requests += 1;

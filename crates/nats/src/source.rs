@@ -219,13 +219,8 @@ impl SourceStream {
         if self.queue {
             let consumer = QueueConsumer::ensure(self, node, former).await?;
             let reader = QueueReader::open(consumer, from.0).await?;
-            return Ok(Follower {
-                node,
-                pending: reader.pending,
-                reader: Reader::Queue(Box::new(reader)),
-                gaps,
-                progress,
-            });
+            let pending = reader.pending;
+            return Ok(Follower { node, pending, reader: Reader::Queue(Box::new(reader)), gaps, progress });
         }
         let names = consumer::reader_names(node, Some(filter));
         let reader = StreamReader::follow(&self.client, &self.stream, filter.as_str(), Start::At(from.0), &names);
@@ -368,15 +363,8 @@ fn delivered(message: &ScannedMessage, pending: u64, ack: Option<Ack>) -> Delive
     let flags = HeaderFlags::of(&message.headers);
     let record = canonical(message, flags);
     let stamped = flags.came_through_rhio.then(|| Box::new(message.clone()));
-    Delivered {
-        position: message.position(),
-        record,
-        stamped,
-        is_signed: flags.is_signed,
-        lost_before: 0,
-        pending,
-        ack,
-    }
+    let position = message.position();
+    Delivered { position, record, stamped, is_signed: flags.is_signed, lost_before: 0, pending, ack }
 }
 
 /// `None` for a message that rhio has replicated, which is never published again, and for a schedule, which stays

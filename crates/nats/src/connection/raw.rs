@@ -197,13 +197,8 @@ where
     let (sender, batches) = mpsc::channel(MAX_BATCHES);
     tokio::spawn(read::run(read_half, buffer, parser, sender, Arc::clone(&shared)));
     tokio::spawn(write::run(write_half, Arc::clone(&shared)));
-    let reader = ReadHalf {
-        batches,
-        items: Vec::new().into_iter(),
-        permit: None,
-        was_denied: false,
-        shared: Arc::clone(&shared),
-    };
+    let items = Vec::new().into_iter();
+    let reader = ReadHalf { batches, items, permit: None, was_denied: false, shared: Arc::clone(&shared) };
     (WriteHalf { shared }, reader)
 }
 

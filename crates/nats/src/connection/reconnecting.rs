@@ -114,10 +114,8 @@ impl ScatterGather<'_> {
                 none.insert((inbox, responses))
             }
         };
-        self.client
-            .publish_with_reply(subject.to_owned(), inbox.clone(), Bytes::new())
-            .await
-            .map_err(|_| Lost::ClosedLocally)
+        let sent = self.client.publish_with_reply(subject.to_owned(), inbox.clone(), Bytes::new()).await;
+        sent.map_err(|_| Lost::ClosedLocally)
     }
 
     /// The next response to any of its requests; `None` for "no responders". Cancel-safe.

@@ -44,11 +44,8 @@ pub struct Concern {
 pub fn concern(version: &str) -> Option<Concern> {
     let version = parse(version)?;
     if version < OLDEST {
-        return Some(Concern {
-            is_unsupported: true,
-            problem: format!("is not supported: rhio needs {MINIMUM} or later"),
-            remedy: remedy(),
-        });
+        let problem = format!("is not supported: rhio needs {MINIMUM} or later");
+        return Some(Concern { is_unsupported: true, problem, remedy: remedy() });
     }
     let effects: Vec<_> = BUGS.iter().filter(|bug| bug.releases.contains(&version)).map(|bug| bug.effect).collect();
     let problem = format!("has known bugs: {}", effects.join("; "));

@@ -80,6 +80,8 @@ impl From<&StreamInfo> for StreamFacts {
         let config = &info.config;
         // The server sends -1 for no limit.
         let limit = |n: i64| u64::try_from(n).ok().filter(|n| *n > 0);
+        let inactive_threshold = config.consumer_limits.as_ref().map(|limits| limits.inactive_threshold);
+        let cluster = info.cluster.as_ref();
         Self {
             name: config.name.clone(),
             replaces: replaces(config),
@@ -98,17 +100,10 @@ impl From<&StreamInfo> for StreamFacts {
             max_message_size: limit(config.max_message_size.into()),
             max_consumers: limit(config.max_consumers.into()),
             max_age: Some(config.max_age).filter(|age| !age.is_zero()),
-            consumer_inactive_threshold: config
-                .consumer_limits
-                .as_ref()
-                .map(|limits| limits.inactive_threshold)
-                .filter(|threshold| !threshold.is_zero()),
+            consumer_inactive_threshold: inactive_threshold.filter(|threshold| !threshold.is_zero()),
             replicas: config.num_replicas.max(1) as u64,
             // A lone leaf node reports its own name as the cluster's.
-            is_clustered: info
-                .cluster
-                .as_ref()
-                .is_some_and(|cluster| cluster.name.is_some() && cluster.name != cluster.leader),
+            is_clustered: cluster.is_some_and(|cluster| cluster.name.is_some() && cluster.name != cluster.leader),
             sealed: config.sealed,
             mirror: config.mirror.is_some(),
             has_sources: config.sources.as_ref().is_some_and(|sources| !sources.is_empty()),

@@ -136,11 +136,9 @@ impl Puller {
     /// Waits for the next message. Fails when the connection or the consumer is gone, or heartbeats stop. Cancel-safe.
     pub async fn next(&mut self) -> Result<(ScannedMessage, Delivery), ReadError> {
         let next = self.pull().await;
-        if let Err(ReadError::Request(AskError::Lost(_))) = &next {
-            // A close for any other reason is unlikely this early.
-            if self.opened_at.elapsed() < EARLY_CLOSE {
-                self.pooled.pool.pull_size.shrink(self.bytes, self.received);
-            }
+        // A close for any other reason is unlikely this early.
+        if matches!(next, Err(ReadError::Request(AskError::Lost(_)))) && self.opened_at.elapsed() < EARLY_CLOSE {
+            self.pooled.pool.pull_size.shrink(self.bytes, self.received);
         }
         next
     }
@@ -203,12 +201,8 @@ impl Puller {
             Pulled::Delivered(delivery) => {
                 let scanned = ScannedMessage::delivered(message, &delivery);
                 let ack = message.shared_reply();
-                let delivery = Delivery {
-                    number: delivery.consumer_seq,
-                    is_first: delivery.count == 1,
-                    pending: delivery.pending,
-                    ack,
-                };
+                let is_first = delivery.count == 1;
+                let delivery = Delivery { number: delivery.consumer_seq, is_first, pending: delivery.pending, ack };
                 self.record_delivery(message.wire_len());
                 Ok(Some((scanned, delivery)))
             }
@@ -242,8 +236,7 @@ impl Puller {
 
     /// Ends a request, and all earlier ones, whose final status may have been lost.
     fn end_request(&mut self, reply_id: u64, status: Pull<'_>) -> Result<(), ReadError> {
-        let is_unserved =
-            self.in_flight.iter().find(|pull| pull.reply_id == reply_id).is_some_and(|pull| pull.is_unserved);
+        let is_unserved = self.in_flight.iter().any(|pull| pull.reply_id == reply_id && pull.is_unserved);
         self.in_flight.retain(|pull| pull.reply_id > reply_id);
         match status {
             Pull::Heartbeat | Pull::Ended => Ok(()),

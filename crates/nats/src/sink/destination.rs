@@ -200,11 +200,8 @@ pub(super) fn captured_subjects(config: &StreamConfig) -> impl Iterator<Item = F
 fn check_writable(name: &str, config: &StreamConfig, captured: &[Filter], filter: &Filter) -> Result<(), SinkError> {
     let stream = name.to_owned();
     if !captured.iter().any(|subjects| subjects.overlaps(filter)) {
-        return Err(SinkError::NotCaptured {
-            stream,
-            subject: filter.to_string(),
-            subjects: config.subjects.join(", "),
-        });
+        let subjects = config.subjects.join(", ");
+        return Err(SinkError::NotCaptured { stream, subject: filter.to_string(), subjects });
     }
     if let Some(destination) = transform_destination(config, filter) {
         return Err(SinkError::Transformed { stream, filter: filter.clone(), destination: destination.to_owned() });

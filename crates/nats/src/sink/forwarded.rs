@@ -107,12 +107,8 @@ impl ForwardedRecords {
 
     /// A reader that starts after the destination's sequence `after`.
     pub fn read(&self, after: LocalSeq) -> ForwardedReader {
-        ForwardedReader {
-            log: self.clone(),
-            messages: self.reader_from(after.next().0, false),
-            ahead: None,
-            is_indexed: false,
-        }
+        let messages = self.reader_from(after.next().0, false);
+        ForwardedReader { log: self.clone(), messages, ahead: None, is_indexed: false }
     }
 
     /// A reader that starts shortly before the record with this source sequence, found by binary search.

@@ -114,9 +114,8 @@ impl<'a> Probe<'a> {
     /// Flushes without a message that subscribers receive. `None` if that is impossible.
     async fn flush_by_trace(&mut self, destination: &Destination) -> Result<Option<Flushed>, SinkError> {
         let queued = self.pass_queue(&destination.id).await?;
-        if !is_clustered(destination.info_at_open())
-            || !matches!(queued, Some(Flushed::Exact(_) | Flushed::Approximate(_)))
-        {
+        let has_passed = matches!(queued, Some(Flushed::Exact(_) | Flushed::Approximate(_)));
+        if !is_clustered(destination.info_at_open()) || !has_passed {
             return Ok(queued);
         }
         // The stream may have gained replicas since it was opened.

@@ -77,12 +77,10 @@ impl Follower {
         let has_spare = source.stream.cached_info().config.max_consumers <= 0;
         let is_shared = publications >= MIN_PUBLICATIONS && has_spare && !self.counts_losses();
         let reader = match self.reader {
-            Reader::Ordered(own) if is_shared => Reader::Shared(Box::new(Membership::new(
-                readers.group(self.node, &source.name),
-                source.clone(),
-                publications,
-                own,
-            ))),
+            Reader::Ordered(own) if is_shared => {
+                let group = readers.group(self.node, &source.name);
+                Reader::Shared(Box::new(Membership::new(group, source.clone(), publications, own)))
+            }
             reader => reader,
         };
         Self { reader, ..self }

@@ -82,11 +82,8 @@ impl StateStore {
         while found.len() < max
             && let Some(stored) = reader.next().await?
         {
-            for operation in stored.operations(self)? {
-                if operation.seq() >= from && found.len() < max {
-                    found.push(operation);
-                }
-            }
+            let wanted = stored.operations(self)?.into_iter().filter(|operation| operation.seq() >= from);
+            found.extend(wanted.take(max - found.len()));
         }
         Ok(found)
     }

@@ -78,11 +78,8 @@ impl StateStream {
         let stream = open_when_created(jetstream, &wanted).await?;
         let config = &stream.cached_info().config;
         let own_subject = StateSubject::Address(node).of(node);
-        if !config
-            .subjects
-            .iter()
-            .any(|subjects| Filter::parse(subjects).is_ok_and(|filter| filter.matches(&own_subject)))
-        {
+        let mut filters = config.subjects.iter().filter_map(|subjects| Filter::parse(subjects).ok());
+        if !filters.any(|filter| filter.matches(&own_subject)) {
             let mut config = config.clone();
             config.subjects.extend(wanted.subjects.iter().cloned());
             if let Err(error) = jetstream.update_stream(&config).await {
@@ -218,15 +215,12 @@ impl StateStream {
             None => &[condition],
         };
         loop {
-            let error = match self.appender.append(subject.to_owned(), headers, payload.clone(), &on_sent).await {
-                Ok(seq) => return Ok(seq),
-                Err(error) => error,
-            };
-            match error.fault() {
-                WRITE_IN_FLIGHT if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
-                fault if fault.is_wrong_last_sequence() => return Err(self.conflict()),
-                _ => return Err(self.failed(error)),
+            match self.appender.append(subject.to_owned(), headers, payload.clone(), &on_sent).await {
+                Err(error) if error.fault() == WRITE_IN_FLIGHT && Instant::now() < deadline => {}
+                Err(error) if error.fault().is_wrong_last_sequence() => return Err(self.conflict()),
+                stored => return stored.map_err(|error| self.failed(error)),
             }
+            sleep(RETRY_INTERVAL).await;
         }
     }
 

@@ -144,24 +144,18 @@ impl Parser {
             let Some(end) = self.line(buffer)? else { return Ok(None) };
             let line = &buffer[..end - 2];
             let verb = line.split(|b| is_blank(*b)).next().unwrap_or_default();
-            let op = match Verb::of(verb).ok_or(ParseError::UnknownOperation)? {
-                verb @ (Verb::Msg | Verb::Hmsg) => {
-                    self.head = Some(Head::read(line, verb == Verb::Hmsg)?);
-                    None
-                }
-                Verb::Info => Some(ServerOp::Info(rest(buffer, end, 4))),
-                Verb::Error => Some(ServerOp::Error(unquoted(rest(buffer, end, 4)))),
+            match Verb::of(verb).ok_or(ParseError::UnknownOperation)? {
+                verb @ (Verb::Msg | Verb::Hmsg) => self.head = Some(Head::read(line, verb == Verb::Hmsg)?),
+                Verb::Info => return Ok(Some(ServerOp::Info(rest(buffer, end, 4)))),
+                Verb::Error => return Ok(Some(ServerOp::Error(unquoted(rest(buffer, end, 4))))),
                 simple => {
                     let _ = buffer.split_to(end);
-                    Some(match simple {
+                    return Ok(Some(match simple {
                         Verb::Ping => ServerOp::Ping,
                         Verb::Pong => ServerOp::Pong,
                         _ => ServerOp::Ok,
-                    })
+                    }));
                 }
-            };
-            if op.is_some() {
-                return Ok(op);
             }
         }
         self.body(buffer)

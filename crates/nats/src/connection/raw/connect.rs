@@ -320,9 +320,9 @@ async fn open(
             if is_required {
                 socket = start_tls(servers, endpoint, socket).await?;
             }
+            let url = endpoint.url();
             let upgraded =
-                within(HANDSHAKE_TIMEOUT, "the WebSocket upgrade", WebSocket::upgrade(socket, &endpoint.url()))
-                    .await??;
+                within(HANDSHAKE_TIMEOUT, "the WebSocket upgrade", WebSocket::upgrade(socket, &url)).await??;
             Handshake::new(Box::new(upgraded), is_required).info().await
         }
     }

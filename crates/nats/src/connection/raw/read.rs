@@ -1,5 +1,6 @@
 //! The read task of a raw connection: parses the socket's bytes, handles keepalives, and forwards events in batches.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ pub(super) async fn run<S: AsyncRead + Unpin>(
 ) {
     let mut batcher = Batcher { sender, budget: Arc::new(Semaphore::new(MAX_READ_AHEAD)), items: Vec::new(), bytes: 0 };
     let reason = tokio::select! {
-        reason = read(&mut socket, &mut buffer, &mut parser, &mut batcher, &shared) => reason,
+        Err(reason) = read(&mut socket, &mut buffer, &mut parser, &mut batcher, &shared) => reason,
         () = async {
             shared.broken.cancelled().await;
             sleep(DRAIN_TIMEOUT).await;
@@ -60,32 +61,20 @@ async fn read<S: AsyncRead + Unpin>(
     parser: &mut Parser,
     batcher: &mut Batcher,
     shared: &Shared,
-) -> Lost {
+) -> Result<Infallible, Lost> {
     loop {
-        loop {
-            match parser.next(buffer) {
-                Ok(Some(op)) => {
-                    if let Err(reason) = handle(op, batcher, shared) {
-                        return reason;
-                    }
-                }
-                Ok(None) => break,
-                Err(error) => return error.into(),
-            }
-            if batcher.bytes >= BATCH_BYTES && batcher.flush().await.is_none() {
-                return Lost::ClosedLocally;
+        while let Some(op) = parser.next(buffer)? {
+            handle(op, batcher, shared)?;
+            if batcher.bytes >= BATCH_BYTES {
+                batcher.flush().await.ok_or(Lost::ClosedLocally)?;
             }
         }
-        if batcher.flush().await.is_none() {
-            return Lost::ClosedLocally;
-        }
+        batcher.flush().await.ok_or(Lost::ClosedLocally)?;
         if buffer.capacity() - buffer.len() < MIN_SPARE {
             buffer.reserve(parser.missing(buffer).clamp(MIN_RESERVE, MAX_RESERVE));
         }
-        match fill(socket, buffer, shared).await {
-            Ok(0) => return Lost::Closed,
-            Ok(_) => {}
-            Err(reason) => return reason,
+        if fill(socket, buffer, shared).await? == 0 {
+            return Err(Lost::Closed);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 #![expect(clippy::indexing_slicing, reason = "a write returns at most the length of its input")]
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -13,7 +14,7 @@ use crate::connection::protocol::encode::WriteBuffer;
 /// Writes until the connection closes.
 pub(super) async fn run<S: AsyncWrite + Unpin>(mut socket: S, shared: Arc<Shared>) {
     tokio::select! {
-        reason = write(&mut socket, &shared) => {
+        Err(reason) = write(&mut socket, &shared) => {
             let _ = shared.write_error.set(reason);
             shared.broken.cancel();
         }
@@ -23,22 +24,18 @@ pub(super) async fn run<S: AsyncWrite + Unpin>(mut socket: S, shared: Arc<Shared
     let _ = timeout(WRITE_DEADLINE, socket.shutdown()).await;
 }
 
-async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Lost {
+async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Result<Infallible, Lost> {
     let mut buffer = WriteBuffer::default();
     let mut is_flushed = true;
     loop {
         shared.take(&mut buffer);
         if !buffer.is_empty() {
             shared.written.notify_waiters();
-            if let Err(reason) = write_all(socket, &buffer).await {
-                return reason;
-            }
+            write_all(socket, &buffer).await?;
             buffer.clear();
             is_flushed = false;
         } else if !is_flushed {
-            if let Err(reason) = with_deadline(socket.flush()).await {
-                return reason;
-            }
+            with_deadline(socket.flush()).await?;
             is_flushed = true;
         } else {
             shared.work.notified().await;

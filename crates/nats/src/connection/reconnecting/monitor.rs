@@ -154,14 +154,10 @@ impl Monitor {
 
     /// Called before each attempt, with the outcome of the previous ones.
     pub fn attempt(&self, servers: &[Server]) {
-        let mut failures: Vec<String> = servers
-            .iter()
-            .filter_map(|server| {
-                let error = server.last_error.as_ref()?;
-                // Not the whole URL, which may hold anything that a server has advertised.
-                Some(format!("{}:{}: {error}", server.addr.host(), server.addr.port()))
-            })
-            .collect();
+        let errors = servers.iter().filter_map(|server| Some((&server.addr, server.last_error.as_ref()?)));
+        // Not the whole URL, which may hold anything that a server has advertised.
+        let failures = errors.map(|(address, error)| format!("{}:{}: {error}", address.host(), address.port()));
+        let mut failures: Vec<String> = failures.collect();
         failures.sort();
         let failure = failures.join("; ");
         let mut state = self.state.lock();

@@ -108,10 +108,8 @@ impl LoopGuard {
         let mut traced: Vec<&[u8]> = Vec::new();
         for record in records {
             let subject = &*record.parts.subject;
-            if subject.len() > SHORT_SUBJECT_LEN
-                || traced.contains(&subject)
-                || destination.violation(subject).is_some()
-            {
+            let is_long = subject.len() > SHORT_SUBJECT_LEN;
+            if is_long || traced.contains(&subject) || destination.violation(subject).is_some() {
                 continue;
             }
             traced.push(subject);

@@ -49,9 +49,8 @@ impl Client {
         filter: &Filter,
         from: u64,
     ) -> Result<Option<ScannedMessage>, SinkError> {
-        Ok(get_lossy(self, stream, GetRequest { seq: from, filter: Some(filter.as_str()) })
-            .await?
-            .map(ScannedMessage::from))
+        let request = GetRequest { seq: from, filter: Some(filter.as_str()) };
+        Ok(get_lossy(self, stream, request).await?.map(ScannedMessage::from))
     }
 }
 

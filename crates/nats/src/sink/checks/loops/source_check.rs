@@ -43,9 +43,8 @@ impl SourceCheck {
         }
         let (created, original) = tokio::join!(self.created(), self.message(position.seq.0));
         // Either match suffices: restores and edits change `Created`, and the message may be gone.
-        if created == Some(self.source_created)
-            || matches!(&original, Some(Some(message)) if message.time == position.time)
-        {
+        let has_original = matches!(&original, Some(Some(message)) if message.time == position.time);
+        if created == Some(self.source_created) || has_original {
             self.suspect.kind = OverlapKind::Source;
         } else if matches!((created, original), (_, Some(Some(_))) | (Some(_), Some(None))) {
             return Ok(self.suspect.other.domain);
