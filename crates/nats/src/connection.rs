@@ -17,3 +17,8 @@ pub(crate) mod reconnecting;
 pub mod servers;
 pub(crate) mod tls;
 pub mod version;
+
+pub(crate) use protocol::encode::Publish;
+pub(crate) use protocol::parse::Message;
+pub(crate) use raw::exchange::{AskError, Exchange};
+pub(crate) use raw::{Incoming, Lost, WriteError};

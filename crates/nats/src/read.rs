@@ -12,9 +12,8 @@ use rhio_core::id::SourceSeq;
 use rhio_core::log::record::Position;
 use thiserror::Error;
 
-use crate::connection::protocol::parse::Message;
-use crate::connection::raw::exchange::AskError;
 use crate::connection::raw::{Denied, Lost, WriteError};
+use crate::connection::{AskError, Message};
 use crate::fault::{Limit, ServerFault};
 use crate::jetstream::wire::{Delivery, ResponseError, StoredMessage};
 use crate::jetstream::{self, ErrorKind};

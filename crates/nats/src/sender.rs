@@ -10,12 +10,10 @@ use rhio_core::settings::nats::Nats;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
-use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::reply::is_no_responders;
-use crate::connection::raw::Incoming;
 use crate::connection::raw::connect::ConnectError;
-use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::connection::servers::Servers;
+use crate::connection::{AskError, Exchange, Incoming, Publish};
 use crate::jetstream::types::RetentionPolicy;
 use crate::jetstream::wire::{Api, GetRequest, PubAck, ResponseError, StoredMessage};
 use crate::jetstream::{self, ErrorKind, RawRequests, stream_info};

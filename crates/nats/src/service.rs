@@ -18,11 +18,8 @@ use tracing::debug;
 use crate::client::{Client, ClientError, Reply};
 use crate::connection::listener::shared::{Messages, SharedListener};
 use crate::connection::protocol::denied::Operation;
-use crate::connection::protocol::encode::Publish;
-use crate::connection::protocol::parse::Message;
 use crate::connection::protocol::reply::is_no_responders;
-use crate::connection::raw::Incoming;
-use crate::connection::raw::exchange::AskError;
+use crate::connection::{AskError, Incoming, Message, Publish};
 use crate::jetstream::wire::PROBE_HEADERS;
 
 /// The default queue group of the micro API.

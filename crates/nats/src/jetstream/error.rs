@@ -8,11 +8,10 @@ use std::fmt;
 
 use super::types::{ApiError, ErrorCode};
 use super::wire::ResponseError;
-use crate::connection::raw::Lost;
 use crate::connection::raw::connect::ConnectError;
-use crate::connection::raw::exchange::AskError;
 use crate::connection::reconnecting::server_errors::ServerErrors;
 use crate::connection::reconnecting::{RequestError, RequestErrorKind};
+use crate::connection::{AskError, Lost};
 use crate::fault::{Limit, NoLeader, ServerFault};
 
 /// A failed JetStream request. Unless the server rejected it, it may have taken effect.

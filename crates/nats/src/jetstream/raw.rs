@@ -13,9 +13,7 @@ use super::consumer::ConsumerPage;
 use super::stream_info::StreamSummary;
 use super::types::Account;
 use super::wire::{self, Api, GetRequest, PurgeRequest, StoredMessage, StreamNames};
-use crate::connection::protocol::encode::Publish;
-use crate::connection::protocol::parse::Message;
-use crate::connection::raw::exchange::{AskError, Exchange};
+use crate::connection::{AskError, Exchange, Message, Publish};
 
 /// Sends requests on one connection. The timeout applies to each call; pipelined requests share it.
 pub(crate) struct RawRequests<'a> {

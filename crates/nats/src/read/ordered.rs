@@ -8,8 +8,7 @@ use futures_util::future::select_all;
 use super::puller::{self, Puller};
 use super::{ReadError, ScannedMessage, limits};
 use crate::client::Client;
-use crate::connection::raw::Lost;
-use crate::connection::raw::exchange::AskError;
+use crate::connection::{AskError, Lost};
 use crate::jetstream::types::{AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy, ErrorCode, RetentionPolicy};
 use crate::jetstream::{self, Stream};
 

@@ -11,12 +11,8 @@ use tokio::time::{Instant, timeout_at};
 use super::{ReadError, ScannedMessage, limits};
 use crate::client::Client;
 use crate::connection::pool::PooledConnection;
-use crate::connection::protocol::encode::Publish;
-use crate::connection::protocol::parse::Message;
 use crate::connection::protocol::reply::{inbox, parse_reply_id};
-use crate::connection::pull_size;
-use crate::connection::raw::Incoming;
-use crate::connection::raw::exchange::AskError;
+use crate::connection::{AskError, Incoming, Message, Publish, pull_size};
 use crate::jetstream::wire::{Pull, PullRequest, Pulled};
 
 /// The messages of one pull request.

@@ -17,8 +17,7 @@ use super::checks::capacity;
 use super::checks::control_line::SHORT_SUBJECT_LEN;
 use super::destination::MAX_CONDITION_LEN;
 use super::{Sink, SinkError};
-use crate::connection::protocol::encode::Publish;
-use crate::connection::raw::WriteError;
+use crate::connection::{Publish, WriteError};
 use crate::fault::{Limit, ServerFault};
 use crate::jetstream::wire::batch::ReplySubjects;
 

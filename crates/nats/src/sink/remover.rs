@@ -14,9 +14,8 @@ use super::destination::Destination;
 use super::error::SinkError;
 use crate::client::Client;
 use crate::connection::pool::PooledConnection;
-use crate::connection::protocol::encode::Publish;
-use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::connection::raw::{Incoming, ROUND_TRIP_TIMEOUT, WriteHalf};
+use crate::connection::{AskError, Exchange, Publish};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the confirmation is repeated. In a cluster, it can overtake a new subscription.

@@ -22,3 +22,7 @@ pub mod records;
 pub mod subscriber;
 pub mod subscription;
 pub mod verify;
+
+pub use context::Context;
+pub use publication::Publication;
+pub use subscription::Subscription;

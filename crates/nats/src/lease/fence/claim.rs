@@ -7,9 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::reply::is_no_responders;
-use crate::connection::raw::exchange::{AskError, Exchange};
+use crate::connection::{AskError, Exchange, Publish};
 
 /// How long a probe waits for "no responders". Owners never respond.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(50);

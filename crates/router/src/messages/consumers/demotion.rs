@@ -16,10 +16,8 @@ use tracing::info;
 use super::destination::{Destination, begin_move};
 use super::outcome::CONFLICT_REMEDY;
 use super::{config, view};
-use crate::messages::context::Context;
-use crate::messages::describe;
 use crate::messages::description::Description;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription, describe};
 
 /// How long to wait for the other site's consumers. Only the notes in the report depend on them.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(3);

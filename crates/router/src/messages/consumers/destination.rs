@@ -20,8 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::config::{self, Config};
 use crate::messages::consumer_state::StreamRecord;
-use crate::messages::context::Context;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);

@@ -31,8 +31,7 @@ use super::round::{self, Options, Promoting, SCAN_BUDGET};
 use super::snapshot::{self, FETCH_TIMEOUT};
 use super::view;
 use crate::messages::consumer_state::{self, RoundCache};
-use crate::messages::context::Context;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::runtime::progress::Progress;
 use crate::status::diagnostic::ErrorCode;
 

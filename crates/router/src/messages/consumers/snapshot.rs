@@ -10,9 +10,7 @@ use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
 use crate::messages::consumer_state::{MAX_AGE_SECONDS, RoundCache, Snapshot, age};
-use crate::messages::context::Context;
-use crate::messages::describe;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription, describe};
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 

@@ -16,8 +16,7 @@ use super::destination::{Destination, check_server};
 use super::round::{self, Options, SCAN_BUDGET};
 use super::snapshot::{self, FETCH_TIMEOUT};
 use crate::messages::consumer_state::{Follower, RoundCache};
-use crate::messages::context::Context;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::ErrorCode;
 

@@ -20,8 +20,7 @@ use rhio_nats::sink::forwarded::{ForwardedReader, ForwardedRecords};
 use rhio_nats::source::SourceError;
 use rhio_nats::state::{StateError, StateStore};
 
-use crate::messages::context::Context;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::replication::logs::replica::LogReplica;
 use crate::replication::session_error::SessionError;
 

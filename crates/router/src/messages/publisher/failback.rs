@@ -19,11 +19,9 @@ use tracing::info;
 
 use super::error::PublishError;
 use super::identity::{self, KnownLog, StreamHead};
-use crate::messages::context::Context;
 use crate::messages::provenance::{is_from, source_header};
-use crate::messages::publication::Publication;
 use crate::messages::publication::lineage::{Lineage, Returned};
-use crate::messages::records;
+use crate::messages::{Context, Publication, records};
 use crate::runtime::clock::{now_micros, now_millis};
 
 /// The maximum number of earlier stream incarnations whose returned messages are published.

@@ -18,9 +18,8 @@ use tracing::info;
 use super::error::PublishError;
 use super::lost_logs;
 use super::recovery::own_end;
-use crate::messages::context::Context;
-use crate::messages::publication::Publication;
 use crate::messages::records::{self, Alias};
+use crate::messages::{Context, Publication};
 use crate::runtime::clock::now_nanos;
 
 /// The maximum number of logs that a stream is compared with, latest first.

@@ -21,8 +21,7 @@ use tracing::{debug, info, warn};
 
 use super::error::PublishError;
 use super::recovery::{SourceStreamEnd, own_end, reclaim, subscribers};
-use crate::messages::context::Context;
-use crate::messages::publication::Publication;
+use crate::messages::{Context, Publication};
 use crate::replication::recovery::first_operation;
 
 /// The maximum number of logs that are recovered at once, because a subscriber could report any number.

@@ -8,10 +8,8 @@ use rhio_nats::state::{LogSubject, StateStore};
 
 use super::error::PublishError;
 use super::recovery::own_end;
-use crate::messages::context::Context;
-use crate::messages::publication::Publication;
-use crate::messages::records;
 use crate::messages::records::Alias;
+use crate::messages::{Context, Publication, records};
 
 /// Prunes the publication's logs before anything is written. A full state stream rejects writes, so the session that
 /// prunes periodically could never start.

@@ -20,10 +20,8 @@ use rhio_nats::state::{StateReader, StateStore};
 use tracing::debug;
 
 use super::error::PublishError;
-use crate::messages::context::Context;
-use crate::messages::publication::Publication;
 use crate::messages::publication::live_log::LiveLog;
-use crate::messages::records;
+use crate::messages::{Context, Publication, records};
 use crate::replication::receipts::chain::ChainCheck;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 

@@ -21,8 +21,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::error::{PublishError, is_full};
-use crate::messages::context::Context;
-use crate::messages::publication::Publication;
+use crate::messages::{Context, Publication};
 use crate::replication::recovery::RecoverySource;
 use crate::runtime::clock::now_micros;
 

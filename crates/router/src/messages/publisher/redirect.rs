@@ -15,8 +15,7 @@ use rhio_net::links::Incoming;
 use tokio::time::Instant;
 use tracing::info;
 
-use crate::messages::context::Context;
-use crate::messages::publication::Publication;
+use crate::messages::{Context, Publication};
 use crate::replication::forwarding::redirect::{Introduced, candidates, grant_delay, introduce};
 use crate::replication::session_error::SessionError;
 use crate::runtime::clock::now_millis;

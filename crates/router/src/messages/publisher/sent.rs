@@ -20,9 +20,7 @@ use tokio::sync::{Mutex, watch};
 use tracing::debug;
 
 use super::error::is_full;
-use crate::messages::context::Context;
-use crate::messages::publication::Publication;
-use crate::messages::records;
+use crate::messages::{Context, Publication, records};
 use crate::replication::logs::format1;
 use crate::replication::server::PreparedBatch;
 

@@ -14,8 +14,7 @@ use rhio_nats::read::ScannedMessage;
 use rhio_nats::source::{SourceError, SourceStream};
 
 use super::error::PublishError;
-use crate::messages::context::Context;
-use crate::messages::publication::Publication;
+use crate::messages::{Context, Publication};
 
 /// The capacity of each of the two generations of the cache of recent messages.
 const GENERATION_LEN: usize = 2048;

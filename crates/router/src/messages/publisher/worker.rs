@@ -10,8 +10,7 @@ use rhio_nats::source::SourceError;
 
 use super::error::PublishError;
 use super::session::Session;
-use crate::messages::context::Context;
-use crate::messages::publication::Publication;
+use crate::messages::{Context, Publication};
 use crate::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worker, WriteConflicts};
 
 /// Publishes until the publication is stopped.

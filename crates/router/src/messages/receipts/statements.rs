@@ -24,9 +24,7 @@ use tracing::{debug, info};
 
 use super::audit;
 use super::consumption::Consumption;
-use crate::messages::context::Context;
-use crate::messages::subscription::Subscription;
-use crate::messages::verify;
+use crate::messages::{Context, Subscription, verify};
 use crate::replication::audit_queue::{Requesters, respond};
 use crate::replication::logs::replica::LogReplica;
 use crate::replication::receipt_store::board::{DEBOUNCE, Posting, RECOVERY_GRACE, Statement};

@@ -22,9 +22,8 @@ use rhio_core::subject::Filter;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
 
-use crate::messages::context::Context;
-use crate::messages::publication::Publication;
 use crate::messages::publisher::stamps::CopiedHeaderDetector;
+use crate::messages::{Context, Publication};
 use crate::replication::receipts::audit::Audits;
 use crate::replication::receipts::chain::ChainCheck;
 use crate::runtime::clock::now_nanos;

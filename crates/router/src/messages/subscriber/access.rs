@@ -14,8 +14,7 @@ use tracing::info;
 use super::error::{ApplyError, Recheck};
 use super::recovery::retry::RetryState;
 use super::session::{self, Assignment};
-use crate::messages::context::Context;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 
 /// How often a subscription logs that it is still waiting for access.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);

@@ -12,10 +12,8 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::error::ApplyError;
-use crate::messages::context::Context;
-use crate::messages::describe;
 use crate::messages::description::DescribedStream;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription, describe};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// How long the author may take to connect before it is reported as unreachable.

@@ -16,9 +16,7 @@ use rhio_nats::jetstream::limits::Eviction;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::messages::context::Context;
-use crate::messages::describe;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription, describe};
 use crate::runtime::poll_timer::PollTimer;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 

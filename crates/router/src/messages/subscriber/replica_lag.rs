@@ -10,8 +10,7 @@ use tracing::debug;
 
 use super::error::{ApplyError, MAX_REPLICA_LAG};
 use super::session::LogList;
-use crate::messages::context::Context;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::replication::client::log_watch::LogWatch;
 use crate::runtime::supervisor::MAX_BACKOFF;
 

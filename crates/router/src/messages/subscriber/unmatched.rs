@@ -10,8 +10,7 @@ use rhio_nats::source::{SourceError, SourceStream};
 use tokio::time::sleep;
 use tracing::debug;
 
-use crate::messages::context::Context;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

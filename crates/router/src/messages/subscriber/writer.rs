@@ -24,8 +24,7 @@ use super::recovery::original;
 use super::recovery::retry::RetryState;
 use super::stores::keys::KeyPolicy;
 use super::stores::removal::Removal;
-use crate::messages::context::Context;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use destination::NatsDestination;
 use exclusive::Exclusive;
 

@@ -9,8 +9,7 @@ use rhio_core::messages::verify::matches::MatchedSequences;
 use rhio_nats::source::SourceStream;
 
 use super::{destination_pass, source, source_pass};
-use crate::messages::context::Context;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::runtime::progress::Progress;
 
 /// Compares what the source holds when the call starts. Writes nothing.

@@ -10,9 +10,8 @@ use rhio_nats::source::SourceStream;
 use rhio_net::protocol::service::DIGESTS;
 
 use super::source::{self, Source};
-use crate::messages::context::Context;
 use crate::messages::provenance::source_position;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 
 /// Whether the destination lacks a covered message that the source holds. `is_covered` takes a source stream's id and a
 /// sequence. Returns `false` if the publishing node cannot list its messages.

@@ -17,8 +17,7 @@ use rhio_nats::sink::Sink;
 
 use super::keys::{self, Revision};
 use super::source::{self, Source};
-use crate::messages::context::Context;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::runtime::progress::Progress;
 
 /// The maximum number of removed keys that the report lists.

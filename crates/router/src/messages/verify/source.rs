@@ -15,11 +15,9 @@ use rhio_nats::read::ScannedMessage;
 use rhio_net::protocol::service::DIGESTS;
 use tokio::time::{Instant, sleep};
 
-use crate::messages::context::Context;
-use crate::messages::describe;
 use crate::messages::description::DescribedStream;
 use crate::messages::provenance::position_in;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription, describe};
 use crate::replication::logs::replica::LogReplica;
 use crate::replication::services::{self, PeerRequestError};
 

@@ -9,9 +9,7 @@ use tokio::time::Instant;
 
 use crate::messages::consumer_state::RoundCache;
 use crate::messages::consumers::config;
-use crate::messages::context::Context;
-use crate::messages::describe;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription, describe};
 
 /// How long the source must be unchanged to count as drained.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);

@@ -12,10 +12,9 @@ use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::StateStore;
 use tracing::debug;
 
-use crate::messages::context::Context;
-use crate::messages::publication::Publication;
 use crate::messages::publisher::error::PublishError;
 use crate::messages::publisher::identity::KnownLog;
+use crate::messages::{Context, Publication};
 use crate::status::diagnostic::Diagnostic;
 
 /// Why rhio must not take a work queue's jobs.

@@ -23,10 +23,9 @@ use tracing::{info, warn};
 use super::early;
 use super::identity::DestinationIdentity;
 use super::retry::RetryState;
-use crate::messages::context::Context;
 use crate::messages::records::{self, StoredPosition};
 use crate::messages::subscriber::error::{ApplyError, SETTLE_DELAY};
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::replication::logs::format1;
 use crate::runtime::clock::now_millis;
 

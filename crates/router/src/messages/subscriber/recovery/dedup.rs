@@ -21,11 +21,9 @@ use tokio::sync::watch;
 use tracing::info;
 
 use super::checkpoint::Recovery;
-use crate::messages::context::Context;
-use crate::messages::records;
 use crate::messages::subscriber::error::{ApplyError, Recheck};
 use crate::messages::subscriber::manifests::ManifestReader;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription, records};
 use twins::Twins;
 
 mod twins;

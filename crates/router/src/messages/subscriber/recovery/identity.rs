@@ -13,11 +13,10 @@ use rhio_nats::sink::Sink;
 use rhio_nats::state::Checkpoint;
 use tracing::info;
 
-use crate::messages::context::Context;
 use crate::messages::provenance::{is_from, source_header};
 use crate::messages::records::{self, Alias};
 use crate::messages::subscriber::error::ApplyError;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::replication::logs::format1;
 use crate::runtime::clock::now_nanos;
 

@@ -18,11 +18,9 @@ use rhio_nats::sink::{Sink, SinkError};
 use rhio_net::connection::Connection;
 use tracing::{info, warn};
 
-use crate::messages::context::Context;
-use crate::messages::records;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::manifests::ManifestReader;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription, records};
 
 /// The maximum number of copies in one window, at 16 bytes each.
 const MAX_WINDOW: usize = 1 << 21;

@@ -10,11 +10,10 @@ use rhio_nats::sink::{Sink, SinkError};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
 
-use crate::messages::context::Context;
 use crate::messages::provenance::{is_from, source_header};
 use crate::messages::publication::open_log_state;
 use crate::messages::subscriber::error::ApplyError;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::replication::logs::format1;
 
 fn subject(subscription: &Subscription) -> StateSubject {

@@ -16,13 +16,12 @@ use rhio_net::stream::StreamError;
 use tokio::time::Instant;
 
 use super::Opening;
-use crate::messages::context::Context;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::recovery::checkpoint;
 use crate::messages::subscriber::recovery::identity::DestinationIdentity;
 use crate::messages::subscriber::recovery::retry::RetryState;
 use crate::messages::subscriber::writer::exclusive::Exclusive;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::runtime::clock::now_millis;
 
 /// How long after a takeover the previous leader's connections may remain. Their eviction starts 6 s before it, and takes 10 s.

@@ -16,12 +16,11 @@ use super::primaries::Primaries;
 use super::pull::{Pulling, pull};
 use super::recover::{Recovered, Resumption, recover};
 use super::{Assignment, Opening, Session};
-use crate::messages::context::Context;
 use crate::messages::subscriber::error::{ApplyError, Recheck};
 use crate::messages::subscriber::recovery::original;
 use crate::messages::subscriber::recovery::retry::RetryState;
 use crate::messages::subscriber::writer::{Purpose, StreamWriter};
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT};
 
 /// Replicates a log until it is closed and complete, and returns its checkpoint. `preempted` is cancelled when another

@@ -15,9 +15,8 @@ use rhio_core::wire::Batch;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::messages::context::Context;
 use crate::messages::subscriber::error::ApplyError;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 
 /// How long a batch waits before the subscription reports that. It is less than the stall timeout, which blames the peer.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -23,8 +23,7 @@ use super::metadata::is_metadata;
 use super::objects::ObjectCleaner;
 use super::purger::Purger;
 use super::uploads::Prober;
-use crate::messages::context::Context;
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::runtime::clock::now_nanos;
 use crate::status::EntryStatus;
 

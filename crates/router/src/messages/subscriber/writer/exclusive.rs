@@ -13,10 +13,9 @@ use rhio_nats::sink::{Sink, SinkError};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::messages::context::Context;
 use crate::messages::intent_log::{IntentLog, Turn};
 use crate::messages::subscriber::error::{ApplyError, SETTLE_DELAY};
-use crate::messages::subscription::Subscription;
+use crate::messages::{Context, Subscription};
 use crate::status::EntryStatus;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
