@@ -218,6 +218,10 @@ fn counted(world: &World, reader: NodeId, author: NodeId) -> u64 {
     let logs = world.history.logs.iter().filter(|(_, (site, _))| *site == author);
     let subjects =
         logs.map(|(id, (_, descriptor))| format!("ops.{}.{id}.{}", descriptor.author, site.destination_id()));
+    if world.config.destination.capabilities.is_queue && world.history.lost_commits.contains(&reader) {
+        // Without checkpoints, a loss before a queue's first remaining message looks consumed. It was counted earlier.
+        return subjects.filter_map(|subject| world.history.most_gone.get(&(reader, subject.into()))).sum();
+    }
     let last = subjects.filter_map(|subject| site.state.last_of(&subject));
     last.filter_map(|m| rhio_core::log::commit::Commit::decode(m.payload.clone()).ok()).map(|commit| commit.gone).sum()
 }

@@ -58,6 +58,8 @@ pub struct History {
     /// Readers whose state stream has once lost commits. If it was all of them, what came before the first record that
     /// the reader still held counts as had before, and so not as gone.
     pub lost_commits: BTreeSet<NodeId>,
+    /// The highest loss count that each checkpoint subject has ever had.
+    pub most_gone: BTreeMap<(NodeId, Rc<str>), u64>,
     /// The writes to each site's stream.
     pub writes: Vec<WriteLog>,
     /// The last committed operation on each checkpoint subject.
@@ -98,6 +100,7 @@ impl History {
             operations: BTreeMap::new(),
             removed: BTreeSet::new(),
             lost_commits: BTreeSet::new(),
+            most_gone: BTreeMap::new(),
             writes: vec![WriteLog::new(config.destination); config.nodes.len()],
             checkpoints: BTreeMap::new(),
             failures: Vec::new(),
@@ -210,6 +213,12 @@ impl History {
             }
         }
         self.check_rollback(site, message);
+        if message.subject.starts_with("ops.")
+            && let Ok(commit) = Commit::decode(message.payload.clone())
+        {
+            let most = self.most_gone.entry((site, Rc::clone(&message.subject))).or_default();
+            *most = commit.gone.max(*most);
+        }
         for operation in operations_of(message) {
             let key = (operation.log(), operation.seq().0);
             let there = self.operations.entry(key).or_default();
