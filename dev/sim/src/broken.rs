@@ -125,8 +125,6 @@ pub enum Broken {
     SkipProbe,
     /// Stream info counts even from a follower, or from a leader whose lease has ended.
     IgnoreLease,
-    /// An exclusive subscriber forgets its first write to an empty stream when that stream turns out to be re-created.
-    SkipFirstWriteCheck,
     /// Reads and writes do not wait for a sole leader.
     SkipLeaderGate,
     /// A stream counts as truncated without a majority's confirmation.

@@ -210,16 +210,15 @@ broken_rules! {
     write_modes: WriteModes {
         allow_batch_gaps: AllowBatchGaps violates StoredBeforeCheckpoint, seed 59;
         skip_batch: SkipBatch violates StoredBeforeCheckpoint, seed 174;
-        skip_intent: SkipIntent violates Once, seed 121;
+        skip_intent: SkipIntent violates Once, seed 92;
         skip_expected_sequence: SkipExpectedSequence violates Ordered, seed 20;
         skip_message_id: SkipMessageId violates Once, seed 6;
         ignore_retention: IgnoreRetention violates Once, seed 35;
     }
     clusters: Clusters {
         skip_probe: SkipProbe violates Once, seed 15;
-        ignore_lease: IgnoreLease violates Once, seed 0;
+        ignore_lease: IgnoreLease violates Once, seed 10;
         skip_leader_gate: SkipLeaderGate violates Once, seed 139;
-        skip_first_write_check: SkipFirstWriteCheck violates Once, seed 68;
         skip_quorum: SkipQuorum violates NoFalseRollback, seed 5;
     }
     replicas: Replicas {

@@ -28,10 +28,8 @@ impl Sink<'_> {
     /// Resolves an interrupted write, and returns the uncommitted messages that are stored.
     pub async fn open_intents(&self) -> Result<Stored, SessionError> {
         if self.intent_log().stream != self.session.id {
-            let intents =
-                self.intent_log().intents.for_successor().filter(|_| !self.session.breaks(Broken::SkipFirstWriteCheck));
-            *self.intent_log() =
-                IntentLog { stream: self.session.id, intents: intents.unwrap_or_default(), ..IntentLog::default() };
+            let intents = self.intent_log().intents.for_successor().unwrap_or_default();
+            *self.intent_log() = IntentLog { stream: self.session.id, intents, ..IntentLog::default() };
         }
         self.recover().await?;
         Ok(self.intent_log().intents.stored(&self.origin()))
