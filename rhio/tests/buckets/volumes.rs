@@ -212,18 +212,13 @@ async fn an_unmounted_drive_below_the_source_folder_holds_only_its_own_deletes()
     fs::remove_file(a.folder().join("out/two")).unwrap();
     wait_until_gone(&b, "inbox", "two").await;
 
-    // inotify watches the mount point, not a drive that is mounted on it later. A new directory causes a listing.
-    let cause_listing = |name: &str| fs::create_dir(a.folder().join("out").join(name)).unwrap();
     let mounted = drive.bind(&point);
     fs::write(point.join("three"), "three").unwrap();
-    cause_listing("mounted");
     wait_for_object(&b, "inbox", "d/three", b"three").await;
     fs::remove_file(point.join("one")).unwrap();
-    cause_listing("removed");
     wait_until_gone(&b, "inbox", "d/one").await;
 
     drop(mounted);
-    cause_listing("unmounted");
     let entry = waits_with(&a, REPLACED, "confirm-deletes").await;
     assert!(entry.to_string().contains("'out/d/'"), "{entry}");
     a.rhio.cli_ok(&["confirm-deletes", "out"]).await;
