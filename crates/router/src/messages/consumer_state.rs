@@ -131,7 +131,6 @@ pub struct FollowerStatus {
     pub failure: Option<(u64, String)>,
 }
 
-/// One consumer's status.
 pub struct ConsumerStatus {
     pub consumer: FollowedConsumer,
     /// The time of the last snapshot that was fully applied.

@@ -11,7 +11,6 @@ use rhio_nats::consumers::ConsumerSnapshot;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// The maximum number of consumers in a described stream.
 pub const MAX_CONSUMERS: usize = 256;
 /// The maximum number of filters, and of subjects, in a described stream.
 const MAX_SUBJECTS: usize = 4096;

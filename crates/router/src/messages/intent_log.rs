@@ -1,4 +1,6 @@
-//! Stores the [intents](rhio_core::messages::subscriber::intent) of an exclusive stream, and serialises its writers.
+//! Stores the [intents](rhio_core::messages::subscriber::intent) of a destination stream that only rhio should write
+//! (`exclusive`), and serialises its writers. An *intent* is a write-ahead record that assigns the stream's next
+//! sequences to messages. It is *open* until the write's outcome is known. Another client's write is *foreign*.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +23,6 @@ const SHARED_FOR: Duration = Duration::from_secs(600);
 pub struct IntentLogs(Mutex<HashMap<String, Arc<IntentLog>>>);
 
 impl IntentLogs {
-    /// The log of the stream with this name and id.
     pub fn get(&self, state: &Arc<StateStore>, stream: &str, id: u64) -> Arc<IntentLog> {
         let mut logs = self.0.lock();
         if let Some(log) = logs.get(stream).filter(|log| log.id == id) {
@@ -49,7 +50,6 @@ struct Record {
     intents: Intents,
 }
 
-/// The intents of one stream.
 pub struct IntentLog {
     state: Arc<StateStore>,
     stream: String,

@@ -107,6 +107,7 @@ pub fn derive(source: &ConsumerSnapshot, subscribed: &Filter, map: &SubjectMap, 
     let target = target(&config).unwrap_or_default();
     ensure!(!RESERVED_TARGETS.iter().any(|prefix| target.starts_with(prefix)), "it delivers to a reserved subject");
     map_filters(&mut config, subscribed, map)?;
+    // With 0, NATS gives the consumer as many replicas as its stream has.
     let wanted = source.config.get("num_replicas").and_then(Value::as_u64).filter(|wanted| *wanted <= replicas);
     config.insert("num_replicas".to_owned(), wanted.unwrap_or(0).into());
     config.insert("durable_name".to_owned(), source.name.as_str().into());

@@ -32,7 +32,6 @@ use crate::messages::provenance::{find_by_position, source_position};
 use crate::messages::publication::{Publication, open_log_state};
 use crate::replication::services;
 
-/// Most messages in a request.
 pub const MAX_MESSAGES: usize = 4096;
 /// The maximum number of indexes. Between requests, each keeps only the timestamp range of each block of messages.
 const MAX_INDEXES: usize = 32;
@@ -195,7 +194,7 @@ async fn coverage(cx: &Context, stream: &str) -> Result<Vec<Coverage>> {
     for publication in cx.registry.publications().iter().filter(|publication| publication.stream == stream) {
         let live = publication.logs().borrow().live.clone();
         let until = |time| Position { seq: SourceSeq(u64::MAX), time };
-        // Older messages belong to a deleted stream of this name.
+        // These bounds use only the time. The id is a creation time, and older messages belong to a deleted stream.
         coverage.extend(live.map(|live| Coverage {
             author: cx.me.to_string(),
             filter: publication.filter.clone(),

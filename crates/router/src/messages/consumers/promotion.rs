@@ -305,6 +305,7 @@ impl<'a> Promotion<'a> {
         source_replied: bool,
     ) -> Result<()> {
         let PromoteOptions { ref consumer, dry_run, force, .. } = *self.options;
+        // The snapshot's counts are exact only for an idle source, which a planned move of all consumers waits for.
         let backlog = match consumer {
             _ if !source_replied => BacklogSource::Reported,
             _ if dry_run || force => BacklogSource::PreferCounted,

@@ -190,6 +190,7 @@ async fn prepare(
     let filters = config::filters(&wanted)?;
     let last = destination.stream.extent().last;
     let entry = destination.own(name)?;
+    // `base` is the sequence up to which this site has acknowledged. It is void if the stream now ends before it.
     if entry.base > last {
         entry.base = 0;
     }

@@ -20,7 +20,8 @@ pub enum PublishError {
     /// The NATS connection is blocked.
     #[error("timeout sending an acknowledgement to NATS")]
     AckTimeout,
-    /// The publication shares `consumers` for site failover, and its source is a work queue.
+    /// The publication has `consumers`, so local workers use the source and may fail over to another site. But the
+    /// source is a work queue, which gives each job to only one consumer: publishing it would take the workers' jobs.
     #[error("{0}")]
     ConsumersOnQueue(String),
     /// The end of the log has to be determined again, for example after a NATS restart.

@@ -46,6 +46,8 @@ pub(super) async fn prepare(
 
     let mut logs = logs.to_vec();
     logs.retain(|log| log.descriptor.filter() == Some(&publication.filter));
+    // Skip the scan if the stream simply continues the latest log: either the log's last message has expired, only
+    // newer ones remain and none is known to be returned, or that message is still at its sequence.
     if let Some(latest) = logs.first().filter(|log| log.stream_id() == source.id())
         && (latest.through.seq < source.range().0 && oldest > latest.through.time && lineage.returned.is_empty()
             || source.time_of(latest.through.seq).await? == Some(latest.through.time))
@@ -93,7 +95,6 @@ struct Backfill<'a> {
     cx: &'a Context,
     publication: &'a Publication,
     source: &'a SourceStream,
-    /// The publication's logs.
     logs: Vec<KnownLog>,
 }
 

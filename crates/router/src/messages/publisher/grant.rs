@@ -29,7 +29,6 @@ use crate::runtime::supervisor::BoxedTask;
 /// Caches the last record of each closed log that the source has not lost. That never changes.
 type RetainedEnds = BTreeMap<LogId, SourceSeq>;
 
-/// Keeps a publication's grant up to date until the publication stops.
 pub fn run(cx: Arc<Context>, publication: Arc<Publication>) -> BoxedTask {
     Box::pin(async move {
         tokio::select! {
@@ -102,7 +101,8 @@ async fn terms(
     for closed in &logs.closed {
         let is_of_this_stream = created(&closed.descriptor) == live.source.id();
         let returned = logs.lineage.returned_in(&closed.descriptor).filter(|returned| returned.last >= first.0);
-        // Of a stream that was deleted, only the messages that a failback has copied back (`returned`) are left.
+        // Of a deleted stream, only the messages that a failback has copied back (`returned`) are left. As `to`,
+        // `u64::MAX` means that there is no upper limit; as `from`, that nothing is retained.
         let (from, to) = if let Some(returned) = returned {
             let from = SourceSeq(returned.from);
             (if is_of_this_stream { from.min(first) } else { from }, SourceSeq(u64::MAX))

@@ -38,7 +38,6 @@ pub(super) struct KnownLog {
 }
 
 impl KnownLog {
-    /// The id of its stream.
     pub fn stream_id(&self) -> u64 {
         self.descriptor.source().map_or(0, |source| source.created)
     }

@@ -30,7 +30,6 @@ pub use rhio_core::messages::publisher::signer::Writable as Recovered;
 /// The timeout for connecting to a subscriber. If one is unreachable, the log is closed instead of continued.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Finds the log to continue, or starts a new one.
 pub async fn find_log(
     cx: &Context,
     publication: &Publication,

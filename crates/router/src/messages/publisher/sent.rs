@@ -1,8 +1,10 @@
-//! Persists which messages of a *queue* (a work-queue or interest stream) were sent to a subscriber, before they are sent.
+//! Persists which messages of a *queue* (a work-queue or interest stream) go to a subscriber, before they are sent.
 //!
-//! A subscriber acknowledges only a position in the signed log, and may have passed messages without storing them: those
-//! below a *watermark* that it sent with its request (a *pull*), or those that it skipped. So only messages that were
-//! [sent](rhio_core::messages::queue::sent) are acknowledged at the queue. Others need a *receipt*, a signed statement.
+//! A subscriber acknowledges only a position in the signed log, and may have passed messages without storing them. It
+//! may have skipped them, or its request for the log (a *pull*) may have had a *watermark*: a source position up to
+//! which it wants no payloads, for example because an earlier log listed the same messages. So only messages that were
+//! [sent](rhio_core::messages::queue::sent) are acknowledged at the queue. Others need a *receipt*, the subscriber's
+//! signed statement that it stores them. There is one record for each log and subscription (a peer and its subjects).
 
 use std::sync::Arc;
 
@@ -71,7 +73,7 @@ pub(super) struct SentStore {
     source: SourceStream,
     peer: PublicKey,
     wanted: RequestedPayloads,
-    /// No other node can have forwarded the log.
+    /// No other node can have forwarded the log, so the subscriber got all that it has of it from this node.
     is_only_subscriber: bool,
     /// For a subscriber that cannot report skipped messages: where this pull started. Earlier ones need a receipt.
     trusted_from: Option<LogOffset>,
@@ -102,14 +104,20 @@ impl SentStore {
             let is_same =
                 *other_peer == peer && matches!(&subject, StateSubject::Sent { subjects: own, .. } if own == subjects);
             let is_served = cx.registry.publisher_of(*other_log).is_some();
+            // This pull's own record is loaded below. The record of a log that any publication still serves is never
+            // deleted, and is inherited only if both the subscription (`is_same`) and the publication are this pull's.
             if other == subject || is_served && !(is_same && publication.has(*other_log)) {
                 continue;
             }
             match cx.state.record::<Sent>(&other).await? {
+                // A newer log has replaced the record's log, and all of its messages have left the queue.
                 (mut handle, Some(sent)) if !is_served && sent.is_superseded(log, source.range().0) => {
                     cx.state.drop_record(&mut handle).await?;
                 }
+                // `inherit_format1` stores its records under this node's own key, because they apply to every
+                // subscriber. Of the messages that they list, this one was sent those up to its watermarks.
                 (_, Some(listed)) if *other_peer == cx.me => earlier.push(Arc::new(listed.below_watermarks(&wanted))),
+                // What this subscription was sent from another log still counts: a watermark may withhold it now.
                 (_, sent) => earlier.extend(sent.filter(|_| is_same).map(Arc::new)),
             }
         }

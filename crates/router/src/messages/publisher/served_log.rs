@@ -184,7 +184,8 @@ impl ServedMessages {
         })
     }
 
-    /// The sequence before which the source's limits have dropped all messages.
+    /// The sequence before which the source's limits have dropped all messages; `u64::MAX` if the stream is gone. It is
+    /// 0 for a log with `returned` records, whose sequences are not comparable with the stream's.
     async fn first_retained(&self) -> Result<SourceSeq, SourceError> {
         if self.returned.is_some() {
             return Ok(SourceSeq(0));
@@ -414,7 +415,6 @@ fn check(operation: &Operation, selected: &[Selected], records: &[SourceRecord])
     altered.map_or(Ok(()), |(signed, _)| Err(signed.position))
 }
 
-/// Counts the selected records and their bytes.
 pub fn count_selected(selected: &[Selected], records: &[SourceRecord]) -> Count {
     let slots = selected.iter().filter_map(|slot| slot.slot(records).ok());
     slots.fold(Count::default(), |sum, record| Count {

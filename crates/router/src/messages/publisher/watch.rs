@@ -27,7 +27,6 @@ use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 use crate::status::State;
 
-/// The minimum interval between two updates.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which the heads are checked when nothing else changes.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);

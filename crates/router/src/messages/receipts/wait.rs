@@ -273,8 +273,9 @@ impl ListedSequences {
         Ok((read, cursor.unwrap_or(end)))
     }
 
-    /// The sequence before which the log and the stream agree. A stream that was rolled back or re-created reuses sequences,
-    /// so the newest record that matters is compared with its message.
+    /// The sequence before which the log and the stream agree. A rolled-back or re-created stream reuses sequences, so
+    /// the newest record that matters is compared with its message. 0 (nowhere) if that record is later than the
+    /// snapshot.
     async fn common_end(&self, state: &StateStore, source: &SourceStream, newest: u64, horizon: u64) -> Result<u64> {
         let seq = SourceSeq(newest);
         let commit = state.find_by(&state.own_subject(self.log), |operation| operation.through().seq >= seq).await?;

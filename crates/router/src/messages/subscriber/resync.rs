@@ -43,7 +43,6 @@ use crate::status::Count;
 /// After this many payload bytes without a missing message, the resync goes back to reading the log without payloads.
 const MAX_UNNEEDED_BYTES: u64 = 8 << 20;
 
-/// One log to resync.
 pub struct Target<'a> {
     pub log: &'a LogState,
     /// The connection to its author.

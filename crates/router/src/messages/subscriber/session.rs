@@ -68,7 +68,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(800);
 /// The provider's list of the author's logs, with their heads.
 pub type LogList = watch::Receiver<Vec<LogState>>;
 
-/// One log to replicate.
 pub struct Assignment {
     /// The log, as the provider listed it when it was assigned.
     pub log: LogState,
@@ -148,10 +147,12 @@ struct Session<'a> {
     commit_started_at: Instant,
     /// When the last commit was stored.
     committed_at: Instant,
-    /// The state stream has refused a commit, so the session is ending.
+    /// The state stream has refused a commit, so the session is ending. `ApplyError::is_checkpoint_refused` is wider:
+    /// it holds for any refused write to the state stream, such as the bookkeeping that precedes a batch's messages.
     is_commit_refused: bool,
-    /// The longest pause since the last poll in which others wrote to the stream, and the checkpoint before it. A restore
-    /// in that pause does not show in the sequences.
+    /// The longest time between two commits since the last poll in which others wrote to the stream, and the
+    /// checkpoint's destination sequence before it. Their writes could hide a restore from a backup by reusing the lost
+    /// sequences, so the next poll checks that the message at that sequence is still the author's.
     pause: Option<(Duration, LocalSeq)>,
 }
 
@@ -189,8 +190,9 @@ impl Session<'_> {
         let mut committing: Committing = None;
         let mut outcome = self.run(&mut reader, logs, primaries.as_ref(), halt, &mut committing).await;
         if outcome.as_ref().is_err_and(ApplyError::is_checkpoint_refused) {
-            // Only a refused commit leaves every accepted batch sent. No further batch may be written ahead of the
-            // overlapping subscriptions (`primaries`).
+            // Read further batches only if the refused write was a commit. Any other may have left an accepted batch
+            // unsent, and later ones would overtake it. Do not read either if each batch must first wait for the
+            // overlapping subscriptions (`primaries`), because only `run` does that waiting.
             let reader = (self.is_commit_refused && primaries.is_none()).then_some(&mut reader);
             outcome = Box::pin(self.confirm_writes(reader, halt)).await.and(outcome);
         } else if outcome.as_ref().is_err_and(|error| !error.is_local()) {
@@ -224,15 +226,17 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Establishes how far the destination has stored the log when no checkpoint can record that. The usual remedy for full
-    /// storage is a purge, after which the next session could not find those messages.
+    /// Waits for the destination's acks after the state stream has refused a write, so that `failed` can keep the
+    /// acknowledged position in memory instead of a checkpoint. The next session could not always find it by a scan:
+    /// operators usually fix full storage by purging the destination, and the messages would then be written twice.
     async fn confirm_writes(
         &mut self,
         reader: Option<&mut FrameReader>,
         halt: &CancellationToken,
     ) -> Result<(), ApplyError> {
         if let Some(reader) = reader {
-            // An earlier session may have stored more than this one has matched with the log so far.
+            // Recovery may have found uncommitted messages of an earlier session beyond the last accepted record
+            // (`is_passed`). Keep reading until the log reaches them, so that the position covers them too.
             while self.applier.has_capacity()
                 && self.gap.is_none()
                 && self.applier.is_passed(self.accepted)
@@ -391,11 +395,14 @@ impl Session<'_> {
         is_signed && self.applier.is_idle() && state.head.is_none_or(|head| head.seq < self.applier.durable().next())
     }
 
+    /// After a migration, messages that the earlier rhio implementation has delivered are recognised and skipped. This
+    /// ends that comparison and frees its memory, once the log has caught up or is committed past the last of them.
     fn finish_original(&mut self, has_caught_up: bool) {
         self.writer.retry.delivered.finish(self.subscription, self.applier.durable().through.time, has_caught_up);
     }
 
-    /// Records for the next session why this one ended.
+    /// Passes to the next session why this one ended, and how far the destination has acknowledged uncommitted writes
+    /// if those acks can be trusted. The next session then skips these messages, even if they were consumed or purged.
     fn failed(&mut self, error: &ApplyError) {
         self.collect_stored();
         self.writer.record_failure(error);
@@ -403,18 +410,21 @@ impl Session<'_> {
             self.writer.retry.overwritten = Some((self.log, *local));
         }
         let acknowledged = self.writer.state().acknowledged().map(|(through, _)| through);
+        // In a destination queue, a rejected message looks like a consumed one, so record the range that contains it.
         let has_rejected_job = self.writer.state().has_rejected_job();
         if has_rejected_job {
             let before = acknowledged.unwrap_or(self.applier.durable().through);
             self.writer.retry.rejections.add(&self.replica.descriptor, self.id, before, self.accepted);
         }
+        // `Rejected` means that NATS refused a write but keeps what it has acknowledged, so the acks are trusted. That
+        // also holds if another error, such as a lost peer, came with the refusal and is the one that is reported.
         let end = match error.session_end(!self.applier.is_idle()) {
             SessionEnd::Interrupted { .. } if self.is_commit_refused => SessionEnd::Rejected,
             _ if has_rejected_job => SessionEnd::Rejected,
             end => end,
         };
-        // An `exclusive` stream has exact write-ahead records. A position could pass a message that a foreign write
-        // displaced.
+        // An `exclusive` stream needs no kept position, because its write-ahead records show exactly what is stored. A
+        // position would also be unsafe there: it could cover a message whose sequence another client's write took.
         let is_trusted =
             !self.subscription.writes.exclusive && self.writer.sink().capabilities().trusts_acks_after(end);
         if let Some(through) = acknowledged.filter(|_| is_trusted) {
@@ -430,7 +440,9 @@ impl Session<'_> {
         let subject = self.subject.clone();
         let mut last = self.state_seq;
         if prune && self.writer.sink().capabilities().is_queue {
-            // Keeps commits for one more interval: receipts need their summaries until the coverage is stored.
+            // Prune only up to the checkpoint of the previous pruning. A queue deletes consumed messages, so each
+            // commit lists those that it stored. Another task persists these lists for the receipts, the signed
+            // statements to the author of what is stored. If the process crashes before that, it needs the commits.
             std::mem::swap(&mut last, &mut self.last_prune_seq);
         }
         let polling = self.writer.sink().poll_state();

@@ -188,6 +188,8 @@ impl Pass<'_> {
         let is_in_range = seq >= self.current.first_seq;
         let expires = has_ttl(&message.headers);
         let revision = Revision::of(self.source, message).filter(|_| !expires && !self.has_expired(position));
+        // It is extra if the source never reached its sequence, or cannot have removed it. Otherwise only the author
+        // can tell, unless the source has trimmed it and it is not a key's value that could have outlived a delete.
         if seq > self.current.last_seq || is_in_range && !expires && !self.replaces() {
             self.report.record(difference);
         } else if is_in_range || revision.is_some() {

@@ -49,7 +49,6 @@ use crate::status::{Absence, Count};
 
 /// Timeout for sending an acknowledgement, and for the last append of a session.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval for polling the source stream.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After this many rejections of one append, the session skips new messages.
 const SKIP_AFTER_REJECTIONS: u32 = 5;
@@ -252,6 +251,7 @@ impl Session {
             self.live.release(batch, !self.ingest.signer.is_idle());
             failpoint::hit("operation-released");
         }
+        // Restart the session, so that it reads the messages that were skipped while storage was full.
         if has_skipped { Err(RecoveryCause::Start.into()) } else { Ok(()) }
     }
 

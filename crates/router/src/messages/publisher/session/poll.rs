@@ -29,7 +29,6 @@ use crate::runtime::clock::{now_millis, now_nanos};
 use crate::runtime::poll_timer::PollTimer;
 use crate::status::diagnostic::Diagnostic;
 
-/// Interval for pruning the log.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
 /// The minimum age at which an outgrown log is replaced, because a new log interrupts its subscribers.
 const MIN_LOG_AGE: Duration = Duration::from_secs(600);

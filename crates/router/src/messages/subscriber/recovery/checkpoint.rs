@@ -36,7 +36,6 @@ const MAX_CONTIGUITY_SCAN: u64 = 65_536;
 /// A commit of this age survives a power cut: NATS syncs every two minutes.
 const DURABLE_AFTER: Duration = Duration::from_secs(600);
 
-/// The inputs of recovering one log.
 pub struct Recovery<'a> {
     pub cx: &'a Context,
     pub subscription: &'a Subscription,

@@ -154,6 +154,7 @@ impl DedupGuard {
         let is_copied = self.copied_before(cx, subscription).is_some_and(|before| time < before);
         let needs_full_scan = self.scanned_from.is_some_and(|from| time < from);
         let is_uncompared = operation.seq() >= self.compared && self.horizon.is_some_and(|horizon| time <= horizon);
+        // Records that a rival may write too need the destination's exclusive lock, and other records must release it.
         if is_copied != self.recheck.exclusive || needs_full_scan || is_uncompared {
             let full_scan = self.recheck.full_scan || needs_full_scan;
             return Err(ApplyError::Recheck(Recheck { exclusive: is_copied, full_scan, seen: Some(operation.seq()) }));

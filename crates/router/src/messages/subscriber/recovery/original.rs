@@ -98,6 +98,7 @@ impl OriginalDeliveries {
         }
         let oldest = write.records.iter().map(|record| record.position.time).min();
         let is_within = |horizon: MigrationHorizon| oldest.is_some_and(|oldest| horizon.includes(oldest));
+        // The newest copy's time is unknown before the scan, so `u64::MAX` leaves only the migration's time as a bound.
         if self.scanned.is_none() && is_within(target.horizon(u64::MAX)) {
             self.scanned = Some((key, Box::pin(target.find_copies(sink)).await?));
         }

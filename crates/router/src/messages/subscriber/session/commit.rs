@@ -92,6 +92,7 @@ impl Session<'_> {
         let gone = after.gone - before.gone;
         let messages = (after.total.items - before.total.items).saturating_sub(gone);
         let paused = std::mem::replace(&mut self.committed_at, Instant::now()).elapsed();
+        // If the stream grew by more than these messages, others wrote to it, which can hide a restore from a backup.
         if before.local.0 > 0 && after.local.0 - before.local.0 > messages {
             self.pause = self.pause.max(Some((paused, before.local)));
         }

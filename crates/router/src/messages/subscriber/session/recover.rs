@@ -73,7 +73,7 @@ pub(super) async fn recover(
 
     let acknowledged = retry.acknowledged(log, sink);
     let losses = acknowledged.map(|kept| kept.losses.clone());
-    // The watermark of its own uncommitted writes does not make a subscription an old one.
+    // A subscription is new without a checkpoint or watermark, apart from the watermark of its own uncommitted writes.
     let is_new = checkpoint.head.is_none() && floors.len() == usize::from(acknowledged.is_some());
     let removes_by_design = replaces(sink, descriptor) || state.consumed && is_shared(cx, descriptor);
     let absence = AbsenceRule::new(is_new, state.head, removes_by_design);
@@ -90,6 +90,7 @@ pub(super) async fn recover(
     if let Some(exclusive) = exclusive {
         exclusive.committed(checkpoint.through.seq);
     }
+    // Reordering deletes messages and writes them again. Permissions or a duplicate check could refuse that write.
     let may_reorder = sink.capabilities().deletes && !retry.is_denied() && !subscription.writes.is_idempotent();
     let found = if may_reorder { found } else { found.without_deletes() };
     let mut applier =

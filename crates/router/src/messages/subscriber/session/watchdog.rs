@@ -26,13 +26,10 @@ use crate::runtime::poll_timer::PollTimer;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
 use crate::status::Lag;
 
-/// How often the watchdog runs.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
-/// How often the destination is polled.
 const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often old checkpoints are pruned.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
-/// How often a lag is logged.
 const LAG_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// A lag of up to this many messages is not logged.
 const MIN_LOGGED_LAG: u64 = 10_000;

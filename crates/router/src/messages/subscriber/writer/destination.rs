@@ -1,4 +1,6 @@
-//! The IO of the core's [stream writer](rhio_core::messages::subscriber::writer), on a NATS connection. It decides nothing.
+//! The IO of the core's [stream writer](rhio_core::messages::subscriber::writer), on a NATS connection. It decides
+//! nothing. A *burst* is a group of messages (*records*) in flight, and a *mark* matches an ack to its record. An
+//! *intent* is a write-ahead record that assigns the next sequences of an `exclusive` stream to messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -187,7 +189,6 @@ impl Destination for NatsDestination<'_> {
     }
 }
 
-/// The turn to write to an exclusive stream.
 pub struct ExclusiveTurn {
     exclusive: Arc<Exclusive>,
     state: OwnedMutexGuard<Turn>,

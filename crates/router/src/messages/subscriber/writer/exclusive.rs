@@ -1,4 +1,6 @@
-//! A session's access to an exclusive stream: takes the turn to write, and resolves the intent of a failed write.
+//! A session's access to a destination stream that only rhio should write (`exclusive`). Writers take *turns* under a
+//! lock, and first store an *intent*: a write-ahead record that assigns the next sequences to their messages. After a
+//! failed write, the stream's last sequence then shows how many were stored, even if consumers have removed them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +28,6 @@ const MAX_END_AGE: Duration = Duration::from_secs(1);
 /// How many messages past an intent's end are inspected.
 const MAX_SURPLUS: u64 = 1024;
 
-/// One session's handle.
 pub struct Exclusive {
     log: Arc<IntentLog>,
     origin: Origin,
