@@ -1,8 +1,8 @@
 //! What all tasks that work on buckets share: the node's identity, connections and settings, and the [`Registry`] of
 //! its running publications and subscriptions.
 //!
-//! A `LogId` names a catalog, the signed log of a bucket's changes. A full replica stores all of a bucket's objects,
-//! and a shard member only its share.
+//! A `LogId` names a catalog, the signed log of a bucket's changes. A full replica stores all of a bucket's objects.
+//! The members of a shard divide the keys among themselves, and each stores only the objects that it owns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,14 +56,17 @@ impl Context {
     }
 }
 
-/// Both lists, in the order of the configuration.
+/// The running bucket publications and subscriptions, each in the order of the configuration, and the state that must
+/// outlive them when a reload replaces them.
 #[derive(Debug, Default)]
 pub struct Registry {
     publications: watch::Sender<Vec<Arc<BucketPublication>>>,
     subscriptions: watch::Sender<Vec<Arc<BucketSubscription>>>,
     /// Held while a subscription selects the numbered slot under which its checkpoints are stored.
     pub slots: Mutex<()>,
+    /// The peers that store only part of a published bucket, and to which no other subscriber may be redirected.
     pub partial_readers: PartialReaders,
+    /// The deletes and content checks in flight for objects that are moving from one shard member to another.
     pub shard_copies: ShardCopies,
 }
 
@@ -102,8 +105,8 @@ impl Registry {
         self.subscriptions.borrow().iter().filter(|one| one.is_full_replica()).cloned().collect()
     }
 
-    /// The longest copy of another author's catalog, among full replicas and shard members. The members serve it so that a new
-    /// owner can get its share while the author is unreachable.
+    /// The longest copy of another author's catalog, among this node's full replicas and shard subscriptions. A shard
+    /// member serves it so that another member, which now owns some of its keys, can fetch them without the author.
     pub fn replica_of(&self, log: LogId) -> Option<(Arc<BucketSubscription>, Arc<LogReplica>)> {
         let serving = self.subscriptions().into_iter().filter(|one| one.is_full_replica() || one.shard().is_some());
         let replicas = serving.filter_map(|one| Some((Arc::clone(&one), one.catalog_copies.find(log)?)));

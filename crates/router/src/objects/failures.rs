@@ -63,10 +63,10 @@ impl ObjectFailures {
         self.0.lock().len()
     }
 
-    /// The failures that degrade health, one for each error code. The exceptions: a pipe or a link is not expected to
-    /// replicate; an object that is being rewritten needs no operator; the data that a commit marker waits for has an
-    /// entry of its own; an object that was deleted before it arrived may have been temporary; and waiting for a
-    /// validation verdict is what the subscription is configured to do.
+    /// The failures that degrade health, one for each error code. The excepted codes are normal operation: a special
+    /// file, such as a pipe; an object that is being rewritten; a commit marker (`_SUCCESS`) that waits for its data,
+    /// which has its own entry if it fails; a prefix without objects; an object that was deleted before it arrived; and
+    /// one that `require: valid` holds back.
     pub fn conditions(&self) -> Vec<Diagnostic> {
         let degrades = |diagnostic: &&Diagnostic| {
             !matches!(

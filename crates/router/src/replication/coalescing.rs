@@ -67,6 +67,7 @@ pub fn may_delay_list(sent: &[LogState], current: &[LogState], age: Duration) ->
         let is_little = |waiting: u64| {
             grown.items.saturating_add(waiting) < MAX_UNLISTED_MESSAGES && grown.bytes < MAX_UNLISTED_BYTES
         };
+        // The first operation is listed at once, and so is any change after a list with unsigned (`pending`) messages.
         old == new || has_only_grown && head.is_some() && pending == Some(0) && new.pending.is_some_and(is_little)
     };
     age < LIST_INTERVAL && sent.len() == current.len() && sent.iter().zip(current).all(is_minor)

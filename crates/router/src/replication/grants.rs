@@ -95,7 +95,6 @@ impl Grants {
         Ok(stored)
     }
 
-    /// Waits until the stored grants are loaded.
     pub async fn loaded(&self) {
         // It cannot fail while `self` holds the sender.
         let _ = self.loaded.subscribe().wait_for(|loaded| *loaded).await;
@@ -184,7 +183,8 @@ impl Grants {
         superseded.push_back(grant);
     }
 
-    /// Own grants that revoke something from this reader: all forwarding, or its access.
+    /// Own grants that revoke something from this reader: all forwarding (`until` is 0), or the access that a
+    /// superseded grant gave it.
     pub fn revocations(&self, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
         let superseded = self.superseded.lock();
         let was_admitted = |offer: &Offer| {

@@ -183,7 +183,6 @@ pub trait ServedLog: LogAccess {
     fn applied(&self, _head: Head, _skipped: Position) {}
 }
 
-/// Encodes an operation without payloads.
 pub fn without_payloads(operation: &Operation, count: Count) -> EncodedBatch {
     EncodedBatch { frame: Frame::Batch(Batch::bare(operation.raw().clone())).encode(), count, selected: Vec::new() }
 }

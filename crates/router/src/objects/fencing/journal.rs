@@ -2,8 +2,8 @@
 //!
 //! The leader reads the record when it connects to a peer (a session), and replaces it by compare-and-set before each
 //! mutation is sent. Once a successor has written it, the old leader can start no further mutation, and the successor
-//! knows all that it has started. Their preconditions were read before that, so none names a version that the successor
-//! wrote.
+//! knows all that it has started. The old leader read the ETags for their preconditions before that, so none of them
+//! refers to a version that the successor wrote.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::convert::Infallible;

@@ -81,6 +81,7 @@ impl Fence {
             tokio::time::sleep(POLL_INTERVAL).await;
             let (handle, stored) = self.store.record::<Suspects>(&subject).await?;
             let stored = stored.unwrap_or_default();
+            // `None`: a former leader has reported a new key, and only reloading the catalog shows what it should hold.
             let Some(merged) = self.rechecks.lock().merge(&stored, now_millis()) else { return Ok(()) };
             if merged != stored {
                 self.store.write_record(handle, &merged).await?;

@@ -135,6 +135,7 @@ pub(super) async fn start(
     let mut untried: Vec<PublicKey> = connected.collect();
     untried.sort_by_cached_key(|peer| (cx.blob_requests.rank(peer), *peer == author));
     let sources = BlobSources { cx, hash, connected: untried.len(), untried, current: None, failure: None };
+    // The size is unknown until a peer responds, so the range is open-ended.
     let mut download = Download::new(sources, 0..u64::MAX);
     download.connect().await?;
     Ok(download)

@@ -28,7 +28,7 @@ struct Record {
     volumes: Volumes,
     /// The catalog of these volumes was lost, so nothing shows which files another one lacks.
     is_catalog_lost: bool,
-    /// The volumes of the epochs before this one are unknown.
+    /// The volumes of the epochs before this one are unknown. 0 means that no epoch is in doubt.
     #[serde(default)]
     first_epoch: u64,
     /// A file that a subscriber has from such an epoch, and that the folder lacks. While it is set, subscribers may not
@@ -136,8 +136,9 @@ impl SourceFolder {
         self.location.get()?.folder.volumes(None).await.ok()
     }
 
-    /// Whether a listing of these volumes may count as complete; if not, deletes are held. After a loss of the catalog,
-    /// the first complete listing makes subscribers delete every file that it lacks.
+    /// Whether a listing of these volumes may count as complete. After a loss of the catalog, the first complete
+    /// listing makes subscribers delete every file that it lacks. So it is refused then, and deletes are held, if a
+    /// recorded volume has vanished or changed.
     pub fn allows_snapshot(&self, listed: Option<&Volumes>) -> bool {
         let state = &mut *self.state.lock();
         let Some(accepted) = state.accepted.as_mut().filter(|accepted| accepted.is_catalog_lost) else { return true };

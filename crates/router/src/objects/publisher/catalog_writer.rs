@@ -207,6 +207,7 @@ impl<'a> CatalogWriter<'a> {
         let publication = self.publication;
         let entries = operation.entries();
         let is_end = |entry| matches!(ScopeMark::of(entry), Some(ScopeMark::End(_)));
+        // A filtered catalog has an end mark in place of the scheduler's `Complete` entry, so that is translated back.
         let changes = match self.source {
             Source::Scan => entries,
             Source::Marks if entries.iter().any(is_end) => &[CatalogEntry::Complete],

@@ -130,7 +130,7 @@ pub async fn serve(cx: &Context, incoming: Incoming, options: RequestOptions) ->
         }
         Err(error) => {
             debug!(peer = %peer, %error, "failed to serve object content");
-            // A refusal is final for a user's read, whose retry may find a newer version.
+            // A user's read gives up on `Refused`. `Unavailable` lets it retry, and find the object's newer version.
             let is_retried = options.priority == Priority::User && matches!(error, BlobError::Gone);
             abort(&mut send, &mut recv, if is_retried { CloseCode::Unavailable } else { error.code() });
         }
@@ -138,7 +138,7 @@ pub async fn serve(cx: &Context, incoming: Incoming, options: RequestOptions) ->
     outcome
 }
 
-/// An upper bound of the requested bytes.
+/// An upper bound of the requested bytes. Ranges count 1 KiB chunks; anything but one closed range is unbounded.
 fn requested_len(request: &BlobRequest) -> u64 {
     match request.ranges.boundaries() {
         [start, end] => (end.0 - start.0).saturating_mul(1024),

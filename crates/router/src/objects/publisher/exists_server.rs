@@ -79,7 +79,7 @@ async fn check(
 fn allows_unlisted_delete(publication: &BucketPublication, key: &ObjectKey, epoch: Option<u64>) -> bool {
     // The folder's record is loaded before the catalog becomes visible.
     let Some(current) = publication.view().borrow().as_ref().map(|view| view.descriptor.epoch) else { return false };
-    // Released subscribers send no epoch, but only one before the current can have listed an omitted key.
+    // Older releases send no epoch. The current epoch lacks the key, so the previous one is assumed.
     let is_allowed = publication.folder.allows_unlisted_delete(key, epoch.unwrap_or(current.saturating_sub(1)));
     if !is_allowed && !publication.status.is_waiting() {
         publication.request_listing();

@@ -322,7 +322,7 @@ fn rebuild(store: &Arc<ObjectStore>, location: &Location, hash: BlobHash) -> wat
                     debug!(key = %location.key, "object content has changed");
                 }
                 Err(error) => {
-                    // A waiting request reports the error itself.
+                    // The only receiver is the one in `rebuilding`, so no request waits that would report the error.
                     if running.receiver_count() == 1 {
                         warn!(
                             code = "object_rehash_failed",

@@ -144,7 +144,7 @@ impl<'a> Scanner<'a> {
             let key = request.key();
             let is_tagged =
                 publication.inventory().get(key).is_some_and(|known| known.attributes().get(TAGS_ATTRIBUTE).is_some());
-            // A HEAD after a notification can withdraw a commit marker, so it may lead to a delete too.
+            // A `Glance` can lead to a published delete too: that of a commit marker which it finds gone.
             let may_delete = matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_))
                 && (publication.inventory().holds(key) || self.scheduler.remembered().holds(key));
             self.requests.spawn(async move {
@@ -299,8 +299,8 @@ impl<'a> Scanner<'a> {
         }
         if let (Some(volumes), ListingOutcome::Gone(gone)) = (volumes, &ended) {
             self.publication.folder.on_listed(volumes, |prefix| {
-                // A new catalog repeats the entries whose deletes are held, and those count as listed, so they are
-                // added here.
+                // `gone` can miss the files whose deletes are held: a new epoch of the catalog repeats their entries,
+                // which then count as listed. `remembered` has the files of earlier epochs.
                 let held = self.scheduler.unread().filter(|(_, reason)| *reason == REASON_REPLACED).map(|(key, _)| key);
                 let mut lacking = gone.iter().chain(self.scheduler.remembered().keys()).chain(held);
                 lacking.any(|key| key.as_str().starts_with(prefix))

@@ -160,9 +160,10 @@ impl SharedDownload {
         let ranking = self.ranking.lock();
         let rank = |provider: &Provider| {
             let is_preferred = ranking.preferred == Some(*provider);
+            // Lowest first: the local copy, the last winner, the author, other connected peers, and peers to dial.
             let order = match provider {
                 None if ranking.preferred.is_none() || matches!(cx.store.outboards.get(*hash, *size), Ok(Some(_))) => 0,
-                // The local copy's hash tree is still being rebuilt.
+                // The local copy has no hash tree yet, and rebuilding that is slower than the last winner.
                 None => 2,
                 Some(peer) if links.get(peer).is_none() => 5 + u8::from(peer != author),
                 Some(_) if is_preferred => 1,

@@ -104,6 +104,7 @@ async fn check(cx: &Context, subscription: &BucketSubscription, candidate: Candi
     let integrity = check_copy(cx, subscription, &candidate.key, &candidate.known, candidate.is_suspect).await;
     let integrity = integrity.map_err(|error| anyhow!("failed to check '{}': {error}", candidate.key))?;
     let mut keys = subscription.losses.keys.lock();
+    // Replication removes a key from `checking` when it stores the object again, which outdates this result.
     if !keys.checking.remove(&candidate.key) || integrity == Integrity::Intact {
         keys.lost.remove(&candidate.key);
         return Ok(false);

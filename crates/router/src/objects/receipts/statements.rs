@@ -68,6 +68,7 @@ impl ReceiptTask<'_> {
         tokio::join!(self.follow_changes(), self.serve_audits(recorded));
     }
 
+    /// Waits for the catalog to load. If that takes too long, it withdraws the receipts by posting an empty list.
     async fn loaded(&self) {
         while timeout(RECOVERY_GRACE, self.subscription.queries.read(|_| ())).await.is_err() {
             self.posting.lock().await.post(Vec::new());
@@ -82,6 +83,7 @@ impl ReceiptTask<'_> {
     /// Finds the losses that an earlier process knew. Returns its record.
     async fn recover(&self) -> Result<Vec<String>> {
         let recorded: Vec<String> = match self.cx.state.record(&self.subject()).await {
+            // The placeholder names no key, but causes the audit below and a rewrite of the corrupt record.
             Err(StateError::Corrupt { .. }) => vec![String::new()],
             stored => stored?.1.unwrap_or_default(),
         };

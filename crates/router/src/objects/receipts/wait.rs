@@ -84,7 +84,8 @@ fn publication(cx: &Context, bucket: &str) -> Result<Arc<BucketPublication>> {
     cx.registry.publication(bucket).context("the bucket is not published any more")
 }
 
-/// Whether an object under a `backup_prefix` is an application's, and not a backup.
+/// Whether an object under a `backup_prefix` is an application's, and not a backup. A backup has its content hash in
+/// its metadata. An overwrite may keep that, so the content is hashed if the ETag is not the one that rhio recorded.
 async fn is_application_object(bucket: &dyn Bucket, key: &ObjectKey) -> Result<bool> {
     let Some(object) = bucket.head(key).await? else { return Ok(false) };
     let Some(hash) = origin_hash(&object) else { return Ok(true) };
@@ -263,6 +264,7 @@ impl BucketWait {
             Some(cursor) if cursor.log == view.log => cursor,
             other => {
                 self.barrier.restart();
+                // If another catalog has replaced the one at the call, all of its entries count as new.
                 let first_new = if other.is_some() { 0 } else { view.total.items };
                 other.insert(Cursor { log: view.log, state_seq: 0, entries: 0, first_new })
             }

@@ -24,7 +24,8 @@ use crate::replication::control::DRAIN_TIMEOUT;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// It covers the bucket's own retries, and a session that ends before the delete is in the journal.
+/// The timeout of a delete, including the bucket client's retries. With high availability a delete is journaled first,
+/// and would wait forever if the connection to the catalog's provider ended before that.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(180);
 /// The most copies that [`forget_absent`] checks.
 const MAX_CHECKED: usize = 10_000;

@@ -100,7 +100,7 @@ struct Pass {
     deleted: u64,
     /// It is a listing that has not reached its end.
     is_partial: bool,
-    /// It had copies verified, and could not delete them.
+    /// A retry costs requests to buckets, as when owners verify their copies again, so the backoff may grow longer.
     is_costly: bool,
 }
 
@@ -368,7 +368,6 @@ impl Handover<'_> {
         keys.into_iter().zip(hashes).filter_map(begin).collect()
     }
 
-    /// Has the owners verify their copies.
     async fn verify(&mut self, ready: &mut [&mut Attempt]) -> Result<(), Diagnostic> {
         let destination = self.destination;
         let subscription = &self.destination.subscription;

@@ -113,7 +113,8 @@ async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
     let keys = &subscription.keys;
     let _claiming = cx.registry.slots.lock().await;
     let (handle, stored) = cx.state.record(&StateSubject::Slots(subscription.slot_id(0))).await?;
-    // A subscription with neither prefix has no record.
+    // The record lists each slot's prefix. Without a record and a local prefix, slot 0 has the empty prefix, so a
+    // subscription to a whole bucket never writes one.
     let implicit = || keys.local_prefix.is_empty().then(String::new).into_iter().collect();
     let mut prefixes: Vec<String> = stored.unwrap_or_else(implicit);
     let scope = |prefix: &str| format!("{}{prefix}", keys.local_prefix);

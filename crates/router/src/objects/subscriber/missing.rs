@@ -182,6 +182,8 @@ pub fn report_failure(subscription: &BucketSubscription, task: &Task, error: &Tr
 pub fn apply_entry(subscription: &BucketSubscription, entry: &CatalogEntry, plan: &TransferPlan) {
     let failures = &subscription.failures;
     match entry {
+        // `Unread` also encodes folders that the author cannot list, which have a `place`, and the marks that begin and
+        // end the listing of a filtered bucket. The end mark stands for `Complete`.
         CatalogEntry::Unread(unread) if unread.place().is_none() && subscription.selects(unread.key.as_str()) => {
             report_unreadable(subscription, &unread.key, &unread.reason);
         }

@@ -155,7 +155,8 @@ impl<'a> Scheduler<'a> {
                 plan.postpone(key, entry, now_millis());
                 continue;
             }
-            // The author redirects requests for large objects itself.
+            // While the author is busy, a small object waits for a replica to have it. A large one is requested at
+            // once, because the author redirects those requests itself.
             let deferral = put.and_then(|put| {
                 let until = subscription.sources.defer_deadline(entry, plan.received())?;
                 (1..LARGE_CONTENT).contains(&put.size).then_some((put.size, until))
@@ -191,9 +192,10 @@ impl<'a> Scheduler<'a> {
         }
     }
 
-    /// Whether transfers must wait for the rest of the catalog. Without a checkpoint, the bucket may hold objects whose
-    /// deletes were held as a mass delete. A transfer of one would have its delete applied, and the guard would not
-    /// count the others.
+    /// Whether transfers must wait until the announced catalog has arrived. They do if the plan knows no stored object:
+    /// the checkpoint may be lost, and the bucket may still hold objects whose deletes awaited confirmation as a mass
+    /// delete. Transfers during the replay would find only some of those objects, and their deletes would be applied,
+    /// because the guard against mass deletes would not count the others.
     fn awaits_history(&mut self, catalog: &LocalCatalog) -> bool {
         let Some(listed) = catalog.listed() else { return false };
         let is_at_risk = self.destination.subscription.deletes == Deletes::Follow && catalog.plan.stored_objects() == 0;
@@ -237,7 +239,8 @@ impl<'a> Scheduler<'a> {
         }
     }
 
-    /// Lets each waiting commit marker be written once its data has arrived. A dropped sender ends the transfer.
+    /// Lets each waiting commit marker be written once its data has arrived. If the plan has cancelled that write
+    /// (`None`), the sender is dropped, which ends the transfer.
     fn release_markers(&mut self, plan: &mut TransferPlan) {
         for (key, sender) in std::mem::take(&mut self.gated) {
             match plan.is_released(&key) {

@@ -234,6 +234,7 @@ impl<'a> Session<'a> {
         let stored = StoredCatalogs::new(self.cx, subscription);
         let action = self.catalog.on_log_state(&stored, state, provider.is_replica()).await?;
         match action {
+            // The provider has dropped or replaced the catalog that it announced, so the session starts again.
             CatalogAction::Anew => return Err(StreamError::Closed(CloseCode::Unavailable).into()),
             CatalogAction::Older => return Err(violation("an outdated catalog epoch")),
             CatalogAction::Nothing | CatalogAction::More => {}
@@ -387,7 +388,8 @@ impl<'a> Session<'a> {
             subscription.handover.set_caught_up(listed.descriptor.id(), is_complete);
             missing::check_prefix(subscription, &self.catalog.plan);
         }
-        // Only the catalog is watched here, and a pause does not stop that.
+        // Only the catalog can stall here, and it is followed even during a pause. While none of it is outstanding, the
+        // timer is held at half the timeout, which leaves the provider the other half once it announces more.
         self.stall.restart(self.last_progress);
         if !self.catalog.lacks_operations() {
             self.last_progress = self.last_progress.max(Instant::now() - STALL_TIMEOUT / 2);

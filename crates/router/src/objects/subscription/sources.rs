@@ -67,7 +67,6 @@ impl Sources {
         self.state.lock().provider
     }
 
-    /// Adds or updates a replica.
     pub fn join(&self, peer: PublicKey, connection: &Connection, state: &LogState) {
         let mut shared = self.state.lock();
         let complete_entries = state.settled.clone().unwrap_or_default();

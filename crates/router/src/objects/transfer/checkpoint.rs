@@ -74,7 +74,7 @@ impl MultipartCheckpoint {
         }
     }
 
-    /// Whether it is an import, which never resumes.
+    /// Whether it is an import, which never resumes. Its record has a hash of all zeros in place of the content's.
     pub fn is_import(&self) -> bool {
         self.hash == BlobHash::from_bytes([0; 32])
     }

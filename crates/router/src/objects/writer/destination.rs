@@ -163,7 +163,8 @@ impl Freshness {
         *self.0.lock().await = Checked::default();
     }
 
-    /// Fails if the stored catalog has entries that this process lacks. To be called between the HEAD and the conditional write.
+    /// Fails if the stored catalog has entries that this process lacks. Call it between the HEAD and the conditional
+    /// write. If another writer's check has started since this call and has passed, that one counts.
     pub async fn check(&self, state: &StateStore, catalogs: &LogReplicas) -> Result<(), TransferError> {
         let requested = Instant::now();
         let mut checked = self.0.lock().await;

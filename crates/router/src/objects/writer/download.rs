@@ -128,7 +128,6 @@ impl Sources for BalancedSources {
 }
 
 impl BalancedSources {
-    /// Whether to switch to a faster source.
     fn is_slow(&mut self) -> bool {
         if self.switches == MAX_SWITCHES || self.checked.elapsed() < POLL_INTERVAL {
             return false;
@@ -157,6 +156,7 @@ impl BalancedSources {
             debug!(parent: span, peer = %peer, %key, %error, "failed to fetch an object from a peer");
         }
         self.tried.insert(peer);
+        // If one replica lacks what it advertised, the author is tried next instead of every other replica.
         self.remote.wanted.is_rare |= !is_author && error.is_unavailable();
         let error = match error {
             _ if is_gone => TransferError::Retry("the author has deleted or replaced this version"),

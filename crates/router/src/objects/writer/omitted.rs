@@ -99,7 +99,8 @@ pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> 
     let hops = if subscription.provider() == Some(peer) { 0 } else { hops.min(MAX_HOPS) };
     let is_deleted = match Box::pin(is_deleted(cx, &subscription, &key, epoch, hops)).await.ok().flatten() {
         Some(is_deleted) => is_deleted,
-        // Without a response, the next replica would take the author for unreachable.
+        // The author is connected but has not confirmed the delete. Without a response, a requester that is itself a
+        // relay would take the author for unreachable, and decide from its own bucket.
         None if cx.replication.links.get(&author).is_some() => false,
         // If this replica has deleted it, the author confirmed that before it became unreachable.
         None => Box::pin(lacks(cx, &subscription, &key)).await.unwrap_or(false),

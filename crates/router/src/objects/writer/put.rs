@@ -63,7 +63,9 @@ impl<'a> ObjectWriter<'a> {
     ) -> Self {
         let put = content.put;
         let subscription = &content.destination.subscription;
-        // Most servers use MD5 ETags, so until one differs, expecting the source's ETag saves computing the MD5.
+        // Most servers use MD5 ETags, so expecting the source's ETag saves computing the MD5. It is a guess
+        // (`likely_name`) until a write shows whether the ETags match, and after that either certain (`name`) or
+        // unused.
         let matching_etags = subscription.capabilities().matching_etags;
         let labels = Labels {
             modified: Some(put.modified),
@@ -92,6 +94,7 @@ impl<'a> ObjectWriter<'a> {
     async fn record_etag(&self, etag: &Etag) {
         let Fetcher { destination, put, .. } = self.content;
         let bucket = destination.bucket();
+        // A PUT of up to `held` bytes is buffered, so its metadata has the ETag. A `-` marks a multipart ETag.
         let is_in_metadata = put.size <= bucket.limits().held && !etag.0.contains('-');
         if !is_in_metadata && !destination.cx.store.buckets().are_folders() {
             VerifiedVersion::new(bucket.name(), &put.key, etag, &put.hash).record(&destination.cx.state).await;
@@ -128,6 +131,7 @@ impl<'a> ObjectWriter<'a> {
                 }
                 Err(TransferError::Bucket(BucketError::Conflict)) => {}
                 Err(TransferError::Bucket(BucketError::Changed)) => return Err(TransferError::CONCURRENT),
+                // Object Lock has refused the write, so an object exists, as after a failed precondition.
                 Err(TransferError::Bucket(BucketError::Retained(_))) if condition == Condition::Absent => {}
                 Err(error) => return Err(error),
             }
@@ -226,14 +230,16 @@ impl<'a> ObjectWriter<'a> {
         let Fetcher { destination, put, .. } = self.content;
         let bucket = destination.bucket();
         let marked = match bucket.can_relabel(&put.key).await {
-            // After a downgrade, a shard member would delete an object with origin metadata when its owner changes.
+            // The members of a shard divide the keys, and each deletes the copies that it fetched but no longer owns.
+            // After a downgrade, an adopted object with origin metadata would pass for such a copy.
             Ok(_) if destination.subscription.shard().is_some() => None,
             Ok(true) => copy::in_place(destination, put, &self.labels, &object.etag, true).await?,
             Ok(false) => None,
             Err(BucketError::Changed) => return Err(TransferError::CONCURRENT),
             Err(error) => return Err(error.into()),
         };
-        // Under a published key a record would be ignored. The original rhio's metadata object stands in for it.
+        // Under a key that this node publishes, a record would be ignored. There, the metadata object of the original
+        // rhio, this project's predecessor, marks the object as a replica.
         if let (None, Some(origin)) = (&marked, &self.labels.origin)
             && !destination.cx.registry.publishes(bucket.name(), &put.key)
         {

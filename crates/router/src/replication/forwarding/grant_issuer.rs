@@ -147,7 +147,7 @@ impl GrantIssuer {
     }
 }
 
-/// Revokes the grants of publications that are no longer configured.
+/// Revokes the grants of publications that are no longer configured. An `until` of 0 forbids forwarding.
 pub fn revoke_unpublished(cx: &Context, offered: &BTreeSet<String>) {
     for grant in cx.grants.of(cx.me) {
         let last = grant.statement();
@@ -164,7 +164,8 @@ pub fn revoke_unpublished(cx: &Context, offered: &BTreeSet<String>) {
     }
 }
 
-/// The expiry of a grant signed `now`. The version is a timestamp too, but stays ahead after the clock is set back.
+/// The expiry of a grant signed `now`, or 0, which forbids forwarding. It is not derived from the grant's version, a
+/// timestamp that stays ahead after the clock is set back.
 fn expiry(now: u64, valid_for: Duration) -> u64 {
     let valid_for = u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX);
     if valid_for == 0 { 0 } else { now.saturating_add(valid_for) }

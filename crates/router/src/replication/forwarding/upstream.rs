@@ -52,6 +52,7 @@ impl Upstream {
     pub async fn refresh_grant(self, cx: &Context, first: &Operation) {
         let allows_skip = || {
             let trimmed = cx.grants.retained(&self.author, first.log()).unwrap_or_default();
+            // The author retains nothing before `first`, either by operation number or by sequence in its stream.
             first.seq() <= trimmed.first || first.first().seq <= trimmed.from
         };
         let mut grants = cx.grants.watch();

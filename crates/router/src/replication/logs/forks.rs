@@ -40,7 +40,6 @@ impl Forks {
         Self { state, known: Mutex::default() }
     }
 
-    /// Loads the stored proofs.
     pub async fn load(&self) {
         let stored = retry("failed to load recorded log forks", MAX_BACKOFF, || self.state.forks()).await;
         let forks = stored.into_iter().filter_map(|(found, raw)| Some((found, Fork::read(raw).ok()?)));

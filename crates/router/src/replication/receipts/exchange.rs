@@ -183,7 +183,8 @@ async fn session(
         let mut board = store.board.changes();
         let mut next = Instant::now();
         loop {
-            // Every wait audits the connected nodes, but not those behind a replica.
+            // A link that is worth compressing counts as metered. Only receipts that go straight to the author are
+            // delayed: its `rhio wait` ends the delay with an audit, which cannot reach a node behind a replica.
             let is_delayed =
                 peer == author && writer.is_compression_worthwhile() && Instant::now() < next && !is_expedited(cx);
             if !is_delayed {

@@ -86,7 +86,6 @@ impl Readership {
     }
 }
 
-/// Keeps a session registered.
 #[derive(Debug)]
 pub struct SessionGuard {
     sessions: Arc<Mutex<Sessions>>,

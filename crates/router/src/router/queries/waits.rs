@@ -126,7 +126,6 @@ struct Target {
 
 type Running = Arc<Mutex<HashMap<u64, (Target, watch::Sender<State>)>>>;
 
-/// The running waits.
 pub struct Waits {
     running: Running,
     /// Limits the objects that all waits together keep in memory.

@@ -122,7 +122,7 @@ fn reconcile_messages(
     desired: &DesiredEntries,
 ) {
     cx.client.set_pollers(desired.publish.nats_subjects.len() + desired.subscribe.nats_subjects.len());
-    // `repaired_streams` belong to collections, which fetch lost messages from their other members.
+    // `repaired_streams` belong to collections: document stores that fetch lost messages from their other members.
     let update = |running: &Publication, entry: &PublishSubject| {
         running.set_max_direct(entry.max_direct);
         running.set_readers(readers(desired, entry.allow.as_deref()));

@@ -68,7 +68,6 @@ impl Requester {
     }
 }
 
-/// Responds to one probe of `author`.
 pub(super) async fn serve(
     cx: &Contexts,
     author: PublicKey,

@@ -94,7 +94,6 @@ impl PeerRequests {
         services::send_on(&connection, CAPABILITY, service, body).await
     }
 
-    /// Serves one request.
     pub(super) async fn serve(&self, mut incoming: Incoming) -> Result<(), SessionError> {
         let outcome = self.respond(&mut incoming).await;
         incoming.close(outcome.as_ref().err().map(SessionError::code)).await;

@@ -68,6 +68,7 @@ struct History {
     scope: Option<String>,
     /// The epochs that were not written under this filter.
     other_scope: BTreeSet<u64>,
+    /// Deleted keys. A new filtered epoch repeats their deletes, for subscribers that missed them.
     tombstones: Tombstones,
 }
 
@@ -77,6 +78,7 @@ impl History {
             let mark = ScopeMark::of(entry);
             let key = entry.key().filter(|_| mark.is_none());
             let is_outside = key.is_some_and(|key| !filter::catalog_may_contain(&self.filter, key.as_str()));
+            // An epoch's first entry is a begin mark with its scope, or no mark if it was written without a filter.
             if is_outside || (index == 0 && mark != self.scope.as_deref().map(ScopeMark::Begin)) {
                 self.other_scope.insert(epoch);
             }

@@ -118,6 +118,7 @@ impl<'a> Repairs<'a> {
             Err(_) if is_superseded => {}
             Err(error) => {
                 fence.rechecks.lock().failed(&check, now_millis());
+                // The failure count is 1 because with 0, unavailable content would be expected, and not reported.
                 missing::report_failure(subscription, &task(&check.expected), &error, 1);
             }
         }
