@@ -288,7 +288,6 @@ impl Client {
         self.listener.start();
     }
 
-    /// Sends a request to a service.
     pub async fn request(&self, subject: &str, payload: Bytes, timeout: Duration) -> Result<Reply, RequestError> {
         match self.reconnecting.request(subject.to_owned(), payload, Some(timeout)).await {
             Ok(response) => {

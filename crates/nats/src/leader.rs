@@ -42,9 +42,10 @@ impl Retries {
         Self { needs_quorum: true, ..Self::start() }
     }
 
-    /// Whether a response is current. If not, returns when the request is due again.
+    /// Whether a response is from a leader that cannot have been replaced yet. If not, sleeps until the retry is due.
     pub(crate) async fn accept(&mut self, replicas: usize, cluster: Option<&ClusterInfo>) -> Result<bool, NoLeader> {
         let leader = Leadership::of(replicas, cluster).filter(|leader| leader.lease().is_some());
+        // `silence` is the time since a majority responded to the leader. Within this bound, that was after `start`.
         if leader.is_some_and(|leader| !self.needs_quorum || leader.silence <= self.sent - self.start) {
             return Ok(true);
         }

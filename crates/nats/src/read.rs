@@ -30,7 +30,6 @@ pub use ordered::{Start, StreamReader};
 
 #[derive(Debug, Error)]
 pub enum ReadError {
-    /// A JetStream request failed.
     #[error("failed to read the stream: {0}")]
     Nats(#[source] jetstream::Error),
     /// A request on a raw connection got no response.

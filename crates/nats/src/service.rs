@@ -266,7 +266,6 @@ impl Request {
         &self.payload
     }
 
-    /// The subject that it was sent to.
     pub fn subject(&self) -> &[u8] {
         self.message.subject()
     }

@@ -256,7 +256,6 @@ impl Follower {
         self.gaps.ignore_through(last.0);
     }
 
-    /// The consumer of a queue.
     pub fn consumer(&self) -> Option<&QueueConsumer> {
         match &self.reader {
             Reader::Ordered(_) | Reader::Shared(_) => None,

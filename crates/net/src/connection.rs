@@ -43,7 +43,7 @@ pub struct ResponseScheduler {
 }
 
 impl ResponseScheduler {
-    /// The QUIC priority for its stream: that of live messages if it is expedited, else that of all bulk data.
+    /// The QUIC priority for its stream: 1 (as for live messages) if it is expedited, otherwise 0 (as for bulk data).
     pub fn stream_priority(&self) -> i32 {
         self.is_expedited.into()
     }

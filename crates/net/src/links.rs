@@ -101,7 +101,7 @@ struct Link {
     /// It was dialled only because of an introduction. It stays open after the introduction expires.
     is_introduced: bool,
     since: SystemTime,
-    /// The current receive window, in bytes.
+    /// The receive window that `resize_windows` has last set, in bytes; 0 before that.
     window: u32,
 }
 
@@ -278,7 +278,6 @@ impl Links {
         all.filter(|(_, connection)| connection.close_reason().is_none()).collect()
     }
 
-    /// The live outbound connections.
     pub fn outbound_connections(&self) -> Vec<(PublicKey, Connection)> {
         let live = self.inner.live.lock();
         let links = live.iter().flat_map(|(peer, links)| links.iter().map(move |link| (*peer, link)));

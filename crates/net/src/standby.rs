@@ -78,7 +78,6 @@ impl Forwarder {
         Ok(Self { sockets, advertised, table, tasks, stop: stop.drop_guard() })
     }
 
-    /// The bound addresses.
     pub fn sockets(&self) -> Vec<SocketAddr> {
         self.sockets.clone()
     }

@@ -203,7 +203,7 @@ impl FrameReader {
     /// Buffers at least `len` bytes and at most `total_len`. `false` if the stream ends first.
     async fn fill(&mut self, len: usize, total_len: usize) -> Result<bool, StreamError> {
         while self.buffer.len() < len {
-            // Never past the frame: what follows `Blob` belongs to another protocol.
+            // Never read past the frame: after `Frame::Blob`, the stream continues in the blob transfer protocol.
             let want = (total_len - self.buffer.len()).min(MAX_READ_LEN);
             let Some(chunk) = self.stream.read_chunk(want).await? else { return Ok(false) };
             self.received += chunk.len() as u64;
@@ -297,7 +297,8 @@ impl FrameWriter {
     /// peer is known to accept it. Not cancel-safe.
     pub async fn send_batch(&mut self, connection: &Connection, frame: Bytes) -> Result<(), StreamError> {
         let send_state = &connection.send_state;
-        // On a local path, `effort` is `None` unless `compression: always` is set.
+        // A compact frame costs CPU, so it is used for small frames and on slow or unmeasured paths. A local path gets
+        // one too, because there `effort` is `None` unless the operator has set `compression: always`.
         let is_local = send_state.min_rtt() < Duration::from_millis(1) && send_state.max_rate().is_none();
         let effort = send_state.effort().filter(|_| {
             let is_cheap =

@@ -250,9 +250,9 @@ impl<R: RecvStream> Response<R> {
         }
         let first = start / CHUNK as u64;
         let last = end.div_ceil(CHUNK as u64);
-        // The traversal needs an open range if it includes the last chunk. The request still has an end, so that a peer
-        // with a longer blob sends no more. Only the empty blob is requested with an open range, which would otherwise
-        // be empty.
+        // The tree traversal needs a range without an end if it includes the last chunk. The request on the wire does
+        // have an end, so that a peer with a longer blob sends no more. Only the request for the empty blob has none,
+        // because `0..0` would select nothing.
         let ranges = if end == size {
             ChunkRanges::from(ChunkNum(first)..)
         } else {

@@ -90,6 +90,7 @@ impl CacheDir {
             remove_file(&self.path(hash))?;
             left -= len;
         }
+        // Adding the difference, instead of storing `left`, keeps what was charged during the eviction.
         self.quota.used.fetch_add(left.wrapping_sub(counted), Ordering::Relaxed);
         Ok(left)
     }

@@ -156,7 +156,7 @@ struct Shared {
     pongs: watch::Sender<u64>,
     /// Records discovered servers, and logs errors.
     servers: Arc<Servers>,
-    /// An evictable connection's slot for the large flood.
+    /// Held by the few evictable connections that also get the large flood, which can fill a proxy's buffers.
     flood_slot: Mutex<Option<OwnedSemaphorePermit>>,
 }
 

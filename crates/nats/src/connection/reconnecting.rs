@@ -77,7 +77,7 @@ impl Reconnecting {
         let mut last_start = self.round_trip_start.lock().await;
         if last_start.is_none_or(|start| start <= called) {
             let start = Instant::now();
-            // The subject shares the prefix of the write locks, so that an allow list needs no further entry.
+            // rhio's locks between writers use `rhio-writes.` too, so the user's permissions need no further entry.
             let mut inbox = self.client.new_inbox();
             inbox.insert_str(inbox.rfind('.').map_or(0, |dot| dot + 1), "rhio-writes.");
             self.client.send_request(inbox.clone(), Request::new().inbox(inbox).timeout(None)).await?;

@@ -31,7 +31,6 @@ pub(crate) struct Stream {
 pub(crate) enum Detail<'a> {
     /// The subjects that match this filter, with their message counts.
     Subjects(&'a str),
-    /// The deleted sequences.
     Deleted,
 }
 

@@ -23,8 +23,10 @@ pub(super) use message::parse_time;
 pub use message::{GetRequest, LastRequest, StoredMessage, subject_of_direct};
 pub use trace::{Trace, TracedStream};
 
-/// The headers of a probe. It expects a last sequence that no stream has, so every stream rejects it and reports its
-/// real one. `Nmqtt-Pub` keeps the message from MQTT subscribers with QoS 1 or 2.
+/// The headers of a probe: a message that takes the path of a real write, but is never stored. It expects a last
+/// sequence that no stream has, so every stream rejects it and reports its real one. That reply shows which streams
+/// capture the subject, and that they have processed the earlier writes. `Nmqtt-Pub` keeps the message from MQTT
+/// subscribers with QoS 1 or 2.
 pub(crate) const PROBE_HEADERS: &[u8] =
     b"NATS/1.0\r\nNmqtt-Pub:1\r\nNats-Expected-Last-Sequence: 9223372036854775807\r\n\r\n";
 
@@ -325,7 +327,8 @@ impl<'a> PubReply<'a> {
             Ok(PubResponse { stream, .. }) if stream.is_empty() => Self::Other,
             Ok(PubResponse { stream, error: Some(error), .. }) => Self::Rejected { stream, error: error.into() },
             Ok(PubResponse { stream, domain, seq: seq @ 1.., .. }) => Self::Stored { stream, domain, seq },
-            // NATS 2.10 has no error for this.
+            // A duplicate with sequence 0: the stream knows the `Nats-Msg-Id`, but has not stored its message, which is
+            // in flight or was rejected. NATS 2.10 replies like this; later versions send the error built here.
             Ok(PubResponse { stream, duplicate: true, .. }) => {
                 let description = "duplicate message id is in process".to_owned();
                 let error = ResponseError::Server { code: 409, err_code: DUPLICATE_IN_FLIGHT as u32, description };

@@ -190,7 +190,7 @@ impl Candidate {
 
     /// Watches the lease until this process has acquired it. Returns it with the time at which the write was sent.
     async fn stand_by(&mut self) -> (Lease, Instant) {
-        // The probe runs concurrently with the reads, because a frozen leader would block it.
+        // Only a process that has never led probes. A frozen leader blocks the probe, so it runs beside the reads.
         let mut probe = (self.last_term == 0).then(|| self.probe(Duration::ZERO));
         let mut reported = None;
         let mut failure_log = Throttle::new(LOG_INTERVAL);
@@ -231,7 +231,7 @@ impl Candidate {
         }))
     }
 
-    /// `reported` is the id of the leader that was logged last.
+    /// `reported` is the id of the leader that was logged last. An empty id stands for an unleased process.
     async fn try_acquire(&mut self, reported: &mut Option<String>) -> Result<Option<(Lease, Instant)>, Failure> {
         let (seq, stored) = request(|| self.store.read()).await?;
         let now = self.started.elapsed();

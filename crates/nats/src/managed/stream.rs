@@ -187,6 +187,7 @@ impl ManagedStream {
         let config = &self.stream.cached_info().config;
         let account = AccountFacts::of(&account, config.num_replicas, storage_setting(config.storage));
         let replicas = config.num_replicas.max(1) as u64;
+        // Usage counts every replica. A tiered account's limit counts a stream only once, so it is scaled to match.
         let limit = account.max_storage?.saturating_mul(if account.is_tiered { replicas } else { 1 });
         Some(limit.saturating_sub(account.storage) / replicas)
     }

@@ -35,7 +35,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_
 const MAX_RETRIES: u32 = 6;
 /// How long a previous writer's connection may stay before it is flooded.
 const FLOOD_DELAY: Duration = Duration::from_secs(1);
-/// The same after a failover, where the standby's eviction closes it.
+/// The same after a failover, when the new leader is already making NATS close its predecessor's connections.
 const EVICTION_GRACE: Duration = Duration::from_secs(7);
 /// How long it may stay after the flood. NATS's default write deadline is 10 s.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);

@@ -114,7 +114,8 @@ impl Plan<'_> {
         self.reject_when_full(&mut config);
         self.resolve_conflicts(&mut config);
         self.limit_publish_features(&mut config, api_level);
-        // Also unlimited. With -1, `creation` picks a limit if the account requires one, which would discard messages.
+        // 0 means unlimited, like -1. But for -1, `ensure_stream` sets a limit if the account requires one, and that
+        // limit would discard messages.
         config.max_bytes = config.max_bytes.max(0);
         check_support(&config, api_level)?;
         Ok(config)

@@ -36,7 +36,6 @@ pub enum Start {
     After(u64),
 }
 
-/// What a consumer is for.
 #[derive(Clone, Copy)]
 enum Purpose<'a> {
     /// Reading a part of the stream.
@@ -131,7 +130,6 @@ impl StreamReader {
         Ok(Self { client, stream, filter, headers_only, puller, delivered: 0, resume_at: start, pending, interruption })
     }
 
-    /// The name of its consumer.
     pub(crate) fn consumer(&self) -> String {
         self.puller.consumer()
     }

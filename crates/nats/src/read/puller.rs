@@ -23,7 +23,6 @@ const EARLY_CLOSE: Duration = Duration::from_secs(10);
 const EXPIRES: Duration = Duration::from_secs(30);
 /// The least that a consumer's limit may reduce it to.
 const MIN_EXPIRES: Duration = Duration::from_millis(100);
-/// The interval of idle heartbeats.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 /// The timeout for any message or heartbeat.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(12);
@@ -132,7 +131,7 @@ impl Puller {
     /// Waits for the next message. Fails when the connection or the consumer is gone, or heartbeats stop. Cancel-safe.
     pub async fn next(&mut self) -> Result<(ScannedMessage, Delivery), ReadError> {
         let next = self.pull().await;
-        // A close for any other reason is unlikely this early.
+        // A connection that is lost this early has probably exceeded the server's `max_pending`, so pull less at once.
         if matches!(next, Err(ReadError::Request(AskError::Lost(_)))) && self.opened_at.elapsed() < EARLY_CLOSE {
             self.pooled.pool.pull_size.shrink(self.bytes, self.received);
         }
@@ -186,6 +185,7 @@ impl Puller {
         self.pooled.writer.publish(&Publish::new(&self.next_subject, &payload).reply_to(&reply)).await?;
         // Nothing is awaited after the publish, so a cancelled call records either both or neither.
         self.reply_id = reply_id;
+        // An oversized request has no byte limit. It counts as half the maximum, so the sum above cannot overflow.
         let bytes = if self.is_oversized { usize::MAX / 2 } else { self.request_bytes };
         self.in_flight.push_back(OpenPull { reply_id, messages: u64::from(batch), bytes, is_unserved: true });
         Ok(())

@@ -52,7 +52,6 @@ pub(super) struct Clustering {
     pub is_replicated: bool,
 }
 
-/// The acks of one connection.
 #[derive(Debug)]
 pub(super) struct Acks {
     /// The destination stream.
@@ -116,13 +115,18 @@ impl Acks {
         match reply {
             PubReply::Stored { stream, domain, seq } if self.own.is(stream, domain) => {
                 if !self.awaited.contains(&reply_id) {
-                    // After a failure this may be the first ack, and the failure that of a stream with the same name.
+                    // The record has its outcome already, so a second stream with this name and domain sent the ack.
+                    // There are two exceptions: an old and a new leader may both ack, and an earlier failure may have
+                    // been that of a stream with the same name, which makes this the destination's first reply.
                     self.has_same_name_stream |= self.has_failed;
                     return !self.clustering.is_replicated && !self.has_failed;
                 }
                 self.stored(reply_id, LocalSeq(*seq));
             }
             PubReply::Stored { stream, domain, .. } => {
+                // Either a second stream captures the subject too, or a subject mapping has diverted the record. Only a
+                // missing ack of the destination shows a mapping, and not even that if the destination may drop records
+                // and the other stream is in another domain.
                 if *stream == self.own.name || !self.awaited.contains(&reply_id) {
                     self.add_other_stream(stream);
                 } else if !self.has_other_stream && (*domain == self.own.domain || !self.clustering.may_drop) {
@@ -134,6 +138,7 @@ impl Acks {
                 if !self.awaited.contains(&reply_id) {
                     self.has_same_name_stream = true;
                 } else if self.has_same_name_stream || !self.has_stored {
+                    // Before the first ack, a stream with the same name may exist without having been noticed.
                     self.hold(reply_id, Outcome::Failed(error.clone()));
                 } else {
                     self.resolve(reply_id, Outcome::Failed(error.clone()));

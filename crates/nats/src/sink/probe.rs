@@ -35,7 +35,6 @@ type ReplyHandler<'a> = &'a mut (dyn FnMut(u64, &Message) + Send);
 /// A probe on one connection.
 pub(super) struct Probe<'a> {
     pub exchange: &'a mut Exchange,
-    /// The subject to publish to.
     pub subject: &'a [u8],
     /// The reply id and the subject of its replies.
     pub reply_id: u64,
@@ -50,7 +49,7 @@ pub(super) struct Probe<'a> {
 pub(super) enum Flushed {
     /// It has processed them, and this is its last assigned sequence.
     Exact(u64),
-    /// It has processed them, but this sequence may be too low, or another stream's.
+    /// It has processed them, but this sequence may be too low, or another stream's. It is 0 if none was reported.
     Approximate(u64),
     /// It rejected the probe before comparing sequences.
     Rejected(ResponseError),

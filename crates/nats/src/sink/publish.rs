@@ -38,6 +38,7 @@ impl Sink {
 
     /// Whether a record's headers, with those that rhio adds, are within NATS's limit.
     pub fn headers_fit(&self, stamp: &Stamp, record: &Outgoing, is_conditional: bool) -> bool {
+        // A short block needs no exact count: rhio at most triples it, and adds 320 bytes.
         record.parts.headers.len() <= MAX_HEADERS_LEN / 4
             || self.max_headers_len(stamp, record, is_conditional) <= MAX_HEADERS_LEN
     }
@@ -57,7 +58,7 @@ impl Sink {
         max_size: usize,
     ) -> Option<usize> {
         let payload = record.parts.payload.len();
-        // An upper bound on the block with rhio's headers and name prefixes, which avoids building it.
+        // Avoids building the block: escaping header names at most triples it, and rhio's own headers fit in 320 bytes.
         if 3 * record.parts.headers.len() + 320 + payload <= max_size {
             return None;
         }

@@ -187,7 +187,7 @@ impl Sink {
             {
                 transformed.0.insert(position);
             }
-            // Other writers may have added many messages, which must not be read at every start.
+            // If the first message is not rhio's and none was found, the rest is taken for other writers' and not read.
             let is_foreign = found == 0 && transformed.0.is_empty();
             if is_foreign || message.seq >= end || transformed.0.len() >= FoundRecords::MAX {
                 break;
@@ -203,7 +203,7 @@ impl Sink {
         match self.remover().delete(local).await {
             Ok(()) => Ok(()),
             Err(_) if matches!(destination.message(local).await, Ok(None)) => Ok(()),
-            // `Denied` stands for a denied write, after which the next session would leave messages out of order.
+            // Not `SinkError::Denied`: after that, the subscriber trusts all acks so far and never repairs the order.
             Err(SinkError::Denied(denied)) => Err(destination.failed(jetstream::Error::denied(&denied.text))),
             Err(error) => Err(error),
         }

@@ -229,6 +229,7 @@ impl QueueConsumer {
         while start.elapsed() < ABANDON_TIMEOUT {
             let now = self.info().await?;
             let more = now.delivered.consumer_sequence.saturating_sub(before.delivered.consumer_sequence);
+            // Done once the unacknowledged messages have fallen by `count`, not counting the `more` new deliveries.
             if (now.num_ack_pending + count) as u64 <= before.num_ack_pending as u64 + more {
                 break;
             }

@@ -152,7 +152,6 @@ impl StateStore {
         message.map(|message| StoredCommit::decode(&self.stream, message)).transpose()
     }
 
-    /// A log's last commit.
     pub async fn last(&self, subject: &LogSubject) -> Result<Option<StoredCommit>, StateError> {
         let message = self.stream.last_message(&subject.0).await?;
         message.map(|message| StoredCommit::decode(&self.stream, message)).transpose()

@@ -84,7 +84,7 @@ impl StateStore {
         self.stream.replace(StateSubject::LossCheckpoint(log).of(self.node), text.into()).await
     }
 
-    /// Which entries of a catalog a subscription has settled.
+    /// A subscription's progress in a catalog: the entries that it has finished with.
     pub async fn catalog_progress(
         &self,
         log: LogId,

@@ -3,6 +3,9 @@
 //! knows nothing of the subjects' meaning or the payloads' formats.
 //!
 //! Reads wait for a sole [leader](crate::leader), because a deposed one would report stored messages as missing.
+//!
+//! The node detects a restart of NATS, which may lose writes, by a change of the server's id. A server in another
+//! JetStream domain can restart without a reconnect, so opening and checking the stream call `refresh_domain_server`.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -318,8 +321,9 @@ async fn get_or_create(jetstream: &JetStream, wanted: &StreamConfig) -> Result<S
     jetstream.ensure_stream(wanted, None, on_limit).await
 }
 
-/// A denied request gets no response. So after a timeout, this tests the permissions for `STREAM.INFO` and `STREAM.<verb>`,
-/// and reports the one that is missing.
+/// A denied request only times out, so the client blames a timeout on the connection's latest denial, which may be that
+/// of another request. Callers undo that guess with `without_denial`. After a timeout, this then tests the permissions
+/// for `STREAM.INFO` and `STREAM.<verb>`, and reports the one that is missing.
 async fn diagnose(jetstream: &JetStream, name: &str, error: Error, verb: &str) -> StateError {
     if error.fault() == ServerFault::NoResponse {
         let requests = ["INFO", verb].map(|verb| format!("STREAM.{verb}.{name}"));

@@ -94,6 +94,7 @@ impl Controller for PathController {
         let payload = bytes * PAYLOAD_SIXTEENTHS / 16;
         let subtract = |unacked: u64| Some(unacked.saturating_sub(payload));
         let _ = self.send_state.unacked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        // Half of the acknowledged bytes refill the allowance with which users' reads skip the queue of bulk writers.
         let refill = |left: u64| (left < MAX_BURST).then(|| (left + bytes / 2).min(MAX_BURST));
         let _ = self.send_state.burst.fetch_update(Ordering::Relaxed, Ordering::Relaxed, refill);
         self.send_state.min_rtt.store(u64::try_from(rtt.min().as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
@@ -119,6 +120,7 @@ impl Controller for PathController {
             send_state.window.store(self.window(), Ordering::Relaxed);
             send_state.rate.store(self.estimator.rate() as u64, Ordering::Relaxed);
             if app_limited {
+                // Nothing waits to be sent, so the bytes in flight are exact and replace the estimate.
                 send_state.unacked.store(in_flight, Ordering::Relaxed);
             }
         }

@@ -7,8 +7,9 @@
 //! The memory that peers can occupy is bounded in total. An inbound connection gets [`UNADMITTED_WINDOW`] until its
 //! peer is admitted, that is, until its key has passed the access check. Admitted connections share [`RECEIVE_TOTAL`],
 //! so each window shrinks and grows with their number. The library cannot change the send window of an open connection,
-//! so a new connection gets a fixed part of [`SEND_TOTAL`]: at most `SEND_TOTAL / (n + 1)` beside `n` others. The sum
-//! is at most `SEND_TOTAL × (1 + ln(1024 / 21))`, or 2.5 GiB, if 1,024 admitted peers all stop reading.
+//! so a new connection gets a fixed part of [`SEND_TOTAL`]: at most `SEND_TOTAL / (n + 1)` beside `n` others. The first
+//! 21 get a full window, so the sum is at most `SEND_TOTAL × (1 + ln(1024 / 21))`, or 2.5 GiB, if 1,024 admitted peers
+//! all stop reading.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -52,7 +52,6 @@ pub struct Topics {
     pub introducer: Option<Arc<Introducer>>,
 }
 
-/// Runs this node's gossip sessions.
 pub struct Gossip {
     links: Links,
     own_addresses: Arc<OwnAddresses>,

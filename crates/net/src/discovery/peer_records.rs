@@ -91,6 +91,7 @@ impl PeerRecordTable {
             self.own_addresses.resolve_configured().await;
             let own = OwnRecord { known: self.links.audience(), addresses: self.own_addresses.addresses() };
             self.set_known(&own.known);
+            // Outdated: peers hold a higher version of this node's record, so they would ignore the current one.
             if announced.as_ref().is_none_or(|announced| announced.is_due(&own)) || self.book.borrow().is_outdated() {
                 self.announce(&own);
                 let hold_down = announced.as_ref().map_or(POLL_INTERVAL, Announced::next_hold_down);
@@ -102,7 +103,6 @@ impl PeerRecordTable {
         }
     }
 
-    /// Updates the set of peers that the address book treats as known.
     fn set_known(&self, known: &Readers) {
         let all = match known {
             Readers::Listed(known) => known.clone(),
@@ -159,7 +159,6 @@ impl PeerRecordTable {
         self.links.set_discovered(Origin::PeerRecord, addresses);
     }
 
-    /// Subscribes to the address book.
     pub fn book(&self) -> watch::Receiver<AddressBook> {
         self.book.subscribe()
     }

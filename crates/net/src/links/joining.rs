@@ -35,7 +35,6 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long the joiner may take to read the verdict and close the connection.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// Decides about joins.
 pub trait Inviter: Send + Sync {
     /// Whether an unused invite is valid now.
     fn has_open_invite(&self) -> bool;

@@ -80,7 +80,6 @@ impl StatsTable {
 /// A snapshot of an open connection.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConnectionStats {
-    /// Whether this node dialled.
     pub dialled: bool,
     pub since: SystemTime,
     /// The remote address of the selected path: the peer's, or a relay's URL.

@@ -103,7 +103,9 @@ impl BucketDir {
         }
     }
 
-    /// Whether a name in one of the walk's folders is outside the prefix, with everything below it.
+    /// Whether a name in one of the walk's folders is outside the prefix, with everything below it. A key segment that
+    /// is too long for a file name is split over folders. Such a `Partial` name cannot be judged yet, and `None` is an
+    /// invalid one.
     fn is_outside(&self, folder: &Prefix, name: &OsStr) -> bool {
         !self.prefix.is_empty()
             && match folder.name(name) {

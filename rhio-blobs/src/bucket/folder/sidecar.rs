@@ -126,6 +126,7 @@ impl BucketDir {
         let length = format!("{:x}-", file.size());
         let sidecars = fs::read_dir(&folder).ok()?.flatten().filter(|sidecar| {
             let name = sidecar.file_name();
+            // A name with a dot is a temporary file of `replace_sidecar`.
             name.to_str().is_some_and(|name| name.starts_with(&length) && !name.contains('.'))
         });
         let read = sidecars.filter_map(|sidecar| {

@@ -118,6 +118,7 @@ impl S3Bucket {
     }
 
     async fn create_upload(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
+        // Size 1 stands for any object that is not empty. Only an empty one can be a folder marker.
         self.prober().reject_normalized(key, 1).await?;
         self.uploader().create(key, labels, part_size).await
     }
@@ -238,6 +239,7 @@ impl Bucket for S3Bucket {
     }
 
     async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
+        // The part size is unknown, so assume the largest. Such parts are streamed, and get no CRC.
         self.create_upload(key, labels, MAX_PUT).await
     }
 

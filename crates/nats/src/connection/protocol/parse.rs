@@ -83,7 +83,6 @@ struct Head {
 }
 
 impl Message {
-    /// The subscription's id.
     pub fn sid(&self) -> u64 {
         self.head.sid
     }

@@ -79,8 +79,8 @@ async fn read<S: AsyncRead + Unpin>(
     }
 }
 
-/// Reads from the socket, and pings an idle server once. With many streams, a connection that sends nothing pings less
-/// often.
+/// Reads from the socket. It pings a silent server once, and fails if that brings no data. A client that polls many
+/// streams has an `idle_interval` above zero, and then delays the ping further, unless it writes something meanwhile.
 async fn fill<S: AsyncRead + Unpin>(socket: &mut S, buffer: &mut BytesMut, shared: &Shared) -> Result<usize, Lost> {
     let written = shared.written.notified();
     let keepalive = async {

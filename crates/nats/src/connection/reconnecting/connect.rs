@@ -29,7 +29,6 @@ const PING_INTERVAL: Duration = Duration::from_millis(2_500);
 /// How long connecting to one server may take, the handshake included.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Options of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectSettings {
     /// Keep trying in the background if no server is reachable at first.

@@ -91,6 +91,7 @@ impl Trace {
         self.reports += 1;
         self.reported.insert(request.header.hop.into_iter().next().unwrap_or_default());
         for event in events {
+            // `js`: a stream got the message. `eg`: it left the server. `si`: it was imported into another account.
             match event.r#type.as_str() {
                 "js" => {
                     let last = event.error.strip_prefix("last sequence mismatch: ");

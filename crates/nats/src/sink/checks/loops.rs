@@ -114,7 +114,7 @@ impl LoopGuard {
             }
             traced.push(subject);
             let trace = Box::pin(self.trace(destination, acks, subject, record.position)).await?;
-            // A leaf node with its own streams usually has a domain, so other servers need not wait.
+            // Without a trace, wait only if the destination has a domain, as a leaf node with streams usually does.
             self.awaits_foreign_acks =
                 trace.as_ref().map_or(!destination.id.domain.is_empty(), Trace::has_untraced_hops);
             if traced.len() == MAX_TRACED || self.awaits_foreign_acks || !trace.is_some_and(|trace| trace.is_complete())
@@ -146,6 +146,7 @@ impl LoopGuard {
                 position: self.position,
                 kind: OverlapKind::Unverified,
             };
+            // The suspect ended at `seq - 1` before this write. If that is before the record, it cannot be the source.
             let check = SourceCheck::new(destination, source, suspect, Some(seq.saturating_sub(1)));
             self.verifying = Some(tokio::spawn(check.run(Some(seq))));
         }

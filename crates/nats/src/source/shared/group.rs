@@ -81,7 +81,7 @@ struct Member {
     round: Vec<Delivered>,
     /// What remains of the backlog that its own reader had counted.
     backlog: u64,
-    /// The pending count in its mailbox.
+    /// The count of messages still to come that its mailbox last got. At 0, the publication counts as caught up.
     pending: u64,
     served_at: Instant,
 }
@@ -224,6 +224,7 @@ impl Group {
                     let delivered = detached(&message);
                     self.round.bytes += size(&delivered);
                     member.round.push(delivered);
+                    // The message is held until the round ends. Meanwhile the member must not count as caught up.
                     if is_lingering && member.pending == 0 {
                         member.pending = 1;
                         member.mailbox.announce();
@@ -293,8 +294,9 @@ impl Group {
         self.members.iter_mut().for_each(|member| member.next = member.next.max(next));
     }
 
-    /// Gives their own reader to the members that block the group, and to quiet ones whose next message would wait for the
-    /// others' backlog. Where most members block it, they stay and the others leave.
+    /// Evicts members after `MAX_DELAY`. If a minority leaves its mailboxes unread and so blocks the group, it goes. If
+    /// most do (`is_busy`), or the group is merely behind, the quiet members go instead: they have no backlog of their
+    /// own, and their next message would wait for the others'.
     async fn evict_delayed(&mut self, now: Instant) {
         let is_blocked = self.is_blocked();
         let is_old = |since: Instant| now.duration_since(since) >= MAX_DELAY;
@@ -331,6 +333,7 @@ impl Group {
     /// Takes an offer. `started`: how many publications of the stream have started.
     fn gather(&mut self, offer: Offer, started: usize) {
         let now = Instant::now();
+        // A publication that has caught up would only be delayed by a lagging group.
         if now < self.refused_until || self.is_lagging && offer.reader.pending() == 0 {
             return offer.decline();
         }
@@ -398,6 +401,7 @@ impl Group {
             let backlog = offer.reader.pending();
             let Offer { source, mailbox, .. } = offer;
             let round = Vec::new();
+            // No real count equals this, so the next `release` always updates the mailbox.
             let pending = u64::MAX;
             self.members.push(Member { source, mailbox, next, round, backlog, pending, served_at: now });
         }
@@ -420,7 +424,9 @@ async fn reopen(node: PublicKey, member: Member, shared: &StreamReader) {
     }
 }
 
-/// For each filter, the sequence of its first message from a position on. Without one, `end`, which was read before.
+/// Advances each reader's position to the next message under its filter, so that a quiet reader does not seem far
+/// behind. Without such a message it advances to `end`, the stream's next sequence. The caller reads `end` first, so
+/// that no message that is stored meanwhile is skipped.
 async fn locate(source: &SourceStream, positions: Vec<(&str, u64)>, end: u64) -> Result<Vec<u64>, ReadError> {
     let mut located = Vec::with_capacity(positions.len());
     for chunk in positions.chunks(CONCURRENCY) {
@@ -435,6 +441,7 @@ async fn locate(source: &SourceStream, positions: Vec<(&str, u64)>, end: u64) ->
 fn next_seq(reader: &StreamReader) -> u64 {
     match reader.resume_at {
         Start::At(seq) => seq.max(1),
+        // Does not occur: the readers of publications always start at a sequence, never at a time.
         Start::After(_) => 1,
     }
 }

@@ -22,7 +22,7 @@ pub(super) const FLAGS: u8 = HAS_LINK | HAS_LOSSES;
 
 /// The format version and the header length.
 const PREAMBLE_LEN: usize = 3;
-/// Within an operation: after the array, the version and the author's key.
+/// After the preamble come the CBOR array's head and version, the author's key with its head, and the signature's head.
 const SIGNATURE_OFFSET: usize = PREAMBLE_LEN + 2 + (2 + 32) + 2;
 const SIGNATURE_LEN: usize = 64;
 
@@ -46,7 +46,6 @@ pub(super) struct Prediction {
     through: Position,
 }
 
-/// A reduced operation.
 pub(super) struct ReducedOperation {
     pub flags: u8,
     /// Varints, which compress.
@@ -92,6 +91,7 @@ pub(super) fn encode(operation: &Operation, slots: &[Slot], previous: Option<&Pr
     let positions = || manifest.entries().iter().map(|entry| entry.position);
     put_deltas(&mut numbers, start.seq.0, positions().map(|position| position.seq.0));
     put_deltas(&mut numbers, start.time, positions().map(|position| position.time));
+    // The signing time is in microseconds. It is sent relative to the last message's time, which is in nanoseconds.
     put_deltas(&mut numbers, next.through.time / 1000, [operation.signed_at()].into_iter());
     for (index, entry) in manifest.entries().iter().enumerate() {
         match slots.get(index).and_then(present) {

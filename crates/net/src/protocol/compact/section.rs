@@ -96,7 +96,7 @@ pub(super) fn put(out: &mut Vec<u8>, plain: &[u8], prefix: &[u8], effort: Effort
 
 fn compress(plain: &[u8], prefix: &[u8], effort: Effort) -> Option<Vec<u8>> {
     let level = if effort == Effort::Much && plain.len() >= MIN_THOROUGH_LEN { 6 } else { 1 };
-    // Matches count from the prefix's end, so the receiver may have more of it.
+    // Dropping a byte hides the magic number. The receiver may keep it: zstd's offsets count from the prefix's end.
     let prefix = if prefix.starts_with(&DICTIONARY_MAGIC) { prefix.get(1..)? } else { prefix };
     let mut context = COMPRESSOR.take().or_else(CCtx::try_create)?;
     let mut frame = Vec::with_capacity(zstd_safe::compress_bound(plain.len()));

@@ -1,4 +1,8 @@
 //! Reads response bodies within size limits, and turns error responses into errors.
+//!
+//! `last_listed` holds the time of each bucket's last successful listing, as evidence that the bucket is available.
+//! Every failure that may affect the whole bucket removes the entry. An error about one object (404, 409, 412, 416)
+//! does not.
 
 use std::time::{Duration, SystemTime};
 

@@ -157,6 +157,7 @@ impl Lister<'_> {
         let mut stack = extended(pieces.first().copied().unwrap_or_default(), 1);
         for _ in 0..MAX_UNMASK_REQUESTS {
             let Some((name, depth)) = stack.pop() else { break };
+            // The request must stay within the bucket's prefix. One string starts with the other; `max` is the longer.
             let first = match lookup::first_entries(self.client, name.as_str().max(&self.client.prefix), 1).await {
                 Ok(page) => page.entries.into_iter().next(),
                 // The server may reject a character.

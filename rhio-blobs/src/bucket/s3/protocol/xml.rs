@@ -94,6 +94,7 @@ pub(crate) fn list_page(body: &[u8]) -> Result<ListPage, String> {
     let is_encoded = result.encoding_type.trim() == "url";
     let entry = |object: Contents| {
         let (name, fidelity) = match is_encoded.then(|| url_decoded(&object.key)) {
+            // `text` is owned if the body was not UTF-8. The U+FFFD may then be from that conversion, and not a mask.
             _ if object.key.contains(MASK) && matches!(text, Cow::Owned(_)) => (object.key, NameFidelity::Invalid),
             Some(Some(name)) => (name, NameFidelity::Exact),
             Some(None) => (object.key, NameFidelity::Invalid),

@@ -91,7 +91,8 @@ impl<'a> Metadata<'a> {
         attributes.chain(self.rhio_metadata.iter().map(|(name, value)| (*name, value.as_str())))
     }
 
-    /// Whether the rejection may be transient, so that the request should be repeated before anything is omitted.
+    /// Whether to repeat the request unchanged before omitting anything. A generic 400, or `AccessDenied` for a write
+    /// with tags, may be transient. If the server has rejected tags before, its rejection of them is believed at once.
     pub(super) fn should_repeat(&self, rejection: &ErrorResponse, detected: &DetectedBehavior) -> bool {
         let has_tags = self.attributes.contains_key(TAGS_ATTRIBUTE);
         let is_expected =

@@ -179,6 +179,7 @@ impl<'a> Negotiation<'a> {
             self.requoted = true;
             return Ok(true);
         }
+        // Both forms have failed. The 412 may be about `If-None-Match` instead, so the caller reports it as it is.
         if *self.condition == Condition::Absent {
             return Ok(false);
         }

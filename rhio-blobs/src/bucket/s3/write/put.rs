@@ -42,8 +42,8 @@ impl Writer<'_> {
         if let Some(md5) = &expected_md5 {
             request = negotiation.add(request, Header::ContentMd5, || md5.base64());
         }
-        // MD5 is slower than the upload, so skip it if an ETag is likely. That ETag is not sent, but if the server
-        // returns it, the content is verified.
+        // Computing the MD5 is slower than the upload, so it is skipped if there is an expected or a guessed ETag. A
+        // guess is not sent, but if the server returns the same ETag, the content counts as verified.
         let (md5, content) = match expected_md5.or_else(|| labels.likely_name.as_ref().and_then(Md5Sum::from_etag)) {
             Some(md5) => (md5, content),
             None => Md5Sum::streaming(content),

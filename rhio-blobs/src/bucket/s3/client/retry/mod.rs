@@ -112,7 +112,8 @@ impl Retrier {
     ) -> bool {
         let delay = {
             let mut state = self.state.lock();
-            // A second timeout would delay the report of an outage. It is worth it only if other requests get through.
+            // A second timeout would delay the report of an outage. So a timeout is retried only if another request has
+            // succeeded during the second half of this attempt.
             if error.kind == FailureKind::Timeout
                 && state.succeeded_at.is_none_or(|at| at < started + started.elapsed() / 2)
             {
@@ -141,6 +142,7 @@ impl Retrier {
         let mut state = self.state.lock();
         state.budget.deposit(count);
         state.succeeded_at = Some(Instant::now());
+        // One retry after a closed connection is no reason to warn: a server may close an idle connection at any time.
         let Some(error) = retries.last.as_ref().filter(|error| count > 1 || error.kind != FailureKind::Closed) else {
             return;
         };
