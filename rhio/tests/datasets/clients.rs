@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use axum::http::{Method, Request};
 use common::buckets::{self, Kind, content};
+use common::s3_proxy::{Fate, Response, S3Proxy};
 use common::{SOON, expect_departures};
 use futures_util::{StreamExt, stream};
 use rhio_client::datasets::{Body, Client, Error, HttpTransport, Query, Sending, Transport};
@@ -154,6 +155,26 @@ async fn a_folder_is_put_at_the_author_and_read_at_a_replica_and_a_light_node() 
 
     tokio::join!(b.rhio.finish(), c.rhio.finish());
     a.rhio.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn put_does_not_delete_another_clients_version() {
+    let (mut a, mut b) = buckets::pair_of(Kind::S3, Kind::Folder, None).await;
+    buckets::put(&a, "out", "contested", "theirs").await;
+    let proxy = S3Proxy::of(&mut a).await;
+    common::start(&mut a, &mut b).await;
+    buckets::wait_for_object(&b, "inbox", "contested", b"theirs").await;
+    // To rhio, this looks like a PUT without a checksum that another client has overwritten at once.
+    proxy.set(|asked| match asked.is_write() && asked.path.ends_with("/contested") {
+        true => Fate::Respond(Response::new(200, "").with("etag", "\"opaque\"")),
+        false => Fate::Pass,
+    });
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("contested"), "ours").unwrap();
+    let output = ended(spawn(&a, home.path(), &["put", "contested", "out/contested"])).await;
+    assert_eq!(buckets::get(&a, "out", "contested").await.as_deref(), Some(&b"theirs"[..]));
+    assert!(!output.status.success() && text(&output.stderr).contains("another client"), "{output:?}");
+    common::finish(a, b).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,5 @@
 //! Streams an imported file or a client's upload into an object, with one PUT or a multipart upload, and verifies what
-//! the bucket has stored. After a failure the key is unchanged.
+//! the bucket has stored. A failed upload leaves the key unchanged, and a corrupt one is deleted.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -122,13 +122,18 @@ async fn verify(
         return Ok(());
     }
     let failed = |error: &dyn Display| CommandError::unavailable(format!("failed to verify the object: {error}"));
-    if let Some(object) = bucket.head(key).await.map_err(|error| failed(&error))?
-        && has_content(bucket, key, &object, &hashed.hash, hashed.size).await.map_err(|error| failed(&error))?
-    {
-        return Ok(());
+    if let Some(object) = bucket.head(key).await.map_err(|error| failed(&error))? {
+        if has_content(bucket, key, &object, &hashed.hash, hashed.size).await.map_err(|error| failed(&error))? {
+            return Ok(());
+        }
+        // Another client may also have replaced it during the read.
+        let current = bucket.head(key).await.map_err(|error| failed(&error))?;
+        if current.is_none_or(|current| current.etag != written.what) {
+            return Err(failed(&"another client has changed it, or the S3 server has not stored it"));
+        }
+        // Corrupt content must not be published.
+        bucket.delete_version(key, &written.what).await.map_err(|error| failed(&error))?;
     }
-    // Corrupt content must not be published.
-    bucket.delete(key).await.map_err(|error| failed(&error))?;
     Err(CommandError::unavailable("the stored object does not match the uploaded data; check the S3 server's storage"))
 }
 
