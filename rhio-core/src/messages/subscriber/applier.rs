@@ -108,8 +108,9 @@ pub struct Applier {
     durable: Cursor,
     found: FoundRecords,
     last_found: Option<Position>,
+    /// The range of `found` at the start, until a write passes it.
     #[cfg(feature = "unstable")]
-    has_reported_early: bool,
+    early: Option<EarlyRecords>,
     staged: VecDeque<Staged>,
     staged_bytes: usize,
     committing: usize,
@@ -146,10 +147,10 @@ impl Applier {
             filter,
             watermarks,
             durable,
+            #[cfg(feature = "unstable")]
+            early: found.range(),
             found,
             last_found: None,
-            #[cfg(feature = "unstable")]
-            has_reported_early: false,
             staged: VecDeque::new(),
             staged_bytes: 0,
             committing: 0,
@@ -562,8 +563,7 @@ impl Applier {
 impl Applier {
     /// The stored records that a placed write is the first to pass. Store their range before the write is sent.
     pub fn passed_by(&mut self, write: &Write) -> Option<EarlyRecords> {
-        let is_first = write.late > 0 && !std::mem::replace(&mut self.has_reported_early, true);
-        is_first.then(|| self.found.range()).flatten()
+        self.early.take_if(|_| write.late > 0)
     }
 
     /// The uncommitted losses up to a record, for a session that skips the log up to there.

@@ -130,10 +130,11 @@ pub trait LocalStream {
         async { Ok(None) }
     }
 
-    /// The last range that [`Applier::passed_by`](super::applier::Applier::passed_by) has returned for these messages.
+    /// The last range that [`Applier::passed_by`](super::applier::Applier::passed_by) has returned for a log with this
+    /// filter, for this subscription and for each earlier one.
     #[cfg(feature = "unstable")]
-    fn early_records(&self) -> impl Future<Output = Result<Option<EarlyRecords>, Self::Error>> {
-        async { Ok(None) }
+    fn early_records(&self, _log: &LogDescriptor) -> impl Future<Output = Result<Vec<EarlyRecords>, Self::Error>> {
+        async { Ok(Vec::new()) }
     }
 }
 
@@ -367,13 +368,12 @@ where
         found.presumed_start = is_reset.then_some(first);
     }
     #[cfg(feature = "unstable")]
-    if after > LocalSeq(0)
-        && let Some(early) = local.early_records().await?
-        && early.after < after
-        && is_before(cursor.through, early.last)
-    {
+    if let Some(start) = early_start(local, descriptor, &all, &held, after).await? {
         // The records before these are known to be missing, so nothing is presumed from this scan.
-        found = local.find(descriptor, early.after, &held).await?.0.without_deletes();
+        let (with_early, _) = local.find(descriptor, start, &held).await?;
+        if with_early.records.front().is_some_and(|first| first.local <= after) {
+            found = with_early.without_deletes();
+        }
     }
     if ahead.iter().any(|copy| copy.is_narrower) {
         // The stored records were in order under the narrower filter, and applications may have consumed them.
@@ -381,6 +381,27 @@ where
     }
     let bygone = reconcile_past_incarnations(copies, local, descriptor, &all).await?;
     Ok(ResumePoint { cursor, state_seq: reconciled.state_seq, found, floors: watermarks, bygone })
+}
+
+/// Where uncommitted records may start that a late write has left before `after`. `held` covers the committed ones.
+#[cfg(feature = "unstable")]
+async fn early_start<L: LocalStream>(
+    local: &L,
+    descriptor: &LogDescriptor,
+    all: &[LogDescriptor],
+    held: &[Floor],
+    after: LocalSeq,
+) -> Result<Option<LocalSeq>, L::Error> {
+    let mut filters = Vec::new();
+    let mut start = after;
+    for log in all.iter().filter(|log| after.0 > 0 && log.same_origin(descriptor) && log.overlaps(descriptor)) {
+        let Some(filter) = log.filter().filter(|filter| !filters.contains(filter)) else { continue };
+        filters.push(filter);
+        let is_committed = |last| held.iter().any(|held| held.filter.covers(filter) && !is_before(held.through, last));
+        let ranges = local.early_records(log).await?.into_iter().filter(|early| !is_committed(early.last));
+        start = ranges.map(|early| early.after).fold(start, LocalSeq::min);
+    }
+    Ok((start < after).then_some(start))
 }
 
 /// Whether the destination may have removed a message between the checkpoint at `after` and the first record found after it.

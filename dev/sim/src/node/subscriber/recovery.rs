@@ -129,8 +129,8 @@ impl LocalStream for Recovery<'_> {
         Ok(rejections::gap_before(&self.session, self.log, found).await?)
     }
 
-    async fn early_records(&self) -> Result<Option<EarlyRecords>, SessionError> {
-        Ok(early::load(&self.session, self.log).await?)
+    async fn early_records(&self, log: &LogDescriptor) -> Result<Vec<EarlyRecords>, SessionError> {
+        Ok(Vec::from_iter(early::load(&self.session, log).await?))
     }
 
     async fn is_contiguous(&self, after: LocalSeq, before: LocalSeq) -> Result<bool, SessionError> {

@@ -193,8 +193,12 @@ impl LocalStream for Recovery<'_> {
         Ok(Box::pin(self.retry.rejections.gap_before(&self.cx.state, self.descriptor, self.id, found)).await?)
     }
 
-    async fn early_records(&self) -> Result<Option<EarlyRecords>, ApplyError> {
-        Ok(Box::pin(early::load(&self.cx.state, self.descriptor, self.id)).await?)
+    async fn early_records(&self, log: &LogDescriptor) -> Result<Vec<EarlyRecords>, ApplyError> {
+        let mut ranges = Vec::from_iter(Box::pin(early::load(&self.cx.state, log, self.id)).await?);
+        for (id, _) in self.earlier {
+            ranges.extend(Box::pin(early::load(&self.cx.state, log, id)).await?);
+        }
+        Ok(ranges)
     }
 
     async fn is_whole(&self) -> Result<bool, ApplyError> {
