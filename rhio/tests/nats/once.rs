@@ -25,7 +25,9 @@ cases! {
     deduplicated_stream_is_resynced_after_a_purge: resync(DEDUPLICATE);
     exclusive_queue_is_recreated_under_load: recreation(EXCLUSIVE, "workqueue");
     exclusive_stream_is_recreated_under_load: recreation(EXCLUSIVE, "limits");
-    an_empty_exclusive_queue_is_recreated_during_its_first_write: recreation_while_empty(EXCLUSIVE);
+    an_empty_exclusive_queue_is_recreated_during_its_first_write: recreation_while_empty(1, false);
+    an_empty_exclusive_queue_with_a_first_sequence_is_recreated: recreation_while_empty(100, false);
+    an_empty_exclusive_queue_is_recreated_before_a_crash: recreation_while_empty(1, true);
     exclusive_stream_is_forwarded: forwarding(EXCLUSIVE);
     deduplicated_stream_is_forwarded: forwarding(DEDUPLICATE);
 }
@@ -289,23 +291,38 @@ async fn recreation(mode: Mode, retention: &str) {
 }
 
 /// The new queue has the same last sequence as the old one, so it accepts the first message's condition.
-async fn recreation_while_empty(mode: Mode) {
-    let settings = json!({"retention": "workqueue"});
-    let mut pair = Pair::new(mode, settings.clone()).await;
+async fn recreation_while_empty(first_seq: u64, crashes: bool) {
+    let settings = json!({"retention": "workqueue", "first_seq": first_seq});
+    let mut pair = Pair::new(EXCLUSIVE, settings.clone()).await;
     pair.b.rhio.allow_event("stream-missing");
     pair.start().await;
     pair.publish(Some((0, PublishFault::Hold))).await;
     pair.until_fault().await;
+    pair.b.rhio.pause();
     delete_stream(&pair.b, "S").await;
     pair.b.create_stream_with("S", &["s.>"], settings).await;
-    let worker = pull::Config { durable_name: Some("worker".into()), ..Default::default() };
-    stream(&pair.b, "S").await.create_consumer(worker).await.unwrap();
+    let queue = stream(&pair.b, "S").await;
+    queue.create_consumer(pull::Config { durable_name: Some("worker".into()), ..Default::default() }).await.unwrap();
     pair.proxy.release();
-    pair.assert_delivered().await;
-    // The restart ends a session that has not noticed the new stream.
+    eventually!(SOON, "the first message", {
+        pair.consume().await;
+        !pair.consumed.is_empty()
+    });
+    if crashes {
+        pair.b.rhio.kill();
+        pair.b.start().await;
+    } else {
+        pair.b.rhio.resume();
+    }
+    pair.consume_all().await;
+    // The restart ends a session that has not noticed the new stream. A repeat would precede the next batch.
     pair.b.rhio.terminate().await;
     pair.b.start().await;
-    pair.finish().await;
+    pair.publish(None).await;
+    pair.consume_all().await;
+    let sent = pair.publisher.acknowledged.iter().map(|record| &record.payload);
+    assert!(pair.consumed.iter().map(|record| &record.payload).eq(sent), "each once and in order");
+    pair.stop().await;
 }
 
 /// Asserts that the subscriber signs for every published message.

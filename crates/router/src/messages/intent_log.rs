@@ -18,6 +18,10 @@ use super::records;
 /// Two foreign writes within this time show a regular writer, and the stream then counts as shared for as long.
 const SHARED_FOR: Duration = Duration::from_secs(600);
 
+/// Stands for any stream of a name. An empty stream's first intent is stored under this id too, because a stream that
+/// replaces it meets the same condition, and may be the one that stores the message.
+const ANY_ID: u64 = 0;
+
 /// The intent logs by stream name. They outlive sessions, because they may know more than the stored record.
 #[derive(Default)]
 pub struct IntentLogs(Mutex<HashMap<String, Arc<IntentLog>>>);
@@ -28,13 +32,12 @@ impl IntentLogs {
         if let Some(log) = logs.get(stream).filter(|log| log.id == id) {
             return Arc::clone(log);
         }
-        let inherited = logs.get(stream).and_then(|replaced| replaced.intents.lock().for_successor());
         let log = Arc::new(IntentLog {
             state: Arc::clone(state),
             stream: stream.to_owned(),
             id,
             process: fastrand::u64(..),
-            intents: Mutex::new(inherited.unwrap_or_default()),
+            intents: Mutex::default(),
             turn: Arc::default(),
         });
         logs.insert(stream.to_owned(), Arc::clone(&log));
@@ -69,6 +72,8 @@ pub struct Turn {
     revision: Option<RecordHandle>,
     /// The stored record has an open intent.
     is_stored_open: bool,
+    /// A record may be stored under [`ANY_ID`].
+    has_first_intent: bool,
     /// The last record that was adopted, and its process.
     adopted: Option<(u64, Intents)>,
     /// No record is stored.
@@ -93,9 +98,13 @@ impl Turn {
 impl IntentLog {
     /// Reads the stored record, and returns whether another process wrote it. Such a record is adopted once.
     pub async fn load(&self, turn: &mut Turn) -> Result<bool, StateError> {
-        let (revision, stored) = self.state.record::<Record>(&records::intents(&self.stream, self.id)).await?;
+        let (revision, mut stored) = self.state.record::<Record>(&records::intents(&self.stream, self.id)).await?;
+        if stored.is_none() {
+            (_, stored) = self.state.record(&records::intents(&self.stream, ANY_ID)).await?;
+        }
         (turn.revision, turn.is_cleared) = (Some(revision), false);
         turn.is_stored_open = stored.as_ref().is_some_and(|stored| stored.intents.open().is_some());
+        turn.has_first_intent |= turn.is_stored_open;
         let Some(stored) = stored.filter(|stored| stored.process != self.process) else { return Ok(false) };
         let record = Some((stored.process, stored.intents.clone()));
         if std::mem::replace(&mut turn.adopted, record.clone()) == record {
@@ -116,6 +125,25 @@ impl IntentLog {
             Record { process: self.process, is_shared: turn.is_shared(), intents: self.intents.lock().clone() };
         self.state.update_record(&mut revision, &record).await?;
         (turn.end, turn.revision, turn.is_stored_open) = (end, Some(revision), record.intents.open().is_some());
+        Ok(())
+    }
+
+    /// Also stores the open intent for a stream that may replace this one.
+    pub async fn store_first_intent(&self, turn: &mut Turn) -> Result<(), StateError> {
+        turn.has_first_intent = true;
+        let (revision, _) = self.state.record::<Record>(&records::intents(&self.stream, ANY_ID)).await?;
+        let record = Record { process: self.process, is_shared: false, intents: self.intents.lock().clone() };
+        self.state.write_record(revision, &record).await
+    }
+
+    /// Deletes that copy once the intent is resolved, after its outcome is stored.
+    pub async fn drop_first_intent(&self, turn: &mut Turn) -> Result<(), StateError> {
+        let subject = records::intents(&self.stream, ANY_ID);
+        if turn.has_first_intent && self.state.record::<Record>(&subject).await?.1.is_some() {
+            self.store_outcome(turn).await?;
+            self.state.drop_subject(&subject).await?;
+        }
+        turn.has_first_intent = false;
         Ok(())
     }
 

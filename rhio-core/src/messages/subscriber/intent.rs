@@ -104,11 +104,6 @@ impl Intents {
         self.open.as_ref()
     }
 
-    /// The intents for a stream that has replaced this one. An open write to an empty stream may have reached either.
-    pub fn for_successor(&self) -> Option<Self> {
-        self.open.as_ref().filter(|intent| intent.base == LocalSeq(0)).map(|_| self.clone())
-    }
-
     /// The highest sequence that an uncommitted write has, or may have. A lower end makes messages count as not stored,
     /// so it must not come from a deposed leader.
     pub fn reach(&self) -> LocalSeq {

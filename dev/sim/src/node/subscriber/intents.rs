@@ -28,7 +28,9 @@ impl Sink<'_> {
     /// Resolves an interrupted write, and returns the uncommitted messages that are stored.
     pub async fn open_intents(&self) -> Result<Stored, SessionError> {
         if self.intent_log().stream != self.session.id {
-            let intents = self.intent_log().intents.for_successor().unwrap_or_default();
+            // The first write to an empty stream may have reached this one. The daemon also keeps that through a restart.
+            let previous = Some(self.intent_log().intents.clone());
+            let intents = previous.filter(|all| all.open().is_some_and(|open| open.base.0 == 0)).unwrap_or_default();
             *self.intent_log() = IntentLog { stream: self.session.id, intents, ..IntentLog::default() };
         }
         self.recover().await?;

@@ -210,7 +210,13 @@ pub trait IntentStore: Destination {
     /// Waits until a majority has responded to the stream's leader.
     fn confirm(&mut self) -> impl Future<Output = Result<Confirmed, Self::Error>>;
 
-    /// Durably assigns the sequences after `base` to these messages.
+    /// Whether a stream that ends here has never stored a message.
+    fn is_unused(&self, end: LocalSeq) -> bool {
+        end == LocalSeq(0)
+    }
+
+    /// Durably assigns the sequences after `base` to these messages. The intent of an [unused](Self::is_unused) stream
+    /// must also apply to a stream that replaces it before the intent is resolved.
     fn begin_intent(
         &mut self,
         turn: &mut Self::Turn,

@@ -208,6 +208,10 @@ impl IntentStore for NatsDestination<'_> {
         turn.state.is_shared()
     }
 
+    fn is_unused(&self, end: LocalSeq) -> bool {
+        end < self.sink.configured_first_seq()
+    }
+
     async fn confirm(&mut self) -> Result<Confirmed, ApplyError> {
         let (last, leader) = self.sink.confirmed_leader().await?;
         Ok(Confirmed { last, has_new_leader: self.leader.is_some() && leader != self.leader })
@@ -219,7 +223,7 @@ impl IntentStore for NatsDestination<'_> {
         base: LocalSeq,
         positions: &[Position],
     ) -> Result<(), ApplyError> {
-        turn.exclusive.begin(&mut turn.state, base, positions).await
+        turn.exclusive.begin(&mut turn.state, &self.sink, base, positions).await
     }
 
     fn complete_intent(&mut self, turn: &mut ExclusiveTurn, end: LocalSeq) {

@@ -81,14 +81,32 @@ impl Exclusive {
     }
 
     /// Durably assigns the sequences after `base` to these messages.
-    pub async fn begin(&self, turn: &mut Turn, base: LocalSeq, positions: &[Position]) -> Result<(), ApplyError> {
+    pub async fn begin(
+        &self,
+        turn: &mut Turn,
+        sink: &Sink,
+        base: LocalSeq,
+        positions: &[Position],
+    ) -> Result<(), ApplyError> {
         turn.end = None;
         self.log.intents.lock().begin(&self.origin, &self.claim, base, positions);
-        if let Err(error) = self.log.store(turn).await {
+        if let Err(error) = self.store_intent(turn, sink, base).await {
             self.log.intents.lock().resolve(base, &[]);
-            return Err(error.into());
+            return Err(error);
         }
         failpoint::hit("intent-stored");
+        Ok(())
+    }
+
+    async fn store_intent(&self, turn: &mut Turn, sink: &Sink, base: LocalSeq) -> Result<(), ApplyError> {
+        self.log.store(turn).await?;
+        if base < sink.configured_first_seq() {
+            Box::pin(self.log.store_first_intent(turn)).await?;
+            // Another subscription may already have opened a new stream, and would not see this intent.
+            if Box::pin(sink.is_replaced()).await? {
+                return Err(ApplyError::DestinationChanged);
+            }
+        }
         Ok(())
     }
 
@@ -112,9 +130,8 @@ impl Exclusive {
         if let Some(intent) = self.open_intent() {
             inspect(sink, &intent, end, &mut evidence).await?;
         }
-        let mut intents = self.log.intents.lock();
         let has_grown = turn.end.replace((end, Instant::now())).is_some_and(|(known, _)| end > known);
-        if has_grown || intents.clone().resolve(end, &evidence).has_foreign_writes {
+        if has_grown || self.log.intents.lock().clone().resolve(end, &evidence).has_foreign_writes {
             let message = "another client has written to the exclusive destination stream";
             self.status.report_error(&Diagnostic::new(ErrorCode::StreamNotExclusive, message));
             turn.record_foreign_write();
@@ -122,7 +139,9 @@ impl Exclusive {
         if turn.is_shared() {
             intent::distrust_unknown(&mut evidence);
         }
-        Ok(intents.resolve(end, &evidence))
+        let resolution = self.log.intents.lock().resolve(end, &evidence);
+        Box::pin(self.log.drop_first_intent(turn)).await?;
+        Ok(resolution)
     }
 
     /// Stores the last intent's outcome, unless that is stored already.

@@ -32,7 +32,7 @@ impl<D: IntentStore> Bursts<'_, D> {
             self.writer.last_seq = base;
             // An empty stream that was re-created meets the same condition. So its first record is written alone, and
             // resolved like a failed write, which checks the stream's identity.
-            let is_first = base == LocalSeq(0);
+            let is_first = self.destination.is_unused(base);
             let intended = rest.get(..1).filter(|_| is_first).unwrap_or(&rest);
             let positions: Vec<_> = intended.iter().map(|record| record.position).collect();
             let is_shared = self.destination.is_shared(&turn);
