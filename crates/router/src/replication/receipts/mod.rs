@@ -1,10 +1,11 @@
 //! Receipts are a subscriber's signed statements of what it stores of an author's log.
 //!
-//! The [`exchange`] module signs them and sends them to the author, or to a node that forwards them, where it accepts
-//! them. A stream starts with the receipts that the accepting node holds of the other, so a signer needs no state of
-//! its own to correct them or to keep their versions ordered. Before `rhio wait` counts a receipt, it has the
-//! subscriber check its destination ([`audit`]), and rules out another version of the log ([`chain`]) and shared
-//! [`destinations`].
+//! The [`exchange`] module signs them, and sends them to the author or to a node that forwards the author's log.
+//!
+//! `rhio wait` uses receipts to confirm that data is stored at other sites. Before it counts one, it checks three things:
+//! - [`audit`]: the subscriber's destination still has the data. [`audit_queue`] schedules those checks there.
+//! - [`chain`]: the receipt is about this log, not about another version of it from before a restore.
+//! - [`destinations`]: no two of the subscribers write to the same stream or bucket, which would be only one copy.
 
 pub mod audit;
 pub mod audit_queue;

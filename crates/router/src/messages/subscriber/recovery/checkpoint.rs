@@ -82,6 +82,7 @@ impl Copies for Recovery<'_> {
         last.map(|stored| read_commit(&self.cx.state, &stored)).transpose()
     }
 
+    /// Every commit. It is called only once the destination has refuted the last one, so it reports that loss.
     async fn all(&self, log: &LogDescriptor) -> Result<Vec<Committed>, ApplyError> {
         let state = &self.cx.state;
         let mut commits = Vec::new();
@@ -100,6 +101,7 @@ impl Copies for Recovery<'_> {
         Ok(commits)
     }
 
+    /// Rolls back by appending a copy of the commit at state sequence `commit`. `end` is the last commit's sequence.
     async fn repeat(&self, log: &LogDescriptor, commit: u64, end: u64) -> Result<Option<u64>, ApplyError> {
         let state = &self.cx.state;
         let subject = self.subject(log);
@@ -110,12 +112,14 @@ impl Copies for Recovery<'_> {
         Ok(Some(seq))
     }
 
+    /// Deletes the commits up to state sequence `end`, none of which the destination confirms.
     async fn forget(&self, log: &LogDescriptor, end: u64) -> Result<(), ApplyError> {
         self.cx.state.prune(&self.subject(log), end + 1).await?;
         failpoint::hit("cursor-forgotten");
         Ok(())
     }
 
+    /// Deletes an earlier filter's commits up to `end`, which the current filter's checkpoint has superseded.
     async fn retire(&self, log: &LogDescriptor, end: u64) -> Result<(), ApplyError> {
         let state = &self.cx.state;
         let subject = self.subject(log);
@@ -150,6 +154,7 @@ impl LocalStream for Recovery<'_> {
         Ok(self.sink.check_presence(local, &log.incarnation(), through, committed).await? == Presence::Present)
     }
 
+    /// Scans the destination after `after` for this log's messages, except those that a watermark in `floors` covers.
     async fn find(
         &self,
         log: &LogDescriptor,
@@ -157,6 +162,7 @@ impl LocalStream for Recovery<'_> {
         floors: &[Floor],
     ) -> Result<(FoundRecords, Option<Position>), ApplyError> {
         let subscription = self.subscription;
+        // A subscription whose subjects are all left to overlapping ones writes nothing, so it has nothing to find.
         let covered = log.filter().and_then(|filter| subscription.to_local(filter));
         let Some(covered) = covered.filter(|_| !subscription.scope.is_covered()) else {
             return Ok((FoundRecords::default(), None));
@@ -193,6 +199,7 @@ impl LocalStream for Recovery<'_> {
         Ok(Box::pin(self.retry.rejections.gap_before(&self.cx.state, self.descriptor, self.id, found)).await?)
     }
 
+    /// Where uncommitted messages lie before the checkpoint, because missing ones were appended after them.
     async fn early_records(&self, log: &LogDescriptor) -> Result<Vec<EarlyRecords>, ApplyError> {
         let mut ranges = Vec::from_iter(Box::pin(early::load(&self.cx.state, log, self.id)).await?);
         for (id, _) in self.earlier {
