@@ -35,7 +35,6 @@ use polls::Polls;
 /// How often a confirmed publish checks the connection.
 const CONNECTION_POLL: Duration = Duration::from_millis(50);
 
-/// A publish or subscription failed.
 #[derive(Debug, Error)]
 #[error(transparent)]
 pub struct ClientError(Box<dyn std::error::Error + Send + Sync>);
@@ -224,7 +223,6 @@ impl Client {
         self.pool.servers.replica.get().is_some()
     }
 
-    /// Whether the reconnecting connection is up.
     pub fn is_connected(&self) -> bool {
         self.reconnecting.is_connected()
     }

@@ -79,12 +79,10 @@ impl JetStream {
         RawRequests::new(&self.api, exchange, timeout)
     }
 
-    /// The account's usage and limits.
     pub async fn account(&self) -> Result<Account, Error> {
         self.request(Operation::Account, "INFO", &json!({})).await
     }
 
-    /// Opens an existing stream.
     pub async fn get_stream(&self, name: &str) -> Result<Stream, Error> {
         self.stream_request(Operation::OpenStream, "INFO", name, &()).await
     }

@@ -39,7 +39,6 @@ pub struct SourceState {
     pub average_size: Option<u64>,
 }
 
-/// Why a stream was not created.
 #[derive(Debug, Error)]
 pub enum CreateError {
     /// No suitable configuration follows from the source's.
@@ -55,7 +54,6 @@ pub enum CreateError {
     Nats(jetstream::Error),
 }
 
-/// Reads a stream's configuration and state.
 pub async fn inspect(client: &Client, stream: &str) -> Result<SourceState, SourceError> {
     let state = read_state(&client.jetstream, stream).await;
     state.map_err(|source| SourceError::Nats { stream: stream.to_owned(), source })
@@ -98,7 +96,8 @@ pub async fn create(client: &Client, plan: &Plan<'_>, state_stream: &str) -> Res
     client.jetstream.get_stream(plan.stream).await.map(drop).map_err(|_| error)
 }
 
-/// NATS reserves `max_bytes`. If it cannot, a stream that rejects when full gets less. Any other would silently evict.
+/// Creates the stream with room for rhio's headers in `max_bytes`. If NATS cannot reserve that much, a stream with
+/// `discard: new` gets a smaller estimate. For any other stream this fails, because it would silently evict messages.
 async fn create_sized(
     client: &Client,
     plan: &Plan<'_>,
@@ -107,7 +106,7 @@ async fn create_sized(
 ) -> Result<(), CreateError> {
     let like = (config.num_replicas == 0).then_some(state.name.as_str());
     if let Some(estimate) = plan.estimated_max_bytes() {
-        // Headroom must not cost replicas.
+        // Fix the number of replicas, so that `ensure_stream` does not fall back to fewer to fit the larger size.
         let num_replicas = if like.is_some() { state.num_replicas } else { config.num_replicas };
         let with_headroom = StreamConfig { num_replicas, ..config.clone() };
         let cause = match client.jetstream.ensure_stream(&with_headroom, None, |_| {}).await {

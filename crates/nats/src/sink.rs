@@ -5,9 +5,11 @@
 //! while those in flight are lost, which reorders them. So a lost connection ends the sink, and the next sink reads what
 //! the stream holds before it writes.
 //!
-//! A *claim* is a lock that keeps two connections from writing the same messages. The writes of a killed process can
-//! wait in a socket for as long as the server is paused. The server reads a connection to its end before it drops its
-//! subscriptions, and with them the claim. So once a claim is vacant, no more of its owner's writes can arrive.
+//! A *claim* is a lock that keeps two connections from writing the same messages. A connection holds it by subscribing
+//! to the claim's subject. The writes of a killed process can wait in a socket for as long as the server is paused, but
+//! the server reads a connection to its end before it drops its subscriptions. So once a claim is vacant, no more
+//! writes of its owner can arrive. An owner that stays is *flooded* with filler, so that NATS closes it unless it still
+//! reads.
 //!
 //! | methods of `Sink` | job |
 //! | --- | --- |

@@ -93,7 +93,7 @@ pub struct SourceStream {
 #[derive(Debug)]
 pub struct Delivered {
     pub position: Position,
-    /// Its record; `Ok(None)` for a message that rhio has replicated, and for a schedule.
+    /// Its record. `Ok(None)` if it is not published: rhio has replicated it here, or it defines a message schedule.
     pub record: Result<Option<CanonicalRecord>, RecordError>,
     /// The message, if it carries rhio's headers.
     pub stamped: Option<Box<ScannedMessage>>,

@@ -121,7 +121,6 @@ impl Connection {
         self.ephemeral
     }
 
-    /// The protocol version that the handshake selected.
     pub fn version(&self) -> Version {
         self.version
     }

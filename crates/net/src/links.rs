@@ -1,9 +1,9 @@
 //! The table of peer connections, which the daemon runs as long as its endpoint is open. A link is one QUIC connection.
 //!
-//! It admits an inbound connection if the peer's key is in the configured [`Directory`], or if [`GuestPolicy`] allows it. It
-//! keeps dialling the peers that this node needs, and passes every stream that a peer opens to the router. An author is
-//! a node whose data this one subscribes to, and an introduction is an address of a forwarding node that an author has
-//! passed on.
+//! The table admits an inbound connection if the peer's key is in the configured [`Directory`], or if [`GuestPolicy`]
+//! allows it. It keeps dialling the peers that this node needs, and passes every stream that a peer opens to the
+//! router, which serves requests. An author is a node whose data this one subscribes to. An introduction is the address
+//! of a node that forwards an author's data, passed on by that author.
 
 mod dialling;
 mod directory;
@@ -88,7 +88,7 @@ enum DialReason {
     Author,
     /// The peer has a local name. It may have invited this node, and then knows no address to dial.
     Named,
-    /// To exchange peer records.
+    /// The nodes only exchange their signed lists of addresses by gossip.
     Discovery,
 }
 

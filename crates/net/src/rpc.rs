@@ -1,7 +1,7 @@
 //! Typed requests to a peer: one request frame and one response frame on a QUIC stream of their own.
 //!
-//! The client checks the peer's capability and uses [`call`]. The server uses [`receive`] and [`send`]. None of these has a
-//! timeout: the caller adds a fixed one, or an [`IdleTimeout`] if other traffic may delay the frame.
+//! The client checks that the peer has announced the feature, and uses [`call`]. The server uses [`receive`] and
+//! [`send`]. The caller adds a timeout: a fixed one, or an [`IdleTimeout`] if other traffic may delay the frame.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -22,8 +22,9 @@ pub const FRAME_TIMEOUT: Duration = Duration::from_secs(600);
 /// Fewer bytes than this within an [`IdleTimeout`] are only keep-alives.
 const KEEPALIVE_BYTES: u64 = 64 * 1024;
 
-/// The payload of one kind of [extension frame](crate::protocol::extension).
+/// The payload of an [extension frame](crate::protocol::extension), which belongs to an optional protocol feature.
 pub trait Message: Sized {
+    /// The byte in the frame's header that identifies this message type.
     const KIND: u8;
     /// The longest payload that the receiver accepts, in bytes.
     const MAX_LEN: usize;
@@ -127,8 +128,10 @@ impl IdleTimeout {
     }
 }
 
-// The requests with binary payloads. Those with JSON payloads are defined in the router.
+// The requests with binary payloads follow. Those with JSON payloads are defined in the router crate.
 
+// Asks a bucket's publisher whether an object still exists. `epoch` is the oldest generation of the publisher's signed
+// log from which the asker's copy may stem. The response is one byte, which is 0 if there is no such object.
 impl Request for exists::Request {
     type Response = exists::Response;
 }
@@ -160,6 +163,7 @@ impl Message for exists::Response {
     }
 }
 
+// Asks for the hashes of an object's blocks, so that only changed blocks are fetched. The caller verifies the proof.
 impl Request for delta::HashRequest {
     type Response = delta::Proof;
 }
@@ -190,6 +194,7 @@ impl Message for delta::Proof {
     }
 }
 
+// Calls a named service of the peer, which defines the bodies of the request and the response.
 impl Request for service::Request {
     type Response = service::Response;
 }

@@ -1,6 +1,6 @@
 //! A standby's UDP proxy to the leader. With high availability a node has several instances: the leader replicates, and
-//! the standbys wait to take over. A peer's packets may reach any of them. This proxy serves the peers that cannot pick
-//! another route: older nodes, and those behind a load balancer with source affinity.
+//! the standbys wait to take over. A peer's packets may reach any instance. Most peers then find the leader by trying
+//! other source ports. This proxy serves the rest: older nodes, and those behind a load balancer with source affinity.
 //!
 //! Like NAT, it gives each source address its own upstream socket. It ignores a new source for [`HOLD_OFF`], so that a
 //! peer that can reach the leader directly does. Packets stay encrypted between the peer and the leader.
@@ -95,8 +95,8 @@ impl Forwarder {
         self.table.lock().flows.values().filter_map(|flow| flow.upstream.local_addr().ok()).collect()
     }
 
-    /// Prepares to close, and returns the [`upstreams`](Self::upstreams). The leader's packets still reach the peers, so it
-    /// can close their connections. Theirs are dropped, or they could reconnect through this forwarder just before it closes.
+    /// Prepares to close, and returns the [`upstreams`](Self::upstreams). The leader's packets still reach the peers,
+    /// so that it can close their connections. The peers' packets are dropped, so that no peer reconnects through here.
     pub fn drain(&self) -> Vec<SocketAddr> {
         self.table.lock().is_draining = true;
         self.upstreams()

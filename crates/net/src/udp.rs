@@ -24,7 +24,8 @@ const DIAL_VERSION: [u8; 4] = [0x7a, 0x6a, 0x6a, 0x1a];
 const LEADER_VERSION: [u8; 4] = [0x7a, 0x6a, 0x6a, 0x2a];
 const LONG_HEADER: u8 = 0xc0;
 const ID_LEN: u8 = 8;
-/// Longer than the response. noq responds to short packets, so a search for a port costs a slow link little.
+/// The size of a dial's probe, which exceeds that of the response. noq, rhio's QUIC library, responds to packets this
+/// short, so a search for a port costs a slow link little.
 const DIAL_LEN: usize = 48;
 /// The size to which every QUIC implementation responds.
 const LEADER_LEN: usize = 1200;

@@ -1,4 +1,5 @@
-//! A bucket wrapper that injects faults, for tests.
+//! A wrapper that injects faults into a [`Bucket`], rhio's interface to object storage, for tests. Each method that it
+//! implements forwards its arguments unchanged to the wrapped bucket, apart from the planned fault.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -19,11 +20,11 @@ use super::{
 /// The bucket methods that can be made to fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Operation {
-    /// [`Bucket::list`]
+    /// [`Bucket::list`], and [`Bucket::check`], which tests that the bucket is readable.
     List,
     /// [`Bucket::head`]
     Head,
-    /// [`Bucket::open`]
+    /// [`Bucket::open`], which returns an object's metadata and whole content.
     Open,
     /// [`Bucket::read`]
     Read,
@@ -33,7 +34,7 @@ pub enum Operation {
     Copy,
     /// [`Bucket::delete`]
     Delete,
-    /// [`Bucket::begin`]
+    /// [`Bucket::begin`], which creates a multipart upload.
     Begin,
     /// [`Bucket::put_part`]
     PutPart,

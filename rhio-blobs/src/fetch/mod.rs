@@ -214,14 +214,12 @@ impl<W: SendStream> Drop for RequestStream<W> {
     }
 }
 
-/// The state of a fetch.
 enum Step<R, W: SendStream> {
     Request { recv: R, send: RequestStream<W>, hash: BlobHash, size: u64, range: Range<u64> },
     Read(Response<R>),
     Failed(Option<FetchError>),
 }
 
-/// A response that is being read.
 struct Response<R> {
     recv: R,
     /// The remaining parent nodes and leaves, in wire order.

@@ -9,7 +9,6 @@ use fast_md5::{BLOCK_SIZE, transform};
 /// The initial state, from RFC 1321.
 const INITIAL: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
 
-/// An MD5 in progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Md5 {
     state: [u32; 4],

@@ -1,9 +1,9 @@
 //! Serves ranges of a blob (an object's content, named by its BLAKE3 hash) to a peer, in the iroh-blobs protocol. The
 //! content comes from a bucket, and the hashes that prove it from the outboard, the blob's cached hash tree.
 //!
-//! A response is the blob's size (8 bytes, little endian), followed in pre-order by the 64 bytes of every parent node
-//! that the ranges touch and the content of every leaf. A leaf is a 16 KiB group. For a partly requested group, its
-//! inner parents and chunks are sent individually.
+//! A response is the blob's size (8 bytes, little endian), followed in pre-order by every parent node that the ranges
+//! touch and the content of every leaf. A parent is the two 32-byte hashes (chaining values) of its children, and a
+//! leaf is a group of 16 BLAKE3 chunks of 1 KiB. A partly requested group is sent as its inner parents and chunks.
 //!
 //! Parents and content are verified before they are sent. Hashing costs a fraction of encrypting and sending, and a
 //! corrupt cache or object is then detected here instead of being reported by a peer as a violation. Only content that
@@ -143,7 +143,7 @@ pub async fn respond_in_turn<W: SendStream, T: Future<Output = usize> + Send>(
 pub enum Encoding<'a> {
     /// As iroh-blobs sends it.
     Plain,
-    /// In [`chunks`]. The function decides for each chunk whether to compress it.
+    /// In the frames of [`chunks`]. For each one, the function returns the zstd effort, or `None` for no compression.
     Chunks(&'a (dyn Fn() -> Option<Effort> + Sync)),
 }
 
@@ -212,7 +212,6 @@ async fn write<W: SendStream, T: Future<Output = usize> + Send>(
     Ok(())
 }
 
-/// A response under construction.
 struct Response<'a> {
     outboard: &'a Outboard,
     pair_cache: PairCache,
@@ -267,6 +266,7 @@ impl Response<'_> {
         Ok(())
     }
 
+    /// Sends a parent. `left` and `right` say which of its children the response includes, and so must be verified.
     fn add_parent(&mut self, pair: &(ChainingValue, ChainingValue), left: bool, right: bool) {
         let (first, second) = pair;
         self.out.extend_from_slice(first);

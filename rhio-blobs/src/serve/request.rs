@@ -1,9 +1,10 @@
 //! Decodes and encodes requests of the iroh-blobs protocol. The decoder is hand-written so that a peer's input can
 //! neither overflow nor cost more than its length, and it rejects most request types.
 //!
-//! In postcard's encoding, a request for ranges of one blob is: variant 0, the hash, and two pairs, (0, the ranges) for
-//! the blob itself and (1, no ranges) for its children. Ranges are the widths of alternating spans, starting with an
-//! unwanted one. An odd number of widths leaves the last range open.
+//! In postcard's encoding, a request for ranges of one blob is the variant number 0, the hash, and a list of two
+//! entries. Each entry is an offset and ranges: offset 0 is the blob itself, and offset 1, with no ranges, excludes the
+//! blobs that it may refer to (its children). Ranges are the widths of alternating spans, starting with an unwanted
+//! one. An odd number of widths leaves the last range open.
 
 use bao_tree::{ChunkNum, ChunkRanges};
 use rhio_core::id::BlobHash;

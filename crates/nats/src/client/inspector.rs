@@ -13,7 +13,6 @@ use crate::jetstream::account::AccountFacts;
 use crate::jetstream::types::ErrorCode;
 use crate::jetstream::{JetStream, facts};
 
-/// Why the account's limits are unavailable.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AccountError {
     /// JetStream is disabled for this server or account.
@@ -27,7 +26,6 @@ pub enum AccountError {
     NoResponse,
 }
 
-/// Why a stream's info is unavailable.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum StreamError {
     #[error("stream not found")]

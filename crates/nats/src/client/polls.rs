@@ -50,7 +50,6 @@ impl Polls {
         self.0.lock().get(name)?.first
     }
 
-    /// Counts a request to delete one of a stream's messages.
     pub fn count_delete(&self, name: &str) {
         self.with(name, |polls| polls.deletes += 1);
     }

@@ -15,7 +15,6 @@ use super::pull_size::PullSize;
 use super::raw::exchange::{AskError, Exchange};
 use super::servers::Servers;
 
-/// The most idle connections that are kept.
 const MAX_IDLE: usize = 8;
 /// The delay before the user's permissions are requested again, after a server has not reported them.
 const PERMISSIONS_RETRY: Duration = Duration::from_secs(60 * 60);

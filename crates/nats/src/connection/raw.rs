@@ -37,11 +37,9 @@ pub use super::protocol::denied::{Denied, Operation};
 pub const KEEPALIVE: Duration = Duration::from_secs(4);
 /// The timeout for any progress of a write.
 pub const WRITE_DEADLINE: Duration = Duration::from_secs(8);
-/// The timeout of [`WriteHalf::round_trip`].
 pub const ROUND_TRIP_TIMEOUT: Duration = Duration::from_secs(8);
 /// The queued bytes at which [`WriteHalf::publish`] waits.
 const MAX_QUEUED: usize = 1024 * 1024;
-/// The most `PONG`s that may be queued.
 const MAX_PONGS: usize = 10_000;
 /// The most bytes that are read ahead, except for a single larger message.
 const MAX_READ_AHEAD: usize = 8 * 1024 * 1024;
@@ -105,7 +103,6 @@ pub enum WriteError {
     TooLarge { len: usize, max: u64 },
 }
 
-/// An event on a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Incoming {
     Message(Message),
@@ -318,7 +315,6 @@ impl WriteHalf {
         }
     }
 
-    /// The server's latest `INFO`.
     pub fn info(&self) -> Arc<ServerInfo> {
         Arc::clone(&self.shared.info.borrow())
     }

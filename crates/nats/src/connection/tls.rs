@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use super::auth::{AuthError, read};
 
 const CA: &str = "nats.tls.ca";
-/// How long the usual order is tried alone. A server logs an error for a handshake that it does not expect.
+/// How long the client waits for `INFO` before it also tries TLS first. Servers log an unexpected handshake.
 const HEAD_START: Duration = Duration::from_millis(500);
 
 /// The client configuration for these settings. It stays valid when the files are replaced. Fails if a file is unusable

@@ -78,7 +78,6 @@ impl Error {
         self.fault() == ServerFault::Missing
     }
 
-    /// Whether the server responded with this error code.
     pub(crate) fn has_code(&self, code: ErrorCode) -> bool {
         match &*self.0 {
             Kind::Response(ResponseError::Server { err_code, .. }) => u64::from(*err_code) == code.0,

@@ -33,7 +33,6 @@ impl<'a> RawRequests<'a> {
         Self { api, exchange, timeout }
     }
 
-    /// The account's usage and limits.
     pub async fn account(&mut self) -> Result<Account, Error> {
         self.request("INFO", Bytes::new()).await
     }

@@ -59,7 +59,6 @@ impl Stream {
         &self.info
     }
 
-    /// Requests the current info.
     pub async fn get_info(&self) -> Result<StreamInfo, Error> {
         self.jetstream.request(Operation::StreamInfo, &self.subject("STREAM.INFO"), &json!({})).await
     }
@@ -70,7 +69,6 @@ impl Stream {
         Ok(())
     }
 
-    /// Requests the current info with a detail.
     pub async fn details(&self, detail: Detail<'_>) -> Result<StreamDetails, Error> {
         self.details_from(detail, 0).await
     }

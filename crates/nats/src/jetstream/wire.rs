@@ -52,7 +52,6 @@ impl Api {
         format!("{}.CONSUMER.MSG.NEXT.{stream}.{consumer}", self.prefix)
     }
 
-    /// The subject that deletes a consumer.
     pub fn delete(&self, stream: &str, consumer: &str) -> String {
         format!("{}.CONSUMER.DELETE.{stream}.{consumer}", self.prefix)
     }
@@ -138,7 +137,6 @@ pub enum Pulled<'a> {
     Stray,
 }
 
-/// The status of a pull request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pull<'a> {
     /// 100: the consumer is alive, and has no messages.

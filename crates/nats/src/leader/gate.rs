@@ -39,7 +39,7 @@ pub(crate) fn require_leader(wait: LeaderWait) -> Result<(), NoLeader> {
     if wait == LeaderWait::TimedOut { Err(NoLeader) } else { Ok(()) }
 }
 
-/// The connection whose requests are held back. Another server may reach other leaders.
+/// The connection whose requests are held back. Leases are per connected server, since each may reach other leaders.
 pub(crate) trait Connection {
     /// The id of the server that it leads to.
     fn server(&self) -> String;
@@ -70,7 +70,8 @@ impl Gate {
     }
 
     /// Waits until exactly one leader responds to `subject`, a stream's `STREAM.INFO`. Sends nothing during its lease.
-    /// Fails if the connection does, or no server responds at all.
+    /// Returns `Elected` if there were none or two meanwhile, `TimedOut` if that still holds, and otherwise
+    /// `Unchanged`. Fails if the connection does, or no server responds at all.
     pub async fn pass(&self, connection: &mut impl Connection, subject: String) -> Result<LeaderWait, AskError> {
         let key = (connection.server(), subject);
         let start = Instant::now();

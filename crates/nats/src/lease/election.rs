@@ -42,10 +42,8 @@ const TIE_WINDOW: Duration = Duration::from_millis(300);
 const PURGE_EVERY: u64 = 16;
 /// How often a standby's failing requests are logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// Capacity of the queue of standbys' departures.
 const MAX_DEPARTURES: usize = 16;
 
-/// This process's role in the election.
 #[derive(Clone, Debug)]
 pub enum ElectionRole {
     Standby {
@@ -124,7 +122,6 @@ impl Election {
     }
 }
 
-/// Why a request about the lease failed.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("NATS request timed out")]
@@ -190,7 +187,8 @@ impl Candidate {
 
     /// Watches the lease until this process has acquired it. Returns it with the time at which the write was sent.
     async fn stand_by(&mut self) -> (Lease, Instant) {
-        // Only a process that has never led probes. A frozen leader blocks the probe, so it runs beside the reads.
+        // Only a process that has never led probes for an unleased one. A frozen leader would stall the probe, so the
+        // probe runs concurrently with the reads of the lease.
         let mut probe = (self.last_term == 0).then(|| self.probe(Duration::ZERO));
         let mut reported = None;
         let mut failure_log = Throttle::new(LOG_INTERVAL);

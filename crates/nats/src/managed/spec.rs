@@ -18,7 +18,6 @@ pub enum Layout {
     Bucket,
 }
 
-/// A stream to create or verify.
 #[derive(Clone, Debug)]
 pub struct Spec {
     pub name: String,

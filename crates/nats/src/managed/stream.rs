@@ -39,7 +39,6 @@ const MAX_CONNECTIONS: usize = 4;
 /// Selects one stored message.
 #[derive(Clone, Copy, Debug)]
 pub enum Lookup<'a> {
-    /// The one with this sequence.
     Sequence(u64),
     /// The last one on a subject.
     Last(&'a str),
@@ -243,7 +242,6 @@ impl ManagedStream {
         reader.map_err(|error| Error::from(error).on(self.name()))
     }
 
-    /// Removes every message.
     pub async fn purge(&self) -> Result<(), Error> {
         let purging = async {
             let purged = self.checkout().await?.requests(REQUEST_TIMEOUT).purge(self.name(), None, None).await;

@@ -130,7 +130,6 @@ fn check(lease: &Lease) -> Result<(), Error> {
     if lease.is_held() { Ok(()) } else { Err(Error::new(ServerFault::Other, "this replica's lease has expired")) }
 }
 
-/// A message and its result.
 struct Item<'a> {
     put: &'a Put<'a>,
     result: Option<Result<u64, Rejection>>,

@@ -167,8 +167,8 @@ impl Plan<'_> {
         self.max_bytes_for(self.average_size.unwrap_or(MESSAGE_OVERHEAD))
     }
 
-    /// A source queue deletes what is replicated, and a destination queue holds only unprocessed messages. In both cases, a
-    /// message that a limit evicts is lost, whereas a rejected one waits at the source.
+    /// Sets `discard: new` if either stream is a queue. A source queue deletes what is replicated, and a destination
+    /// queue holds only unprocessed messages, so an evicted message would be lost. A rejected one waits at the source.
     fn reject_when_full(&self, config: &mut StreamConfig) {
         let is_from_queue = self.source_text("retention").is_some_and(|retention| retention != "limits");
         if !is_from_queue && config.retention == RetentionPolicy::Limits {

@@ -19,7 +19,6 @@ const INACTIVE_THRESHOLD: Duration = Duration::from_secs(60);
 const SHORT_INACTIVE_THRESHOLD: Duration = Duration::from_secs(5);
 /// The timeout for checking whether a consumer name is free. A consumer whose server is down does not respond.
 const NAME_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for confirming that a consumer exists.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the creation of a consumer may take before another is requested beside it, and how often that happens.
 const HEDGE_DELAY: Duration = Duration::from_secs(2);
@@ -27,7 +26,6 @@ const MAX_HEDGES: u32 = 4;
 /// The most consecutive restarts without a message.
 const MAX_RESTARTS: usize = 5;
 
-/// Where reading starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// At this sequence, or the first message after it.

@@ -22,7 +22,6 @@ pub enum BinarySubjects {
     Empty,
 }
 
-/// The messages to read.
 #[derive(Clone, Debug)]
 pub struct Range {
     filter: String,

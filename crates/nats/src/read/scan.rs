@@ -38,7 +38,6 @@ pub(crate) async fn peek(client: &Client, stream: &Stream, seq: u64) -> Result<O
     Ok(get_lossy(client, &config.name, GetRequest { seq, filter: None }).await?.map(ScannedMessage::from))
 }
 
-/// Reads the messages under a filter.
 pub struct Scan {
     reader: StreamReader,
     /// For a replicated stream, its leader's last sequence when the scan started.

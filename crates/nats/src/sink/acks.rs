@@ -34,7 +34,6 @@ impl StreamId {
     }
 }
 
-/// The result of writing a record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Stored(LocalSeq),

@@ -16,7 +16,7 @@ use crate::fault::ServerFault;
 use crate::jetstream::wire::batch::{self, BatchReply};
 use crate::jetstream::wire::{PubAck, PubReply, ResponseError};
 
-/// The reply id of every reply to a batch. Records' reply ids stay below it.
+/// The reply id of every reply to a batch. It is arbitrary, but too high for any record's reply id to reach.
 pub(super) const BATCH_REPLY_ID: u64 = 1 << 47;
 /// How long records are sent one at a time after the server has declined a batch.
 const BATCH_BACKOFF: Duration = Duration::from_secs(1);

@@ -146,7 +146,8 @@ impl Destination {
         block.len()
     }
 
-    /// Which records keep their per-message TTL.
+    /// Which records keep their per-message TTL. In a stream with history only values do, and tombstones do not: the
+    /// deleted value would reappear when its tombstone expired.
     fn ttl_policy(&self) -> TtlPolicy {
         match (self.config().allow_message_ttl, self.config().max_messages_per_subject) {
             (false, _) => TtlPolicy::None,

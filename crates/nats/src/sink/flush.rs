@@ -84,6 +84,7 @@ impl Sink {
         };
         // The server that responded may have lost the leadership since.
         let Ok(stored) = self.last_seq().await else { return Ok(None) };
+        // `given` is the last assigned sequence, which includes messages that are not stored yet.
         Ok(Some(StreamEnd { given: if is_exact { assigned } else { assigned.max(stored) }, stored }))
     }
 

@@ -105,7 +105,6 @@ impl Sink {
         self.destination.config().max_messages_per_subject != 1
     }
 
-    /// Whether the stream has `max_bytes`.
     pub fn limits_bytes(&self) -> bool {
         self.destination.config().max_bytes > 0
     }

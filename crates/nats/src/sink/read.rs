@@ -60,7 +60,6 @@ impl Sink {
         RangeReader::growing(&self.destination.client, &self.destination.stream, range.headers_only(true))
     }
 
-    /// The message with this sequence.
     pub async fn message(&self, seq: LocalSeq) -> Result<Option<ScannedMessage>, SinkError> {
         Ok(self.destination.message(seq).await?.map(ScannedMessage::from))
     }

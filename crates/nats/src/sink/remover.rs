@@ -67,8 +67,8 @@ impl Remover {
     }
 }
 
-/// Joins a claim, and then confirms that its owner is still connected. The claim has not been vacant in between, and stays
-/// occupied until the server has read this connection's request.
+/// Joins a claim, and then has the claim's `owner` send this connection a message. Its arrival proves that the owner
+/// was still connected after the join, so no other writer can have taken the claim in between.
 async fn share_claim(exchange: &mut Exchange, subject: &str, owner: &WriteHalf) -> Result<(), AskError> {
     exchange.allow_eviction().await?;
     exchange.join_group(subject).await?;

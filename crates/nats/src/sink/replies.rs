@@ -47,7 +47,7 @@ impl Sink {
                     return Err(mapped);
                 }
             }
-            // A held rejection may come from another stream of the same name.
+            // A deadline means that `acks` holds back a rejection that may be from another stream of the same name.
             if !self.tally().is_pending() && self.acks.deadline().is_none() {
                 return Ok(());
             }
@@ -125,7 +125,7 @@ impl Sink {
     fn on_incoming(&mut self, incoming: Incoming) -> Result<(), SinkError> {
         match incoming {
             Incoming::Message(message) => {
-                // Other messages are probes of this connection's claim.
+                // Any other message is from a writer that tests whether this connection still holds its write lock.
                 let Some(reply_id) = Exchange::reply_id(&message) else { return Ok(()) };
                 let foreign_ack = self.burst.on_reply(&mut self.acks, reply_id, &message);
                 if let Some(PubReply::Stored { stream, domain, seq }) = foreign_ack {

@@ -1,7 +1,8 @@
 //! Reads a *queue*, a work-queue or interest stream, in stream order through a durable consumer.
 //!
 //! The consumer redelivers unacknowledged messages, possibly after newer ones, and deliveries can be lost. So missed
-//! messages are read from the stream itself before any later delivery. A [`Sequencer`] decides which step is next.
+//! messages are read from the stream itself before any later delivery. A [`Sequencer`] decides whether to yield a
+//! message, fetch missed ones from the stream, or pull from the consumer.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -17,6 +18,7 @@ use crate::read::puller::{IDLE_TIMEOUT, Puller};
 use crate::read::single::get_all;
 use crate::read::{ReadError, ScannedMessage, Start, StreamReader};
 
+// The sequencer orders messages by stream sequence, and uses their size to bound the bytes of the next fetch.
 impl Sequenced for ScannedMessage {
     fn seq(&self) -> u64 {
         self.seq

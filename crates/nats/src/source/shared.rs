@@ -4,8 +4,9 @@
 //! The consumer has one filter that covers them all. With a list of filters, NATS searches every subject of a block for each
 //! message that it delivers from a backlog.
 //!
-//! Every publication starts with its own reader and offers it to the stream's [`Group`]. It gets a reader back when it is too far
-//! from the others, or when it and the group would delay each other, and offers that one again later.
+//! Every publication starts with a reader of its own, and offers to give it up and join the stream's [`Group`], the
+//! task that drives the shared consumer. The publication gets a reader back if its position is too far from the
+//! others', or if it and the group would delay each other. It then tries to join again after a backoff.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -70,10 +71,11 @@ impl SharedReaders {
 }
 
 impl Follower {
-    /// Reads through the consumer that the stream's `publications` share, if they are enough. A queue's consumers hold its
-    /// acknowledgements, and a publication of the whole stream counts its losses by its own reader's gaps, so those stay apart.
+    /// Switches to the shared consumer if the stream has enough `publications`. Two kinds keep their own consumer: one
+    /// on a work-queue or interest stream, because that consumer tracks its acknowledgements, and one that covers the
+    /// whole stream, because it detects lost messages by the gaps in its own deliveries.
     pub fn share(self, readers: &SharedReaders, source: &SourceStream, publications: usize) -> Self {
-        // A handover needs a spare consumer.
+        // Joining or leaving opens the new consumer before the old one is deleted, so consumers must be unlimited.
         let has_spare = source.stream.cached_info().config.max_consumers <= 0;
         let is_shared = publications >= MIN_PUBLICATIONS && has_spare && !self.counts_losses();
         let reader = match self.reader {

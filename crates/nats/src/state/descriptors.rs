@@ -19,8 +19,8 @@ use super::subject::{StatePattern, StateSubject};
 use super::{StateError, StateStore, format1};
 
 impl StateStore {
-    /// Stores a descriptor, unless it is stored already. Purges the own [`format1`] logs that the new log replaces: it signs
-    /// everything that their stream still holds.
+    /// Stores a descriptor, unless it is stored already. It also purges this node's [`format1`] logs that the new log
+    /// replaces, because the new log lists every message that their source stream still holds.
     pub async fn put_descriptor(&self, descriptor: &LogDescriptor) -> Result<(), StateError> {
         let subject = self.descriptor_subject(descriptor);
         let encoded = descriptor.encode();
@@ -119,8 +119,8 @@ impl StateStore {
         Ok(())
     }
 
-    /// Purges a subscription's format 1 checkpoints that its copy of `log` has passed, once the commit that passed them
-    /// `is_durable`. `through` reads the last source position of a format 1 commit.
+    /// Purges a subscription's format 1 checkpoints once its copy of `log` has reached the same source position, in a
+    /// commit for which `is_durable` holds. `through` reads the last source position of a format 1 commit.
     pub async fn drop_passed_format1(
         &self,
         log: &LogDescriptor,

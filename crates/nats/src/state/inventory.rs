@@ -93,8 +93,8 @@ impl StateStore {
         Ok(self.matching(&pattern.of(self.node)).await?.into_iter().map(|(_, subject)| subject).collect())
     }
 
-    /// The ids under which a destination stream has been written, each with a subscription's id. Includes those under other
-    /// node keys, so that a node finds its checkpoints after a key rotation.
+    /// The ids (`Created` times) under which a destination stream has been written, each with a subscription's id.
+    /// Includes those under other node keys, so that a node finds its checkpoints after a key rotation.
     pub async fn destinations(&self, stream: &str) -> Result<Vec<(u64, String)>, StateError> {
         let subjects = self.matching(&StatePattern::Destinations(stream.to_owned()).of("*")).await?;
         let ids = subjects.into_iter().filter_map(|(_, subject)| match subject {

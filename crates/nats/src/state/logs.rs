@@ -19,7 +19,7 @@ use super::subject::StateSubject;
 use super::{StateError, StateStore};
 use crate::read::range::RangeReader;
 
-/// The header of a commit that has its [`CommitSummary`] as JSON. Earlier versions ignore it.
+/// The header whose JSON lists which of a commit's messages the destination has stored. Earlier versions ignore it.
 const SUMMARY_HEADER: &str = "X-Rhio-Stored";
 /// A log is *outgrown*, and worth replacing, when it mostly lists messages (records) that its stream no longer has. One
 /// with up to this many records never is.
@@ -232,7 +232,9 @@ impl StateStore {
     }
 }
 
-/// The IO for one append, whose steps [`rhio_core::log::append`] decides.
+/// The IO for one append, whose steps [`rhio_core::log::append`] decides. A log's first commit expects an empty
+/// subject, so its compare-and-set also succeeds if the state stream has been wiped. The descriptor is therefore
+/// checked afterwards: an own log withdraws the commit if the descriptor is gone, and a copy stores the descriptor.
 struct Append<'a> {
     state: &'a StateStore,
     log: &'a LogDescriptor,
@@ -244,10 +246,12 @@ struct Append<'a> {
 impl PendingCommit for Append<'_> {
     type Error = StateError;
 
+    /// Appends the commit if the subject's last sequence is `expected`, and returns the commit's sequence.
     async fn append(&self, expected: u64) -> Result<u64, StateError> {
         self.state.append_with_summary(self.subject, self.commit, self.summary, expected).await
     }
 
+    /// Whether the log's descriptor is stored.
     async fn is_described(&self) -> Result<bool, StateError> {
         Ok(self.state.stream.last_message(&self.state.descriptor_subject(self.log)).await?.is_some())
     }
@@ -256,6 +260,7 @@ impl PendingCommit for Append<'_> {
         self.state.put_descriptor(self.log).await
     }
 
+    /// Removes the first commit again, which was just stored with the sequence `seq`.
     async fn withdraw(&self, seq: u64) -> Result<(), StateError> {
         self.state.prune(self.subject, seq + 1).await
     }

@@ -51,8 +51,8 @@ impl StateStore {
         Ok(filters)
     }
 
-    /// The [storage id](Self::storage_id) under which the end of an own log was acknowledged, and the source position after
-    /// which the log was started or continued there.
+    /// Where the end of an own log was acknowledged, and the source position after which the log was started or
+    /// continued there. The [storage id](Self::storage_id) changes when a restart of NATS may have lost writes.
     pub async fn log_storage(&self, log: LogId) -> Result<Option<(String, Position)>, StateError> {
         let message = self.stream.last_message(&StateSubject::Server(log).of(self.node)).await?;
         Ok(message.map(|message| {
@@ -75,6 +75,7 @@ impl StateStore {
             let text = String::from_utf8_lossy(&message.payload);
             let mut fields = text.split(' ');
             let mut next = || next_number(&mut fields);
+            // The first unchecked sequence, the stream's gaps at that time, and the possible losses not yet in the log.
             LossCheckpoint { next: SourceSeq(next()), holes: next(), unsaid: next() }
         }))
     }
@@ -114,7 +115,6 @@ impl StateStore {
         self.raw_record(&StateSubject::Upload(name.to_owned())).await
     }
 
-    /// The states of all multipart uploads.
     pub async fn uploads(&self) -> Result<Vec<Bytes>, StateError> {
         self.last_of_each(&StatePattern::Uploads).await
     }
@@ -161,7 +161,6 @@ impl StateStore {
         self.last_of_each(&StatePattern::Receipts).await
     }
 
-    /// Replaces the receipt with this name.
     pub async fn put_receipt(&self, name: &str, receipt: &Bytes) -> Result<(), StateError> {
         self.stream.replace(StateSubject::Receipt(name.to_owned()).of(self.node), receipt.clone()).await
     }

@@ -47,7 +47,7 @@ impl ControllerFactory for PathControllerFactory {
 /// delays exceed the RTT and make our estimate useless.
 #[derive(Debug)]
 pub(crate) struct PathController {
-    /// `None` at higher RTTs: it scans all packets in flight on each acknowledgement, and a long path has thousands.
+    /// The library's controller. It is `None` at higher RTTs, because it scans all packets in flight on each ACK.
     library: Option<Box<dyn Controller>>,
     /// The library's controller is used at any RTT, with its own pacing.
     is_forced: bool,
@@ -89,6 +89,7 @@ impl Controller for PathController {
         }
     }
 
+    /// Called for each acknowledged packet. `app_limited` means that the sender had nothing more to send.
     fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, packet: u64, app_limited: bool, rtt: &RttEstimator) {
         self.send_state.acked.fetch_add(1, Ordering::Relaxed);
         let payload = bytes * PAYLOAD_SIXTEENTHS / 16;
@@ -109,6 +110,7 @@ impl Controller for PathController {
         self.library = Some(library);
     }
 
+    /// Called after the last packet of an ACK frame. Publishes the estimates to the writers if this path sent last.
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest: Option<u64>) {
         if let Some(library) = &mut self.library {
             library.on_end_acks(now, in_flight, app_limited, largest);
@@ -127,6 +129,7 @@ impl Controller for PathController {
         send_state.wake();
     }
 
+    /// Called on loss or an ECN mark. Only persistent congestion, a long period of total loss, resets the estimator.
     fn on_congestion_event(&mut self, now: Instant, sent: Instant, persistent: bool, ecn: bool, lost: u64, last: u64) {
         if persistent {
             self.estimator.reset();

@@ -64,7 +64,6 @@ enum Stage {
     ProbeBandwidth(usize, Instant),
 }
 
-/// The model of one path.
 #[derive(Clone, Debug)]
 pub(crate) struct Estimator {
     mtu: u64,

@@ -42,7 +42,7 @@ pub struct StoredLog {
 
 /// This node's logs, and the peers that may learn of them.
 pub trait AdvertisedLogs: Send + Sync {
-    /// The stored logs, with this node's own last: beyond the per-node limit, peers keep the last ones.
+    /// The stored logs. This node's own come last, because a peer keeps only a node's latest 64 advertisements.
     fn holds(&self) -> Vec<StoredLog>;
     /// Whether this node replicates from `author`, and so needs to know its replicas.
     fn follows(&self, author: &PublicKey) -> bool;
@@ -62,17 +62,19 @@ pub struct Advertiser {
     table: watch::Sender<Advertisements>,
 }
 
-/// The [`Visibility`] of advertisements to one peer.
+/// Tells the table which advertisements it may send to one peer.
 struct PeerVisibility<'a> {
     peer: &'a PublicKey,
     logs: &'a dyn AdvertisedLogs,
 }
 
 impl Visibility for PeerVisibility<'_> {
+    /// Whether the peer may learn which nodes store the advertised log. The log's author always may.
     fn may_know(&self, advertisement: &Advertisement) -> bool {
         advertisement.author == *self.peer || self.logs.may_know(self.peer, &advertisement.author, advertisement.log)
     }
 
+    /// Whether the peer pulls the log from this node, and so has no other way to learn its length.
     fn is_fed(&self, advertisement: &Advertisement) -> bool {
         self.logs.feeds(self.peer, advertisement.log)
     }

@@ -21,7 +21,6 @@ const RESOLVE_INTERVAL: Duration = Duration::from_secs(60);
 /// How many observed addresses are announced.
 const MAX_OBSERVED: usize = 4;
 
-/// The addresses at which peers may reach this node.
 pub struct OwnAddresses {
     links: Links,
     configured: Vec<NodeEndpoint>,

@@ -33,7 +33,6 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(3600);
 /// The longest delay between two records with changed addresses.
 const MAX_HOLD_DOWN: Duration = Duration::from_secs(30);
 
-/// This node's table of peer records.
 pub struct PeerRecordTable {
     me: PublicKey,
     key: SigningKey,
@@ -42,7 +41,6 @@ pub struct PeerRecordTable {
     book: watch::Sender<AddressBook>,
 }
 
-/// The content of this node's record.
 struct OwnRecord {
     /// The nodes that may receive the record.
     known: Readers,

@@ -32,7 +32,6 @@ impl Default for HandshakeLimits {
     }
 }
 
-/// The accept loop of one endpoint.
 #[derive(Debug)]
 pub(crate) struct Acceptor {
     pub(crate) endpoint: iroh::Endpoint,

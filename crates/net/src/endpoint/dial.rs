@@ -185,8 +185,9 @@ impl Network {
         }
     }
 
-    /// Binds another endpoint with this node's key, since iroh cannot change an endpoint's port. It closes when the sender is
-    /// dropped, or with the connection that is sent.
+    /// Binds another endpoint with this node's key, since iroh cannot change an endpoint's port. Send the dialled
+    /// connection to the returned channel: the endpoint closes with that connection, or when the channel is dropped
+    /// unused.
     async fn bind_ephemeral(
         &self,
         local: SocketAddr,

@@ -36,7 +36,8 @@ const DOWN_AFTER: u32 = 3;
 
 impl Links {
     /// Dials whenever there is no connection, until stopped. The backoff is skipped when the peer's addresses change or
-    /// a connection with it is lost. Except for [`DialReason::Author`], an inbound connection suffices.
+    /// a connection with it is lost. An inbound connection suffices, unless this node subscribes to the peer's data
+    /// ([`DialReason::Author`]).
     pub(super) async fn keep_connected(&self, peer: PublicKey, purpose: DialReason, stop: CancellationToken) {
         let max_backoff = if purpose == DialReason::Discovery { MAX_DISCOVERY_BACKOFF } else { MAX_BACKOFF };
         let backoff = Backoff::new(MIN_BACKOFF, max_backoff);

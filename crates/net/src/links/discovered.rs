@@ -16,7 +16,6 @@ pub enum Origin {
     Mdns,
 }
 
-/// Discovered addresses, by origin and peer.
 #[derive(Debug, Default)]
 pub(crate) struct DiscoveredAddresses(BTreeMap<Origin, BTreeMap<PublicKey, Vec<SocketAddr>>>);
 
@@ -29,7 +28,6 @@ impl DiscoveredAddresses {
         is_new
     }
 
-    /// Whether `origin` has an entry for `peer`.
     pub(crate) fn has(&self, origin: Origin, peer: &PublicKey) -> bool {
         self.0.get(&origin).is_some_and(|addresses| addresses.contains_key(peer))
     }

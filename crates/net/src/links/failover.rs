@@ -22,7 +22,7 @@ use crate::congestion::windows::IDLE_TIMEOUT;
 use crate::connection::Connection;
 use crate::endpoint::port_search::DialUrgency;
 
-/// For this long after a connection is lost, dials have [`DialUrgency::Failover`] and a short backoff.
+/// For this long after a connection is lost, dials try other source ports more eagerly and have a short backoff.
 const FAILOVER_WINDOW: Duration = Duration::from_secs(10);
 /// How many consecutive losses restart that period. A peer that keeps closing its connections gets the usual backoff.
 const MAX_LOSSES: u32 = 16;

@@ -27,8 +27,8 @@ use crate::stream::{self, FrameReader, FrameWriter, StreamError};
 
 /// The maximum number of unknown nodes whose join request is awaited at once.
 pub(super) const MAX_PENDING_JOINS: usize = 32;
-/// How long a request may take to arrive. Shorter than `ADMISSION_TIMEOUT`, so that a refused node never believes it is
-/// connected.
+/// How long a request may take to arrive. A dialling node assumes that it is admitted after 5 s without a close, so a
+/// refusal must come sooner.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the verdict may take.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -98,7 +98,7 @@ impl Links {
         let reply =
             timeout(REPLY_TIMEOUT, request_join(&connection, token.proof())).await.unwrap_or(Err(StreamError::Timeout));
         let verdict = match (reply, connection.close_reason()) {
-            // Without an open invite it refuses every unknown node.
+            // An inviter without an open invite refuses every unknown node.
             (Err(_), Some(CloseReason::ByPeer(CloseCode::Refused))) => Ok(Verdict::Invalid),
             (Err(_), Some(CloseReason::ByPeer(CloseCode::Unavailable))) => Ok(Verdict::Unavailable),
             (reply, _) => reply,

@@ -21,7 +21,7 @@ use super::extension;
 use operation::Prediction;
 use section::History;
 
-/// The node accepts [`KIND`].
+/// The feature name that a node announces after the handshake if it accepts [`KIND`].
 pub const CAPABILITY: &str = "compact-batches";
 pub const KIND: u8 = 37;
 /// The longest batch frame that is transcoded, and so the longest section.

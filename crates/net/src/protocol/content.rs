@@ -6,7 +6,7 @@ use rhio_core::codec::DecodeError;
 
 use crate::priority::Priority;
 
-/// The node accepts [`REQUEST`].
+/// The feature name that a node announces after the handshake if it accepts [`REQUEST`].
 pub const CAPABILITY: &str = "content-priority";
 /// The kind of the request frame.
 pub const REQUEST: u8 = 20;

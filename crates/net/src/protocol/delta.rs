@@ -11,7 +11,7 @@ use rhio_core::id::BlobHash;
 use super::content;
 use crate::priority::Priority;
 
-/// The node responds to [`REQUEST`].
+/// The feature name that a node announces after the handshake if it responds to [`REQUEST`].
 pub const CAPABILITY: &str = "block-hashes";
 /// The kind of the request's frame.
 pub const REQUEST: u8 = 34;

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use rhio_core::codec::{DecodeError, Decoder, put_string16};
 use rhio_core::object::{MAX_BUCKET_LEN, MAX_KEY_LEN, ObjectKey};
 
-/// The node accepts [`REQUEST`].
+/// The feature name that a node announces after the handshake if it accepts [`REQUEST`].
 pub const CAPABILITY: &str = "object-exists";
 /// The node accepts an epoch in the request.
 pub const EPOCH_CAPABILITY: &str = "object-exists-epoch";
@@ -28,7 +28,7 @@ pub struct Request {
     pub epoch: Option<u64>,
 }
 
-/// The result of a conclusive check. Otherwise the author resets the stream.
+/// The author's answer. If the author cannot tell, it resets the stream instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Response {
     /// Whether the author publishes the object.

@@ -10,7 +10,7 @@ use rhio_core::wire::HEADER_LEN;
 use super::extension;
 use super::header::payload_of;
 
-/// The node accepts [`REQUEST`].
+/// The feature name that a node announces after the handshake if it accepts [`REQUEST`].
 pub const CAPABILITY: &str = "join";
 /// Most bytes of either frame, with its header.
 pub const MAX_FRAME_LEN: usize = extension::max_frame_len(32);

@@ -1,9 +1,11 @@
-//! The frame kinds of the QUIC stream on which a publishing node (the author) tells a subscriber what its publications
-//! do not deliver. The payloads are JSON. `CAPABILITY` is the feature name that a node announces after the handshake.
+//! The frame kinds of the QUIC stream on which a publishing node (the author) tells a subscriber what it will not get:
+//! data that the author has itself replicated from other nodes, and publications that have not started. The payloads
+//! are JSON. `CAPABILITY` is the feature name that a node announces after the handshake.
 
 /// The node accepts [`REQUEST`].
 pub const CAPABILITY: &str = "publication-notices";
-/// The kind of the subscriber's frames. The first is empty and opens the stream; each later one is a report.
+/// The kind of the subscriber's frames. The first is empty. Later ones report which of that data the subscriber does
+/// not get from the original publisher either.
 pub const REQUEST: u8 = 44;
 /// The kind of the author's frames.
 pub const NOTICES: u8 = 45;

@@ -1,7 +1,7 @@
 //! A subscriber's notice to a bucket's publisher that it stores only some of the objects. The payload is the bucket's
 //! name. The notice has no response, and applies until the subscriber ends the QUIC stream.
 
-/// The node accepts [`NOTICE`].
+/// The feature name that a node announces after the handshake if it accepts [`NOTICE`].
 pub const CAPABILITY: &str = "partial-replica";
 /// The kind of its frame.
 pub const NOTICE: u8 = 28;

@@ -1,7 +1,7 @@
 //! The frame kinds for sharded buckets, where several subscribers divide a bucket's objects among them. One asks the
 //! node to which some objects are assigned to confirm that it stores them. Both payloads are JSON.
 
-/// The node responds to [`REQUEST`].
+/// The feature name that a node announces after the handshake if it responds to [`REQUEST`].
 pub const CAPABILITY: &str = "shard";
 /// The kind of the request's frame.
 pub const REQUEST: u8 = 26;

@@ -2,7 +2,6 @@
 
 use rhio_core::wire::PROTOCOL;
 
-/// The protocol of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Version {
     /// Frozen: nodes that speak only this close the connection on anything they do not know.

@@ -33,7 +33,6 @@ pub enum AddressDiscoveryError {
     Tls(String),
 }
 
-/// The server, bound to its port.
 #[derive(Debug)]
 pub struct AddressDiscovery(Endpoint);
 

@@ -23,7 +23,6 @@ use tokio_util::sync::CancellationToken;
 /// How long a CONNECT waits for its relay. iroh drops its queued packets after 3 s, and times out after 10 s including
 /// the handshakes that follow.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(6);
-/// The timeout of one TCP connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// How long iroh may take to send its request.

@@ -213,7 +213,7 @@ impl BucketDir {
 /// The key prefix of a subfolder. If its name is invalid, the walk still descends and reports each file as skipped.
 fn below(name: Option<Name>, path: &Path) -> Prefix {
     match name {
-        // Below a name that is too long for a key, all are.
+        // If the name is too long for a key, so is every key below it, and the last arm marks them invalid.
         Some(Name::Complete(key)) if key.len() <= MAX_KEY_LEN => Prefix::below(&key),
         Some(Name::Partial(partial)) => partial,
         _ => Prefix::invalid(&visible(path.as_os_str().as_bytes())),

@@ -1,4 +1,5 @@
-//! Folders as buckets, for sites without S3.
+//! Implements [`Bucket`], rhio's interface to object storage, with folders, for sites without S3. A file's size,
+//! timestamps and inode serve as its version ([`Etag`]), and a [`Condition`] is a write's precondition.
 //!
 //! A bucket is an existing folder below the root, and its objects are files; see [`names`] for how keys map to paths. A
 //! file's modification time is replicated with it. Symbolic links and special files are reported by listings, but never
@@ -46,7 +47,7 @@ pub use read::mtime;
 #[doc(hidden)]
 pub use volumes::Volumes;
 
-/// Every part costs an fsync.
+/// The minimum size of a part of a multipart upload. Each part costs an fsync, so tiny ones would be slow.
 const MIN_PART: u64 = 64 << 10;
 const MAX_PARTS: u32 = 10_000;
 /// The maximum file size.
@@ -69,7 +70,7 @@ struct Root {
     walks: Mutex<SuspendedWalks>,
 }
 
-// The released `FolderRoot` and `FolderBucket` are unwind safe, and the mutexes would take that away.
+// Published versions of `FolderRoot` and `FolderBucket` are unwind safe. The mutexes must not break that API.
 impl std::panic::RefUnwindSafe for Root {}
 
 impl FolderRoot {
@@ -235,9 +236,11 @@ impl Bucket for FolderBucket {
     }
 
     fn limits(&self) -> Limits {
+        // `held` is the size up to which a write is buffered in memory. Files are always streamed.
         Limits { min_part: MIN_PART, max_parts: MAX_PARTS, max_put: MAX_PUT, max_copy: MAX_PUT, held: 0 }
     }
 
+    /// Lists one page. `from` is the cursor that the previous page returned.
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
         let from = from.map(str::to_owned);
         self.run_blocking(move |dir| dir.list(from.as_deref())).await
@@ -251,17 +254,20 @@ impl Bucket for FolderBucket {
         .await
     }
 
+    /// Describes the symbolic link that hides this key, if any. The caller must then not treat the object as deleted.
     async fn obstructs(&self, key: &ObjectKey) -> Option<String> {
         let key = key.clone();
         self.run_blocking(move |dir| dir.blocking_symlink(&key)).await.ok().flatten()
     }
 
+    /// Removes the sidecar files of an object that no longer exists.
     async fn forget(&self, key: &ObjectKey) {
         let key = key.clone();
         // An error is harmless: a leftover sidecar applies only to a file with the same content.
         let _ = self.run_blocking(move |dir| dir.forget(&key)).await;
     }
 
+    /// A value that changes when the bucket is deleted and created again: the creation time of its folder.
     async fn generation(&self) -> Option<String> {
         self.run_blocking(|dir| Ok(dir.created_at())).await.ok().flatten()
     }
@@ -271,6 +277,7 @@ impl Bucket for FolderBucket {
         self.is_recreated().await
     }
 
+    /// Whether the bucket was deleted and created again since the last `record_generation`.
     async fn is_recreated(&self) -> bool {
         self.run_blocking(|dir| Ok(dir.is_recreated())).await.unwrap_or(false)
     }
@@ -280,6 +287,7 @@ impl Bucket for FolderBucket {
         self.record_generation().await;
     }
 
+    /// Stores the folder's creation time, once the caller has handled a re-created bucket.
     async fn record_generation(&self) {
         if let Err(error) = self.run_blocking(BucketDir::record_generation).await {
             tracing::debug!(bucket = self.dir.name, %error, "failed to record the bucket's creation time; it will be checked again");
@@ -296,6 +304,7 @@ impl Bucket for FolderBucket {
         self.run_blocking(move |dir| dir.head(&key)).await
     }
 
+    /// Reads a byte range of exactly this version, or fails with [`BucketError::Changed`].
     async fn read(&self, key: &ObjectKey, version: &Etag, range: Range<u64>) -> Result<Content, BucketError> {
         let key = key.clone();
         let version = version.clone();
@@ -316,6 +325,7 @@ impl Bucket for FolderBucket {
         self.run_blocking(move |dir| dir.install(file.path(), &key, &labels, &condition, false).map(verified)).await
     }
 
+    /// Copies the `source` key and version to `key` in the same bucket, with new labels.
     async fn copy(
         &self,
         source: (&ObjectKey, &Etag),
@@ -333,6 +343,7 @@ impl Bucket for FolderBucket {
         self.run_blocking(move |dir| dir.install(file.path(), &key, &labels, &condition, false).map(verified)).await
     }
 
+    /// Takes over an application's file that equals the replicated object, by replacing it with a flagged copy.
     async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
         let from = key.clone();
         let source = version.clone();
@@ -353,23 +364,27 @@ impl Bucket for FolderBucket {
         self.run_blocking(move |dir| dir.delete(&key, None)).await
     }
 
+    /// Deletes the object only if it still has this version, and succeeds either way.
     async fn delete_version(&self, key: &ObjectKey, version: &Etag) -> Result<(), BucketError> {
         let key = key.clone();
         let version = version.clone();
         self.run_blocking(move |dir| dir.delete(&key, Some(&version))).await
     }
 
+    /// Creates a multipart upload.
     async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
         let key = key.clone();
         let labels = labels.clone();
         self.run_blocking(move |dir| dir.begin(&key, &labels)).await
     }
 
+    /// Preallocates `size` bytes for the whole upload, so that a full disk is detected early.
     async fn reserve(&self, upload: &Upload, size: u64) -> Result<(), BucketError> {
         let upload = upload.clone();
         self.run_blocking(move |dir| dir.reserve(&upload, size)).await
     }
 
+    /// Writes a part of a multipart upload at this byte offset of the object.
     async fn put_part(
         &self,
         upload: &Upload,
@@ -380,6 +395,7 @@ impl Bucket for FolderBucket {
         self.dir.put_part(upload, number, offset, content).await.map(verified)
     }
 
+    /// Lists the stored parts of a multipart upload, so that it can be resumed.
     async fn parts(&self, upload: &Upload) -> Result<Vec<Part>, BucketError> {
         let upload = upload.clone();
         self.run_blocking(move |dir| dir.parts(&upload)).await
@@ -406,6 +422,7 @@ impl Bucket for FolderBucket {
         self.run_blocking(move |dir| dir.abort(&upload)).await
     }
 
+    /// Lists the incomplete multipart uploads of this key.
     async fn uploads(&self, key: &ObjectKey) -> Result<Vec<ListedUpload>, BucketError> {
         let key = key.clone();
         self.run_blocking(move |dir| dir.uploads(&key)).await

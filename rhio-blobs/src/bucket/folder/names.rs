@@ -10,7 +10,6 @@ use std::path::PathBuf;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-/// The prefix of an escaped segment.
 const ESCAPE_PREFIX: &str = ".rhio~";
 /// The prefix of a folder whose segment continues in the next name.
 const CONTINUATION_PREFIX: &str = ".rhio~+";

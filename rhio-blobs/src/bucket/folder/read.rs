@@ -132,6 +132,7 @@ impl BucketDir {
             etag: etag(&file),
             attributes,
             origin,
+            // A sidecar applies only to the key and the content for which rhio wrote it.
             is_elsewhere: false,
             is_as_written: Some(true),
         }))

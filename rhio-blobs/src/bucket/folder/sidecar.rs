@@ -6,8 +6,8 @@
 //! version therefore has its sidecar after a crash.
 //!
 //! A sidecar is named after the file's size, mtime and inode, and records its ctime. A rename or a change of owner
-//! updates the ctime; the sidecar then still applies if the content has the recorded hash. So does the sidecar of
-//! another file of the same size, because a copied or restored folder has new inodes with the old content.
+//! updates the ctime; the sidecar then still applies if the content has the recorded hash. A file without a sidecar
+//! inherits one with the same key, size and hash, because a copied or restored folder has new inodes.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Write as _};

@@ -45,7 +45,8 @@ impl BucketDir {
         path.ends_with(PRIVATE) && *path == self.private_state()
     }
 
-    /// The state directories to read, the one in use first. The shared one has what was written before the other existed.
+    /// The state directories to read, the one in use first. The shared one may still hold files from before the bucket
+    /// got its own.
     pub(super) fn state_dirs(&self) -> impl Iterator<Item = PathBuf> {
         Some(self.private_state()).filter(|state| is_directory(state)).into_iter().chain([self.shared_state()])
     }

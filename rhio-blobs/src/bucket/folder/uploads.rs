@@ -20,7 +20,6 @@ use super::write::{sync_folder, unique_id, write_content};
 use super::{BucketDir, MAX_PARTS, MAX_PUT};
 use crate::bucket::{BucketError, Condition, Content, Etag, Labels, ListedUpload, Part, Upload};
 
-/// The name of the data file.
 const DATA: &str = "data";
 /// The name of the file with the [`UploadInfo`].
 const INFO: &str = "upload.json";

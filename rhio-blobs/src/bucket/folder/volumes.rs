@@ -42,7 +42,8 @@ fn may_be_directory(path: &Path) -> bool {
     fs::metadata(path).map_or_else(|error| error.kind() != io::ErrorKind::NotFound, |found| found.is_dir())
 }
 
-/// The creation time, or else what a reboot does not change. Device numbers do change.
+/// Identifies a folder by its creation time. Without one, it uses the file system's type and id, the inode and the
+/// mount point. It avoids the device number, which a reboot may change.
 fn identity(folder: &Path, mounts: &[Mount]) -> io::Result<String> {
     let opened = File::open(folder.join("."))?;
     let found = opened.metadata()?;

@@ -1,4 +1,6 @@
-//! Buckets on an S3-compatible server.
+//! Implements [`Bucket`], rhio's interface to object storage, for an S3-compatible server. A version is an ETag.
+//! [`Labels`] are the metadata and tags to store with an object, including a record that rhio wrote it. A [`Condition`]
+//! is a write's precondition, and [`Written`] says whether a checksum has verified the write.
 //!
 //! Requests are signed with Signature Version 4 in headers, and credentials are refreshed while in use. Object content
 //! is not hashed for the signature. It carries a signed checksum if that is known before the upload, and the returned
@@ -140,17 +142,19 @@ impl Bucket for S3Bucket {
         limits::current(&self.behavior(), &self.write_state.options)
     }
 
+    /// How the server has deviated from S3 so far. Sends no request.
     fn behavior(&self) -> ServerBehavior {
         *self.client.detected.behavior()
     }
 
+    /// Lists one page. `from` is the cursor that the previous page returned.
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
         let lister = Lister { client: &self.client, caches: &self.list_caches };
         lister.list(from).await
     }
 
     async fn check(&self) -> Result<(), BucketError> {
-        // Not HeadBucket, which takes no prefix and returns no error document.
+        // Tests that the bucket is readable. HeadBucket would not do: it takes no prefix and has no error document.
         lookup::first_entries(&self.client, &self.client.prefix, 1).await.map(drop)
     }
 
@@ -158,6 +162,7 @@ impl Bucket for S3Bucket {
         self.reader().head(key).await
     }
 
+    /// Like `head`, and also fetches the object's tags.
     async fn describe(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
         self.reader().describe(key).await
     }
@@ -166,10 +171,12 @@ impl Bucket for S3Bucket {
         self.reader().get_tags(key).await.map(Option::unwrap_or_default)
     }
 
+    /// Returns the current version's metadata, tags and whole content.
     async fn open(&self, key: &ObjectKey) -> Result<Option<(Object, Content)>, BucketError> {
         self.reader().open(key).await
     }
 
+    /// Reads a byte range of exactly this version, or fails with [`BucketError::Changed`].
     async fn read(&self, key: &ObjectKey, version: &Etag, range: Range<u64>) -> Result<Content, BucketError> {
         self.reader().read_range(key, version, range).await
     }
@@ -186,6 +193,7 @@ impl Bucket for S3Bucket {
         self.writer().put(key, content, labels, condition).await
     }
 
+    /// Copies the `source` key and version to `key` in the same bucket, with new labels.
     async fn copy(
         &self,
         source: (&ObjectKey, &Etag),
@@ -196,6 +204,7 @@ impl Bucket for S3Bucket {
         self.copy_object(source, key, labels, condition, None).await
     }
 
+    /// Takes over an application's object that equals the replicated one, by copying it onto itself with a flag.
     async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
         self.copy_object((key, version), key, labels, &Condition::Is(version.clone()), Some(ADOPTED_ATTRIBUTE)).await
     }
@@ -205,6 +214,7 @@ impl Bucket for S3Bucket {
         Ok(response.is_some_and(|response| response.headers().contains_key(ADOPTED_ATTRIBUTE)))
     }
 
+    /// Whether copying the object onto itself changes only its labels: it adds no version and keeps the storage class.
     async fn can_relabel(&self, key: &ObjectKey) -> Result<bool, BucketError> {
         self.writer().is_self_copy_harmless(key).await
     }
@@ -213,18 +223,22 @@ impl Bucket for S3Bucket {
         delete::delete(&self.client, key).await
     }
 
+    /// Deletes the object only if it still has this version, and succeeds either way.
     async fn delete_version(&self, key: &ObjectKey, version: &Etag) -> Result<(), BucketError> {
         delete::delete_if_match(&self.client, key, version).await
     }
 
+    /// Fails if the server would store the object under another key, such as `a//b` under `a/b`.
     async fn check_key(&self, key: &ObjectKey, size: u64) -> Result<(), BucketError> {
         self.prober().reject_normalized(key, size).await
     }
 
+    /// Fails if the key and an existing one nest, like `d` and `d/e`, and the server would list only one of them.
     async fn check_nested(&self, key: &ObjectKey) -> Result<(), BucketError> {
         self.prober().reject_hidden(key).await
     }
 
+    /// Whether a listing has exactly this key. If only a HEAD finds it, the server has mapped it to another key.
     async fn is_listed(&self, key: &ObjectKey) -> Result<bool, BucketError> {
         Ok(lookup::find_entry(&self.client, key).await?.is_some())
     }
@@ -234,15 +248,17 @@ impl Bucket for S3Bucket {
         self.keeps_stale_metadata(key).await
     }
 
+    /// Whether the server keeps an object's old metadata after an overwrite that has none.
     async fn keeps_stale_metadata(&self, key: &ObjectKey) -> Result<bool, BucketError> {
         Ok(self.prober().keeps_stale_metadata(key).await)
     }
 
     async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
-        // The part size is unknown, so assume the largest. Such parts are streamed, and get no CRC.
+        // Creates a multipart upload for the largest part size. Such parts are streamed, and get no CRC.
         self.create_upload(key, labels, MAX_PUT).await
     }
 
+    /// Creates a multipart upload whose parts have at most `part_size` bytes.
     async fn begin_sized(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
         self.create_upload(key, labels, part_size).await
     }
@@ -257,6 +273,7 @@ impl Bucket for S3Bucket {
         self.uploader().upload_part(upload, number, content).await
     }
 
+    /// Lists the stored parts of a multipart upload, so that it can be resumed.
     async fn parts(&self, upload: &Upload) -> Result<Vec<Part>, BucketError> {
         self.uploader().list_parts(upload).await
     }
@@ -274,6 +291,7 @@ impl Bucket for S3Bucket {
         self.uploader().abort(upload).await
     }
 
+    /// Lists the incomplete multipart uploads of this key.
     async fn uploads(&self, key: &ObjectKey) -> Result<Vec<ListedUpload>, BucketError> {
         self.uploader().list_uploads(key).await
     }

@@ -101,8 +101,8 @@ impl<'a> Prober<'a> {
         Err(BucketError::Unsuitable(format!("the server normalizes this key to '{}'", normalized(key.as_str()))))
     }
 
-    /// Returns `true` while the probe fails, as in a full bucket. The caller then verifies the content, so deletes
-    /// still work.
+    /// Whether metadata survives an overwrite. While the probe fails, as in a full bucket, the answer is `true`: the
+    /// caller then verifies an object's content instead of trusting its metadata, and can still delete it.
     pub(crate) async fn keeps_stale_metadata(&self, key: &ObjectKey) -> bool {
         let probe = in_allowed_folder(&self.client().prefix, key, |folder| probe_metadata(self, folder));
         let result = self.once(&self.state.metadata, |server| &mut server.keeps_stale_metadata, probe).await;

@@ -95,7 +95,6 @@ impl<'a> Publish<'a> {
     }
 }
 
-/// A buffer of encoded operations.
 #[derive(Debug, Default)]
 pub struct WriteBuffer {
     segments: VecDeque<Bytes>,
@@ -104,7 +103,6 @@ pub struct WriteBuffer {
 }
 
 impl WriteBuffer {
-    /// The buffered bytes.
     pub fn len(&self) -> usize {
         self.len
     }

@@ -25,13 +25,11 @@ pub const MAX_MESSAGE: usize = 64 * 1024 * 1024 + 128 * 1024;
 /// A protocol violation. The connection cannot continue after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ParseError {
-    /// The line starts with no known operation.
     #[error("the server sent an unknown protocol operation")]
     UnknownOperation,
     /// A line of more than [`MAX_LINE`] bytes, or [`MAX_INFO`].
     #[error("the server sent a control line that is too long")]
     LongLine,
-    /// A line that does not end in CRLF.
     #[error("the server sent a control line that does not end in CRLF")]
     LineEnd,
     /// A `MSG` or `HMSG` line with the wrong number of fields, or an invalid number.
@@ -40,7 +38,6 @@ pub enum ParseError {
     /// A message of more than [`MAX_MESSAGE`] bytes.
     #[error("the server announced a message of {0} bytes, above the NATS maximum")]
     TooLarge(u64),
-    /// The header size exceeds the total size.
     #[error("the server announced a header size larger than the total message size")]
     HeaderLength,
     /// No CRLF follows the announced number of bytes.
@@ -48,7 +45,6 @@ pub enum ParseError {
     MessageEnd,
 }
 
-/// An operation from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerOp {
     /// The JSON of an `INFO`.
@@ -127,7 +123,6 @@ impl Message {
     }
 }
 
-/// The parser state of one connection.
 #[derive(Debug, Default)]
 pub struct Parser {
     /// The buffer has no line ending before this offset.

@@ -57,11 +57,13 @@ pub enum ConnectError {
 }
 
 impl tls::HandshakeFailure for ConnectError {
+    /// Whether the server closed the connection before its `INFO`, so that it may expect the TLS handshake first.
     fn is_closed_without_data(&self) -> bool {
         // async-nats reports this only as text.
         matches!(self, Self::Unreachable { reason, .. } if reason.contains("got nothing"))
     }
 
+    /// Whether an attempt that began with TLS reached a server that speaks it, so that this error is the one to report.
     fn is_from_tls_server(&self) -> bool {
         match self {
             Self::Unauthorized { .. } | Self::ConnectionLimit { .. } => true,

@@ -31,7 +31,6 @@ impl ServerErrors {
         *self.denied.lock() = Some((Instant::now(), denied.text.clone()));
     }
 
-    /// Sets or clears the server's authentication error.
     pub fn set_auth_error(&self, message: Option<&str>) {
         *self.auth_error.lock() = message.map(ToOwned::to_owned);
     }

@@ -36,6 +36,7 @@ impl ReplySubjects {
     pub fn of(&mut self, index: usize) -> &[u8] {
         self.subject.truncate(self.prefix_len);
         put_decimal(&mut self.subject, index as u64 + 1);
+        // The operation is 0 to start the batch, 1 to append to it, and 2 to append and commit.
         self.subject.extend_from_slice(match index {
             _ if index + 1 == self.len => b".2.$FI",
             0 => b".0.$FI",

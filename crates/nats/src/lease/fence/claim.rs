@@ -18,7 +18,7 @@ const MAX_JITTER_MILLIS: u64 = 20;
 const CHUNK: usize = 64 * 1024;
 /// Messages of a flood between two round trips, so that a live subscriber keeps up.
 const BURST: usize = 4;
-/// Bytes that block a direct connection that is cut off, and most through a proxy. A busy proxy's buffers can take more.
+/// A flood of this size blocks the server's writes to an unresponsive connection, even through most proxies.
 pub(crate) const LARGE_FLOOD: usize = 8 << 20;
 
 /// The subject that represents the write claim `name`.
@@ -59,7 +59,8 @@ pub(crate) async fn is_vacant(exchange: &mut Exchange, subject: &str) -> Result<
     if !has_subscribers(exchange, subject).await? {
         return Ok(true);
     }
-    // A wildcard subscriber such as `nats sub '>'` suppresses "no responders", and a distant server sends it too late.
+    // The missing "no responders" proves nothing if a subject that nobody uses lacks it too: a wildcard subscriber
+    // suppresses it, and a distant server sends it too late. Then the claim is tested by briefly taking it.
     if !has_subscribers(exchange, &format!("{subject}-unused")).await? || !try_acquire(exchange, subject).await? {
         return Ok(false);
     }

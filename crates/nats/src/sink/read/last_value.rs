@@ -50,7 +50,8 @@ pub(super) async fn read<'a>(
     Ok(found)
 }
 
-/// Classifies a message by its writer: the sink's author, another author, or an application at `local_node`.
+/// Classifies a message by its writer. It is `Own` if it came from `sink_author`, whose messages are being written, and
+/// `Others` if from another author or an application at `local_node`. `End` marks an expired value.
 fn origin(message: &StoredMessage, sink_author: PublicKey, local_node: PublicKey) -> LastValue {
     if is_expiry_marker(message) {
         return LastValue::End;

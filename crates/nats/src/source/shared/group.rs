@@ -31,7 +31,7 @@ use crate::read::{ReadError, ScannedMessage, Start, StreamReader};
 use crate::source::consumer::reader_names;
 use crate::source::{Delivered, SourceError, SourceStream, delivered};
 
-/// While publications are missing, an offer waits this long for the next one, and at most `MAX_GATHER`.
+/// Until all of a stream's publications have started, regrouping waits this long for another offer, up to `MAX_GATHER`.
 const GATHER: Duration = Duration::from_millis(250);
 const MAX_GATHER: Duration = Duration::from_secs(2);
 /// How long the consumer keeps the filter of a publication that has left.
@@ -251,6 +251,7 @@ impl Group {
         for member in &mut self.members {
             let own = member.round.len();
             member.backlog = member.backlog.saturating_sub(own as u64).min(left);
+            // Estimate the member's backlog from its share of this round. It is at least 1 while the group lags.
             let pending = pending_share(left, own, all).max(member.backlog).max(is_lagging.into());
             if own > 0 {
                 member.served_at = now;

@@ -1,6 +1,6 @@
-//! The queue between the task that reads a stream for a *group* of publications (subject filters offered to peers) and
-//! one of them. The task adds the messages that it has collected in a *round*, and stops reading while all mailboxes
-//! together hold too many bytes. It may end with a reader on which the publication continues alone.
+//! The queue from a *group*, the task that reads a stream for several publications (subject filters offered to peers),
+//! to one of those publications. The group collects messages for a short *round* and then adds them. It stops reading
+//! while all mailboxes together hold too many bytes. A publication that leaves gets its own reader as the last item.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -96,7 +96,7 @@ impl Mailbox {
         }
     }
 
-    /// Counts a message that waits for the end of the round.
+    /// Reports a message that is held until the round ends, so that the publication does not count as caught up.
     pub fn announce(&self) {
         self.content.lock().pending = 1;
         self.changed.notify_one();

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 /// The share of a contended link to aim for.
 const SHARE: f64 = 0.5;
-/// The same for a short queue that overflows constantly, as it does beside TCP BBR. That flow takes what the low phase
-/// releases and keeps it in the high phase, so the measured share is too high.
+/// The share to aim for when loss above [`OVERFLOW_LOSS`] shows a short queue that overflows, as beside TCP BBR. BBR
+/// takes what our low phase releases and keeps it during our high phase, so the measured share is too high.
 const OVERFLOW_SHARE: f64 = 0.62;
 const OVERFLOW_LOSS: f64 = 0.04;
 /// Above this measured share, the queue is mostly ours.

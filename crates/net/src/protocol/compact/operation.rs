@@ -16,7 +16,8 @@ use rhio_core::wire::Slot;
 
 /// The operation does not follow the previous one, so its [`LogPosition`] is sent.
 const HAS_LINK: u8 = 2;
-/// The manifest's counts of lost messages, and the bytes of those that the slots lack, are sent. Otherwise all are 0.
+/// Four numbers are sent, which are otherwise 0: the bytes of the listed messages that the slots lack, and the counts
+/// of messages that the publisher found deleted (`gone`), cannot replicate, or may have missed (`unclear`).
 const HAS_LOSSES: u8 = 4;
 pub(super) const FLAGS: u8 = HAS_LINK | HAS_LOSSES;
 

@@ -64,7 +64,8 @@ impl BucketClient {
                 format!("request timeout: queued for {}s behind the concurrency limit", idle_timeout.as_secs_f64());
             SendError::Fatal(self.unavailable(reason))
         })?;
-        // A long request adds little to the request rate, and would block short ones, which its content may depend on.
+        // A long request releases its permit at once. It adds little to the request rate, and would otherwise block
+        // short requests, including those that supply its content.
         let _permit = (!is_long).then_some(permit);
         let sent_at = Instant::now();
         let limit = if is_slow { idle_timeout.saturating_mul(SLOW_FACTOR) } else { idle_timeout };

@@ -17,7 +17,6 @@ use crate::hashing::md5::Md5;
 
 const MD5_LEN: usize = 16;
 
-/// The MD5 of content.
 #[derive(Clone, Debug)]
 pub(crate) enum Md5Sum {
     Known([u8; MD5_LEN]),
@@ -114,7 +113,6 @@ pub(crate) fn multipart_etag(parts: &[Part]) -> Option<Etag> {
     Some(Etag(format!("{}-{}", HEXLOWER.encode(&sum.finalize()), parts.len())))
 }
 
-/// Whether an ETag has the form of an MD5.
 pub(crate) fn is_md5(etag: &Etag) -> bool {
     md5_in_etag(&etag.0).is_some()
 }

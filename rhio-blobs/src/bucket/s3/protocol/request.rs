@@ -16,7 +16,6 @@ const PATH_ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').r
 /// In a query value, `/` is encoded too.
 pub(crate) const QUERY_ENCODE_SET: &AsciiSet = &PATH_ENCODE_SET.add(b'/');
 
-/// An operation of the S3 API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Operation {
     pub(crate) name: &'static str,

@@ -18,7 +18,6 @@ use crate::bucket::s3::config::S3Credentials;
 pub(crate) const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 pub(crate) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 
-/// A request's body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Payload<'a> {
     /// A document, possibly empty, which is hashed.

@@ -33,6 +33,8 @@ pub(super) async fn send_for_stored_bytes(
     client.send(accepting("identity", request)).await
 }
 
+/// Whether the object is stored as gzip, and not compressed in transit. `gzip` holds the headers of the gzip response.
+/// If a HEAD without gzip differs, the response that looks unaltered wins, or else the one with the listed size.
 async fn is_stored_as_gzip(client: &BucketClient, key: &ObjectKey, gzip: &HeaderMap) -> Result<bool, BucketError> {
     if let Some(stored) = gzip.get(STORED_ENCODING) {
         return Ok(stored == "gzip");

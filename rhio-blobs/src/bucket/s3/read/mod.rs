@@ -234,8 +234,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Corrects [`Object::is_as_written`] after an ETag mismatch. An object whose metadata was recorded for another key
-/// (`is_elsewhere`) is an application's copy in any case.
+/// Decides by CRC whether the content is still what rhio wrote (`is_as_written`), if the ETag differs from the recorded
+/// one. An object whose metadata was recorded for another key (`is_elsewhere`) is an application's copy in any case.
 async fn verify_crc(
     client: &BucketClient,
     key: &ObjectKey,

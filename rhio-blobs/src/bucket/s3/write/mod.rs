@@ -1,6 +1,7 @@
 //! Writes objects: single PUTs, server-side copies, multipart uploads and deletes.
 //!
-//! Servers differ in the headers that they accept, so each write negotiates them and falls back to fewer.
+//! Servers differ in the headers that they accept. A rejected write is therefore repeated with fewer optional headers,
+//! and [`WriteState`] remembers which ones the server supports.
 
 mod copy;
 pub(super) mod delete;

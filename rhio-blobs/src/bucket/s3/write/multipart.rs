@@ -34,7 +34,7 @@ const MAX_UPLOAD_ID_LEN: usize = 2048;
 /// The maximum number of ListMultipartUploads pages that are read.
 const MAX_UPLOAD_PAGES: usize = 100;
 const CRC_ALGORITHM: &str = "CRC64NVME";
-/// Further uploads use `Content-MD5`.
+/// The maximum number of uploads whose CRCs are tracked at once. Further uploads use `Content-MD5`.
 const MAX_CRC_UPLOADS: usize = 1024;
 /// The length of a CRC in base64.
 const CRC_LEN: usize = 12;

@@ -1,9 +1,9 @@
 //! Finds the headers with which an S3 server accepts a write, across the attempts of that write.
 //!
 //! After a rejection, optional headers (checksums and conditions) are dropped first, and then the object's user
-//! metadata and tags ([`Labels`]). The encryption and storage class headers are never dropped. A HEAD right before the
-//! request replaces a dropped condition. So it does for a derived version, which stands in for an ETag that the server
-//! does not send.
+//! metadata and tags ([`Labels`]). The encryption and storage class headers are never dropped. If a condition cannot be
+//! sent, a HEAD checks it right before the request. That is also the case on a server without ETags, where rhio derives
+//! an object's version from its size and time.
 
 use rhio_core::object::ObjectKey;
 use tracing::debug;

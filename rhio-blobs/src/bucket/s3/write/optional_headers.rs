@@ -9,7 +9,6 @@ use reqwest::StatusCode;
 use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::s3::protocol::headers::CRC;
 
-/// The S3 operations that write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Operation {
     Put,

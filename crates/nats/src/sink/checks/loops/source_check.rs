@@ -1,7 +1,8 @@
 //! Runs when the replicated messages (records) that rhio writes also reach a second stream with the name of their
 //! source stream. It decides whether that *suspect* is the source itself, so that writing would loop.
 //!
-//! It is if it has the source's `Created` time, or a message with a record's source sequence and timestamp.
+//! The suspect is the source if it has the source's `Created` time, or a message with the sequence and timestamp that
+//! one of the records had at the source.
 
 use rhio_core::log::descriptor::Source;
 
@@ -47,6 +48,7 @@ impl SourceCheck {
         if created == Some(self.source_created) || has_original {
             self.suspect.kind = OverlapKind::Source;
         } else if matches!((created, original), (_, Some(Some(_))) | (Some(_), Some(None))) {
+            // It has another message at that sequence, or it has none and a different `Created` time.
             return Ok(self.suspect.other.domain);
         }
         // The leaf node connection may carry only some subjects, so report one that has crossed it.

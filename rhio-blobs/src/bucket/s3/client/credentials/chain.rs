@@ -167,7 +167,6 @@ impl FileRead for FileReader {
     }
 }
 
-/// Sends reqsign's HTTP requests.
 #[derive(Debug, Default)]
 struct HttpSender {
     /// For the local instance and container endpoints, over plain HTTP.

@@ -1,4 +1,5 @@
-//! Caches a server's credentials, and refreshes them before they expire.
+//! Caches the credentials for an S3 server, and refreshes them before they expire. They are either static, or looked up
+//! through the AWS credential [`Chain`]: environment, web identity, files, container and instance metadata.
 
 mod chain;
 

@@ -1,5 +1,6 @@
-//! The retry policy, after the standard retry mode of the AWS SDKs: bounded attempts, exponential backoff with jitter, and a
-//! retry budget per server. Throttling also lowers the concurrency.
+//! Retries failed S3 requests, like the standard retry mode of the AWS SDKs. Each request has a bounded number of
+//! attempts, with exponential backoff and jitter. All requests to a server share a retry budget, which an outage
+//! exhausts. When the server throttles, the limit on requests in flight is lowered too.
 
 mod limiter;
 mod policy;

@@ -47,7 +47,7 @@ impl RetryState {
             return None;
         }
         let first = match kind {
-            // At least half, to outlast the limit of one write per key and second of GCS and R2.
+            // GCS and R2 allow one write per key and second. With at least half the backoff, the retries outlast that.
             FailureKind::Throttled => THROTTLE_BACKOFF.mul_f64(0.5 + jitter / 2.0),
             _ => BASE_BACKOFF.mul_f64(jitter),
         };
