@@ -108,7 +108,6 @@ impl Registry {
         self.subscriptions.send_replace(subscriptions);
     }
 
-    /// The publication that has this log.
     pub fn publisher_of(&self, log: LogId) -> Option<Arc<Publication>> {
         self.publications.borrow().iter().find(|publication| publication.has(log)).cloned()
     }

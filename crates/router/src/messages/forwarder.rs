@@ -41,7 +41,6 @@ mod parts;
 /// How long no omissions are requested after a timeout. A dead author's connection lingers, and must not delay every session.
 const QUERY_BACKOFF: Duration = Duration::from_secs(10);
 
-/// One subscriber's view of a forwarded log.
 struct ForwardedLog {
     /// The subscription with the longest replica.
     subscription: Arc<Subscription>,
@@ -161,6 +160,7 @@ impl ServedLog for ForwardedLog {
         Payloads { readers: self.parts.iter().map(|_| None).collect(), omissions: OmissionCache::default() }
     }
 
+    /// Whether consecutive operations are loaded as a group, so that they share one query to the author for omissions.
     fn is_grouped(&self) -> bool {
         self.has_gaps.load(Ordering::Relaxed)
     }
@@ -170,10 +170,13 @@ impl ServedLog for ForwardedLog {
         Ok(())
     }
 
+    /// The operations before `first` are pruned here. The subscriber may skip them only if the author's grant says so.
     async fn skipping_to(&self, first: &Operation) {
         Box::pin(self.upstream().refresh_grant(&self.replication, first)).await;
     }
 
+    /// Collects an operation's records from the local streams, and encodes the frame to send. `omission` is the one
+    /// that was stored with the operation in the longest replica. The author is queried for what is still missing.
     async fn load(
         &self,
         payloads: &mut Self::PayloadReader,
@@ -220,7 +223,6 @@ impl ServedLog for ForwardedLog {
     }
 }
 
-/// The omissions for one group of operations.
 #[derive(Default)]
 struct OmissionCache {
     group: Vec<Bytes>,

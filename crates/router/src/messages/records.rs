@@ -68,12 +68,10 @@ fn key(text: &str) -> String {
     blake3::hash(text.as_bytes()).to_hex()[..32].to_owned()
 }
 
-/// The [`Alias`] of a source stream.
 pub(crate) fn source_alias(stream: &str, created: u64) -> StateSubject {
     StateSubject::Alias(key(&format!("source {stream} {created}")))
 }
 
-/// The [`Alias`] of a destination stream.
 pub(crate) fn destination_alias(stream: &str, created: u64) -> StateSubject {
     StateSubject::Alias(key(&format!("destination {stream} {created}")))
 }

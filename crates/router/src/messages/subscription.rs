@@ -244,7 +244,6 @@ impl Subscription {
         self.subjects.filter_to_local(&filter.intersection(&self.filter)?)
     }
 
-    /// The local subjects of a log's messages.
     pub fn local_filter_of(&self, log: &LogDescriptor) -> Filter {
         log.filter().and_then(|filter| self.to_local(filter)).unwrap_or_else(|| self.local_filter.clone())
     }
@@ -275,7 +274,6 @@ impl Subscription {
         self.checkpoint_id_under(&self.scope, stream_id)
     }
 
-    /// Like [`Self::checkpoint_id`], for another scope.
     pub fn checkpoint_id_under(&self, scope: &SubscriptionScope, stream_id: u64) -> String {
         let mut text = format!("{} {stream_id} {scope}", self.stream);
         if !self.subjects.is_identity() {

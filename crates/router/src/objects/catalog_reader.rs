@@ -35,6 +35,7 @@ impl<'a> CatalogReader<'a> {
 impl Commits for CatalogReader<'_> {
     type Error = StateError;
 
+    /// The next commit's sequence in the state stream, and its operations; `None` at the end.
     async fn next(&mut self) -> Result<Option<(u64, Vec<Operation>)>, StateError> {
         let Some(stored) = self.reader.next().await? else { return Ok(None) };
         let operations = match &mut self.converter {

@@ -91,7 +91,6 @@ impl Registry {
         self.publications.borrow().iter().find(|publication| publication.bucket.name() == bucket).cloned()
     }
 
-    /// Whether a publication covers this key.
     pub fn publishes(&self, bucket: &str, key: &ObjectKey) -> bool {
         self.publication(bucket).is_some_and(|publication| publication.filter.admits(key.as_str()))
     }

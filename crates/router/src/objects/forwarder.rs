@@ -57,6 +57,7 @@ impl Forwarder for Forwarded {
     }
 }
 
+/// Adapts the catalog to the generic log server. Its operations have no payloads, so `load` only encodes one.
 impl ServedLog for Forwarded {
     type PayloadReader = ();
     const PRIORITY: i32 = LIVE_PRIORITY;

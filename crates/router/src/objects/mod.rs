@@ -1,9 +1,10 @@
 //! Replicates buckets. A bucket's catalog is the log of its puts and deletes, signed by its author.
 //!
-//! The [`publisher`] signs the catalog and serves the content. The [`subscriber`] copies a catalog and has the
-//! [`writer`] store each object; the [`forwarder`] serves both to other subscribers. The [`reader`] fetches ranges on
-//! demand. [`import`] stores local files, and blobs that messages reference. All of them move content with
-//! [`transfer`]. [`fencing`] keeps a former leader from writing. [`verify`] compares a destination with its catalog.
+//! The [`publisher`] signs the catalog and serves the objects. The [`subscriber`] copies a catalog and has the
+//! [`writer`] store each object. The [`forwarder`] serves that catalog and those objects to other subscribers, and the
+//! [`reader`] fetches ranges on demand. [`import`] stores local files, and blobs that messages reference. [`transfer`]
+//! has the shared download and upload loops. [`fencing`] keeps a former leader from writing. [`verify`] compares a
+//! destination with its catalog.
 
 pub mod blob_requests;
 pub mod bucket;

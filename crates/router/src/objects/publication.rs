@@ -78,7 +78,6 @@ impl CatalogEnd {
     }
 }
 
-/// A request to the publication's worker.
 #[derive(Debug)]
 pub enum Request {
     /// Add an imported object to the catalog, and signal when its entry is durable.
@@ -99,7 +98,6 @@ pub struct Location {
     pub size: u64,
 }
 
-/// A bucket that this node publishes.
 #[derive(Debug)]
 pub struct BucketPublication {
     pub bucket: Arc<dyn Bucket>,

@@ -41,7 +41,6 @@ pub struct Candidate {
     /// The author's key.
     pub key: ObjectKey,
     pub hash: BlobHash,
-    /// Its size in bytes.
     pub size: u64,
     pub content_type: Option<String>,
     /// The local bucket and key; `None` while it is held back.

@@ -101,7 +101,6 @@ pub trait LogConsumer: Send + Sync {
 
     fn fault(failure: &Self::Failure) -> Fault<'_>;
 
-    /// Describes a failure for the operator.
     fn diagnostic(failure: &Self::Failure) -> Diagnostic;
 }
 
@@ -170,7 +169,6 @@ async fn check_fork(
     }
 }
 
-/// The worker of a subscription.
 pub struct Subscriber<F> {
     cx: Arc<Context>,
     consumer: F,
@@ -178,7 +176,6 @@ pub struct Subscriber<F> {
     providers: Providers,
     /// No provider has the next operation.
     is_stuck: bool,
-    /// The last provider was a replica.
     was_on_replica: bool,
     /// The connection on which the author last had nothing to serve, as when it shuts down.
     unavailable_on: Option<Connection>,
@@ -320,6 +317,7 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
         Err(failure)
     }
 
+    /// Runs between attempts.
     fn suspend(&self) {
         // The lag was measured against this attempt's provider.
         self.consumer.entry().status().set_lag(Lag::default());

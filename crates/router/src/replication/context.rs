@@ -53,7 +53,6 @@ impl Context {
         self.links.name(peer).unwrap_or_else(|| peer.short())
     }
 
-    /// Explains why a peer is unreachable.
     pub fn unreachable(&self, peer: &PublicKey, refused: bool) -> Diagnostic {
         if refused {
             let me = self.me;

@@ -23,7 +23,6 @@ use crate::runtime::supervisor::{MAX_BACKOFF, retry};
 
 /// The maximum number of grants per author.
 const MAX_OFFERS: usize = 256;
-/// The maximum number of superseded grants that are remembered.
 const MAX_SUPERSEDED: usize = 64;
 /// The maximum number of queued refresh requests. A replica repeats one that is dropped.
 const MAX_REFRESHES: usize = 64;
@@ -130,7 +129,6 @@ impl Grants {
         });
     }
 
-    /// The author's grant that lists a log.
     fn listing(&self, author: &PublicKey, log: LogId) -> Option<Arc<SignedGrant>> {
         self.by_log.lock().get(&log).filter(|grant| grant.by() == *author).cloned()
     }

@@ -13,7 +13,7 @@
 //! | [`duplicate_keys`], [`instances`] | detect several nodes with one key |
 //! | [`peer_records`] | persists discovered addresses |
 //!
-//! The stores that [`context`] holds do not import it, so they are kept apart from the tasks that use them.
+//! [`context`] holds shared stores, such as [`receipt_store`]. Their tasks are separate modules to avoid import cycles.
 
 pub mod client;
 pub mod coalescing;

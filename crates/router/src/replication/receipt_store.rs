@@ -117,7 +117,6 @@ impl Receipts {
         self.select(|of| of.receipt.claim().log == log).into_iter().map(|of| of.receipt).collect()
     }
 
-    /// One signer's receipts for the logs of one author.
     pub(super) fn signed_by(&self, signer: PublicKey, author: PublicKey) -> Vec<Receipt> {
         let found = self.select(|of| of.receipt.signer() == signer && of.receipt.claim().author == author);
         found.into_iter().map(|ranked| ranked.receipt).collect()

@@ -91,7 +91,6 @@ pub async fn first_operation(cx: &Context, connection: Connection, log: LogId) -
 pub struct RecoverySource {
     connection: Connection,
     stream: Option<(FrameWriter, FrameReader)>,
-    /// The timeout for each response.
     timeout: Duration,
 }
 
@@ -102,6 +101,7 @@ impl RecoverySource {
 }
 
 impl RemoteReplica for RecoverySource {
+    /// Requests all operations from `pull.next` on. Returns `false` if the request cannot be sent.
     async fn ask(&mut self, pull: Pull) -> bool {
         let requesting = async {
             let (mut writer, reader) = stream::open(&self.connection).await?;
@@ -112,6 +112,7 @@ impl RemoteReplica for RecoverySource {
         self.stream.is_some()
     }
 
+    /// The subscriber's next operation, or the end of its copy. `None` on a timeout, an error or an unexpected frame.
     async fn next(&mut self) -> Option<ReplicaResponse> {
         let (_, reader) = self.stream.as_mut()?;
         match tokio::time::timeout(self.timeout, reader.next()).await {

@@ -57,7 +57,6 @@ pub fn catch_ups() -> Quotas {
     Quotas::new(MAX_CATCH_UPS.0, MAX_CATCH_UPS.1)
 }
 
-/// A subscriber's request for a log.
 pub struct LogRequest {
     pub log: LogId,
     /// The first missing operation.

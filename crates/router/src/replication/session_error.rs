@@ -34,7 +34,6 @@ pub enum SessionError {
 }
 
 impl SessionError {
-    /// The code to close the stream with.
     pub fn code(&self) -> CloseCode {
         match self {
             Self::Stream(error) => error.code(),

@@ -256,7 +256,6 @@ impl Router {
         self.reconciler.nodes.subscribe()
     }
 
-    /// Requests to and from the services of peers.
     pub fn peer_requests(&self) -> PeerRequests {
         self.peer_requests.clone()
     }
@@ -268,8 +267,8 @@ impl Router {
 
     /// Stops all workers, and waits until they have drained. The caller sets the timeout.
     pub async fn shutdown(&self) {
-        // Tasks stop in any order. A test can force the one in which peers see the most of it: one subscription
-        // outlives the others, and keeps the receipt stream open.
+        // Tasks stop in any order. This test setting forces the order that is most visible to peers: one subscription
+        // outlives the others, and keeps open the QUIC stream that tells the author what this node stores.
         if let Some(millis) = failpoint::setting("RHIO_TEST_SUBSCRIPTIONS_STOP_FIRST_MILLIS") {
             self.contexts.messages.registry.subscriptions().iter().skip(1).for_each(|of| of.stop.cancel());
             self.contexts.objects.registry.subscriptions().iter().for_each(|of| of.stop.cancel());

@@ -10,7 +10,6 @@ use rhio_core::settings::router::Node;
 use rhio_net::protocol::join::Verdict;
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of unused invites.
 const MAX_OPEN_INVITES: usize = 64;
 
 /// Stored as one JetStream message, so that using an invite and adding its peer are one atomic write.

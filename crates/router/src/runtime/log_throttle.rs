@@ -9,7 +9,6 @@ use rhio_core::throttle::Throttle;
 
 /// The minimum time between equal log lines.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The maximum number of remembered denials.
 const MAX_ENTRIES: usize = 1_000;
 
 /// A throttle for each peer and request.

@@ -33,7 +33,6 @@ impl IdleBackoff {
         Self { client: client.clone(), active_at: Instant::now() }
     }
 
-    /// Records activity.
     pub fn touch(&mut self) {
         self.active_at = Instant::now();
     }

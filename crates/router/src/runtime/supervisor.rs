@@ -68,7 +68,6 @@ pub trait Supervised: Send + Sync {
     fn stop(&self) -> &CancellationToken;
 }
 
-/// How to retry after a failure.
 #[derive(Debug)]
 pub enum RetryAction {
     /// Not an error: restart now.
@@ -113,7 +112,6 @@ pub trait Worker: Send {
     /// Called between attempts.
     fn suspend(&self) {}
 
-    /// Chooses the retry for a failure.
     fn classify_error(&mut self, failure: &Self::Failure) -> RetryAction;
 }
 

@@ -44,7 +44,6 @@ impl Diagnostic {
         self.error_code.code()
     }
 
-    /// The suggested fix.
     pub fn remedy(&self) -> &'static str {
         if self.is_of_collection { self.error_code.collection_remedy() } else { self.error_code.remedy() }
     }

@@ -429,7 +429,6 @@ impl EntryStatus {
         inner.report.last_progress = Some(SystemTime::now());
     }
 
-    /// Counts object versions that the author has announced.
     pub fn count_announced(&self, objects: u64) {
         self.inner.lock().report.announced += objects;
     }
@@ -545,7 +544,6 @@ impl EntryStatus {
         inner.record_error(diagnostic)
     }
 
-    /// Counts a restart after a stall.
     pub fn count_restart(&self) {
         self.inner.lock().report.restarts += 1;
     }

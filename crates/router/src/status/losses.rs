@@ -71,7 +71,6 @@ pub(super) struct Unlogged {
     pub deletes: u64,
 }
 
-/// The losses of one publication or subscription.
 #[derive(Debug, Default)]
 pub(super) struct Losses {
     warning: Throttled<Lost>,

@@ -13,7 +13,6 @@ use rhio_core::messages::subscriber::applier::{Lost, Violation};
 
 use super::diagnostic::{Diagnostic, ErrorCode};
 
-/// The state of a publication or subscription.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum State {
     /// The first attempt is in progress.
@@ -26,7 +25,6 @@ pub enum State {
     Paused,
 }
 
-/// A subscription's lag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lag {
     /// Messages, or changes of objects, that the author has and this node has not applied; `None` while unknown.
@@ -99,7 +97,6 @@ impl Rejection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
     pub log: LogId,
-    /// Its last operation.
     pub head: Option<Head>,
     /// The totals up to that operation.
     pub total: Count,

@@ -197,7 +197,6 @@ fn attribute(key: &str, value: Value) -> KeyValue {
     KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(value) }), ..KeyValue::default() }
 }
 
-/// A string attribute.
 pub fn text(key: &str, value: impl Display) -> KeyValue {
     attribute(key, Value::StringValue(value.to_string()))
 }
@@ -206,7 +205,6 @@ fn number(key: &str, value: u64) -> KeyValue {
     attribute(key, Value::IntValue(i64::try_from(value).unwrap_or(i64::MAX)))
 }
 
-/// The attributes that identify an operation.
 fn operation_attributes(operation: &Operation) -> Vec<KeyValue> {
     vec![text("rhio.log", operation.log()), number("rhio.operation", operation.seq().0)]
 }

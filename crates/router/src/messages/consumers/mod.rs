@@ -1,8 +1,9 @@
 //! Site failover for JetStream consumers; see `docs/design/site-failover.md`.
 //!
-//! A standby site keeps a paused copy of each selected durable consumer of the source. [`run`] periodically translates the
-//! source's ack floors into local sequences, and resets the copies to them. [`promote`] hands the copies to this site's
-//! applications, and [`demote`] pauses the consumers of the site that they leave.
+//! A standby site keeps a paused copy of each selected durable consumer of the source stream. A message has another
+//! sequence at each site, so [`run`] periodically translates each source consumer's ack floor into a local sequence,
+//! and moves the copy there. In a failover, [`demote`] pauses the consumers at the old site, and [`promote`] resumes
+//! the copies at the new one.
 
 pub mod backlog;
 mod claims;

@@ -13,7 +13,6 @@ use rhio_nats::consumers::ConsumerSnapshot;
 use crate::messages::consumer_state::{BackwardScan, RoundCache};
 use crate::messages::description::DescribedStream;
 
-/// A consumer at the source.
 #[derive(Clone)]
 pub struct SourceConsumer {
     /// Its stream's index in the snapshot.

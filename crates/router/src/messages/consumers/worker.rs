@@ -25,7 +25,6 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a round waits for the messages that its snapshot counts, to compare the backlogs.
 const REPLICATION_WAIT: Duration = Duration::from_secs(1);
-/// The maximum number of concurrent rounds.
 const MAX_ROUNDS: usize = 8;
 
 /// Never returns.

@@ -1,8 +1,9 @@
 //! Signs the digests of a source stream's messages into an append-only log, and serves that log to subscribers.
 //!
-//! The [`worker`] runs one [`session`] after another. A session stores signed batches in rhio's state stream and caches
-//! them in a ring buffer; [`rhio_core::messages::publisher::ingest`] decides what it signs, acknowledges and counts as
-//! lost. [`served_log`] sends from the ring, or reads the source stream again for a subscriber that is further behind.
+//! The [`worker`] runs one [`session`] after another. A session signs batches of messages, stores the signed entries in
+//! rhio's own JetStream stream, and keeps the latest batches in a ring buffer. For each message,
+//! [`rhio_core::messages::publisher::ingest`] decides whether it is signed, acknowledged or counted as lost.
+//! [`served_log`] sends from the ring buffer, or reads the source stream again for a subscriber that is further behind.
 
 pub mod error;
 pub mod failback;

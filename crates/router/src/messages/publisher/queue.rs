@@ -35,21 +35,25 @@ impl LookupReads for QueueLookup {
     type Error = PublishError;
     type Cursor = StateReader;
 
+    /// Loads the record of which messages rhio has already acknowledged at the queue. It is empty if none is stored.
     async fn drained(&self) -> Result<Drained, PublishError> {
         let Some(subject) = drained_subject(&self.live.descriptor) else { return Ok(Drained::default()) };
         Ok(self.state.record(&subject).await?.1.unwrap_or_default())
     }
 
+    /// Opens a log at the first commit (a stored group of log entries) that reaches the queue's sequence `seq`.
     async fn seek(&self, log: LogId, seq: SourceSeq) -> Result<StateReader, PublishError> {
         let subject = self.state.own_subject(log);
         let start = self.state.find_by(&subject, |last| last.through().seq >= seq).await?;
         Ok(self.state.read(&subject, start.ok_or(RecoveryCause::LogTruncated)?.seq).await?)
     }
 
+    /// The log entries of the next commit. The caller knows that there is one, so its absence means a truncated log.
     async fn next(&self, reader: &mut StateReader) -> Result<Vec<Operation>, PublishError> {
         Ok(reader.next().await?.ok_or(RecoveryCause::LogTruncated)?.operations(&self.state)?)
     }
 
+    /// The timestamp of the queue's message at `seq`; `None` if the queue has none there.
     async fn time_of(&self, seq: SourceSeq) -> Result<Option<u64>, PublishError> {
         Ok(self.live.source.time_of(seq).await?)
     }

@@ -109,6 +109,7 @@ struct StoredLogs<'a> {
 impl OwnLogs for StoredLogs<'_> {
     type Error = PublishError;
 
+    /// The descriptors, which identify a log and its source, of all of this node's logs, oldest first.
     async fn descriptors(&self) -> Result<Vec<LogDescriptor>, PublishError> {
         Ok(self.cx.state.descriptors(self.cx.me).await?)
     }
@@ -123,6 +124,7 @@ impl OwnLogs for StoredLogs<'_> {
         Ok(noted.filter(|(server, _)| *server == self.server).map(|(_, after)| after))
     }
 
+    /// Records that the log starts or continues after source position `after`, in the current run of the NATS server.
     async fn note(&self, log: LogId, after: Position) -> Result<(), PublishError> {
         if let Err(error) = self.cx.state.put_log_storage(log, &self.server, after).await {
             // Only serving the log drains a queue and frees storage. An earlier record of this server still holds.
@@ -135,12 +137,14 @@ impl OwnLogs for StoredLogs<'_> {
         Ok(())
     }
 
+    /// Stores a new log's descriptor.
     async fn describe(&self, log: &LogDescriptor) -> Result<(), PublishError> {
         self.cx.state.put_descriptor(log).await?;
         failpoint::hit("log-described");
         Ok(())
     }
 
+    /// Deletes a log and its metadata.
     async fn forget(&self, log: &LogDescriptor) -> Result<(), PublishError> {
         Ok(self.cx.state.delete_log(log, &self.cx.state.own_subject(log.id()), None).await?)
     }
@@ -257,6 +261,7 @@ struct LogAppender<'a> {
 impl OwnLog for LogAppender<'_> {
     type Error = StateError;
 
+    /// Appends with compare-and-set on `last`, the state stream sequence of the log's previous commit.
     async fn append(&mut self, commit: Commit) -> Result<(), StateError> {
         *self.last = self.cx.state.append(self.subject, &commit, *self.last).await?;
         failpoint::hit("operation-taken-back");
@@ -271,6 +276,7 @@ pub struct SourceStreamEnd<'a>(pub &'a SourceStream);
 impl SourceEnd for SourceStreamEnd<'_> {
     type Error = SourceError;
 
+    /// The first message stored after `time`, in Unix nanoseconds. `None` also if the stream has no lookup by time.
     async fn first_after(&self, time: u64) -> Result<Option<SourceSeq>, SourceError> {
         self.0.first_after(time).await
     }
@@ -279,6 +285,7 @@ impl SourceEnd for SourceStreamEnd<'_> {
         self.0.bounds().await.map(|bounds| bounds.last)
     }
 
+    /// Like `last`, the stream's last sequence, but with evidence that the response is not from a deposed leader.
     async fn confirmed_last(&self) -> Result<SourceSeq, SourceError> {
         self.0.confirmed_last().await
     }

@@ -29,7 +29,6 @@ use crate::replication::server::PreparedBatch;
 /// The number of write conflicts after which the pull ends. Another pull of the same subscriber causes them.
 const MAX_CONFLICTS: u32 = 8;
 
-/// The parameters of a pull.
 pub(super) struct Request<'a> {
     pub peer: PublicKey,
     pub connection: &'a Connection,

@@ -238,7 +238,6 @@ impl ServedMessages {
         }
     }
 
-    /// Encodes an operation with its selected records.
     fn frame(&self, operation: &Operation, selected: &[Selected], records: &[SourceRecord]) -> Bytes {
         let signed = self.signer.as_ref().and_then(|key| {
             let omission = self.selection.omission(operation, selected)?;
@@ -256,6 +255,7 @@ impl ServedMessages {
     }
 }
 
+/// Tells the generic log server where the log is stored, how far it goes (its *head*), and who may read it.
 impl LogAccess for ServedMessages {
     type Watch = (watch::Receiver<LogProgress>, watch::Receiver<Logs>);
 
@@ -280,6 +280,7 @@ impl LogAccess for ServedMessages {
         Ok(progress.borrow_and_update().tail.head)
     }
 
+    /// Waits until the head or the subscriber's access may have changed. Fails once the log is no longer served.
     async fn changed(&self, watch: &mut Self::Watch, _: &PublicKey) -> Result<(), CloseCode> {
         let (progress, logs) = watch;
         // This also sees a change that happened during a send.
@@ -302,11 +303,12 @@ impl ServedLog for ServedMessages {
         Some(self.selection.filter())
     }
 
-    /// A subscriber that is ahead in a closed log needs no recovery.
+    /// Whether a subscriber that is ahead of this node makes it `recover` the log. That is needless for a closed log.
     fn is_author(&self) -> bool {
         self.live.is_some()
     }
 
+    /// A subscriber has proven that it has a signed operation which this log lacks. Wakes the signer to recover it.
     fn recover(&self, refusal: Mismatch) {
         let Some(live) = &self.live else { return };
         match refusal {
@@ -328,6 +330,7 @@ impl ServedLog for ServedMessages {
         self.sent.is_some()
     }
 
+    /// Reads from the source stream the records of the operations that `load` gets next.
     async fn prefetch(&self, payloads: &mut Payloads, operations: &[&Operation]) -> Result<(), SessionError> {
         let Some(history) = &mut payloads.history else { return Ok(()) };
         let entries: Vec<_> = operations.iter().flat_map(|operation| operation.records()).copied().collect();
@@ -336,6 +339,7 @@ impl ServedLog for ServedMessages {
         Ok(())
     }
 
+    /// Verifies an operation's prefetched records, counts the missing ones, and encodes the frame to send.
     async fn load(
         &self,
         payloads: &mut Payloads,
@@ -371,7 +375,8 @@ impl ServedLog for ServedMessages {
         Some(self.live.as_ref()?.recent(seq)?.operation.hash())
     }
 
-    /// The ring holds the bytes that were hashed, so they need no verification.
+    /// Operation `next` from the ring buffer, if a session that began at `connected` may send it from there. The ring
+    /// holds the bytes that were hashed, so they need no verification.
     fn cached(&self, next: OpSeq, connected: Instant) -> Option<PreparedBatch> {
         let live = self.live.as_ref()?;
         live.record_sent(next);
@@ -382,11 +387,13 @@ impl ServedLog for ServedMessages {
         Some((Arc::clone(&recent.operation), EncodedBatch { frame, count, selected }))
     }
 
+    /// The subscriber has the log up to, but not including, operation `next`.
     async fn resumed(&self, next: OpSeq) -> Result<(), SessionError> {
         let Some(sent) = &self.sent else { return Ok(()) };
         Ok(Box::pin(sent.resume(next)).await?)
     }
 
+    /// Runs before these batches are sent. For a queue, it first stores which messages they contain.
     async fn sending(&self, group: &[PreparedBatch]) -> Result<(), SessionError> {
         let Some(sent) = &self.sent else { return Ok(()) };
         Ok(Box::pin(sent.add(group)).await?)
@@ -397,6 +404,8 @@ impl ServedLog for ServedMessages {
         failpoint::hit("operation-sent");
     }
 
+    /// The subscriber has acknowledged the log up to `head`, and may have skipped the messages up to `skipped`. For a
+    /// queue, this reports which of the messages sent to it can now be acknowledged there.
     fn applied(&self, head: Head, skipped: Position) {
         failpoint::hit("applied-heard");
         let Some(sent) = &self.sent else { return };

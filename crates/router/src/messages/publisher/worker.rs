@@ -13,7 +13,6 @@ use super::session::Session;
 use crate::messages::{Context, Publication};
 use crate::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worker, WriteConflicts};
 
-/// Publishes until the publication is stopped.
 pub fn run(cx: Arc<Context>, publication: Arc<Publication>) -> BoxedTask {
     let losses = LossHistory::default();
     let conflicts = WriteConflicts::default();
@@ -49,6 +48,7 @@ impl Worker for MessagePublisher {
         Err(error)
     }
 
+    /// Runs between attempts, and stops serving the open log until the next attempt has found its end.
     fn suspend(&self) {
         self.publication.suspend();
     }

@@ -1,7 +1,7 @@
 //! *Receipts* for streams: a subscriber's signed statements of which source messages it stores.
 //!
-//! A subscriber keeps its [`statements`] up to date, and checks them with an [`audit`] of the destination. The publishing
-//! node's [`wait`] compares the receipts with the sequences that are listed in its signed logs.
+//! A subscriber keeps its [`statements`] up to date, and checks them with an [`audit`], a scan of the destination
+//! stream. On the publishing node, [`wait`] finds which of the published messages the receipts do not cover yet.
 
 pub mod audit;
 mod consumption;

@@ -170,6 +170,7 @@ impl ApplyError {
 }
 
 impl DestinationError for ApplyError {
+    /// Whether one write failed on a working connection, so that the others in flight may have been stored.
     fn is_rejection(&self) -> bool {
         use SinkError::{Denied, Rejected, SubjectTooLong, TooLarge};
         matches!(
@@ -178,6 +179,7 @@ impl DestinationError for ApplyError {
         )
     }
 
+    /// Whether no stream received the write, as during a leader election.
     fn is_no_responders(&self) -> bool {
         matches!(self, Self::Sink(SinkError::Rejected { fault: ServerFault::Missing, .. }))
     }

@@ -141,7 +141,6 @@ struct Session<'a> {
 
     /// The state stream sequence of the last commit; 0 for none.
     state_seq: u64,
-    /// `state_seq` at the last pruning.
     last_prune_seq: u64,
     /// When the current or last commit started.
     commit_started_at: Instant,

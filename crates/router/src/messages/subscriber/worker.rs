@@ -124,6 +124,7 @@ impl LogConsumer for MessageSubscriber<'_> {
         &self.subscription.replicas
     }
 
+    /// Starts each attempt, before a provider is selected: opens the destination stream and loads the stored state.
     async fn prepare(&self) -> Result<DestinationIdentity, ApplyError> {
         let cx = &self.cx;
         let subscription = &*self.subscription;
@@ -147,6 +148,7 @@ impl LogConsumer for MessageSubscriber<'_> {
         Ok(destination)
     }
 
+    /// Replicates from `provider` until something fails. `watch` delivers the provider's list of logs as it changes.
     async fn follow(
         &self,
         destination: DestinationIdentity,
@@ -175,6 +177,7 @@ impl LogConsumer for MessageSubscriber<'_> {
         outcome
     }
 
+    /// Classifies a failure for [`Subscriber`], which chooses the backoff and the next provider from that.
     fn fault(failure: &ApplyError) -> Fault<'_> {
         match failure {
             ApplyError::Stream(error) => Fault::Stream(error),

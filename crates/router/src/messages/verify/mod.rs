@@ -1,9 +1,10 @@
 //! `rhio verify` and `rhio resync --prune`: compares a destination stream with its source, and prunes the KV keys that the
 //! source no longer has.
 //!
-//! The signed logs list what was published, not what the source still holds, so the publishing node's [`server`] lists that.
-//! One pass looks up each listed message in the destination, and a second scans the destination for the rest. Both streams
-//! keep changing, so a suspected difference is confirmed against their current state.
+//! The signed logs list what was published, and some of that may have been deleted since. So the publishing node's
+//! [`server`] lists the messages that the source stream holds now. The subscriber looks up each of them in the
+//! destination, and then scans the destination for extra messages. Both streams keep changing, so a suspected
+//! difference is checked again before it is reported.
 
 mod comparison;
 mod covered;

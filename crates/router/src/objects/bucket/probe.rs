@@ -29,7 +29,6 @@ impl Overlap {
         format!("{}{subscription}", self.prefix(subscriber))
     }
 
-    /// Whether a key is this subscriber's probe of this kind.
     pub fn is_probed_by(self, key: &ObjectKey, subscriber: &PublicKey) -> bool {
         file_name(key).starts_with(&self.prefix(subscriber))
     }

@@ -169,6 +169,7 @@ impl Bucket for FencedBucket {
         self.mutate(Mutation::Write, key, self.inner.copy(source, key, labels, condition)).await
     }
 
+    /// Marks an application's object as a replica, by writing rhio's metadata (`labels`) to it.
     async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
         self.mutate(Mutation::Write, key, self.inner.adopt(key, version, labels)).await
     }
@@ -194,6 +195,7 @@ impl Bucket for FencedBucket {
         self.mutate(Mutation::Delete, key, self.inner.delete_version(key, version)).await
     }
 
+    /// Creates a multipart upload. Only `complete` changes the object, so the other steps need no journal entry.
     async fn begin(&self, key: &ObjectKey, labels: &Labels) -> Result<Upload, BucketError> {
         self.as_leader(self.inner.begin(key, labels)).await
     }
@@ -220,12 +222,14 @@ impl Bucket for FencedBucket {
         self.as_leader(self.inner.abort(upload)).await
     }
 
+    /// Removes the separately stored metadata of an object that no longer exists.
     async fn forget(&self, key: &ObjectKey) {
         if self.lease.is_held() {
             self.inner.forget(key).await;
         }
     }
 
+    /// The deprecated name of `record_generation`, which stores the id by which a re-created bucket is detected.
     async fn is_taken(&self) {
         self.record_generation().await;
     }
@@ -236,7 +240,7 @@ impl Bucket for FencedBucket {
         }
     }
 
-    // This and the following two may write probe objects.
+    // These checks of the server's behavior may write probe objects, so they need the lease too.
     async fn outlived_by_labels(&self, key: &ObjectKey) -> Result<bool, BucketError> {
         self.keeps_stale_metadata(key).await
     }

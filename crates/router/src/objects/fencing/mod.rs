@@ -1,8 +1,9 @@
 //! Keeps a process that has lost the leader lease from damaging a bucket.
 //!
-//! [`bucket`] refuses every mutation once the lease has expired. That relies on the clock, so the [`journal`] also
-//! records each mutation by compare-and-set before it is sent. A request that was in flight at a takeover can still
-//! take effect; those keys are [`suspects`], which the next leader rechecks.
+//! With high availability, several processes of one node compete for that lease. [`bucket`] refuses every PUT and
+//! DELETE once it has expired. That check relies on the clock, so each request is also recorded in the [`journal`] by
+//! compare-and-set, which fails once a new leader has written there. A request that was in flight at a takeover can
+//! still take effect, so the new leader rechecks the keys of such requests, the [`suspects`].
 
 pub mod bucket;
 pub mod journal;

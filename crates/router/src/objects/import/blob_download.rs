@@ -56,6 +56,8 @@ impl BlobSources<'_> {
     }
 }
 
+/// [`Download`] calls `select` and `request` until a peer accepts, then `receive` for each piece. After `Failover` it
+/// tries the next peer, and `exhausted` is its error when none is left. `remaining` is the range not yet received.
 impl Sources for BlobSources<'_> {
     type Source = PublicKey;
     type Error = String;

@@ -48,7 +48,6 @@ pub struct Stored {
     pub bucket: String,
     pub key: String,
     pub hash: BlobHash,
-    /// Its size in bytes.
     pub size: u64,
 }
 

@@ -32,6 +32,7 @@ async fn maintain(cx: &Context, publication: &BucketPublication) {
     loop {
         let epoch = views.borrow_and_update().as_ref().map(|view| view.descriptor.epoch);
         let readers = publication.readership.allowed();
+        // Keep the previous grant's epoch while the catalog is unavailable, or its new epoch is incomplete.
         let keeps_logs = epoch.is_none() || !publication.is_complete();
         let before = cx.replication.grants.get(cx.me, offer.name()).filter(|_| keeps_logs);
         // While the catalog cannot be written, the grant is reissued only if its readers have changed.

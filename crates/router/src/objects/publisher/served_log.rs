@@ -61,6 +61,7 @@ impl LogAccess for ServedCatalog {
         self.publication.view()
     }
 
+    /// The catalog's last durable operation. Fails while no catalog is served, or once another has replaced this one.
     fn head(&self, watch: &mut Self::Watch) -> Result<Option<Head>, CloseCode> {
         let view = watch.borrow_and_update();
         view.as_ref().filter(|view| view.log == self.log).map(|view| view.head).ok_or(CloseCode::Unavailable)
@@ -77,8 +78,8 @@ impl ServedLog for ServedCatalog {
     const PRIORITY: i32 = LIVE_PRIORITY;
     const IS_PRUNED: bool = false;
 
-    /// A new generation of the catalog lists every object again, so no mismatch with the subscriber's copy is
-    /// permanent.
+    /// The close code for a subscriber whose copy is not a prefix of this catalog. It invites a retry, because a new
+    /// generation of the catalog lists every object again.
     fn refuse(&self, _: Mismatch) -> CloseCode {
         CloseCode::Unavailable
     }
@@ -87,6 +88,7 @@ impl ServedLog for ServedCatalog {
         true
     }
 
+    /// A subscriber has proven that it has a signed operation which this catalog lacks, so a new generation must start.
     fn recover(&self, _: Mismatch) {
         self.state_lost();
     }

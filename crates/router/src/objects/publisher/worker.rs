@@ -82,6 +82,7 @@ impl Worker for BucketPublisher {
         }
     }
 
+    /// Runs between attempts, and stops serving the catalog until it is recovered.
     fn suspend(&self) {
         self.publication.clear_view();
     }

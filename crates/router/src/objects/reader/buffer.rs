@@ -214,7 +214,6 @@ impl Buffer {
         }
     }
 
-    /// Appends verified bytes to a segment.
     pub fn push(&mut self, id: &SegmentId, piece: Bytes) {
         let Some(content) = self.contents.get_mut(&id.content) else { return };
         let Some(segment) = content.segments.get_mut(&id.start).filter(|one| one.serial == id.serial) else { return };

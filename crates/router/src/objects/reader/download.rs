@@ -43,7 +43,7 @@ const BUSY_HEDGE_DELAY: Duration = Duration::from_secs(10);
 const BUSY_BYTES: u64 = 4096;
 /// The limit for one piece, which includes rehashing the object.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Sources that are tried for one piece.
+/// The most sources that are tried for one piece.
 const MAX_SOURCES: usize = 64;
 
 /// A peer, or `None` for the local bucket.
@@ -276,6 +276,8 @@ impl<'a> Race<'a> {
     }
 }
 
+/// [`Download`] calls `receive` for each piece. After `Failover` (no request is left) or `Hedge` (the requests are
+/// slow), it adds a provider with `select` and `request`. `exhausted` is its error once all have failed.
 impl Sources for Race<'_> {
     type Source = Provider;
     type Error = CommandError;

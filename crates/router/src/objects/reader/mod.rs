@@ -1,9 +1,9 @@
 //! Reads ranges of objects on demand, for `rhio get` and the S3 gateway, from the local bucket or from peers.
 //!
-//! Content is fetched in segments (byte ranges), each by a task that drains its source into the shared [`buffer`]. So a
-//! slow client never holds a stream, a flow-control window or a provider's permit, and readers of the same content
-//! share its segments. Clients get it in pieces, which are verified chunks. A read can also use the [`cache`], which
-//! outlives it.
+//! Content is fetched in segments (byte ranges). One task per segment writes it into the shared [`buffer`], whether or
+//! not the client keeps up. So a slow client ties up no QUIC stream and no capacity of the serving peer, and clients
+//! that read the same content share one transfer. They get it in pieces: chunks that are verified against the object's
+//! hash. The [`cache`] keeps content after a read has ended.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl Reads {
         self.start(SharedDownload::new(Arc::clone(cx), object, range.end - range.start), range, Caching::Off).await
     }
 
-    /// Like [`open`](Self::open), through the cache. A node that the author refuses gets no hits.
+    /// Like [`open`](Self::open), through the cache. The cache is not used while the author denies this node access.
     pub async fn open_cached(
         &self,
         cx: &Arc<Context>,
@@ -132,7 +132,6 @@ impl Reads {
         Ok(stream::iter(first.map(Ok)).chain(rest).fuse().boxed())
     }
 
-    /// Fetches one segment into the buffer.
     async fn fetch(self, download: Arc<SharedDownload>, id: SegmentId, range: Range<u64>, caching: Caching) {
         let key = CacheKey::from(&download.object);
         let Split { mut head, gap, tail } = match caching {
@@ -145,7 +144,8 @@ impl Reads {
                 self.cache.lock().insert(key, offset, &piece);
             }
             offset += piece.len() as u64;
-            // The cached head waits for a provider, so that a read without one fails before its response starts.
+            // The cached start of the range (`head`) is held back until the first fetched piece arrives. So if no
+            // source can serve the rest, the read fails before the client's response has started.
             self.push(&id, head.drain(..).chain([piece]));
         };
         let outcome = download.fetch(gap, deliver).await;

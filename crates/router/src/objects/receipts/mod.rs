@@ -1,5 +1,6 @@
-//! Receipts for buckets. A receipt is a subscriber's signed statement of which objects it stores. [`statements`]
-//! supplies their content, [`audit`] checks the bucket for lost objects, and [`wait`] is the author's side.
+//! Receipts for buckets. A receipt is a subscriber's signed statement of which objects it stores. On the subscriber,
+//! [`statements`] keeps that list up to date, and [`audit`] checks the bucket for lost objects. On the publishing node,
+//! [`wait`] finds which objects the receipts do not cover yet.
 
 pub mod audit;
 pub mod statements;

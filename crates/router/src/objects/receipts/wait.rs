@@ -40,14 +40,15 @@ const MAX_CHECKS: usize = 1_000;
 /// Objects under a `backup_prefix` that are inspected at a time.
 const CONCURRENT_BACKUPS: usize = 16;
 
-/// One node's receipts.
 struct Receipts(Vec<Receipt>);
 
 impl NodeReceipts for Receipts {
+    /// Whether one of the node's receipts confirms the catalog entry with this number.
     fn covers(&self, entry: u64) -> bool {
         self.0.iter().any(|receipt| receipt.covers_entry(entry))
     }
 
+    /// Whether the node has receipts, and signed them all after it had received the catalog operation with this number.
     fn has_passed(&self, operation: u64) -> bool {
         let oldest = self.0.iter().filter_map(|receipt| receipt.claim().head).map(|head| head.seq.0).min();
         oldest.is_some_and(|head| head >= operation)

@@ -1,8 +1,9 @@
-//! Hands over objects between the members of a shard, which divide a bucket's keys among themselves.
+//! Hands over objects within a shard: a group of subscribers that divide a bucket's keys among themselves.
 //!
-//! The [`worker`] finds the copies that this node stores but no longer owns, has their [`owners`] verify theirs, and
-//! [evicts](eviction) each confirmed one. The [`server`] is the owner's side. [`rhio_core::objects::shard::handover`]
-//! decides.
+//! When the members change, a node can be left with objects whose keys other members now own. The [`worker`] finds such
+//! objects, and asks their [`owners`] to verify that they store them too. The [`server`] responds on each owner. Once
+//! all owners have confirmed an object, [`eviction`] deletes the local copy. The rules are in
+//! [`rhio_core::objects::shard::handover`].
 
 mod eviction;
 mod owners;

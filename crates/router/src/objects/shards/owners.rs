@@ -43,6 +43,7 @@ impl Attempt {
     }
 }
 
+/// Every node that owns one of these objects.
 pub fn of(attempts: &[&mut Attempt]) -> BTreeSet<PublicKey> {
     attempts.iter().flat_map(|attempt| attempt.round.owners()).collect()
 }

@@ -56,6 +56,7 @@ impl rpc::Message for Request {
 impl rpc::Message for Response {
     const KIND: u8 = RESPONSE;
     const MAX_LEN: usize = MAX_RESPONSE_LEN;
+    /// The error if the QUIC stream ends without a response.
     const MISSING: StreamError = StreamError::Unexpected;
 
     fn encode(&self) -> Bytes {

@@ -32,14 +32,12 @@ impl Direction {
     }
 }
 
-/// A snapshot of a transfer in progress.
 #[derive(Clone, Debug)]
 pub struct Transfer {
     pub direction: Direction,
     /// The local bucket.
     pub bucket: String,
     pub key: ObjectKey,
-    /// In bytes.
     pub size: u64,
     /// Bytes transferred, including those of an earlier attempt that it resumes.
     pub done: u64,

@@ -68,6 +68,7 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
     type Commits = CatalogReader<'a>;
     type Note = RecordHandle;
 
+    /// The stored catalogs of the author's bucket, oldest first.
     async fn known(&self) -> Result<Vec<LogDescriptor>, SubscribeError> {
         if self.is_new {
             return Ok(Vec::new());
@@ -82,16 +83,19 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
         Ok(CatalogReader::begin(&self.cx.state, log.id(), &self.subject(log.id()), Box::new(observe)).await?)
     }
 
+    /// Loads a catalog's encoded checkpoint, if it has one, and the handle for replacing it by compare-and-set.
     async fn settled(&self, log: LogId) -> Result<(RecordHandle, Option<Bytes>), SubscribeError> {
         Ok(self.cx.state.catalog_progress(self.cx.state.stored_id(log), &self.id).await?)
     }
 
+    /// Stores the descriptor that identifies a new catalog.
     async fn begin(&self, log: &LogDescriptor) -> Result<(), SubscribeError> {
         self.cx.state.put_descriptor(log).await?;
         failpoint::hit("catalog-known");
         Ok(())
     }
 
+    /// Deletes a corrupt copy: first its checkpoint, and then its operations up to state stream sequence `end`.
     async fn discard(&self, log: LogId, end: u64, why: OperationError) -> Result<(), SubscribeError> {
         warn!(
             parent: self.subscription.status.span(),
@@ -201,7 +205,6 @@ pub async fn reset(destination: &Destination) -> Result<(), SubscribeError> {
     Ok(())
 }
 
-/// Publishes the subscription's progress and the catalog's end.
 pub fn publish_progress(subscription: &BucketSubscription, catalog: &mut LocalCatalog) {
     subscription.publish_plan(catalog.copy().map(CatalogCopy::log), &catalog.plan);
     let Some(copy) = catalog.copy() else { return };

@@ -27,7 +27,6 @@ use crate::replication::client::source_selection::{CONNECT_TIMEOUT, Provider, po
 
 /// Replicas that are watched concurrently. Those that the author names have as many slots again.
 const MAX_WATCHED: usize = 8;
-/// A backlog of this many objects is large.
 const LARGE_BACKLOG: u64 = 64;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before a peer without the catalog is watched again.

@@ -146,6 +146,7 @@ impl LogConsumer for BucketSubscriber {
         &self.subscription.catalog_copies
     }
 
+    /// Starts each attempt, before a peer is selected: loads the stored catalog and checks the destination bucket.
     async fn prepare(&self) -> Result<Self::Recovered, SubscribeError> {
         let subscription = &self.subscription;
         let destination = &self.destination;
@@ -171,6 +172,7 @@ impl LogConsumer for BucketSubscriber {
         Ok(Recovered { catalog, opened })
     }
 
+    /// Answers queries and applies changed pins (the key prefixes to store) until a peer is found.
     async fn idle(&self, recovered: &mut Self::Recovered) -> Infallible {
         let subscription = &self.subscription;
         let mut queries = subscription.queries.receiver.lock().await;
@@ -192,10 +194,12 @@ impl LogConsumer for BucketSubscriber {
         }
     }
 
+    /// Takes the catalog back, because the selected peer has refused the request.
     fn abandon(&self, recovered: Recovered) {
         self.subscription.queries.park(Some(recovered.catalog));
     }
 
+    /// Replicates from the selected peer until something fails. `watch` delivers the end of its catalog as that grows.
     async fn follow(
         &self,
         recovered: Recovered,
@@ -229,6 +233,7 @@ impl LogConsumer for BucketSubscriber {
         outcome
     }
 
+    /// Classifies a failure for [`Subscriber`], which chooses the backoff and the next peer from that.
     fn fault(failure: &SubscribeError) -> Fault<'_> {
         match failure {
             SubscribeError::Stream(error) => Fault::Stream(error),

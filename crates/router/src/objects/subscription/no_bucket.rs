@@ -18,10 +18,12 @@ fn refuse<T>() -> Result<T, BucketError> {
 
 #[async_trait]
 impl Bucket for NoBucket {
+    /// The empty name is how other code recognises a subscription without a bucket.
     fn name(&self) -> &str {
         ""
     }
 
+    /// Placeholders, since nothing is ever written.
     fn limits(&self) -> Limits {
         Limits { min_part: 1, max_parts: 1, max_put: 0, max_copy: 0, held: 0 }
     }

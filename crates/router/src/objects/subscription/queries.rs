@@ -113,7 +113,6 @@ impl QueryHandle {
         self.query_replica(|catalog| read(&*catalog)).await
     }
 
-    /// One [`TransferPlan::page`].
     pub async fn page(&self, from: usize, max: usize) -> Option<Page> {
         self.read(move |plan| plan.page(from, max)).await
     }

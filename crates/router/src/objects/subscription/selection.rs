@@ -56,6 +56,7 @@ impl Selector for Selection {
         matches!(self, Self::Shard(..))
     }
 
+    /// The form in a checkpoint: JSON, or empty if every key is selected.
     fn encode(&self) -> Bytes {
         let stored = match self {
             Self::All => return Bytes::new(),
@@ -68,6 +69,7 @@ impl Selector for Selection {
         serde_json::to_vec(&stored).unwrap_or_else(|_| b"null".to_vec()).into()
     }
 
+    /// Reads the selection of an earlier checkpoint, independently of `self`. `None` if it is invalid.
     fn decode(&self, encoded: &[u8]) -> Option<Arc<dyn Selector>> {
         if encoded.is_empty() {
             return Some(Arc::new(Self::All));

@@ -122,7 +122,6 @@ impl Sources {
         shared.referral.falls_back(&shared.availability, dialled, monotonic_millis())
     }
 
-    /// Whether a connected replica advertises this content.
     pub fn is_advertised(&self, wanted: WantedContent) -> bool {
         Referral::is_advertised(&self.state.lock().availability, wanted)
     }

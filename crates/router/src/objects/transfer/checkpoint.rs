@@ -36,7 +36,6 @@ pub struct MultipartCheckpoint {
     pub bucket: String,
     pub key: String,
     pub hash: BlobHash,
-    /// In bytes.
     pub size: u64,
     /// The source's modification time: another version may have other attributes.
     pub modified: u64,

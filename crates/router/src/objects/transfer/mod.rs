@@ -1,6 +1,6 @@
 //! Moves an object's content: a verified [`download`] from peers, and a [`multipart`] upload to a bucket.
 //!
-//! Replication, reads on demand, imports and backups share these loops. Each supplies its own sources and its own parts.
+//! Replication, reads on demand, imports and backups share these loops. The caller picks the peers and sends each part.
 
 pub mod checkpoint;
 pub mod content_stream;

@@ -1,9 +1,9 @@
 //! Runs `rhio verify` for a bucket: compares the destination with the catalog, the author's signed log of its objects.
 //! This only reports; it records and repairs nothing.
 //!
-//! It first waits for the current end of the catalog (the *cut*), and for the transfers up to there. The subscription's
-//! plan then supplies the expected state of each key. A listing finds the extra objects, and clears the copies that
-//! have the source's size and ETag. Every other object of the catalog is then checked on its own.
+//! It first waits until this node has the catalog up to its current end (the *cut*), and has transferred those objects.
+//! The subscription's *plan*, its in-memory state of each key, then says what the bucket should hold. One listing finds
+//! extra objects, and accepts the copies that have the source's size and ETag. The rest are checked one by one.
 
 mod check;
 mod report;

@@ -98,7 +98,6 @@ enum Outcome {
     CorruptSource,
 }
 
-/// The backups of one key.
 struct Backups<'a> {
     destination: &'a Destination,
     bucket: &'a dyn Bucket,

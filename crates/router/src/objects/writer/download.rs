@@ -71,6 +71,9 @@ impl RemoteContent {
     }
 }
 
+/// [`Download`] calls `select` and `request` until a source accepts, then `receive` for each verified piece. After
+/// `Failover` it tries the next source, and `exhausted` is its error when none is left. `remaining` is the range not
+/// yet received.
 impl Sources for BalancedSources {
     type Source = ContentSource;
     type Error = TransferError;

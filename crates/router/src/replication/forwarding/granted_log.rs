@@ -23,7 +23,6 @@ use crate::replication::server::readership::Readership;
 use crate::runtime::clock::now_millis;
 use crate::status::EntryStatus;
 
-/// Watches the replica's end and the grants.
 pub struct GrantedLogWatch {
     end: watch::Receiver<Tail>,
     grants: watch::Receiver<KnownGrants>,
@@ -93,6 +92,7 @@ impl<F: Forwarder> LogAccess for F {
         &self.parts().granted.replica.subject
     }
 
+    /// The log server has found a stored operation missing. The subscription then fetches it again.
     fn state_lost(&self) {
         self.parts().replicas.report_state_loss();
     }
@@ -102,6 +102,7 @@ impl<F: Forwarder> LogAccess for F {
         GrantedLogWatch { end: granted.replica.end(), grants: granted.grants.watch() }
     }
 
+    /// The replica's last durable operation. Fails once its subscription has stopped.
     fn head(&self, watch: &mut GrantedLogWatch) -> Result<Option<Head>, CloseCode> {
         if self.parts().granted.stop.is_cancelled() {
             return Err(CloseCode::Unavailable);

@@ -1,8 +1,9 @@
 //! Lets replicas, the subscribers that store an author's logs, serve them to other subscribers.
 //!
-//! The author signs forwarding grants, which state who may read and until when ([`grant_issuer`]), and sends
-//! subscribers to replicas ([`redirect`]). A replica serves a log while a grant admits the subscriber
-//! ([`granted_log`]), and relays queries to the author ([`upstream`]).
+//! The author signs a forwarding grant, which states who may read its logs from replicas and until when
+//! ([`grant_issuer`]). An author with too many subscribers sends new ones to replicas ([`redirect`]). A replica checks
+//! each subscriber against the grant ([`granted_log`]), and relays the queries that only the author can answer
+//! ([`upstream`]).
 
 pub mod grant_issuer;
 pub mod granted_log;

@@ -26,7 +26,6 @@ use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
 /// How long replicas take to receive a new grant. Until then they refuse the readers that it adds.
 const GRANT_PROPAGATION_MS: u64 = 2_000;
 
-/// The redirect state of one publication.
 #[derive(Debug, Default)]
 pub struct Redirector(Mutex<Redirects>);
 

@@ -1,7 +1,7 @@
 //! The logs that this node stores in its JetStream state stream. A log is an author's chain of signed operations.
 //!
-//! [`replica`] tracks a subscription's copies, [`search`] finds an item's operation, [`forks`] proves that an author
-//! has signed two versions of a log, and [`format1`] reads what the first release stored.
+//! [`replica`] tracks a subscription's copies of logs. [`search`] finds the operation that lists a message or object.
+//! [`forks`] proves that an author has signed two versions of a log. [`format1`] reads what the first release stored.
 
 pub mod forks;
 pub mod format1;

@@ -31,7 +31,6 @@ pub struct LogReplica {
 }
 
 impl LogReplica {
-    /// Watches the committed end.
     pub fn end(&self) -> watch::Receiver<Tail> {
         self.end.subscribe()
     }

@@ -14,7 +14,6 @@ const FIRST_WINDOW: u64 = 16;
 /// An item of an operation.
 pub struct Found {
     pub operation: Operation,
-    /// The item's index in the operation.
     pub index: usize,
     /// The sequence of the operation's commit in the state stream.
     commit: u64,

@@ -136,6 +136,7 @@ impl Notices {
 impl Message for Notices {
     const KIND: u8 = NOTICES;
     const MAX_LEN: usize = MAX_LEN;
+    /// The error if the QUIC stream ends instead of carrying another frame. That is a normal close.
     const MISSING: StreamError = StreamError::Closed(CloseCode::Done);
 
     /// Leaves out the notices that do not fit into a frame.

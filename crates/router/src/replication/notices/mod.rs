@@ -1,5 +1,6 @@
-//! Notices: warnings from a publishing node to its subscribers about what they cannot see in the data. Either a
-//! publication is blocked by an error, or it skips items of its source because they were replicated from other authors.
+//! Notices: warnings from a publishing node to its subscribers about data that they will not get. Either an error
+//! blocks the publication, or its source holds items that were replicated from a third node, which are never published
+//! again.
 
 pub mod format;
 pub mod store;

@@ -21,10 +21,8 @@ const MAX_STREAMS: (usize, usize) = (2048, 8);
 /// A bound is needed because any application can write the header or metadata that names an author.
 const MAX_AUTHORS: usize = 1024;
 
-/// The notices of one local publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublicationNotices {
-    /// The publication's id.
     pub id: String,
     pub readers: Readers,
     pub notices: Notices,

@@ -123,7 +123,6 @@ impl AuditResult {
     }
 }
 
-/// The state of one node's audit.
 #[derive(Clone, Debug)]
 pub enum AuditProgress {
     Pending,

@@ -8,7 +8,6 @@ use tokio::sync::oneshot;
 
 /// How many objects are missing or changed, or why the destination could not be checked.
 pub type Outcome = Result<u64, String>;
-/// The requesters that share one audit.
 pub type Requesters = Vec<oneshot::Sender<Outcome>>;
 
 /// The requests whose audit has not started, by key prefix. For a stream the prefix is empty.

@@ -19,8 +19,9 @@ use crate::replication::receipt_store::ReceiptKey;
 pub struct ChainCheck(BTreeMap<ReceiptKey, (Head, bool)>);
 
 impl ChainCheck {
-    /// The receipts for an own log that ends at `end`, of the signers that are wanted. Subscribers may hold more of a closed
-    /// log than its author has kept.
+    /// The valid receipts that `is_wanted` accepts, for one of this node's logs, which ends at `end`. A receipt beyond
+    /// `end` counts only if the log is closed, because subscribers may hold more of such a log than its author has
+    /// kept.
     pub async fn receipts(
         &mut self,
         cx: &Context,
@@ -40,7 +41,7 @@ impl ChainCheck {
                 _ if head.seq == end.seq => head == end,
                 Some((checked, is_valid)) if *checked == head => *is_valid,
                 _ => {
-                    // A pruned operation lists only what the source has dropped.
+                    // A pruned operation has no hash to compare. It passes, as its messages have left the source.
                     let hash = cx.state.hash_of(&cx.state.own_subject(log), head.seq).await?;
                     let is_valid = hash.is_none_or(|hash| hash == head.hash);
                     self.0.insert(receipt.key(), (head, is_valid));

@@ -29,7 +29,6 @@ const MAX_DESTINATIONS: usize = 64;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Destination {
-    /// The subscription's id.
     pub subscription: String,
     pub is_bucket: bool,
     /// Empty for a folder, which has any number of names.
@@ -102,6 +101,7 @@ impl rpc::Message for ProbeRequest {
 impl rpc::Message for ProbeResponse {
     const KIND: u8 = AUDIT_RESPONSE;
     const MAX_LEN: usize = MAX_AUDIT_LEN;
+    /// The error if the QUIC stream ends without a response.
     const MISSING: StreamError = StreamError::Unexpected;
 
     fn encode(&self) -> Bytes {

@@ -44,7 +44,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often rejected receipts are reconsidered.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The most rejections that are remembered.
 const MAX_REJECTED: usize = 1024;
 
 /// One end of a stream about one author's logs.

@@ -77,7 +77,6 @@ impl Readership {
         readers.into_values().collect()
     }
 
-    /// Whether one of the peer's sessions covers this filter.
     pub fn covers(&self, peer: &PublicKey, filter: &Filter) -> bool {
         let is_all = |(reader, subjects): &Session| {
             reader.peer == *peer && subjects.as_ref().is_some_and(|subjects| subjects.covers(filter))

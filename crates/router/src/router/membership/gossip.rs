@@ -107,6 +107,7 @@ fn catalogs(of: &BucketSubscription) -> Vec<StoredLog> {
 }
 
 impl advertiser::AdvertisedLogs for AdvertisedLogs {
+    /// The logs to advertise. This node's own come last, because peers keep the last ones if there are too many.
     fn holds(&self) -> Vec<StoredLog> {
         let own = self.messages.publications();
         let own = own.iter().filter_map(|publication| publication.logs().borrow().live.clone());
@@ -123,18 +124,21 @@ impl advertiser::AdvertisedLogs for AdvertisedLogs {
         others.chain(buckets.iter().flat_map(|of| catalogs(of))).chain(own).collect()
     }
 
+    /// Whether this node replicates from `author`, and so needs to know which other nodes store its logs.
     fn follows(&self, author: &PublicKey) -> bool {
         let buckets = self.objects.subscriptions();
         self.messages.subscriptions().iter().any(|subscription| subscription.author == *author)
             || buckets.iter().any(|subscription| subscription.author == *author)
     }
 
+    /// Whether this node forwards the logs of `author`.
     fn serves(&self, author: &PublicKey) -> bool {
         self.forwards
             && (self.messages.subscriptions().iter().any(|subscription| subscription.author == *author)
                 || self.objects.full_replicas().iter().any(|subscription| subscription.author == *author))
     }
 
+    /// Whether `peer` may learn which nodes store `log`.
     fn may_know(&self, peer: &PublicKey, author: &PublicKey, log: LogId) -> bool {
         if *author == self.me {
             return self.messages.publisher_of(log).is_some_and(|own| own.readership.admits(peer))
@@ -143,6 +147,7 @@ impl advertiser::AdvertisedLogs for AdvertisedLogs {
         self.grants.admits_to(peer, author, log, now_millis())
     }
 
+    /// Whether `peer` is pulling another author's `log` from this node now.
     fn feeds(&self, peer: &PublicKey, log: LogId) -> bool {
         let subscriptions = self.messages.subscriptions();
         let buckets = self.objects.subscriptions();

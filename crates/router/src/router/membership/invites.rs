@@ -222,6 +222,7 @@ impl Inviter for Membership {
         self.reconciler.with_roster(|roster| roster.has_open_invite(now_millis()))
     }
 
+    /// Serves a peer's `rhio join`. `proof` shows that it has a token, and its digest identifies the invite.
     fn redeem(&self, peer: PublicKey, proof: Proof) -> BoxFuture<'_, Verdict> {
         Box::pin(async move {
             let verdict = match self.admit(peer, &proof.digest()).await {

@@ -29,7 +29,6 @@ pub fn bucket_scope(subscription: &BucketSubscription) -> Scope {
     Scope::Bucket { name: subscription.remote.clone(), prefix: subscription.keys.prefix.clone() }
 }
 
-/// The author and scope of every subscription.
 pub fn subscribed(contexts: &Contexts) -> Vec<(PublicKey, Scope)> {
     let streams = contexts.messages.registry.subscriptions().into_iter().map(|of| (of.author, stream_scope(&of)));
     let buckets = contexts.objects.registry.subscriptions().into_iter().map(|of| (of.author, bucket_scope(&of)));

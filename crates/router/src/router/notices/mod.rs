@@ -1,9 +1,9 @@
-//! Exchanges [notices](crate::replication::notices) with peers, and turns them into status. A notice says that a
-//! publication is waiting, or that it skips items which were replicated from another author.
+//! Exchanges [notices](crate::replication::notices) with peers, and turns them into status. A notice says that an error
+//! blocks a publication, or that the publication skips items which were replicated into its source from a third node.
 //!
-//! An author sends a subscriber its notices whenever they change. The subscriber reports back which skipped items it
-//! does not get from their own author, so that a two-way pair or a mesh causes no warning. An idle stream has no
-//! traffic.
+//! The publishing node sends its notices to each subscriber whenever they change. Skipped items are no problem for a
+//! subscriber that is the third node, or also subscribes to it, as in a two-way pair or a mesh. So the subscriber
+//! reports back which of them it really lacks, and both sides warn only of those.
 
 mod collect;
 mod exchange;

@@ -78,11 +78,9 @@ pub struct CatalogObject {
     pub node: String,
     /// The author's bucket.
     pub bucket: String,
-    /// The object's key in that bucket.
     pub key: ObjectKey,
     /// `None` when the author cannot read it.
     pub hash: Option<BlobHash>,
-    /// In bytes.
     pub size: u64,
     /// When it was written, in milliseconds since the Unix epoch; 0 when the author cannot read it.
     pub modified: u64,
@@ -99,7 +97,6 @@ pub enum ObjectRef {
         node: String,
         /// The author's bucket.
         bucket: String,
-        /// The object's key in that bucket.
         key: String,
     },
     Hash(BlobHash),

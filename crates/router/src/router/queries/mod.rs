@@ -1,5 +1,5 @@
-//! The router's read-only operations: the status, lists of objects and their content, proofs that an author signed an
-//! item, and reports of and waits for subscribers' signed receipts.
+//! The router's read-only operations: the status, lists of objects and their content, and proofs that an author signed
+//! an item. [`receipts`] reports what subscribers have confirmed as stored, and [`waits`] waits until they have.
 
 pub mod catalog;
 mod nodes;

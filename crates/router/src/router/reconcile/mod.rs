@@ -62,7 +62,6 @@ impl Reconciler {
         read(&self.state.lock().configured)
     }
 
-    /// Reads the roster that is in effect.
     pub fn with_roster<T>(&self, read: impl FnOnce(&Roster) -> T) -> T {
         read(&self.state.lock().roster)
     }

@@ -18,7 +18,6 @@ pub struct Resolved {
     pub conditions: Vec<(String, Diagnostic)>,
 }
 
-/// A subscription that has no worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlockedSubscription {
     Subject(SubscribeSubject),

@@ -1,12 +1,12 @@
 //! Accepts the QUIC streams that peers open, and dispatches each to a handler by its first frame.
 //!
-//! That is either an extension frame, whose kind names a protocol, or one of the base protocol's: `Watch` lists this
-//! node's signed logs, `Seek` lists those of a given author, `Pull` requests a log, `Blob` an object's content, and
-//! `Hello` opens gossip.
+//! The first frame is either an extension frame, whose kind names a protocol, or a frame of the base protocol. Of the
+//! latter, `Watch` asks for the list of this node's signed logs, `Seek` for the list of a given author's logs, `Pull`
+//! for one log, and `Blob` for an object's content. `Hello` opens gossip.
 //!
-//! A log is an author's chain of signed operations, and a bucket's log is called its catalog. A pull goes to the
-//! publication that owns the log, or to the subscription that forwards it. With `Want::Settle` it goes the other way:
-//! the peer is the author, and recovers the end of its own log from this node.
+//! A log is an author's chain of signed operations, and a bucket's log is called its catalog. A pull is served by the
+//! publication that writes the log, or by a subscription that stores a copy. A pull with `Want::Settle` comes from the
+//! log's own author, which may have lost the last operations and requests them back.
 
 mod audits;
 mod author_queries;
@@ -183,7 +183,8 @@ async fn serve_content(cx: &Contexts, incoming: Incoming, options: RequestOption
 /// Serves a pull until everything is sent or the peer closes the stream.
 async fn serve_pull(cx: &Contexts, mut incoming: Incoming, pull: Pull) -> Result<(), SessionError> {
     let started = Instant::now();
-    // An author that recovers its log must query all peers before any of them stores or forwards more of it.
+    // While an author recovers its log, this node stops replicating from it, so that no operation arrives here after
+    // the author has read this node's copy. `Some(None)` means that the subscriptions did not stop in time.
     let barrier = match pull.want {
         Want::Settle => Some(recovery::pause_subscriptions(&cx.replication, incoming.peer).await),
         Want::Messages { .. } | Want::Bucket => None,

@@ -77,7 +77,6 @@ impl PeerRequests {
         self.handlers.lock().insert(service, handler);
     }
 
-    /// Whether there is a connection with a peer.
     pub fn is_connected(&self, peer: &PublicKey) -> bool {
         self.contexts.replication.links.get(peer).is_some()
     }

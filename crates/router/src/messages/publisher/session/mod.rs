@@ -6,8 +6,7 @@
 //!
 //! [`Ingest`](rhio_core::messages::publisher::ingest::Ingest) decides whether to sign, skip or reject each delivery. A
 //! message with rhio's headers (`stamped`) is not signed: it was replicated here, or an application copied those
-//! headers. The reads that some decisions need are rare and have large futures. They are boxed to keep the per-message
-//! future small.
+//! headers. A few decisions need a read from NATS. Those large futures are boxed to keep the per-message future small.
 
 mod open;
 mod poll;
@@ -76,7 +75,6 @@ pub(super) struct Session {
     memory: Allotment,
     /// The log's last sequence in the state stream.
     state_seq: u64,
-    /// The append in flight.
     append: Option<BoxFuture<'static, Result<u64, StateError>>>,
     /// The signed operation, until it is stored.
     staged: Option<Commit>,
@@ -100,6 +98,7 @@ impl Session {
         let mut tick = PollTimer::new(&self.cx.client, POLL_INTERVAL);
         let mut last_poll = None;
         loop {
+            // Signing pauses if it would evict a cached batch that even the fastest subscriber has not been sent yet.
             let is_ahead = self.live.is_ahead(self.ingest.signer.queued_memory());
             if self.append.is_none() && !is_ahead {
                 self.sign();
@@ -145,6 +144,8 @@ impl Session {
                         self.check_server()?;
                         self.start_append();
                     }
+                    // Request a redelivery if deliveries never arrived here, or if the consumer waits for acks that the
+                    // ledger does not hold.
                     redeliver = follower.poll_missed(counts.deliveries, self.ingest.signer.is_idle());
                     redeliver |= self.ingest.ledger.poll_orphans(counts);
                     if last_poll.replace((bounds, counts)) != Some((bounds, counts)) || !self.may_back_off(&bounds, counts) {

@@ -73,6 +73,7 @@ impl Recovery<'_> {
 impl Copies for Recovery<'_> {
     type Error = ApplyError;
 
+    /// The author's logs that this node knows of, oldest first, including those that the first release stored.
     async fn known(&self) -> Result<Vec<LogDescriptor>, ApplyError> {
         Ok(self.cx.state.descriptors_with_format1(self.subscription.author).await?)
     }
@@ -135,6 +136,8 @@ impl Copies for Recovery<'_> {
 impl LocalStream for Recovery<'_> {
     type Error = ApplyError;
 
+    /// Whether the destination confirms a commit: its sequence `local` holds a message of this log's source stream,
+    /// from position `through` or earlier. `committed` is when the commit was stored, in Unix nanoseconds.
     async fn holds(
         &self,
         log: &LogDescriptor,
@@ -142,8 +145,8 @@ impl LocalStream for Recovery<'_> {
         through: Position,
         committed: u64,
     ) -> Result<bool, ApplyError> {
-        // A commit that wrote nothing may rely on messages from a backup, which a restore can have removed. Repeating
-        // it is safe.
+        // Sequence 0 means that nothing was written. Such a commit may rely on messages that came from a backup, so it
+        // counts only if it is newer than the destination's last known restore (`since`). Repeating it is safe.
         if local == LocalSeq(0) && log.same_origin(self.descriptor) {
             return Ok(committed > self.destination.since);
         }
@@ -195,6 +198,7 @@ impl LocalStream for Recovery<'_> {
         Ok(capabilities.is_queue || keeps_few && self.sink.first_seq().await? > after.next())
     }
 
+    /// If the message at `found` may have overtaken a rejected write: the last one acknowledged before that write.
     async fn gap_before(&self, found: Position) -> Result<Option<Position>, ApplyError> {
         Ok(Box::pin(self.retry.rejections.gap_before(&self.cx.state, self.descriptor, self.id, found)).await?)
     }
@@ -208,10 +212,12 @@ impl LocalStream for Recovery<'_> {
         Ok(ranges)
     }
 
+    /// Whether the destination has never removed a message.
     async fn is_whole(&self) -> Result<bool, ApplyError> {
         Ok(self.sink.has_all_messages().await?)
     }
 
+    /// Whether the destination is known to hold a message at every sequence between these two, both exclusive.
     async fn is_contiguous(&self, after: LocalSeq, before: LocalSeq) -> Result<bool, ApplyError> {
         let first = after.next().max(self.sink.configured_first_seq());
         let last = LocalSeq(before.0.saturating_sub(1));

@@ -1,7 +1,8 @@
-//! Stores where a destination stream has uncommitted messages ahead of missing ones.
+//! Records where a destination stream holds *early* messages, which were stored while preceding ones were still
+//! missing.
 //!
-//! Where those cannot be deleted, the missing ones are appended after them. Recovery scans only after the checkpoint, which
-//! has then passed them. Without this record it would write them again.
+//! If early messages cannot be deleted, the missing ones are appended after them, and the checkpoint passes both.
+//! Recovery scans only after the checkpoint, so without this record it would write the early ones again.
 
 use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;

@@ -1,5 +1,7 @@
 //! Establishes what a destination stream already has before replication resumes, so that no message is written twice or
-//! skipped. [`checkpoint`] finds the position, and the other modules find what is stored beyond it or is not wanted.
+//! skipped. [`checkpoint`] finds the position to resume from, [`identity`] recognises a restored stream, and [`retry`]
+//! keeps what a failed attempt has learnt. The other modules find the messages that must not be written: those that are
+//! stored already, and those before the subscription's `start` setting.
 
 pub mod checkpoint;
 pub mod dedup;

@@ -20,7 +20,6 @@ use crate::messages::subscriber::stores::keys::KeyPolicy;
 use crate::messages::subscription::Subscription;
 use crate::status::Count;
 
-/// The result of [`Session::filter`].
 struct Filtered {
     /// The records that the destination has after the write, including those that it already has.
     stored: Vec<SourceSeq>,
@@ -28,7 +27,6 @@ struct Filtered {
     keys: KeyPolicy,
 }
 
-/// The records in a batch.
 fn count(batch: &Batch) -> Count {
     let present = batch.slots.iter().filter_map(|slot| match slot {
         Slot::Present(record, _) => Some(record.as_bytes().len() as u64),

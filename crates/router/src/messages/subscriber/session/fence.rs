@@ -24,7 +24,8 @@ use crate::messages::subscriber::writer::exclusive::Exclusive;
 use crate::messages::{Context, Subscription};
 use crate::runtime::clock::now_millis;
 
-/// How long after a takeover the previous leader's connections may remain. Their eviction starts 6 s before it, and takes 10 s.
+/// How long after a takeover the previous leader's NATS connections may remain open. Evicting them starts 6 s before
+/// the takeover, and takes 10 s.
 const EVICTION_GRACE: Duration = Duration::from_secs(7);
 
 /// A connection that is the only writer of a log's messages.
@@ -69,8 +70,8 @@ pub async fn connect(
 /// Takes the claim on a log, named by the subject of its checkpoints. Returns whether another connection had it.
 pub async fn claim(cx: &Context, sink: &mut Sink, replica: &LogSubject) -> Result<bool, ApplyError> {
     let waited = sink.claim(replica.as_str()).await?;
-    // A claim takes a moment to reach other servers. One that is made under the leader's lease precedes the next leader's
-    // by a second.
+    // A claim takes a moment to reach the other NATS servers. If this process still holds the leader lease now, its
+    // claim is at least a second older than any of the next leader's, which will therefore see it.
     if cx.lease.is_held() { Ok(waited) } else { Err(ApplyError::Halted) }
 }
 

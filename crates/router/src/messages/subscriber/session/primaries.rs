@@ -38,7 +38,6 @@ impl AwaitedOperation {
     }
 }
 
-/// A subscription's primaries in one log.
 pub(super) struct Primaries<'a> {
     cx: &'a Context,
     subscription: &'a Subscription,

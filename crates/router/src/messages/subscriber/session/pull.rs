@@ -46,7 +46,7 @@ pub(super) async fn pull(
     let subject = cx.state.copy_subject(subscription.author, log, id);
     let replica = subscription.replicas.register(descriptor, &subject, end_of(checkpoint));
     let mut logs = assignment.logs.clone();
-    // Only a replica has loss bounds.
+    // `loss_bounds`, the limits on what the provider may report as lost, is set exactly if the provider is a replica.
     if loss_bounds.is_some() {
         tokio::select! {
             more = wait_for_more(opening, &mut logs, checkpoint) => more?,

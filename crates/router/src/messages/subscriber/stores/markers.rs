@@ -56,7 +56,6 @@ impl Markers {
         }
     }
 
-    /// The marker with this digest.
     pub fn find(&self, digest: &Digest) -> Option<RecordParts> {
         let key = self.keys.get(*self.index.get(&prefix(digest))?)?;
         let source = self.subjects.to_source(key)?;

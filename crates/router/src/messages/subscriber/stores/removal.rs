@@ -30,7 +30,6 @@ use crate::status::EntryStatus;
 /// How long the index of keys is used. Other writers may add keys meanwhile.
 const INDEX_TTL: Duration = Duration::from_secs(60);
 
-/// The removal state of one session.
 pub struct Removal {
     pub purger: Purger,
     /// `None` unless the destination is an object store.

@@ -27,7 +27,6 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 /// The maximum number of tracked uploads. The next session finds the others when it scans the store.
 pub const MAX_UPLOADS: usize = 10_000;
 
-/// The last chunk of an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastChunk {
     pub position: Position,

@@ -54,7 +54,6 @@ fn next_burst<'a>(records: &[&'a Outgoing], max_records: usize) -> Vec<&'a Outgo
 }
 
 impl StreamWriter<'_> {
-    /// The policy for new records.
     pub fn key_policy(&self, is_contested: bool) -> KeyPolicy {
         KeyPolicy { is_contested, is_from_queue: self.is_from_queue, is_every_subject: false }
     }

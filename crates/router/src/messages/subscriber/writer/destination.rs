@@ -27,7 +27,6 @@ use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::recovery::retry::Clock;
 use crate::messages::subscription::Subscription;
 
-/// The destination stream of one log.
 pub struct NatsDestination<'a> {
     pub sink: Sink,
     /// `Some` exactly if the subscription is exclusive.
@@ -53,6 +52,7 @@ impl<'a> NatsDestination<'a> {
         clock: Clock,
     ) -> Self {
         let incarnation = log.incarnation();
+        // The zero hash is a placeholder. `begin_operation` replaces the stamp before anything is written.
         let stamp = sink.stamp(&incarnation, OpHash::from_bytes([0; 32]));
         let local_filter = subscription.local_filter_of(log);
         Self { sink, exclusive, stamp, subscription, incarnation, local_filter, clock, leader: None }
@@ -86,10 +86,12 @@ impl Destination for NatsDestination<'_> {
         tokio::time::sleep(duration).await;
     }
 
+    /// Whether a record is known to have arrived without a subject mapping. Until then only one may be in flight.
     fn is_route_verified(&self) -> bool {
         self.sink.is_mapping_checked()
     }
 
+    /// Whether a burst is sent as a NATS fast ingest batch.
     fn allows_batches(&self) -> bool {
         self.sink.allows_batches()
     }
@@ -98,15 +100,18 @@ impl Destination for NatsDestination<'_> {
         self.sink.is_batch_declined()
     }
 
+    /// How many of the first records are certain to be sent. A send that fails would leave a batch uncommitted.
     fn sendable_prefix(&self, records: &[Outgoing]) -> usize {
         let max_len = self.sink.max_message_size();
         records.iter().take_while(|record| self.sink.fits_burst(&self.stamp, record, max_len)).count()
     }
 
+    /// Lowers the size of the next burst if the stream is nearly full and would reject messages.
     async fn capacity(&mut self, limit: BurstLimit) -> Result<BurstLimit, ApplyError> {
         Ok(self.sink.burst_capacity(limit).await?)
     }
 
+    /// Fails if the stream would reject the record as full. It would remember the id, and drop a retry as a duplicate.
     async fn check_capacity(&mut self, record: &Outgoing) -> Result<(), ApplyError> {
         Ok(self.sink.check_capacity(&self.stamp, record).await?)
     }
@@ -119,6 +124,7 @@ impl Destination for NatsDestination<'_> {
         Ok(self.sink.await_leader().await?)
     }
 
+    /// Sends records without waiting for replies. Marks count up from `first_mark`, and `acks` says which get a reply.
     async fn publish(&mut self, records: &[Outgoing], first_mark: u64, acks: AckRequest) -> Result<(), ApplyError> {
         let sending = async {
             for (index, record) in records.iter().enumerate() {
@@ -132,6 +138,7 @@ impl Destination for NatsDestination<'_> {
         timeout(ACK_TIMEOUT, sending).await.map_err(|_| ApplyError::Unacknowledged)?
     }
 
+    /// Sends a burst, and starts a new tally of replies. `kind` supplies each record's precondition, if it has one.
     async fn send_burst(&mut self, records: &[Outgoing], first_mark: u64, kind: BurstKind) -> Result<(), ApplyError> {
         if kind == BurstKind::Plain {
             self.sink.begin_burst(first_mark, records.len());
@@ -153,6 +160,7 @@ impl Destination for NatsDestination<'_> {
         timeout(limit, self.receive_ack()).await.ok().transpose()
     }
 
+    /// Adds replies to the tally until each record of the burst has an outcome, or none arrives for `silence`.
     async fn receive_replies(&mut self, silence: Duration) -> Result<(), ApplyError> {
         Ok(self.sink.receive_burst(silence).await?)
     }
@@ -161,26 +169,32 @@ impl Destination for NatsDestination<'_> {
         self.sink.tally()
     }
 
+    /// Fails if the last burst met a lasting rejection, such as by a limit, so that a retry is useless.
     fn check_retryable(&self) -> Result<(), ApplyError> {
         Ok(self.sink.check_retryable()?)
     }
 
+    /// The error for a rejection of a message id that persists although nothing is in flight any more.
     fn id_conflict(&self) -> ApplyError {
         self.sink.id_conflict().into()
     }
 
+    /// Queries the stream's last sequence with a probe that queues behind the records on `subject`. `None`: no leader.
     async fn probe_end(&mut self, subject: &[u8], mark: u64) -> Result<Option<StreamEnd>, ApplyError> {
         Ok(self.sink.probe_end(subject, mark).await?)
     }
 
+    /// Polls a stream without acks until it reaches `wanted`, or for a timeout. Returns its last sequence.
     async fn poll_end(&mut self, wanted: LocalSeq) -> Result<LocalSeq, ApplyError> {
         Ok(self.sink.wait_for_seq(wanted).await?)
     }
 
+    /// Whether the stream is seen, within `limit`, to have been reconfigured or re-created.
     async fn has_changed(&mut self, limit: Duration) -> bool {
         matches!(timeout(limit, Box::pin(self.sink.poll_state())).await, Ok(Ok(stream)) if !stream.is_unchanged)
     }
 
+    /// Scans the stream after `after` for these records. Returns the source position and local sequence of each found.
     async fn find(&mut self, records: &[Outgoing], after: LocalSeq) -> Result<Vec<(Position, LocalSeq)>, ApplyError> {
         let filters = (&self.subscription.local_filter, &self.local_filter);
         let (found, _) =
@@ -197,6 +211,7 @@ pub struct ExclusiveTurn {
 impl IntentStore for NatsDestination<'_> {
     type Turn = ExclusiveTurn;
 
+    /// Locks out this node's other writers of the stream, resolves an open intent, and returns the last sequence.
     async fn take_turn(&mut self) -> Result<(ExclusiveTurn, LocalSeq), ApplyError> {
         // Only exclusive subscriptions take turns. Any other would restart.
         let exclusive = self.exclusive.clone().ok_or(ApplyError::DestinationChanged)?;
@@ -204,19 +219,23 @@ impl IntentStore for NatsDestination<'_> {
         Ok((ExclusiveTurn { exclusive, state }, end))
     }
 
+    /// Whether another client writes to the stream regularly.
     fn is_shared(&self, turn: &ExclusiveTurn) -> bool {
         turn.state.is_shared()
     }
 
+    /// Whether a stream whose last sequence is `end` has never stored a message.
     fn is_unused(&self, end: LocalSeq) -> bool {
         end < self.sink.configured_first_seq()
     }
 
+    /// Reads the last sequence from a leader that a majority of the stream's replicas confirms.
     async fn confirm(&mut self) -> Result<Confirmed, ApplyError> {
         let (last, leader) = self.sink.confirmed_leader().await?;
         Ok(Confirmed { last, has_new_leader: self.leader.is_some() && leader != self.leader })
     }
 
+    /// Durably assigns the sequences after `base` to the messages at these source positions.
     async fn begin_intent(
         &mut self,
         turn: &mut ExclusiveTurn,
@@ -226,10 +245,12 @@ impl IntentStore for NatsDestination<'_> {
         turn.exclusive.begin(&mut turn.state, &self.sink, base, positions).await
     }
 
+    /// Closes an intent whose messages are all acknowledged, in memory only. The next intent stores that.
     fn complete_intent(&mut self, turn: &mut ExclusiveTurn, end: LocalSeq) {
         turn.exclusive.complete(&mut turn.state, end);
     }
 
+    /// After a failed write, finds which messages were stored, from the replies (`evidence`) and the stream itself.
     async fn resolve_intent(
         &mut self,
         turn: &mut ExclusiveTurn,
@@ -239,6 +260,7 @@ impl IntentStore for NatsDestination<'_> {
         turn.exclusive.resolve(&mut turn.state, &self.sink, end, evidence).await
     }
 
+    /// Stores the last intent's outcome, so that recovery cannot mistake later messages for that intent's.
     async fn store_outcome(&mut self, turn: &mut ExclusiveTurn) -> Result<(), ApplyError> {
         turn.exclusive.store_outcome(&mut turn.state).await
     }

@@ -103,10 +103,12 @@ impl<'a> Catalogs for OwnCatalogs<'a> {
     type Error = StateError;
     type Commits = CatalogReader<'a>;
 
+    /// This node's stored catalogs of the bucket, oldest epoch first.
     async fn known(&self) -> Result<Vec<LogDescriptor>, StateError> {
         self.cx.state.bucket_logs(self.cx.me, self.bucket).await
     }
 
+    /// Whether the current run of the NATS server has acknowledged all of the log, so that no restart has lost its end.
     async fn is_certain(&self, log: LogId) -> Result<bool, StateError> {
         Ok(self.cx.state.log_storage(log).await?.is_some_and(|(noted, _)| noted == self.server))
     }
@@ -120,6 +122,7 @@ impl<'a> Catalogs for OwnCatalogs<'a> {
         CatalogReader::begin(state, log.id(), &state.own_subject(log.id()), Box::new(observe)).await
     }
 
+    /// Stores a new log's descriptor, and records the server run for `is_certain`.
     async fn begin(&self, log: &LogDescriptor) -> Result<(), StateError> {
         self.cx.state.put_descriptor(log).await?;
         failpoint::hit("catalog-described");

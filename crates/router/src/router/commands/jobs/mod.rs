@@ -28,7 +28,6 @@ const MAX_WAIT: Duration = Duration::from_secs(15);
 /// A verification is cancelled if it is not polled for this long.
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a job does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobKind {
     /// Resumes the paused consumers that track those of the source site, for this site's applications.
@@ -70,8 +69,8 @@ impl JobKind {
         }
     }
 
-    /// Whether it cancels an earlier job on the same subscription: a promotion that still waits for its source would
-    /// undo a demotion later.
+    /// Whether this job cancels an earlier one on the same subscription. A demotion cancels a promotion of the same
+    /// consumers, which could otherwise finish later and undo it.
     fn supersedes(&self, earlier: &Self) -> bool {
         let overlaps = self.consumer().zip(earlier.consumer()).is_none_or(|(own, other)| own == other);
         matches!(self, Self::Demote { .. }) && matches!(earlier, Self::Promote { .. }) && overlaps
@@ -80,7 +79,6 @@ impl JobKind {
 
 /// A job's work on one subscription.
 pub struct JobPart {
-    /// The subscription's id.
     pub id: String,
     /// The subscription's name, else its id.
     pub title: String,
@@ -88,7 +86,6 @@ pub struct JobPart {
     pub progress: Progress,
 }
 
-/// A running or finished job.
 pub struct JobEntry {
     pub id: String,
     pub kind: JobKind,

@@ -41,9 +41,7 @@ pub struct Status {
     pub buckets: BTreeMap<String, BucketStats>,
     /// Known and connected peers.
     pub peers: Vec<model::Peer>,
-    /// Open invites.
     pub invites: Vec<model::OpenInvite>,
-    /// Object transfers in flight.
     pub transfers: Vec<model::Transfer>,
     /// Proofs that an author signed two versions of a log.
     pub forks: Vec<Arc<Fork>>,
