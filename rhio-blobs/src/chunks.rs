@@ -250,7 +250,8 @@ mod tests {
         for effort in [Effort::Little, Effort::Much] {
             let parts =
                 [vec![text(LEN); 2], vec![random(LEN); 40], vec![text(LEN); 12], vec![text(1000), text(9)]].concat();
-            let (mut encoder, mut chunks) = (Encoder::default(), Vec::new());
+            let mut encoder = Encoder::default();
+            let mut chunks = Vec::new();
             for part in &parts {
                 let chunk = reserved(part);
                 let address = chunk.as_ptr();

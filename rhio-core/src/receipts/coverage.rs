@@ -285,7 +285,8 @@ mod tests {
 
     #[test]
     fn ranges_span_only_unlisted_sequences_without_losses() {
-        let (mut spans, mut stored) = (StoredRangeBuilder::default(), Ranges::default());
+        let mut spans = StoredRangeBuilder::default();
+        let mut stored = Ranges::default();
         spans.add(&mut stored, (0, false), [(2, true), (5, true), (7, false), (9, true)]);
         spans.add(&mut stored, (1, false), [(12, true)]);
         spans.add(&mut stored, (2, true), [(14, true), (15, true), (17, true)]);

@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn throughput_is_capped_at_the_rate() {
-        let (mut limiter, start) = (RateLimiter::default(), Instant::now());
+        let mut limiter = RateLimiter::default();
+        let start = Instant::now();
         // Offers 1 MB/s: one packet of 1,000 bytes per millisecond.
         let passed = |limiter: &mut RateLimiter, rate| {
             (0..10_000).filter(|n| limiter.try_acquire(1000, rate, start + Duration::from_millis(*n))).count()

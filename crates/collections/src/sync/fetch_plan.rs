@@ -163,7 +163,8 @@ mod tests {
 
     #[test]
     fn windows_start_at_the_end_grow_and_cover_the_stream_once() {
-        let (mut search, mut ranges) = (Search::new(Seen::default(), 1000), Vec::new());
+        let mut search = Search::new(Seen::default(), 1000);
+        let mut ranges = Vec::new();
         while let Some((from, to)) = search.range() {
             ranges.push((from, to));
             search.advance((from + 500).min(to + 1));

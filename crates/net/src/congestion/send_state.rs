@@ -224,7 +224,8 @@ mod tests {
         let send_state = send_state(Compression::Auto);
         let turns: Arc<[AtomicU64; 3]> = Arc::default();
         for writer in 0..3 {
-            let (send_state, turns) = (Arc::clone(&send_state), Arc::clone(&turns));
+            let send_state = Arc::clone(&send_state);
+            let turns = Arc::clone(&turns);
             tokio::spawn(async move {
                 for _ in 0..100 {
                     send_state.acquire(1 << 20, false).await;

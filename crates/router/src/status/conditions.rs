@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn losses_add_up_until_the_window_after_the_last_one_has_passed() {
-        let (mut recent, start) = (RecentLosses::default(), Instant::now());
+        let mut recent = RecentLosses::default();
+        let start = Instant::now();
         let at = |minutes: u64| start + Duration::from_secs(minutes * 60);
         recent.add(0, at(0));
         assert_eq!(recent.count(at(0)), None);

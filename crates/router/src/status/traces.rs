@@ -356,7 +356,8 @@ mod tests {
         let sampled = |sample: Sample| hashes.iter().filter(|hash| sample.takes(hash)).count();
         assert_eq!((sampled(ratio(0.0)), sampled(ratio(1.0)), sampled(Sample::ALL)), (0, 10_000, 10_000));
         assert!((900..1100).contains(&sampled(ratio(0.1))), "{}", sampled(ratio(0.1)));
-        let (less, more) = (ratio(0.1), ratio(0.4));
+        let less = ratio(0.1);
+        let more = ratio(0.4);
         assert!(hashes.iter().all(|hash| !less.takes(hash) || more.takes(hash)));
         // The largest and the smallest trace id.
         assert!(Sample::ALL.takes(&hash(0xff)) && !ratio(0.999).takes(&hash(0xff)) && ratio(0.001).takes(&hash(0)));

@@ -78,7 +78,8 @@ mod tests {
     #[test]
     fn a_displaced_message_counts_once_and_keys_are_independent() {
         let late = |messages: &[(&str, u64)]| {
-            let (mut order, mut late) = (OrderCheck::default(), Vec::new());
+            let mut order = OrderCheck::default();
+            let mut late = Vec::new();
             for &(subject, seq) in messages {
                 if order.is_late(None, subject.as_bytes(), Position { seq: SourceSeq(seq), time: seq }) {
                     late.push(seq);

@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn only_repeated_replacement_lets_a_large_transfer_continue() {
-        let (mut churn, key) = (ReplacementTracker::default(), ObjectKey::new("k").unwrap());
+        let mut churn = ReplacementTracker::default();
+        let key = ObjectKey::new("k").unwrap();
         let mut begin = |entry| {
             let attempt = churn.begin(&key, entry, SIZE);
             (attempt.continues(SIZE), attempt.continues(SIZE / 3), attempt.needs_single_request())

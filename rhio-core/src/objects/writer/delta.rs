@@ -136,7 +136,8 @@ mod tests {
 
     /// Runs a transfer in parts, and checks that every block comes once, in order, and from the copy only if it is equal.
     fn transfer(old_size: u64, new_size: u64, part: u64, is_equal: impl Fn(u64) -> bool) -> Cost {
-        let (mut planner, mut cost) = (DeltaPlanner::new(old_size, new_size, BLOCK).unwrap(), Cost::default());
+        let mut planner = DeltaPlanner::new(old_size, new_size, BLOCK).unwrap();
+        let mut cost = Cost::default();
         let (count, mut at) = (new_size.div_ceil(BLOCK), 0);
         while at < count {
             let end = (at + 1).next_multiple_of(part).min(count);

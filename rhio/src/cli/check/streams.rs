@@ -321,7 +321,8 @@ mod tests {
 
     fn entry(subject: &str) -> SubscribeSubject {
         let author = p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key().into();
-        let (subject, missing) = (Filter::parse(subject).unwrap(), OnMissingMessage::default());
+        let subject = Filter::parse(subject).unwrap();
+        let missing = OnMissingMessage::default();
         SubscribeSubject {
             subject,
             stream: "S".into(),

@@ -38,7 +38,8 @@ fn decide<T>(
     source: Option<BlobHash>,
     decision: impl Fn(&ObjectCheckResults) -> Result<T, ObjectCheck>,
 ) -> T {
-    let (mut evidence, hash) = (ObjectCheckResults::default(), object.version.hash());
+    let mut evidence = ObjectCheckResults::default();
+    let hash = object.version.hash();
     loop {
         let check = match decision(&evidence) {
             Ok(decided) => return decided,

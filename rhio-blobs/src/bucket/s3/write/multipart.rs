@@ -369,7 +369,8 @@ mod tests {
     /// The values are MinIO's and SeaweedFS's, for 5 MiB of `a` and then `123456789`.
     #[test]
     fn part_crcs_combine_to_the_crc_of_the_object() {
-        let (crcs, upload) = (PartCrcs::default(), Upload { key: ObjectKey::new("k").unwrap(), id: "u".into() });
+        let crcs = PartCrcs::default();
+        let upload = Upload { key: ObjectKey::new("k").unwrap(), id: "u".into() };
         let parts = [(1, 5 << 20), (2, 9)].map(|(number, size)| Part { number, size, etag: Etag("e".into()) });
         crcs.declare(&upload);
         crcs.record(&upload, 1, Some("PbvLEkWUSgg=".into()));

@@ -9,7 +9,9 @@ type Message = (u64, u64);
 
 /// The records that are written, when the source has dropped messages before them.
 fn run(streams: Streams, capacity: usize, source: &[Message], copies: &[Message]) -> (Vec<Message>, Counts) {
-    let (mut matcher, mut copies, mut written) = (LegacyCopyMatcher::new(streams, capacity), copies.iter(), Vec::new());
+    let mut matcher = LegacyCopyMatcher::new(streams, capacity);
+    let mut copies = copies.iter();
+    let mut written = Vec::new();
     let record =
         |&(fingerprint, time): &Message| Record { subject: b"s", fingerprint, time: time * SECOND, follows_all: false };
     for batch in source.chunks(capacity.div_ceil(4)) {
