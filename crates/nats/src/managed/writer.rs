@@ -147,7 +147,7 @@ async fn pipeline(
     streams.dedup_by_key(|stream| stream.name());
     let mut retries = 0;
     while items.iter().any(|item| item.result.is_none()) {
-        // A deposed leader would reject messages that its successor stores.
+        // A deposed JetStream leader would reject messages that its successor stores.
         for stream in &streams {
             stream.await_leader(exchange).await?;
         }

@@ -4,9 +4,10 @@
 
 /// The capability of nodes that accept the stream.
 pub const CAPABILITY: &str = "receipts";
-/// The kind of the request. Its payload is the author's public key.
+/// The kind of the frame with which the sender of receipts opens the stream. Its payload is the author's public key.
 pub const REQUEST: u8 = 22;
-/// The kind of a frame with one receipt. An empty one ends the list with which the accepting node responds.
+/// The kind of a frame with one receipt. The accepting node first returns those that it has of the sender, and
+/// ends that list with an empty frame.
 pub const RECEIPT: u8 = 23;
 /// The kind of an author's request for an audit, which has a stream of its own. The payload is JSON.
 pub const AUDIT_REQUEST: u8 = 24;

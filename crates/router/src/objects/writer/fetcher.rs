@@ -40,7 +40,7 @@ pub struct Fetcher<'a> {
     pub is_requested: &'a AtomicBool,
     /// The whole content, if it was downloaded earlier.
     pub prefetched: Option<Bytes>,
-    /// The source keeps replacing it, so only a request that is already open can get all of it.
+    /// The author's application keeps replacing the object, so only a request that is already open can get all of it.
     pub is_volatile: bool,
     /// Built from the downloaded ranges, so that serving the replica needs no rehash.
     pub outboard: OnceLock<Option<Arc<Assembly>>>,
@@ -114,7 +114,10 @@ impl Fetcher<'_> {
         }
         let destination = self.destination;
         let len = range.end - range.start;
+        // The bucket buffers a body of up to `held` bytes whole, and streams a larger one.
         let cost = if len <= destination.bucket().limits().held { len } else { len.min(STREAMED_COST) };
+        // Each subscription has a few permits beside the shared budget. New objects have their own, so that they do not
+        // wait for a backlog.
         let reserved =
             if self.priority == Priority::History { &destination.reserved } else { &destination.reserved_live };
         let memory = self.stop.run_until_cancelled(destination.cx.store.reserve_memory(reserved, cost));
