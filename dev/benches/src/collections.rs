@@ -19,7 +19,7 @@ use crate::options::{Options, Part, Side};
 use crate::report::Report;
 use crate::report::collections::{Import, Size};
 use crate::report::workloads::Run;
-use crate::usage::{Meter, settle};
+use crate::usage::{DAEMONS, Meter, settle};
 
 const TOKEN: &str = "benchmark-token-0123456789";
 /// How many entities the updates go to.
@@ -173,7 +173,7 @@ pub async fn measure(writes: Writes, side: Side, binary: Option<&Path>) -> anyho
     let mut processes = vec![("nats A", site.nats.process_id())];
     if side == Side::Rhio {
         start(&mut site).await?;
-        processes.push((daemons::NAMES[0], site.rhio.process_id()));
+        processes.push((DAEMONS[0], site.rhio.process_id()));
     }
     let _ = rustls::crypto::ring::default_provider().install_default();
     let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(START_TIMEOUT).build()?;

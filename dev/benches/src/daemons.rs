@@ -15,8 +15,6 @@ use testkit::{LogLine, Publish, Rhio, RhioBuilder, RhioConfig, Subscribe, create
 use crate::load::wait_for;
 use crate::report::Report;
 
-/// The author's and the subscriber's process in reports.
-pub const NAMES: [&str; 2] = ["rhio A", "rhio B"];
 /// The name and subject of a stream that carries one message. A daemon dials only the peers that it subscribes to.
 const PROBE: &str = "READY";
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);

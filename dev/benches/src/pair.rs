@@ -16,6 +16,7 @@ use crate::daemons;
 use crate::load::{FILTER, publication, stream_info, wait_for};
 use crate::options::Side;
 use crate::report::Report;
+use crate::usage::DAEMONS;
 
 /// The stream that is replicated, in both clusters.
 pub const STREAM: &str = "BENCH";
@@ -207,7 +208,7 @@ impl Pair {
 
     /// The processes of the servers and of the daemons, which must run.
     pub fn processes(&self) -> Vec<(&'static str, u32)> {
-        let rhios = daemons::NAMES.into_iter().zip(self.rhios.iter().flatten().map(Rhio::process_id));
+        let rhios = DAEMONS.into_iter().zip(self.rhios.iter().flatten().map(Rhio::process_id));
         self.servers().into_iter().chain(rhios).collect()
     }
 

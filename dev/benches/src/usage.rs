@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 
 use testkit::wan::ROUTER_THREAD;
 
+/// The author's and the subscriber's process in reports.
+pub const DAEMONS: [&str; 2] = ["rhio A", "rhio B"];
 /// The unit of processor time in `/proc` on every Linux that Rust supports.
 const TICKS_PER_SECOND: f64 = 100.0;
 

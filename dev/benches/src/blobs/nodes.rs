@@ -14,6 +14,7 @@ use testkit::{LogEvent, NatsOptions, NatsServer, PublishBucket, Rhio, S3Section,
 use super::store::Store;
 use crate::daemons;
 use crate::report::Report;
+use crate::usage::DAEMONS;
 
 /// The configuration's default. The benchmark waits only for the first listing.
 const POLL: &str = "5s";
@@ -133,7 +134,7 @@ impl Nodes {
 
     /// The processes of the NATS servers and of the daemons, which must run.
     pub fn processes(&self) -> Vec<(&'static str, u32)> {
-        let rhios = daemons::NAMES.into_iter().zip([self.of_a.process_id(), self.of_b.process_id()]);
+        let rhios = DAEMONS.into_iter().zip([self.of_a.process_id(), self.of_b.process_id()]);
         [("nats A", self.a.process_id()), ("nats B", self.b.process_id())].into_iter().chain(rhios).collect()
     }
 

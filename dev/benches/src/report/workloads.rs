@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use crate::daemons;
 use crate::options::{Network, Side};
 use crate::report::{spread, summary};
 use crate::stats::median;
-use crate::usage::Usage;
+use crate::usage::{DAEMONS, Usage};
 
 const MIB: f64 = 1024.0 * 1024.0;
 /// The peak resident set of the author or of rclone, and of the subscriber.
@@ -59,7 +58,7 @@ impl Run {
 
     /// The CPU seconds of both daemons.
     fn daemon_cpu(&self) -> f64 {
-        self.usage.processes.iter().filter(|used| daemons::NAMES.contains(&used.who)).map(|used| used.seconds).sum()
+        self.usage.processes.iter().filter(|used| DAEMONS.contains(&used.who)).map(|used| used.seconds).sum()
     }
 
     /// The CPU time of each process per unit of work, followed by the details. A cluster's servers are summed.
