@@ -2,7 +2,8 @@
 //!
 //! It assigns roles, creates or updates each copy, and scans the local stream: backwards for messages that the source has
 //! not acknowledged, then forwards past those that it has. It then resets the copy to that position. A *demoted* consumer
-//! keeps its own position until it has a successor. A *drill* is a forced promotion that was only a test.
+//! keeps its own position until it has a *successor*: the same consumer at the other site, promoted after that demotion.
+//! A *drill* is a forced promotion that was only a test.
 
 use std::time::Duration;
 
@@ -99,6 +100,7 @@ fn record_later_terms(destination: &mut Destination<'_>, outcomes: &[Outcome]) -
         let is_later = source.site.number() > destination.ownership.term(&outcome.name).number;
         let Some(local) = destination.consumers.get(&outcome.name).filter(|_| is_later).cloned() else { continue };
         let entry = destination.own(&outcome.name)?;
+        // The other site was promoted later. These two facts show afterwards whether an application went on here too.
         entry.observe(source.site, local.delivered);
         if local.is_attached() {
             entry.observe_application();
@@ -130,6 +132,7 @@ async fn start(
     let name = source.consumer.name.as_str();
     let floor = source.consumer.floor();
     let had_own_position = destination.own(name)?.is_demoted;
+    // The local consumer has a position of its own. It gives that up only to a successor, or for a promotion.
     if let Some(candidate) = destination.candidate(name, source.site, options.source_replied) {
         let promotion = options.promotion.filter(|it| it.consumer.is_none_or(|only| only == name));
         // An old snapshot may advance a copy, but only a command lets it replace an application's position.

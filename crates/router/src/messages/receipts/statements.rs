@@ -89,7 +89,7 @@ impl Log {
         let mut replay = Replay::new(now.created);
         if let Some(first) = Box::pin(state.find(subject, OpSeq(unreported.start))).await? {
             let mut commits = Box::pin(state.read(subject, first.seq)).await?;
-            // Reads to the end, because a rewind may follow the checkpoint.
+            // Reads to the end: after a rollback, later commits repeat earlier operations.
             while let Some((stored, summary)) = Box::pin(commits.next_with_summary()).await? {
                 if let Some(last) = stored.operations(state)?.pop().filter(|last| last.seq().0 < unreported.end) {
                     replay.add(last.through().seq, stored.commit.local, summary);
@@ -276,7 +276,8 @@ impl Task<'_> {
         }
     }
 
-    /// For the author's wait, checks for losses that the destination's state does not show.
+    /// Before `rhio wait` at the author counts a receipt, checks for losses that the destination's state does not show.
+    /// Where newer messages replace older ones, as in a KV bucket, a lost message looks like a replaced one.
     async fn confirm(&mut self, stream: &SourceStream) -> Result<()> {
         if let State::Waiting(why) = self.subscription.status.report().state
             && why.error_code() == ErrorCode::StreamIsSource
