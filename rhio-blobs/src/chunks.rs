@@ -1,7 +1,7 @@
 //! Compressed responses: the bytes of an iroh-blobs response, cut into chunks that are each raw or one zstd frame.
 //!
-//! A chunk is its decoded length u32, its compressed length u32 (0 for a raw chunk), and its bytes. Chunks are independent, so
-//! a transfer holds no zstd state. The decoded bytes are verified like any other response.
+//! A chunk is its decoded length u32, its compressed length u32 (0 for a raw chunk), and its bytes. Chunks are
+//! independent, so a transfer holds no zstd state. The decoded bytes are verified like any other response.
 //!
 //! When encoding, a sample predicts whether a chunk shrinks, and after one that does not, the next few are sent raw.
 //! The decoder reads from an untrusted peer.

@@ -6,7 +6,6 @@
 use async_nats::jetstream::ErrorCode;
 use thiserror::Error;
 
-/// The class of a failed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerFault {
     /// The stream does not exist.
@@ -24,10 +23,9 @@ pub enum ServerFault {
     InvalidSetting(Setting),
     /// The request timed out, or had no responders.
     NoResponse,
-    /// The user lacks the permission.
     Forbidden,
-    /// The server rejects the credentials.
     Credentials,
+    /// The connection was lost, or could not be made.
     Lost,
     Other,
 }

@@ -1,7 +1,8 @@
 //! Keeps stale responses from undoing acknowledged writes.
 //!
-//! A replica that knows no leader responds to `STREAM.INFO` with its own state, and a deposed leader responds to every request.
-//! Both can be far behind, and messages that seem to be missing would be written twice. There are three safeguards:
+//! A replica that knows no leader responds to `STREAM.INFO` with its own state, and a deposed leader responds to every
+//! request. Both can be far behind, and messages that seem to be missing would be written twice. A leader's *lease* is
+//! the time in which no successor can be elected. There are three safeguards:
 //!
 //! - Stream and consumer info counts only from a leader within its lease: see [`quorum`].
 //! - Other reads, and writes, wait at the [`gate`] until there is a sole leader.
@@ -71,8 +72,8 @@ pub(crate) async fn confirm(stream: &mut Stream) -> Result<(), Error> {
     refresh_until_accepted(stream, Retries::start()).await
 }
 
-/// The stream's last sequence, from a leader to which a majority has responded since this call. Unlike a lease, that assumes
-/// nothing about election timeouts.
+/// The stream's last sequence, from a leader to which a majority has responded since this call. Unlike a lease, that
+/// assumes nothing about election timeouts.
 pub(crate) async fn confirmed_last(stream: &Stream) -> Result<u64, Error> {
     Ok(confirmed_info(stream).await?.state.last_sequence)
 }

@@ -152,7 +152,7 @@ impl Connection {
         let _ = self.capabilities.set(capabilities);
     }
 
-    /// Schedules a response of `len` bytes. A user's short read is expedited: it also passes what is already buffered.
+    /// Schedules a response of `len` bytes. A short one that a user waits for is expedited, ahead of buffered data.
     pub fn schedule_response(&self, priority: Priority, len: u64) -> ResponseScheduler {
         let is_expedited = priority == Priority::User && self.send_state.expedite(len);
         ResponseScheduler { send_state: Arc::clone(&self.send_state), priority, is_expedited }

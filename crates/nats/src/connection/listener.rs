@@ -19,7 +19,6 @@ use super::servers::Servers;
 
 pub(crate) mod shared;
 
-/// The backoff between attempts to reconnect.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 #[derive(Debug)]
@@ -35,11 +34,10 @@ struct Interest {
     group: Option<&'static str>,
 }
 
-/// A set of subscriptions and their connection.
 #[derive(Debug)]
 pub struct Listener {
     servers: Arc<Servers>,
-    /// It is the daemon's, which another process of the node can evict, and not a command's or a library's.
+    /// Whether it is the daemon's listener. If the daemon freezes, a standby can make the server close (evict) it.
     is_service: bool,
     /// By subscription id.
     interests: BTreeMap<u64, Interest>,

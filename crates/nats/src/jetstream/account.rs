@@ -20,7 +20,6 @@ pub struct AccountFacts {
     pub max_storage: Option<u64>,
     /// The bytes that streams have reserved with `max_bytes`.
     pub reserved_storage: u64,
-    /// Every stream must have a `max_bytes`.
     pub requires_max_bytes: bool,
     /// The largest `max_bytes` of one stream.
     pub max_stream_bytes: Option<u64>,
@@ -64,8 +63,8 @@ impl AccountFacts {
         }
     }
 
-    /// The state stream's `max_bytes` for an account that requires one: a quarter of what is unreserved, which leaves the rest
-    /// to the streams of apps, and at most 1 GiB on disk or 256 MiB in memory.
+    /// The state stream's `max_bytes` for an account that requires one: a quarter of what is unreserved, which leaves
+    /// the rest to the streams of apps, and at most 1 GiB on disk or 256 MiB in memory.
     pub fn state_bytes(&self, replicas: usize, storage: Storage) -> u64 {
         let max_bytes = match storage {
             Storage::File => 1024 * MIB,

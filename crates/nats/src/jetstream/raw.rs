@@ -52,8 +52,8 @@ impl<'a> RawRequests<'a> {
         self.request(&format!("STREAM.INFO.{stream}"), encode(&body)).await
     }
 
-    /// Removes the messages under `filter` that precede sequence `keep_from`. `None` lifts either condition. Returns the
-    /// response's `success`.
+    /// Removes the messages under `filter` that precede sequence `keep_from`. `None` lifts either condition. Returns
+    /// the response's `success`.
     pub async fn purge(&mut self, stream: &str, filter: Option<&str>, keep_from: Option<u64>) -> Result<bool, Error> {
         let is_total = filter.is_none() && keep_from.is_none();
         let body = if is_total { Bytes::new() } else { encode(&PurgeRequest { seq: keep_from, filter }) };

@@ -1,5 +1,5 @@
-//! Opens, reads and purges a stream that rhio creates for its own data, such as a collection's. Requests use pooled
-//! connections, and first wait until exactly one server responds as the stream's leader.
+//! Opens, reads and purges a stream that rhio creates for its own data, such as a log or a KV bucket. Requests use
+//! pooled connections, and first wait until exactly one server responds as the stream's leader.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -102,12 +102,12 @@ pub struct ManagedStream {
 }
 
 impl ManagedStream {
-    /// Creates the stream with the state stream's replicas and storage, or verifies the existing one. Fails if that is
-    /// foreign or would lose data.
+    /// Creates the stream with the state stream's replicas and storage, or verifies the existing one. Fails if rhio did
+    /// not create that one, or its settings would lose data.
     pub async fn open(client: &Client, state: &nats::State, spec: &Spec) -> Result<Self, Error> {
         let name = &spec.name;
         client.reconnect_if_denied().await;
-        // On the reconnecting connection, a denied request would only time out.
+        // Permissions are checked first, because on the async-nats connection a denied request would only time out.
         if let Some(error) = client.jetstream.find_denial(&[format!("STREAM.INFO.{name}")]).await {
             return Err(Error::from(error).on(name));
         }

@@ -26,7 +26,7 @@ const LAG_DELAY: Duration = Duration::from_millis(20);
 const MAX_LAG_RESTARTS: usize = 250;
 
 /// The message with this sequence, without its payload where possible. A single get encodes the payload in base64,
-/// which adds a third and may exceed the server's `max_pending`.
+/// which adds a third and may exceed the server's `max_pending`. It is the fallback where a consumer cannot be used.
 pub(crate) async fn peek(client: &Client, stream: &Stream, seq: u64) -> Result<Option<ScannedMessage>, ReadError> {
     let config = &stream.cached_info().config;
     if matches!(config.retention, RetentionPolicy::Limits) {
@@ -65,7 +65,6 @@ impl Scan {
         Ok(Self { reader, leader_last })
     }
 
-    /// Opens a stream by name, and scans it.
     pub async fn named(
         client: &Client,
         stream: &str,
@@ -77,7 +76,6 @@ impl Scan {
         Self::new(client, &found, filter, from, headers_only).await
     }
 
-    /// The next message; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<ScannedMessage>, ReadError> {
         let mut idle = 0;
         let mut lags = 0;
@@ -100,6 +98,7 @@ impl Scan {
         Err(ReadError::Stalled)
     }
 
+    /// Whether the leader has an unread matching message up to `leader_last`, which shows that the replica lags.
     async fn leader_has_more(&self) -> Result<bool, ReadError> {
         let reader = &self.reader;
         let (Some(last), Start::At(next)) = (self.leader_last, reader.resume_at) else { return Ok(false) };

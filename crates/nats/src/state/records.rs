@@ -1,8 +1,8 @@
 //! Small records, mostly JSON, in the state stream, where a node keeps its durable state. Each has its own subject
 //! under the node's public key, and only its last version counts.
 //!
-//! A record is either overwritten unconditionally, or replaced by compare-and-set through the [`RecordHandle`] that reading
-//! it returns.
+//! A record is either overwritten unconditionally, or replaced by compare-and-set through the [`RecordHandle`] that
+//! reading it returns.
 
 use std::marker::PhantomData;
 
@@ -88,8 +88,8 @@ impl StateStore {
         Ok((RecordHandle { subject, seq, writes: 0 }, message.map(|message| message.payload)))
     }
 
-    /// Replaces a record's bytes. Fails with [`StateError::Conflict`] if it has changed since it was read. After any other
-    /// error, the new version may be stored.
+    /// Replaces a record's bytes. Fails with [`StateError::Conflict`] if it has changed since it was read. After any
+    /// other error, the new version may be stored.
     pub async fn update_raw_record(&self, handle: &mut RecordHandle, payload: Bytes) -> Result<(), StateError> {
         self.stream.await_leader().await?;
         handle.seq = self.stream.compare_and_set(&handle.subject, handle.seq, None, payload, || {}).await?;

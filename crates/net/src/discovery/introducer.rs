@@ -27,7 +27,6 @@ use crate::links::discovered::Origin;
 /// How often this node's addresses are refreshed and those of expired introductions are removed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Signs this node's introductions and stores those that it receives.
 pub struct Introducer {
     me: PublicKey,
     key: SigningKey,
@@ -86,7 +85,7 @@ impl Introducer {
         if !self.logs.serves(author) {
             return None;
         }
-        // If any node may receive this node's peer record, the same applies to its introduction.
+        // If any node may receive this node's addresses by gossip, the same applies to its introduction.
         let to_anyone = self.links.audience() == Readers::Anyone;
         let introduction = Introduction::new(*author, now(), to_anyone, &self.own_addresses.addresses());
         let is_due = last_sent.is_none_or(|last_sent| introduction.should_replace(last_sent.statement()));
@@ -98,7 +97,7 @@ impl Introducer {
         let signed =
             SignedIntroduction::read(raw).map_err(|error| decode_error(error, "peer introduction signature"))?;
         let author = signed.statement().author;
-        // Ignore other authors: any node can be one, and introduce arbitrary peers.
+        // Ignore authors that this node does not subscribe to: any node can be one, and introduce arbitrary peers.
         let is_of_interest = author == self.me || self.logs.follows(&author);
         if is_of_interest && self.table.lock().receive(from, signed, now()) {
             self.update_links();

@@ -2,7 +2,8 @@
 //!
 //! NAT and load balancers pin a source port to one backend, even after the peer's process there has died and a standby
 //! has taken over. The search probes from new ports. A [`Route`] is a local and a remote address between which a probe
-//! got a response.
+//! got a response. The urgency is `Failover` just after a connection was lost. Its `grace` is the time that the
+//! configured port gets to catch up with a route.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -31,7 +32,6 @@ use crate::connection::Connection;
 pub(super) const MAX_EPHEMERAL: usize = 128;
 /// Only its one peer has a reason to dial an ephemeral port.
 const EPHEMERAL_LIMITS: HandshakeLimits = HandshakeLimits { handshakes: 4, retry_threshold: 2 };
-/// The maximum number of routes that one dial tries.
 const MAX_ROUTES: usize = 8;
 /// How long a handshake on a working route may take, on top of a few round trips.
 const ROUTE_TIMEOUT: Duration = Duration::from_millis(1500);

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 
 use rhio_core::id::PublicKey;
 
-/// How an address was discovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     /// The peer's signed list of its addresses, which other nodes may have forwarded by gossip.

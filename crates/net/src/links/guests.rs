@@ -18,7 +18,6 @@ impl Links {
         directory.admits(peer) || guests.map(|(_, links)| links.len()).sum::<usize>() < MAX_GUESTS
     }
 
-    /// Whether the peer is known only from an introduction.
     pub(super) fn is_only_introduced(&self, peer: &PublicKey) -> bool {
         let discovered = self.inner.discovered.read();
         discovered.has(Origin::Introduction, peer) && !self.inner.directory.read().admits(peer)

@@ -30,7 +30,6 @@ pub(super) const MAX_PENDING_JOINS: usize = 32;
 /// How long a request may take to arrive. A dialling node assumes that it is admitted after 5 s without a close, so a
 /// refusal must come sooner.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long the verdict may take.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long the joiner may take to read the verdict and close the connection.
 const LINGER: Duration = Duration::from_secs(2);
@@ -56,7 +55,6 @@ pub enum JoinError {
 }
 
 impl Links {
-    /// Lets unknown nodes join through `inviter`.
     pub fn set_inviter(&self, inviter: Weak<dyn Inviter>) {
         let _ = self.inner.inviter.set(inviter);
     }
@@ -71,7 +69,6 @@ impl Links {
         others.take(Token::MAX_ADDRESSES - 1).chain(loopback).map(NodeEndpoint::from).collect()
     }
 
-    /// The URLs of this node's relays.
     pub fn relays(&self) -> Vec<String> {
         self.inner.network.relays()
     }

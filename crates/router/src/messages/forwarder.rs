@@ -1,8 +1,8 @@
 //! Serves another author's message log to a subscriber, when this node acts as a hub between them.
 //!
-//! The signed *operations*, which list message digests, come from this node's replica of the log. The messages (*records*)
-//! are read back from the local destination streams. A record that is missing there, such as an overwritten KV value, needs
-//! an *omission*: the author's signed statement that it has no such record for the subscriber's filter.
+//! The signed *operations*, which list message digests, come from this node's replica of the log. The messages
+//! (*records*) are read back from the local destination streams. A record that is missing there, such as an overwritten
+//! KV value, needs an *omission*: the author's signed statement that it has no such record for the subscriber's filter.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ struct ForwardedLog {
     granted: GrantedLog,
     /// The records that the subscriber wants.
     selection: Selection,
-    /// Each subscription's part, starting with those that cover the subscriber's filter.
+    /// One for each local subscription that stores records of the log. Those that cover the wanted filter come first.
     parts: Vec<Part>,
     state: Arc<StateStore>,
     replication: Arc<replication::context::Context>,
@@ -104,7 +104,7 @@ pub async fn serve(
     }
 }
 
-/// The indexes of the records that are neither stored nor omitted.
+/// The indexes of the records that are neither stored nor omitted, which is what `Selected::Gone` means.
 fn missing_indexes(selected: &[Selected]) -> Vec<usize> {
     selected.iter().enumerate().filter(|(_, slot)| **slot == Selected::Gone).map(|(index, _)| index).collect()
 }
@@ -212,6 +212,7 @@ impl ServedLog for ForwardedLog {
         if let Some((signed, slots)) = closed {
             (omitted, selected) = (Some(signed), slots);
         }
+        // `Outside` marks a record that the omission accounts for. Without any, the subscriber needs no omission.
         let omission = omitted.filter(|_| selected.contains(&Selected::Outside));
         let slots = selected.iter().map(|slot| slot.slot(&records));
         let frame = encode_batch_with(operation.raw(), slots, omission.as_ref().map(SignedOmission::raw));

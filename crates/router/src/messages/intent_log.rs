@@ -18,8 +18,8 @@ use super::records;
 /// Two foreign writes within this time show a regular writer, and the stream then counts as shared for as long.
 const SHARED_FOR: Duration = Duration::from_secs(600);
 
-/// Stands for any stream of a name. An empty stream's first intent is stored under this id too, because a stream that
-/// replaces it meets the same condition, and may be the one that stores the message.
+/// An `id` tells apart the streams that have had one name, and this one stands for any. An empty stream's first intent
+/// is stored under it too: a re-created stream also has the expected last sequence, so it may store the message.
 const ANY_ID: u64 = 0;
 
 /// The intent logs by stream name. They outlive sessions, because they may know more than the stored record.
@@ -96,7 +96,8 @@ impl Turn {
 }
 
 impl IntentLog {
-    /// Reads the stored record, and returns whether another process wrote it. Such a record is adopted once.
+    /// Reads the stored record, and returns whether another process wrote it. If so, it is *adopted*: its intents
+    /// replace those in memory, unless this same record was adopted before.
     pub async fn load(&self, turn: &mut Turn) -> Result<bool, StateError> {
         let (revision, mut stored) = self.state.record::<Record>(&records::intents(&self.stream, self.id)).await?;
         if stored.is_none() {

@@ -32,8 +32,8 @@ pub fn source_position(message: &ScannedMessage) -> Position {
     source_header(message).map_or_else(|| message.position(), |(_, position)| position)
 }
 
-/// Looks up a source position in a stream's index, and loads the blocks that the lookup needs. `read` reads an inclusive
-/// range of the stream, and `tag` computes the value that an entry keeps as its `origin`.
+/// Looks up a source position in a stream's index, and loads the blocks that the lookup needs. `read` reads an
+/// inclusive range of the stream, and `tag` computes the value that an entry keeps as its `origin`.
 pub async fn find_by_position(
     index: &mut DestinationIndex,
     position: Position,

@@ -23,7 +23,6 @@ const LIST_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_UNLISTED_MESSAGES: u64 = 1000;
 const MAX_UNLISTED_BYTES: u64 = 1024 * 1024;
 
-/// Decides when a subscriber acknowledges what it has committed.
 #[derive(Debug, Default)]
 pub struct DelayedAck {
     /// The last acknowledgement: when, its operation, and the log's bytes up to there.
@@ -33,7 +32,8 @@ pub struct DelayedAck {
 }
 
 impl DelayedAck {
-    /// The log is durable up to `head`, where it has `bytes`. Returns whether to acknowledge that at once.
+    /// The log is durable up to `head`, where it has `bytes`. Returns whether to acknowledge that at once. `may_delay`
+    /// holds on a link that is worth compressing, unless the source is a queue that waits for acknowledgements.
     pub fn committed(&mut self, head: Head, bytes: u64, may_delay: bool) -> bool {
         let is_recent = |(at, seq, before): (Instant, u64, u64)| {
             at.elapsed() < ACK_INTERVAL

@@ -135,7 +135,6 @@ impl Receipts {
         self.inner.lock().receipts.get(key).map(|of| of.receipt.clone())
     }
 
-    /// Changes whenever a receipt does.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }

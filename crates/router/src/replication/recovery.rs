@@ -39,7 +39,7 @@ pub async fn serve(
     within(RESPONSE_TIMEOUT, incoming.writer.send(&Frame::End)).await
 }
 
-/// Waits until the author closes the stream, or can no longer rely on this node being stopped.
+/// Keeps the pause until the author closes the stream. After `MAX_RECLAIM_PAUSE` the author no longer relies on it.
 pub async fn wait(incoming: &mut Incoming, requested: Instant) {
     let _ = tokio::time::timeout_at(requested + MAX_RECLAIM_PAUSE, incoming.reader.next()).await;
     failpoint::hit("recall-over");

@@ -13,7 +13,6 @@ use super::session_error::SessionError;
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// Why a peer sent no response.
 #[derive(Debug, Error)]
 pub enum PeerRequestError {
     #[error("not connected to the peer")]

@@ -9,27 +9,18 @@ use prometheus::{
 
 use rhio_net::links::{ConnectionMetrics, ConnectionRefusal};
 
-/// Counters and histograms, and the registry that gathers them.
 #[derive(Debug)]
 pub struct Metrics {
     pub registry: Registry,
-    /// From signing a batch until JetStream has stored the signature.
     pub sign_seconds: Histogram,
-    /// From a batch's arrival until its checkpoint is stored.
     pub apply_seconds: Histogram,
-    /// From a message's timestamp in the author's stream to its commit here.
     pub replication_seconds: Histogram,
-    /// Finished transfers, by direction and outcome.
     pub transfers: IntCounterVec,
-    /// Object bytes transferred, by direction.
     pub transfer_bytes: IntCounterVec,
-    /// The duration of successful transfers, by direction.
     pub transfer_seconds: HistogramVec,
     /// Objects that were repaired after a delayed S3 request of an earlier leader had changed them.
     pub object_repairs: IntCounter,
-    /// Refused connections, by the side that refused.
     pub connections_refused: IntCounterVec,
-    /// Trace spans, by outcome.
     pub spans: IntCounterVec,
 }
 

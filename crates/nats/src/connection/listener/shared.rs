@@ -92,7 +92,6 @@ impl SharedListener {
         let _ = self.task().commands.send(command);
     }
 
-    /// Subscribes, in a queue group if one is given.
     pub(crate) fn subscribe(self: &Arc<Self>, subjects: Vec<String>, group: Option<&'static str>) -> Messages {
         let (messages, receiver) = mpsc::channel(self.capacity);
         let subscribe = |subject| {
@@ -175,7 +174,7 @@ impl Worker {
                     );
                 }
             }
-            // The reconnecting connection reports outages.
+            // The client's async-nats connection already reports outages.
             AskError::Connect(_) => debug!(%error, "failed to connect the NATS service; retrying"),
             _ => debug!(%error, "NATS service connection closed; reconnecting"),
         }

@@ -28,11 +28,11 @@ async fn has_sessions(client: &Client, jetstream: &JetStream) -> bool {
     jetstream.over(&mut pooled, INFO_TIMEOUT).stream_info(SESSION_STREAM).await.is_ok()
 }
 
-/// Waits until a stream has processed its ingest queue, without publishing to its subjects. Returns `false` where that is
-/// impossible: the stream has replicas, is a work queue, or is at its consumer limit.
+/// Waits until a stream has processed its ingest queue, without publishing to its subjects. Returns `false` where that
+/// is impossible: the stream has replicas, is a work queue, or is at its consumer limit.
 ///
-/// One goroutine of the server drains that queue and sends the responses of the stream's consumers, and picks at random when
-/// both are ready. So a series of responses to invalid pull requests cannot overtake the queue.
+/// One goroutine of the server drains that queue and sends the responses of the stream's consumers, and picks at random
+/// when both are ready. So a series of responses to invalid pull requests cannot overtake the queue.
 pub async fn flush(destination: &Destination, timeout: Duration) -> Result<bool, SinkError> {
     let Destination { client, stream, .. } = destination;
     if !stream.get_info().await.is_ok_and(|info| !is_replicated(&info)) {

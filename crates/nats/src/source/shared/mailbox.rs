@@ -27,18 +27,18 @@ impl Backpressure {
     }
 }
 
-/// The memory that a message takes in a mailbox.
+/// The memory that a message takes in a mailbox. One with rhio's headers (`stamped`) is also kept in its raw form.
 pub(super) fn size(delivered: &Delivered) -> usize {
     let record = delivered.record.as_ref().ok().and_then(Option::as_ref).map_or(0, |record| record.as_bytes().len());
     let stamped = delivered.stamped.as_ref().map_or(0, |m| m.subject.len() + m.headers.len() + m.payload.len());
     size_of::<(Delivered, Instant)>() + record + stamped
 }
 
-/// The next item of a mailbox.
 pub(super) enum Mail {
     Message(Delivered),
     /// The publication continues with this reader of its own.
     Reader(Box<StreamReader>),
+    /// The group's consumer has failed for this reason.
     Interrupted(String),
     Empty {
         pending: u64,

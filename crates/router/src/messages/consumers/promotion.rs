@@ -1,8 +1,10 @@
 //! `rhio promote`: resumes this site's paused copies of the source's consumers, so that applications can move here.
 //!
 //! A planned promotion retries until nothing *blocks* it: the source is *drained* (idle and fully replicated), and each
-//! copy has a *proof*, a comparison of both sites' pending messages that finds none skipped or replayed. `--force` skips
-//! those checks, and falls back to the last stored snapshot of the source's consumers. A dry run only reports.
+//! copy has a *proof*, a comparison of both sites' pending messages that finds none skipped or replayed. `--force`
+//! skips those checks, and falls back to the last stored snapshot of the source's consumers. A dry run only reports.
+//! Each attempt runs a *round*, which moves the copies to the source's positions. A consumer then has a *plan* if it
+//! exists at both sites and this subscription can manage it. The plan `Prove` needs a proof.
 
 mod drain;
 mod proof;
@@ -186,7 +188,7 @@ impl<'a> Promotion<'a> {
         }
     }
 
-    /// Promotes, or returns what prevents it.
+    /// Promotes, or returns what prevents it. A final blocker is one that retrying cannot remove: a refusal.
     async fn attempt(&mut self) -> Result<Vec<Blocker>> {
         let PromoteOptions { dry_run, force, .. } = *self.options;
         let only = self.options.consumer.as_deref();
@@ -209,6 +211,7 @@ impl<'a> Promotion<'a> {
         cache.targets.clear();
         let options = Options { source_replied, is_replicated: is_drained, promotion, budget };
         let mut outcomes = Box::pin(round::run(&mut destination, &mut cache, options)).await?;
+        // The subscription's `consumers` patterns that match nothing at either site.
         let unmatched = view::unmatched(&destination, &outcomes);
         outcomes.retain(|outcome| only.is_none_or(|only| only == outcome.name));
 
@@ -296,7 +299,8 @@ impl<'a> Promotion<'a> {
         Ok(reasons)
     }
 
-    /// Compares the backlogs of the consumers that take or replace the source's position.
+    /// Compares both sites' backlogs, except where the source's consumer follows this site's (`Leads`). If a copy would
+    /// skip messages, the whole local stream is searched for them before they count as a shortfall.
     async fn prove(
         &mut self,
         destination: &Destination<'_>,
@@ -350,7 +354,8 @@ impl<'a> Promotion<'a> {
         None
     }
 
-    /// The error of a command that would report success without having moved or checked anything.
+    /// The error of a command that would report success without having moved or checked anything. A consumer that is
+    /// promoted already is a success, unless that promotion was forced and lost the source's position (`RefuseForced`).
     fn nothing_to_do(&self, checks: &[ConsumerCheck<'_>], unmatched: &[String]) -> Option<CommandError> {
         let PromoteOptions { ref consumer, dry_run, force, .. } = *self.options;
         let is_left =
@@ -434,11 +439,12 @@ fn leaderless(cache: &RoundCache) -> Option<String> {
     Some(format!("consumer '{name}' has no leader at the source, so its position is unknown"))
 }
 
-/// Whether the consumer may move only while the source is idle.
+/// Whether the consumer may move only while the source is idle. `starts_at_end` means deliver policy `new`.
 fn needs_drain(check: &ConsumerCheck<'_>) -> bool {
     check.plan() == Some(PromotionPlan::Prove) || check.outcome.starts_at_end
 }
 
+/// The source's consumer is idle if it has delivered nothing beyond the ack floor that the copy last followed.
 fn check_consumer<'a>(destination: &'a Destination<'_>, cache: &RoundCache, outcome: &'a Outcome) -> ConsumerCheck<'a> {
     let followed = destination.ownership.entries.get(&outcome.name).and_then(|entry| entry.source.as_ref());
     let is_source_idle = followed.zip(outcome.source.as_ref()).is_some_and(|((incarnation, floor), source)| {

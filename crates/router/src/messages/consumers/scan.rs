@@ -1,8 +1,9 @@
 //! Scans a destination stream's headers to translate the source site's ack floors into local sequences, for site failover.
 //!
-//! Each message is *located*, which gives its sequence at the source: from rhio's `X-Rhio-SourceConsumer` header where
-//! that is comparable, and otherwise with a `stream-locate` request. The messages are passed to one cursor per
-//! consumer, which stops at the first that is not known to be acknowledged.
+//! Each message is *located*, which gives its sequence at the source: from rhio's `X-Rhio-Source` header where that is
+//! comparable, and otherwise with a `stream-locate` request. The messages are passed to one cursor per consumer, which
+//! stops at the first that is not known to be acknowledged. A message has no source sequence if retention has removed
+//! it there (`Dropped`), or if nothing shows that the source ever had it (`Absent`).
 
 use std::time::Duration;
 
@@ -102,7 +103,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Continues a backward scan, and moves the cursor back to the first unacknowledged message that it finds.
+    /// Scans backwards from a cursor, and moves it to the earliest unacknowledged message. The scan ends at a window
+    /// that reaches the ack floor and has no message above it. With `is_exhaustive`, it goes on to the stream's start.
     pub async fn scan_backward(
         &self,
         backward: &mut BackwardScan,

@@ -1,5 +1,5 @@
 //! Creates a subscription's missing destination stream, if it has `create`. The configuration is requested from the
-//! *author*, the node that publishes the source stream. The subjects cover every local entry that uses the stream.
+//! *author*, the node that publishes the source stream. The subjects cover all local uses of the stream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,8 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 /// How long the author may take to connect before it is reported as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Opens the destination stream. With `create`, a missing one is created first, unless it was deleted.
+/// Opens the destination stream. With `create`, a missing one is created first. One that was deleted is created again
+/// only if the operator has requested a resync, and the subscription is not paused.
 pub(super) async fn open_destination(cx: &Context, subscription: &Subscription) -> Result<Sink, ApplyError> {
     let Subscription { stream, local_filter, author, control, .. } = subscription;
     let open = || Box::pin(Sink::open(&cx.client, stream, local_filter, *author));
@@ -64,6 +65,7 @@ async fn create(cx: &Context, subscription: &Subscription, settings: &CreateStre
         is_exclusive: subscription.writes.exclusive,
         is_shared: false,
     };
+    // A size or age limit that is copied from one source is refused if other source streams write here too.
     plan.is_shared = plan.copied_limit().is_some() && has_other_source(cx, subscription, source, &siblings).await;
     provision::create(&cx.client, &plan, cx.state.name()).await.map_err(|error| {
         let code = match error {

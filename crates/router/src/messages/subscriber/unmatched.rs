@@ -15,7 +15,8 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs until the subject is known to match a message.
+/// Runs until the subject is known to match: a message has arrived, or the subject covers the whole filter of a log
+/// that has messages. It reports only while the subscription has no lag, since a match may otherwise still arrive.
 pub async fn run(cx: Arc<Context>, subscription: Arc<Subscription>) {
     // Any other start skips messages that may match.
     if subscription.start != Start::All {
@@ -48,7 +49,8 @@ pub async fn run(cx: Arc<Context>, subscription: Arc<Subscription>) {
     }
 }
 
-/// Whether an earlier process, or an overlapping subscription, may have written a matching message.
+/// Whether an earlier process, or an overlapping subscription, may have written a matching message. A work-queue or
+/// interest stream removes consumed messages, so there any last sequence above 0 counts.
 async fn may_have_matched(cx: &Context, subscription: &Subscription) -> Result<bool, SourceError> {
     let stream = SourceStream::open(&cx.client, &subscription.stream, &subscription.local_filter).await?;
     if stream.is_queue() {

@@ -1,8 +1,8 @@
 //! The second pass of `rhio verify`: scans the destination stream for extra and reordered messages, and locally changed keys.
 //!
-//! The first pass has put the messages that the source listed into [`MatchedSequences`]. Any other is *excused* if retention, another
-//! writer or a *seed* (an initial backup or mirror of the source) explains it. Both streams keep changing, so a *suspect*
-//! is confirmed with the publishing node (the *author*) before it is reported.
+//! The first pass has put the messages that the source listed into [`MatchedSequences`]. Any other is *excused* if
+//! retention, another writer or a *seed* (an initial backup or mirror of the source) explains it. Both streams keep
+//! changing, so a *suspect* is confirmed with the publishing node (the *author*) before it is reported.
 
 use std::time::Duration;
 
@@ -108,13 +108,15 @@ impl Pass<'_> {
         let subscription = self.source.subscription;
         let position = source_position(message);
         let subject = subscription.subjects.to_source(&message.subject).unwrap_or_default();
+        // Overlapping subscriptions (`primaries`) write some subjects instead, and order holds only within a writer.
         let writer = subscription.scope.primaries.iter().position(|primary| primary.matches(&*subject));
         if order.is_late(writer, &message.subject, position) {
             self.report.record(difference(DifferenceKind::OutOfOrder, message, Some(position.seq.0)));
         }
     }
 
-    /// Classifies a message that did not come from this source.
+    /// Classifies a message that did not come from this source. It is excused unless an application wrote it to a
+    /// subject that this node only subscribes to. A subject `is_versioned` if it is a KV key or an object's metadata.
     async fn check_foreign(&mut self, message: &ScannedMessage) -> Result<()> {
         let kind = if !is_local_write(self.source.cx, &self.source.subscription.stream, message) {
             None
@@ -141,7 +143,7 @@ impl Pass<'_> {
         Ok(message.time <= self.trimmed_through().await?)
     }
 
-    /// An upper bound on the timestamps of the messages before the source's first.
+    /// An upper bound on the timestamps of the messages that the source has trimmed; `u64::MAX` if none is known.
     async fn trimmed_through(&mut self) -> Result<u64> {
         if let Some(time) = self.trimmed_through {
             return Ok(time);

@@ -27,7 +27,6 @@ use crate::objects::store::transfers::{Direction, TransferMeter};
 const PIECE_SIZE: u64 = 1024 * 1024;
 /// How many reads may wait for the upload.
 const QUEUE_LEN: usize = 4;
-/// How often a long import is logged.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
@@ -120,8 +119,8 @@ fn open(path: &Path, dirs: &[PathBuf]) -> Result<OpenedFile, CommandError> {
     Ok(OpenedFile { file, size: metadata.len(), time: mtime(&metadata), relative })
 }
 
-/// The path below its directory as the request spells it. Links are not resolved: in a ConfigMap volume they lead into a
-/// directory that is renamed with each update. `None` if the path has `..` or starts outside the directories.
+/// The path below its directory as the request spells it. Links are not resolved: in a ConfigMap volume they lead into
+/// a directory that is renamed with each update. `None` if the path has `..` or starts outside the directories.
 fn requested_name(path: &Path, dirs: &[PathBuf]) -> Option<PathBuf> {
     let mut spellings = dirs.iter().flat_map(|dir| [Some(dir.clone()), dir.canonicalize().ok()]).flatten();
     let relative =

@@ -2,7 +2,7 @@
 //!
 //! The object is in a published bucket, or is a replica that this node may forward. The response includes parts of its
 //! outboard, the BLAKE3 hash tree that lets the peer verify each range. If that is not cached, the object is hashed
-//! first.
+//! first. A request with `Priority::User` is a read on demand that a user waits for; any other is replication.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -34,7 +34,6 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 /// How often a read on demand gets a status frame while the object is being hashed.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a peer's access is checked during a transfer.
 const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after the router's start a request may wait for the catalogs.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,7 +48,7 @@ pub enum BlobError {
     /// The object was deleted or replaced, and the catalog does not show that yet.
     #[error("the object was modified or deleted")]
     Gone,
-    /// The publication is at `max_direct`, so the peer has to use a replica.
+    /// The publication serves its limit of direct subscribers (`max_direct`), so the peer has to use a replica.
     #[error("fan-out limit reached; replicas serve this content")]
     FanOutLimit,
     #[error(transparent)]
@@ -77,7 +76,6 @@ impl BlobError {
         }
     }
 
-    /// Whether the peer broke the protocol.
     pub fn is_violation(&self) -> bool {
         matches!(self, Self::Serve(ServeError::Request(_)))
     }
@@ -270,7 +268,7 @@ pub(super) async fn find(
 }
 
 /// Handles a failure to read an object: schedules a rehash or a listing if it has changed, and reports it if it is
-/// unreadable. Returns the error for the peer.
+/// unreadable. Returns the error for the peer. `publication` is `None` if the object is a replica.
 pub async fn handle_read_error(
     cx: &Context,
     publication: Option<&BucketPublication>,

@@ -1,6 +1,6 @@
 //! The client side of a shard handover. The members of a shard divide a bucket's keys among themselves. Before this
-//! node deletes an object that it no longer owns, it requests each owner's verdict on that owner's copy. A [`HandoverRound`]
-//! collects the verdicts for one object.
+//! node deletes an object that it no longer owns, it requests each owner's verdict on that owner's copy. A
+//! [`HandoverRound`] collects the verdicts for one object.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,9 +25,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// One local copy in the current handover round.
 pub struct Attempt {
-    /// The author's key.
+    /// The object's key in the author's bucket.
     pub key: ObjectKey,
-    /// The catalog's current version, which supersedes an older local one.
+    /// The hash of the author's current version, which supersedes an older local one.
     pub hash: BlobHash,
     pub round: HandoverRound,
     /// Why it cannot be deleted in this round.

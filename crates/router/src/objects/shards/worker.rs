@@ -3,7 +3,8 @@
 //! none is left.
 //!
 //! The bucket is listed when the subscription starts, so this works after rhio's state is lost. The catalog is the
-//! author's log of the bucket's objects. A probe object detects an owner that uses the same bucket as this node.
+//! author's log of the bucket's objects. A probe object detects an owner that uses the same bucket as this node. A
+//! *leaving* member is one that the shard's configuration no longer lists.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -59,7 +60,7 @@ pub fn start_time(cx: &Context, subscription: &BucketSubscription) -> Instant {
     Instant::now() + if cx.registry.subscriptions().iter().any(was_writing) { DRAIN_TIMEOUT } else { Duration::ZERO }
 }
 
-/// Runs beside the subscription's worker, and is dropped with it.
+/// Runs beside the subscription's worker, and is dropped with it. A reload changes `generation`, which voids verdicts.
 pub async fn run(destination: &Arc<Destination>, start: Instant) -> Infallible {
     let Destination { cx, subscription, .. } = &**destination;
     let Some(shard) = subscription.shard() else { return pending().await };
@@ -303,7 +304,8 @@ impl Handover<'_> {
         }
     }
 
-    /// Requests the owners' verdicts, and deletes the copies that all of them confirm.
+    /// Requests the owners' verdicts in two steps: whether all store the object (`is_ready`), and then whether all have
+    /// read it back. Deletes the copies that pass both. `evict` returns `false` if it finds no unmodified copy.
     async fn hand_over(&mut self, mut attempts: Vec<Attempt>) {
         let destination = self.destination;
         owners::request_verdicts(destination, &mut attempts.iter_mut().collect::<Vec<_>>(), false).await;
@@ -339,7 +341,8 @@ impl Handover<'_> {
         }
     }
 
-    /// Starts the rounds. A key that the catalog lacks is left alone: the owners cannot fetch it, so this may be its last copy.
+    /// Starts a round, which collects the owners' verdicts, for each key. A key that the catalog lacks is left alone:
+    /// the owners cannot fetch it, so this may be its last copy.
     async fn begin(&mut self, keys: Vec<ObjectKey>) -> Vec<Attempt> {
         let Destination { cx, subscription, .. } = &**self.destination;
         let queried = keys.clone();
@@ -368,6 +371,7 @@ impl Handover<'_> {
         keys.into_iter().zip(hashes).filter_map(begin).collect()
     }
 
+    /// Has the owners read their copies back. A probe is written first, unless all of them have already passed one.
     async fn verify(&mut self, ready: &mut [&mut Attempt]) -> Result<(), Diagnostic> {
         let destination = self.destination;
         let subscription = &self.destination.subscription;

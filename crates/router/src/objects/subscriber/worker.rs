@@ -2,8 +2,8 @@
 //! the catalog, the author's signed log of the bucket's changes. The generic [`Subscriber`] connects and retries.
 //!
 //! An entry is checkpointed only after the bucket has its object whole. After a crash, the entries since the last
-//! checkpoint are applied again and find their objects. Between sessions the catalog is parked, so that it can still be
-//! queried.
+//! checkpoint are applied again and find their objects. Between sessions the catalog is *parked*: it is left in
+//! `queries`, so that the API can still read it.
 //!
 //! The author's denial of access is persisted. The node serves reads from its stored catalog, so otherwise a restart
 //! would make a revoked bucket readable while the author is offline.
@@ -102,7 +102,8 @@ struct BucketSubscriber {
 }
 
 impl BucketSubscriber {
-    /// Checks the destination bucket. One that was re-created counts as missing once.
+    /// Checks the destination bucket. One whose generation differs from the stored one was re-created, so it loses its
+    /// checkpoints and counts as missing once. Obsolete uploads are aborted unless a pause denies the `permit`.
     async fn open_bucket(&self, catalog: &LocalCatalog) -> Result<(), SubscribeError> {
         let destination = &self.destination;
         let bucket = self.destination.bucket();
@@ -182,7 +183,7 @@ impl LogConsumer for BucketSubscriber {
             tokio::select! {
                 Some(query) = queries.recv() => query(&mut recovered.catalog),
                 Ok(()) = pins.changed() => {
-                    // After a failure, the next session applies the pins.
+                    // Reloads the catalog if its pins are outdated. After a failure, the next session applies them.
                     if subscription.is_outdated(&recovered.catalog.plan) {
                         match self.prepare().await {
                             Ok(reloaded) => *recovered = reloaded,
@@ -210,11 +211,13 @@ impl LogConsumer for BucketSubscriber {
         let subscription = &self.subscription;
         let Recovered { catalog, opened } = recovered;
         subscription.status.set_denied(false);
+        // Tells the author that this node stores only part of the bucket, so that it redirects no reader here.
         let _notice = match subscription.is_full_replica() || provider.is_replica() {
             true => None,
             false => partial_readers::notify(&provider.connection, &subscription.remote).await?,
         };
         subscription.sources.begin(provider.peer, provider.connection.clone(), !provider.is_replica());
+        // Any stored object serves to check that the destination is not the author's own bucket.
         let sample = same_bucket::find_stored(&catalog.plan).filter(|_| !provider.is_replica());
         let rechecking = async {
             Box::pin(same_bucket::recheck(cx, subscription, sample)).await;

@@ -26,7 +26,6 @@ pub trait Sources: Send {
     fn exhausted(&mut self, remaining: &Range<u64>) -> Self::Error;
 }
 
-/// The result of waiting on the requests in flight.
 pub enum Event {
     /// The next verified bytes.
     Piece(Bytes),

@@ -2,8 +2,8 @@
 //!
 //! The latest backup has the object's key, and is overwritten only once it has a verified copy under a versioned name.
 //! Every step can be repeated after a crash. Each backup has origin metadata (author and content hash), so no release
-//! publishes it. Backups expire by their date, so each is dated when it is taken, even if its content was backed up
-//! before.
+//! of rhio publishes it. Operators expire backups by date, so each is dated when it is taken, even if its content was
+//! backed up before.
 //!
 //! The latest backup is `<prefix><key>`, and older ones are `<prefix><key>.~<hash>~`. If those names cannot be used, a
 //! backup is `<prefix>.by-hash/<hash>`. Objects are copied on the server if it can, and through this process otherwise.
@@ -30,9 +30,9 @@ use crate::runtime::quotas::PoolPermit;
 const MAX_REUSE_MS: u64 = 3_600_000;
 const BY_HASH: &str = ".by-hash";
 
-/// Backs up a replica that was just inspected, unless its `successor` has the same content. After an error it must stay.
-///
-/// A newer catalog entry does not cancel this, because it would need the same backup.
+/// Backs up a replica that was just inspected, unless it has the same content as its replacement, whose hash is
+/// `successor` (`None` for a delete). After an error, the caller must not replace or delete the replica. A newer
+/// catalog entry does not cancel this, because it would need the same backup.
 pub async fn keep(
     destination: &Destination,
     key: &ObjectKey,
@@ -88,7 +88,7 @@ struct Version<'a> {
     key: &'a ObjectKey,
     object: &'a Object,
     hash: BlobHash,
-    /// The date of an earlier backup. A folder can keep it when that backup is moved aside.
+    /// The date of an earlier backup. A bucket that is a local folder can keep it when that backup is moved aside.
     backed_up: Option<u64>,
 }
 

@@ -13,7 +13,7 @@ use super::inspect::Inspection;
 use super::{adoption, verify};
 use crate::objects::transfer::error::TransferError;
 
-/// Copies a replica that has the same content under another key.
+/// Copies the object at `from`, if an inspection shows that it is an unmodified replica with the content of `put`.
 pub async fn from_key(
     destination: &Destination,
     from: &ObjectKey,
@@ -27,6 +27,7 @@ pub async fn from_key(
         return Ok(None);
     }
     let Some(mut source) = bucket.head(from).await? else { return Ok(None) };
+    // An object that predates replication may have its author and hash in a JetStream record, not in its metadata.
     adoption::resolve(&destination.cx, bucket, from, &mut source).await?;
     let mut inspection = Inspection::new(destination, from, &source, Some(put));
     if !inspection.decide(stop, |existing, evidence| existing.is_copy_source(put.size, evidence)).await? {
@@ -46,7 +47,8 @@ pub async fn from_key(
 }
 
 /// Replaces the metadata of an object whose content is known to be right, by copying it onto itself. `is_adopted`: it
-/// was in the bucket before replication, which its metadata has to record.
+/// was in the bucket before replication, which its metadata has to record. Errors that may affect the whole bucket
+/// (`is_general`) are returned.
 pub async fn in_place(
     destination: &Destination,
     put: &Put,

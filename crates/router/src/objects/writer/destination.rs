@@ -40,7 +40,7 @@ pub struct Destination {
     bucket: Arc<dyn Bucket>,
     /// The same bucket, for keys under `backup_prefix`. Its writes are not journaled: nothing could recheck a backup.
     pub backups: Option<Arc<dyn Bucket>>,
-    /// Journals the writes in flight for the next leader. `None` without high availability.
+    /// Journals the writes in flight for a process that takes over. `None` without high availability (lease term 0).
     pub fence: Option<Fence>,
     pub freshness: Freshness,
     pub hashes: HashCache,
@@ -49,7 +49,7 @@ pub struct Destination {
     pub quota: Quota,
     /// Held by the write that probes `If-None-Match`.
     pub put_probe: tokio::sync::Mutex<()>,
-    /// Permits for a large and for small writes, even when other subscriptions have taken the shared memory budget.
+    /// Permits for large and for small writes, in that order, for when others have taken the shared memory budget.
     pub reserved: [Arc<Semaphore>; 2],
     /// The same for objects that were just written, so that they do not wait for a backlog's memory.
     pub reserved_live: [Arc<Semaphore>; 2],

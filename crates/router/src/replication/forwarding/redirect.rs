@@ -30,7 +30,6 @@ const GRANT_PROPAGATION_MS: u64 = 2_000;
 pub struct Redirector(Mutex<Redirects>);
 
 impl Redirector {
-    /// Runs `decide` with the policy and the time.
     pub fn with<T>(&self, decide: impl FnOnce(&mut Redirects, u64) -> T) -> T {
         decide(&mut self.0.lock(), monotonic_millis())
     }
@@ -61,7 +60,8 @@ pub fn candidates(
     readers.sort_by_key(|reader| (reader.since, reader.peer));
     readers.into_iter().map(move |reader| {
         let peer = reader.peer;
-        // An advertisement outlives a restart with forwarding off. The offer to be introduced ends with the connection.
+        // A reader forwards if it has sent an introduction, which is dropped when it disconnects. Its advertisement is
+        // no evidence, because that outlives a restart with forwarding off.
         let forwards = cx.gossip.introducer().is_some_and(|introducer| introducer.to_forward(&peer, true).is_some());
         let advertised = cx.gossip.advertiser().and_then(|all| Some(all.subscribe().borrow().get(log, &peer)?.total));
         ReplicaCandidate { peer, forwards, coverage: coverage(&reader, advertised) }
@@ -70,14 +70,14 @@ pub fn candidates(
 
 /// How long to wait before replicas can be expected to have this grant.
 pub fn grant_delay(grant: &SignedGrant) -> Duration {
-    // The version is ahead of the clock if the clock was set back.
+    // A grant's version is its signing time in Unix milliseconds, which is in the future if the clock was set back.
     Duration::from_millis(GRANT_PROPAGATION_MS.saturating_sub(now_millis().abs_diff(grant.statement().version)))
 }
 
 /// The introductions that a reader has been sent, by replica. They expire, and change when a replica moves.
 pub type Introduced = BTreeMap<PublicKey, Bytes>;
 
-/// Sends a reader the addresses of the replicas that allow it, unless they were sent before.
+/// Sends a reader the introductions that it lacks. If anyone may read (`is_open`), only the public ones are sent.
 pub async fn introduce(
     cx: &Context,
     incoming: &mut Incoming,

@@ -28,7 +28,7 @@ pub enum Missing {
     Unlisted,
 }
 
-/// Finds a message by binary search.
+/// Finds a message by binary search on `through`, the source position of each commit's last message.
 pub async fn message(
     state: &StateStore,
     subject: &LogSubject,

@@ -25,7 +25,7 @@ pub const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Destinations of one node that are compared, at most.
 const MAX_DESTINATIONS: usize = 64;
 
-/// Where a subscription writes, as its node describes it.
+/// Where a subscription writes. For a bucket, `prefix` selects the author's keys and `local_prefix` is prepended here.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Destination {
@@ -75,7 +75,7 @@ pub enum ProbeResponse {
     Failed(String),
 }
 
-/// The frame that carries a [`Probe`]. It has the kind of an audit request, and the receiver decodes it as one.
+/// The frame that carries a [`Probe`]. It is sent as an audit request, the author's request to check a destination.
 #[derive(Serialize, Deserialize)]
 struct ProbeRequest {
     probe: Probe,
@@ -182,7 +182,6 @@ async fn probe(cx: &Context, marking: &NodeDestination, searching: &[&NodeDestin
 
 const UNEXPECTED: &str = "unexpected response";
 
-/// The node, if it finds the marker.
 async fn find(cx: &Context, searching: &NodeDestination, marker: Marker) -> Result<Option<PublicKey>> {
     let connection = cx.links.get(&searching.node).context("not connected")?;
     let response = rpc::call(&connection, &searching.request(Some(marker))).await;
@@ -190,7 +189,6 @@ async fn find(cx: &Context, searching: &NodeDestination, marker: Marker) -> Resu
     Ok(is_found.then_some(searching.node))
 }
 
-/// Turns a missing, malformed or `Failed` response into an error.
 fn check(response: Result<ProbeResponse, StreamError>) -> Result<ProbeResponse> {
     match response {
         Ok(ProbeResponse::Failed(reason)) => bail!("{reason:.500}"),

@@ -16,7 +16,7 @@ pub struct Reader {
     pub peer: PublicKey,
     /// When its oldest session began.
     pub since: SystemTime,
-    /// The last operation that it has acknowledged as durable.
+    /// The last operation (signed log entry) that it has acknowledged as durable.
     pub applied: Option<OpSeq>,
 }
 
@@ -77,6 +77,7 @@ impl Readership {
         readers.into_values().collect()
     }
 
+    /// Whether one of the peer's sessions requests every subject under `filter`.
     pub fn covers(&self, peer: &PublicKey, filter: &Filter) -> bool {
         let is_all = |(reader, subjects): &Session| {
             reader.peer == *peer && subjects.as_ref().is_some_and(|subjects| subjects.covers(filter))

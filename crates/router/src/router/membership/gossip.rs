@@ -1,8 +1,8 @@
 //! Starts the gossip topics that the settings enable, and mDNS, and answers gossip's questions about this node's logs,
 //! the authors' chains of signed operations.
 //!
-//! `Discovery` spreads nodes' signed addresses. `Advertiser` spreads how much of each log a node stores, so that a
-//! subscriber can find another source while the author is unreachable. `Introducer` passes the addresses of such
+//! `PeerRecordTable` spreads nodes' signed addresses. `Advertiser` spreads how much of each log a node stores, so that
+//! a subscriber can find another source while the author is unreachable. `Introducer` passes the addresses of such
 //! replicas to the author's other subscribers.
 //!
 //! A peer may learn of a log only if it may read it: by the publication's access list for this node's own logs, and by
@@ -131,7 +131,7 @@ impl advertiser::AdvertisedLogs for AdvertisedLogs {
             || buckets.iter().any(|subscription| subscription.author == *author)
     }
 
-    /// Whether this node forwards the logs of `author`.
+    /// Whether this node forwards the logs of `author`. A bucket counts only if all its keys are replicated.
     fn serves(&self, author: &PublicKey) -> bool {
         self.forwards
             && (self.messages.subscriptions().iter().any(|subscription| subscription.author == *author)

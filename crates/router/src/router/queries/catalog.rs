@@ -2,7 +2,8 @@
 //!
 //! A catalog is an author's signed list of the objects in one bucket. This node has one for each bucket that it
 //! publishes (the publication's inventory) and each that it subscribes to (the subscription's replica), even if it
-//! lacks the content. An "unread" object is one that its author lists but cannot read, so it has no hash.
+//! lacks the content. An "unread" object is one that its author lists but cannot read, so it has no hash. In queries
+//! and results, `bucket` is always the author's bucket, not the local one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +37,6 @@ const MAX_LIMIT: usize = 10_000;
 pub struct CatalogQuery {
     /// The author, as [`Router::resolve_node`] reads it.
     pub node: Option<String>,
-    /// The author's bucket.
     pub bucket: Option<String>,
     pub prefix: String,
     /// A pattern for the whole key, as in `exclude`.
@@ -66,7 +66,6 @@ pub struct CatalogInfo {
     pub author: PublicKey,
     /// The author's name, or else its public key.
     pub node: String,
-    /// The author's bucket.
     pub bucket: String,
 }
 
@@ -76,7 +75,6 @@ pub struct CatalogObject {
     pub author: PublicKey,
     /// The author's name, or else its public key.
     pub node: String,
-    /// The author's bucket.
     pub bucket: String,
     pub key: ObjectKey,
     /// `None` when the author cannot read it.
@@ -95,7 +93,6 @@ pub enum ObjectRef {
     Path {
         /// The author, as [`Router::resolve_node`] reads it.
         node: String,
-        /// The author's bucket.
         bucket: String,
         key: String,
     },
@@ -140,7 +137,8 @@ fn own_entry(key: &ObjectKey, known: &ObjectVersion) -> Entry {
     Entry { key: key.clone(), known: Some(known.clone()), size: known.size(), is_stored: true }
 }
 
-/// Runs `read` in the subscription's worker. An error completes the sentence "the catalog …".
+/// Runs `read` in the subscription's worker. The replica's `plan` has the catalog's entries, and its `live_objects` are
+/// those that are not deleted. An error completes the sentence "the catalog …".
 async fn read<T: Send + 'static>(
     subscription: &BucketSubscription,
     read: impl FnOnce(&CatalogReplica<RecordHandle>) -> T + Send + 'static,
@@ -264,8 +262,8 @@ impl Router {
         Ok(found.into_iter().map(info).collect())
     }
 
-    /// A page of the objects that this node's publications and subscriptions list. Unless the query names a bucket, it skips
-    /// the catalogs that have not arrived.
+    /// A page of the objects that this node's publications and subscriptions list. Unless the query names a bucket, it
+    /// skips the catalogs that have not arrived.
     pub async fn catalog(&self, query: CatalogQuery) -> Result<CatalogPage, CommandError> {
         let non_empty = |text: Option<String>| text.filter(|text| !text.is_empty());
         let [node, bucket, glob, delimiter, after] =

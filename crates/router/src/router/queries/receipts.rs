@@ -3,6 +3,7 @@
 //! it stores.
 //!
 //! A row also warns if the publication skips items that the subscriber wants, because they came from another author.
+//! The warning `is_total` if that leaves the subscriber with nothing at all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
@@ -64,7 +65,7 @@ struct Source<'a> {
     bucket: Option<&'a str>,
 }
 
-/// One row for each reader. `lacking` refers to readers by their index in `readers`.
+/// One row for each reader. A gap in `lacking` names its reader by the index in `readers`; `None` stands for all.
 fn rows(
     cx: &Contexts,
     snapshot: &NoticeSnapshot,
@@ -77,6 +78,7 @@ fn rows(
     for (index, (reader, signed_at)) in readers.into_iter().enumerate() {
         let node = cx.replication.links.name(&reader).unwrap_or_else(|| reader.to_string());
         let is_unsupported = is_unsupported(cx, &reader);
+        // A listed reader need not subscribe. Only a subscriber signs receipts, or reports which items it is missing.
         let is_subscriber = signed_at.is_some() || snapshot.has_reported(reader);
         let skipped = snapshot.of_reader(source.id, reader).filter(|_| is_subscriber);
         let gaps = lacking.iter().filter(|_| !is_unsupported).flat_map(|tally| &tally.0);
@@ -127,7 +129,6 @@ pub(super) fn describe_missing(
     model::Missing { node, reason, unit, count: missing.count, examples: missing.examples.clone() }
 }
 
-/// One row for each publication and reader.
 pub(super) async fn report(cx: &Contexts) -> Vec<ReaderReceipt> {
     let deadline = Instant::now() + REPORT_TIMEOUT;
     let mut all = Vec::new();

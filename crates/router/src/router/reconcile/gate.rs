@@ -6,7 +6,6 @@ use tokio::sync::watch;
 
 use crate::status::{Diagnostic, EntryStatus};
 
-/// The state of loading the joined peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RosterLoad {
     #[default]
@@ -16,7 +15,6 @@ pub enum RosterLoad {
     Done,
 }
 
-/// Broadcasts the [`RosterLoad`] state. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct RosterGate(watch::Sender<RosterLoad>);
 

@@ -19,7 +19,8 @@ const QUIET_PERIOD: Duration = Duration::from_secs(2);
 struct Activity {
     /// The last published sequence of each stream.
     published: Vec<u64>,
-    /// The name, role, ack floor and last delivered sequence of each consumer that could move.
+    /// The name, role, ack floor and last delivered sequence of each consumer that could move: it is durable, has
+    /// deliver policy `all`, and is not itself a paused copy of another site's.
     consumers: Vec<(String, ConsumerAtSite, u64, u64)>,
 }
 
@@ -27,8 +28,8 @@ impl Activity {
     fn of(cache: &RoundCache, only: Option<&str>) -> Self {
         let mut activity = Self::default();
         for stream in cache.streams() {
-            // When only one consumer moves, producers may keep running. But rhio 0.4, which sends no `terms`, cannot count
-            // a growing backlog.
+            // When only one consumer moves, producers may keep running. But rhio 0.4, which sends no `terms`, cannot
+            // count a growing backlog.
             if only.is_none() || stream.terms.is_none() {
                 activity.published.push(stream.last_published);
             }

@@ -1,7 +1,9 @@
 //! Starts the session that signs a publication's source stream, at startup and after each error.
 //!
-//! It identifies the stream, recovers what a restore or failback has changed, finds the end of the signed log, and starts a
-//! NATS consumer (the [`Follower`]) after it. A *queue* is a stream with work-queue or interest retention.
+//! It identifies the stream, recovers what a restore or failback has changed, finds the end of the signed log, and
+//! starts a NATS consumer (the [`Follower`]) after it. A *queue* is a stream with work-queue or interest retention. A
+//! *failback* copies this node's messages back from a subscriber. Those *returned* messages are signed in *closed*
+//! (final) logs, which precede the live one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,7 +32,7 @@ use crate::runtime::clock::now_nanos;
 use crate::status::diagnostic::Diagnostic;
 
 impl Session {
-    /// Recovers the log and offers it to subscribers.
+    /// Recovers the log and offers it to subscribers. `losses` is what earlier sessions have counted as lost.
     pub async fn open(
         cx: &Arc<Context>,
         publication: &Arc<Publication>,
@@ -47,10 +49,12 @@ impl Session {
         Box::pin(lost_logs::find(cx, publication, &stream)).await?;
         let logs = identity::own_logs(cx, &publication.stream).await?;
         let stream = Box::pin(identity::resolve(cx, publication, stream, &logs)).await?;
+        // `Some` while a work queue is handed over to local workers, and still holds messages that are signed.
         let release = Box::pin(Handover::begin(cx, publication, &stream, &logs)).await?;
         let lineage = Arc::new(Box::pin(failback::prepare(cx, publication, &stream, &logs)).await?);
         let Recovered { descriptor, tail, after, state_seq, closed, .. } =
             find_log(cx, publication, &stream, reason).await?;
+        // `find_log` has started over, and dropped the returned messages' logs. The next attempt signs them again.
         if closed.is_empty() && tail.head.is_none() && !lineage.returned.is_empty() {
             return Err(RecoveryCause::FailbackDropped.into());
         }
@@ -60,7 +64,7 @@ impl Session {
         }
         let former = if stream.is_queue() { former_filters(cx, publication).await? } else { Vec::new() };
         let mut follower = stream.follow(cx.me, after.seq.next(), &former).await?;
-        // The queue was drained under another filter since this log last ran.
+        // If a log with a former filter has consumed the queue since this one last ran, the gaps it left are no losses.
         for log in logs.iter().filter(|log| log.stream_id() == stream.id() && log.through.time > after.time) {
             if log.descriptor.filter().is_some_and(|filter| former.contains(filter)) {
                 follower.ignore_gaps_through(log.through.seq);

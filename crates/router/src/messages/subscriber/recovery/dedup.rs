@@ -1,9 +1,10 @@
-//! Finds the part of a signed log that the destination stream already has from another origin: a backup or mirror of the
-//! source, the same author under an earlier key, or a failback. See `docs/design/stream-identity.md`.
+//! Finds the part of a signed log that the destination stream already has from another origin: a backup or mirror of
+//! the source, the same author under an earlier key, or a failback. See `docs/design/stream-identity.md`.
 //!
-//! Before a log is replicated, the message digests in its entries (*operations*) are compared with the destination's
-//! messages and checkpoints. A match is a *twin*. The result is a *watermark* ([`Floor`]) in the request to the peer, up to
-//! which no payloads are transferred. A *rival* is another author's subscription that writes the same subjects.
+//! Before a log is replicated, its entries (*operations*) are fetched without payloads. Their *manifests* list messages
+//! (*records*) by digest, and are compared with the destination's messages and checkpoints. A match is a *twin*. The
+//! result is a *watermark* ([`Floor`]) in the request to the peer, up to which no payloads are transferred. A *rival*
+//! is another author's subscription that writes the same subjects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +63,8 @@ fn start_time(log: &LogDescriptor) -> u64 {
     log.epoch.saturating_mul(1_000_000)
 }
 
-/// Compares a log with the destination, and adds the watermarks that result to `floors`.
+/// Compares a log from its checkpoint `cursor` on, and adds the resulting watermarks to `floors`. `logs` are those that
+/// the peer announces. `recheck.seen` is the operation at which a guard requested this comparison, if one did.
 pub async fn compare(
     recovery: &Recovery<'_>,
     cursor: &Cursor,
@@ -79,7 +81,9 @@ pub async fn compare(
         floors.iter().filter(is_whole).map(|floor| floor.through).chain([cursor.through]).collect();
     let reached = covered.iter().map(|through| through.time).max().unwrap_or_default();
     let rivals = rivals(recovery.cx, recovery.subscription);
-    // Copied messages predate the log or the destination that they were copied into.
+    // Copied messages predate the start of a log, or the time when the destination was recognised as restored
+    // (`since`). So there is nothing to compare once this log has written past those times (`local` is 0 until its
+    // first write). The same holds if other subscriptions write all of this one's subjects (`is_covered`).
     let rival_logs =
         rivals.iter().flat_map(|rival| rival.replicas.all()).map(|replica| start_time(&replica.descriptor));
     let last_copy = rival_logs.chain([start_time(descriptor), recovery.destination.since]).max().unwrap_or_default();
@@ -92,6 +96,7 @@ pub async fn compare(
     let is_unscanned = reached == 0 || reached < recovery.destination.since;
     let after = if recheck.full_scan || is_unscanned { LocalSeq(0) } else { cursor.local };
     let mut twins = Twins::scan(recovery, &rivals, after).await?;
+    // The earlier rhio implementation has delivered messages here. Those are matched separately, not as twins.
     if twins.has_original {
         let Recovery { cx, subscription, destination, .. } = recovery;
         let marker = records::original(&subscription.stream, destination.id, subscription.author);
@@ -110,6 +115,7 @@ pub async fn compare(
     loop {
         let state = logs.borrow().iter().find(|state| state.descriptor == *descriptor).cloned();
         let announced = state.as_ref().and_then(|state| state.head).map(|head| head.seq).max(recheck.seen);
+        // Past the announced end, wait only if the last record had no twin (`is_open`), as a later twin may cover it.
         let grace = match state {
             _ if announced >= Some(guard.compared) => None,
             Some(state) if prefix.is_open() && !state.closed => {
@@ -178,8 +184,8 @@ impl DedupGuard {
         }
     }
 
-    /// The timestamp before which the log's records may be copies of a rival's. Two subscriptions that wrote those at the same
-    /// time would not see each other's.
+    /// The timestamp before which the log's records may be copies of a rival's. Two subscriptions that wrote those at
+    /// the same time would not see each other's.
     fn copied_before(&self, cx: &Context, subscription: &Subscription) -> Option<u64> {
         let source = self.descriptor.source()?;
         let rivals = rivals(cx, subscription);

@@ -22,7 +22,7 @@ pub async fn store(state: &StateStore, log: LogId, subscription: &str, new: Vec<
     state.write_record(record, &stored.into_iter().map(StoredPosition::from).collect::<Vec<_>>()).await
 }
 
-/// The watermarks that the peaks of other logs about the same stream add.
+/// The watermarks from the peaks of the author's other logs of this stream, each limited to that log's checkpoint.
 pub async fn floors(recovery: &Recovery<'_>) -> Result<Vec<Floor>, ApplyError> {
     let mut floors = Vec::new();
     for other in recovery.subscription.replicas.all() {

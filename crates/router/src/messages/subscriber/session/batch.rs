@@ -36,7 +36,8 @@ fn count(batch: &Batch) -> Count {
 }
 
 impl Session<'_> {
-    /// Verifies a batch, and sends its records to the destination.
+    /// Verifies a batch, and sends its records to the destination. The `guard` first checks that the destination cannot
+    /// have them from another origin, and is dropped once later batches need no such check.
     pub(super) async fn write(&mut self, batch: Batch) -> Result<(), ApplyError> {
         let arrived = Instant::now();
         let present = count(&batch);
@@ -79,7 +80,7 @@ impl Session<'_> {
     }
 
     /// Gives the records their local subjects, and removes all that must not be written. `has_skipped` means that the
-    /// applier has passed over messages that the provider lacks.
+    /// applier has passed over records (`Gone`) or whole operations that the provider, the sending peer, lacks.
     async fn filter(&mut self, write: &mut Write, has_skipped: bool) -> Result<Filtered, ApplyError> {
         // 1. Stored under another subject, by a subject transform.
         let transformed = write.records.extract_if(.., |record| self.transformed.contains(record.position));
@@ -94,13 +95,15 @@ impl Session<'_> {
         // 3. Over a limit of the destination.
         let wanted = write.records.len();
         self.writer.skip_oversized(write, keys, |position| self.applier.is_passed(position));
+        // What is skipped while a replica forwards the log is recorded, so that a work queue at the author keeps it.
         if has_skipped || self.provider.is_replica() && write.records.len() < wanted {
             let log = &self.replica.descriptor;
             Box::pin(skipped::store(&self.cx.state, log, &self.subscription.filter, &write.operation)).await?;
         }
         stored.extend(write.records.iter().map(|record| record.position.seq));
 
-        // 4. Found in the destination by recovery. This also lists the messages that are out of order there.
+        // 4. Found in the destination by recovery. Stored messages that are ahead of a missing one are deleted first.
+        // If they cannot be, their range is stored as `early`, so that the next recovery does not write them again.
         self.applier.place_among(write, |record| keys.is_conditional(record) || self.writer.is_stored(record));
         if let Some(passed) = self.applier.passed_by(write) {
             Box::pin(early::store(&self.cx.state, &self.replica.descriptor, self.id, passed)).await?;

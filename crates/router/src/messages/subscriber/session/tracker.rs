@@ -1,8 +1,8 @@
 //! Tracks which source messages a replication session stores, for *receipts*: the signed statements that the author gets.
 //!
-//! Each signed log entry (an *operation*) lists a batch of messages (*records*), and yields a [`CoverageDelta`] that is reported
-//! once it is checkpointed. A record below a *watermark* is not written, because the destination may have it from elsewhere.
-//! Only an *audit*, a scan of the stream, can then show whether it is stored.
+//! Each signed log entry (an *operation*) lists a batch of messages (*records*), and yields a [`CoverageDelta`] that is
+//! reported once it is checkpointed. A record below a *watermark* is not written, because the destination may have it
+//! from elsewhere. Only an *audit*, a scan of the stream, can then show whether it is stored.
 
 use std::collections::VecDeque;
 
@@ -23,10 +23,12 @@ pub(super) struct ReceiptTracker {
     /// The watermarks, and the position up to which the subscription's `start` skips messages.
     floors: Vec<Position>,
     start: Option<Position>,
-    /// The records that earlier sessions have stored in a queue and not committed. A watermark skips these records.
+    /// The records that earlier sessions have stored in a work queue or interest stream and not committed. A watermark
+    /// skips these records.
     inherited: Ranges,
     /// The current operation's records that the destination will have. The session sets them before it writes.
     pub writing: Vec<SourceSeq>,
+    /// Joins stored records into ranges across unlisted sequences, unless the author reports lost messages there.
     spans: StoredRangeBuilder,
     /// The last operation that was added.
     head: Option<Head>,
@@ -40,7 +42,8 @@ impl ReceiptTracker {
         Self { created, floors, start, inherited, head: cursor.head, ..Self::default() }
     }
 
-    /// Adds the current operation. Once it is committed, the destination has its records except the `superseded` ones.
+    /// Adds the current operation. Once it is committed, the destination has its records except the `superseded` ones,
+    /// whose key has a newer value. Records written out of order (`late`) need an audit too.
     pub fn stage(&mut self, write: &Write, mut superseded: Vec<SourceSeq>) {
         let mut stored = std::mem::take(&mut self.writing);
         stored.sort_unstable();

@@ -34,7 +34,6 @@ pub enum JobKind {
     Promote {
         /// Moves only this consumer.
         consumer: Option<String>,
-        /// Changes nothing.
         dry_run: bool,
         /// Does not wait for the source.
         force: bool,
@@ -56,12 +55,10 @@ pub enum JobKind {
 }
 
 impl JobKind {
-    /// Whether it reads a whole destination.
     fn is_scan(&self) -> bool {
         matches!(self, Self::Verify { .. } | Self::Prune)
     }
 
-    /// The only consumer that it moves.
     fn consumer(&self) -> Option<&str> {
         match self {
             Self::Promote { consumer, .. } | Self::Demote { consumer } => consumer.as_deref(),

@@ -29,6 +29,7 @@ fn fails_readiness_check(kind: &JobKind, moved: &Move) -> bool {
     matches!(kind, JobKind::Promote { dry_run: true, force: false, .. }) && !moved.ready
 }
 
+/// Whether a forced promotion found only consumers that rhio cannot copy between sites (`Unsupported`).
 fn promotes_nothing(kind: &JobKind, moved: &Move) -> bool {
     let is_unsupported = |consumer: &MovedConsumer| consumer.role == ConsumerRole::Unsupported;
     matches!(kind, JobKind::Promote { force: true, .. })
@@ -93,7 +94,6 @@ fn consumer_line(kind: &JobKind, consumer: &MovedConsumer) -> String {
     format!("  {}: {}", consumer.name, facts.join("; "))
 }
 
-/// The counts that are not zero, each with its label.
 fn tally(counts: &[(u64, &str)]) -> Vec<String> {
     counts.iter().filter(|(count, _)| *count > 0).map(|(count, label)| format!("{count} {label}")).collect()
 }
