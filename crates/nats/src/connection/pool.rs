@@ -26,9 +26,7 @@ pub struct Pool {
     idle: Mutex<Vec<Exchange>>,
     /// The size of the largest message that exceeded a server's `max_payload`, in bytes.
     max_oversized: AtomicU64,
-    /// When a request for the user's permissions last failed.
     permissions_failed_at: Mutex<Option<Instant>>,
-    /// The size of pull requests, which all readers share.
     pub pull_size: PullSize,
 }
 
@@ -62,7 +60,7 @@ impl Pool {
         *self.permissions_failed_at.lock() = Some(Instant::now());
     }
 
-    /// Checks out an idle connection, or opens a new one.
+    /// Checks out an idle connection that has had no timeout or denial, or opens one with no minimum `max_payload`.
     pub async fn checkout(self: &Arc<Self>) -> Result<PooledConnection, AskError> {
         let reusable = {
             let mut idle = self.idle.lock();

@@ -16,7 +16,6 @@ const TOTAL_BYTES: usize = 16 * 1024 * 1024;
 /// The bytes that one connection must deliver before the size grows again.
 const GROWTH_THRESHOLD: usize = 64 * 1024 * 1024;
 
-/// The request size that all readers of a client share.
 #[derive(Debug)]
 pub struct PullSize {
     bytes: AtomicUsize,

@@ -49,7 +49,6 @@ const MAX_BATCHES: usize = 1024;
 const PRESENCE_SID: u64 = 1 << 40;
 const FLOOD_SID: u64 = PRESENCE_SID + 1;
 
-/// Why a connection has closed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Lost {
     #[error("the server closed the connection with an error: {0}")]
@@ -212,7 +211,6 @@ impl ReadHalf {
         }
     }
 
-    /// The next event, if one is buffered.
     pub fn next_ready(&mut self) -> Option<Incoming> {
         loop {
             if let Some(item) = self.items.next() {
@@ -253,7 +251,6 @@ impl WriteHalf {
         self.subscribe_in(subject, None, sid).await
     }
 
-    /// Subscribes, in a queue group if one is given.
     pub async fn subscribe_in(&self, subject: &[u8], group: Option<&[u8]>, sid: u64) -> Result<(), WriteError> {
         Ok(self.enqueue(|out| out.subscribe(subject, group, sid)).await??)
     }
@@ -324,7 +321,6 @@ impl WriteHalf {
         &self.shared.lost
     }
 
-    /// Why the connection has closed, if it has.
     pub fn close_reason(&self) -> Option<Lost> {
         self.shared.lost.is_cancelled().then(|| self.shared.reason())
     }
@@ -385,7 +381,6 @@ impl Shared {
         Ok(())
     }
 
-    /// Swaps the queue with an empty buffer.
     fn take(&self, empty: &mut WriteBuffer) {
         let mut queue = self.queue.lock();
         std::mem::swap(empty, &mut queue.buffer);

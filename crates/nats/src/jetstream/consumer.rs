@@ -8,7 +8,6 @@ use super::error::Operation;
 use super::types::ClusterInfo;
 use super::{Error, JetStream};
 
-/// One page of `CONSUMER.LIST`.
 #[derive(Deserialize)]
 pub(crate) struct ConsumerPage {
     /// The consumers on all pages.

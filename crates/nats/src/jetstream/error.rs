@@ -40,12 +40,10 @@ impl Error {
         Kind::Request { fault, api: None, message: message.into() }.into()
     }
 
-    /// An error without a class.
     pub(crate) fn other(message: impl fmt::Display) -> Self {
         Self::new(ServerFault::Other, message.to_string())
     }
 
-    /// A permissions violation, with the server's message.
     pub(crate) fn denied(message: &str) -> Self {
         Self::new(ServerFault::Forbidden, format!("NATS permission denied: {message}"))
     }
@@ -97,8 +95,8 @@ impl Error {
         *self.0
     }
 
-    /// The timeout or lost connection itself, for callers that diagnose it in another way. A recent denial may have been
-    /// about another request.
+    /// The timeout or lost connection itself, for callers that diagnose it in another way. A recent denial may have
+    /// been about another request.
     pub(crate) fn without_denial(self) -> Self {
         match *self.0 {
             Kind::Denied { original, .. } => original,
@@ -106,6 +104,7 @@ impl Error {
         }
     }
 
+    /// Attributes a timeout or a lost connection to rejected credentials, or else a timeout to a recent denial.
     pub(super) fn explained_by(self, server_errors: &ServerErrors) -> Self {
         let Kind::Request { fault: fault @ (ServerFault::NoResponse | ServerFault::Lost), .. } = *self.0 else {
             return self;
@@ -173,7 +172,7 @@ pub(super) enum Operation {
 }
 
 impl Operation {
-    /// The server responded with an error.
+    /// The server responded with an error. `unclassified` errors get the class `Other`, so `is_missing` is false.
     pub fn rejected(self, error: ApiError) -> Error {
         let unclassified = match (self, error.error_code()) {
             (Self::PutStream | Self::ConsumerInfo, ErrorCode::STREAM_NOT_FOUND) => Some("stream not found"),

@@ -21,7 +21,6 @@ use crate::connection::{Publish, WriteError};
 use crate::fault::{Limit, ServerFault};
 use crate::jetstream::wire::batch::ReplySubjects;
 
-/// Where the replies to a record go.
 #[derive(Clone, Copy)]
 enum ReplyTo<'a> {
     Nowhere,
@@ -29,7 +28,6 @@ enum ReplyTo<'a> {
     Batch(&'a [u8]),
 }
 
-/// Checks before a write.
 impl Sink {
     /// The headers that rhio adds to every record of an operation.
     pub fn stamp(&self, incarnation: &str, operation: OpHash) -> Stamp {
@@ -79,8 +77,8 @@ impl Sink {
         self.control_lines.oversized(&self.destination, stamp, record)
     }
 
-    /// Checks that the stream has capacity for a record with a `Nats-Msg-Id`, where a rejection would block its retries for
-    /// the duplicate window.
+    /// Checks that the stream has capacity for a record with a `Nats-Msg-Id`, where a rejection would block its retries
+    /// for the duplicate window.
     pub async fn check_capacity(&self, stamp: &Stamp, record: &Outgoing) -> Result<(), SinkError> {
         capacity::check_record(&self.destination, stamp, record).await
     }
@@ -103,8 +101,8 @@ impl Sink {
         self.mapping.is_done()
     }
 
-    /// Whether bursts are sent as fast ingest batches. A second stream that captures the records might reject a batch, and
-    /// its flow acks would be indistinguishable from the destination's.
+    /// Whether bursts are sent as fast ingest batches. A second stream that captures the records might reject a batch,
+    /// and its flow acks would be indistinguishable from the destination's.
     pub fn allows_batches(&self) -> bool {
         self.burst.allows_batches && !self.acks.has_other_stream
     }
@@ -126,13 +124,12 @@ impl Sink {
     }
 }
 
-/// Writes.
 impl Sink {
     /// Sends a record. With a `reply_id`, which must be unique among the records in flight, [`Sink::next_ack`] returns
     /// its outcome. Without one, no reply is requested.
     ///
-    /// After an error the record was not sent. Unless the connection is lost, the server has read the earlier records, so
-    /// the next attempt finds them.
+    /// After an error the record was not sent. Unless the connection is lost, the server has read the earlier records,
+    /// so the next attempt finds them.
     pub async fn publish(&mut self, stamp: &Stamp, record: &Outgoing, reply_id: Option<u64>) -> Result<(), SinkError> {
         self.publish_if_last(stamp, record, reply_id, None).await
     }
@@ -203,6 +200,7 @@ impl Sink {
         let subject = &record.parts.subject;
         self.destination.check_subject(subject)?;
         let publish_subject = self.destination.publish_subject(subject);
+        // Wait until it is known that earlier records have not flowed back over a leaf node into their source stream.
         if self.loops.is_pending() {
             Box::pin(self.finish_loop_check()).await?;
         }

@@ -136,7 +136,6 @@ impl StateStream {
         require_leader(wait).map_err(|error| self.failed(self.client.jetstream.explain(error)))
     }
 
-    /// The last message of a subject.
     pub async fn last_message(&self, subject: &str) -> Result<Option<StateMessage>, StateError> {
         self.await_leader().await?;
         self.last_message_of_any_leader(subject).await
@@ -167,7 +166,6 @@ impl StateStream {
         subjects.try_collect().await.map_err(|error| self.failed(error))
     }
 
-    /// The number of messages of a subject.
     pub async fn count(&self, subject: &str) -> Result<u64, StateError> {
         let first = self.subject_counts(subject).await?.try_next().await.map_err(|error| self.failed(error))?;
         Ok(first.map_or(0, |(_, count)| count))
@@ -195,8 +193,8 @@ impl StateStream {
         Ok(())
     }
 
-    /// Appends a message if the subject's last one has the sequence `expected`, which is 0 for an empty subject. Returns the
-    /// new sequence. Unless the server rejects the write, an error leaves its outcome unknown.
+    /// Appends a message if the subject's last one has the sequence `expected`, which is 0 for an empty subject.
+    /// Returns the new sequence. Unless the server rejects the write, an error leaves its outcome unknown.
     ///
     /// Before it fails with [`StateError::Conflict`], it waits for the competing write, so that the caller's next read finds
     /// it. A deposed leader reports false conflicts, unless the caller has [awaited a sole leader](Self::await_leader).
@@ -227,7 +225,6 @@ impl StateStream {
         }
     }
 
-    /// Removes all messages of a subject.
     pub async fn purge(&self, subject: &str) -> Result<(), StateError> {
         self.stream.purge(subject, None).await.map_err(|error| self.failed(error))
     }
@@ -253,7 +250,6 @@ impl StateStream {
         }
     }
 
-    /// The error for a value that cannot be serialised.
     pub fn unencodable(&self, error: serde_json::Error) -> StateError {
         self.failed(error.into())
     }
@@ -263,7 +259,6 @@ impl StateStream {
     }
 }
 
-/// The configuration of a new state stream.
 fn stream_config(settings: &nats::State, node: PublicKey) -> StreamConfig {
     StreamConfig {
         name: settings.stream.clone(),

@@ -60,7 +60,6 @@ pub(crate) struct PathController {
     lost: u64,
 }
 
-/// A controller of the library, with our initial window.
 fn build_library_controller(controller: LibraryController, now: Instant, mtu: u16) -> Box<dyn Controller> {
     let window = INITIAL_WINDOW * u64::from(mtu);
     match controller {

@@ -81,7 +81,6 @@ impl WindowBudget {
         fair_share(RECEIVE_TOTAL, connections).min(CONNECTION_WINDOW)
     }
 
-    /// The settings of a connection that this node dials.
     pub(crate) fn outbound_config(&self) -> (QuicTransportConfig, Arc<SendState>) {
         let connections = self.connections.load(Ordering::Relaxed) + 1;
         let receive_window = fair_share(RECEIVE_TOTAL, connections).min(CONNECTION_WINDOW);

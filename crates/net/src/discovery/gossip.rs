@@ -56,7 +56,6 @@ pub struct Gossip {
     links: Links,
     own_addresses: Arc<OwnAddresses>,
     topics: Topics,
-    /// The number of inbound sessions of each peer.
     inbound: Mutex<HashMap<PublicKey, usize>>,
 }
 
@@ -132,7 +131,6 @@ impl Gossip {
         }
     }
 
-    /// Reopens the session until the connection is closed.
     async fn run_outbound(&self, peer: PublicKey, connection: &Connection) {
         while connection.close_reason().is_none() {
             let outcome = match tokio::time::timeout(SEND_TIMEOUT, stream::open(connection)).await {

@@ -1,8 +1,8 @@
 //! Finds a source port from which a peer responds, while a dial from the configured port is still unanswered.
 //!
-//! NAT and load balancers pin a source port to one backend for as long as packets flow, even when that backend is dead or a
-//! standby (an instance of the peer that waits to take over). Another source port gets another backend. Each candidate
-//! port costs one socket and one small UDP probe per address.
+//! NAT and load balancers pin a source port to one backend for as long as packets flow, even when that backend is dead
+//! or a standby (an instance of the peer that waits to take over). Another source port gets another backend. Each
+//! candidate port costs one socket and one small UDP probe per address.
 
 use std::future::pending;
 use std::net::{IpAddr, SocketAddr};

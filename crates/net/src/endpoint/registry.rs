@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use rhio_core::wire::CloseCode;
 use tokio::time::{Instant, sleep};
 
-/// How often a closing connection is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a peer may take to confirm a close, on top of three round trips.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(100);
@@ -47,7 +46,8 @@ impl ConnectionRegistry {
         selected.filter_map(|(weak, _)| weak.upgrade()).collect()
     }
 
-    /// Closes the connections whose direct paths all lead to these addresses.
+    /// Closes the connections whose direct paths all lead to these addresses, those of a departing standby process that
+    /// forwards peers' packets. The peers then redial at once.
     pub(crate) fn close_from(&self, addresses: &[SocketAddr]) {
         let is_listed = |remote: &SocketAddr| {
             let ip = remote.ip().to_canonical();

@@ -60,7 +60,6 @@ impl AddressDiscovery {
         Endpoint::server(config, address).map(Self).map_err(|e| AddressDiscoveryError::Port(address, e))
     }
 
-    /// Serves until stopped.
     pub async fn run(self, stop: CancellationToken) {
         let Self(endpoint) = self;
         while let Some(incoming) = stop.run_until_cancelled(endpoint.accept()).await {

@@ -17,7 +17,6 @@ use super::writer::inspect::has_content;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How a copy compares with the author's version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Integrity {
     Intact,
@@ -61,10 +60,12 @@ pub async fn check_copy(
     }
     let version = VerifiedVersion::new(bucket.name(), &key, &object.etag, &known.hash());
     if !rehash {
-        // An object that was in the bucket before replication may have its origin recorded outside the bucket.
+        // An object's *origin* is the content hash and author that rhio recorded for it, usually in its metadata. For
+        // an object that was in the bucket before replication, `resolve` loads the origin from outside the bucket.
         adoption::resolve(cx, bucket, &key, &mut object).await?;
         let is_marked = object.own_origin().is_some_and(|origin| origin.hash == known.hash().to_string());
-        // `is_as_written` is `None` if the metadata does not record the ETag, as after a multipart upload.
+        // `is_as_written` compares the ETag with the one in the metadata. If none is there, as after a multipart
+        // upload, it is `None`, and `version` looks the ETag up in a cache of earlier verifications.
         let is_unchanged = match object.is_as_written {
             Some(is_as_written) => is_marked && is_as_written,
             None => version.is_recorded(&cx.state).await,

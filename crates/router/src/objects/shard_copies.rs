@@ -23,6 +23,7 @@ const MAX_READS: usize = 16;
 /// The cached results of read-backs are dropped when there are this many.
 const MAX_RESULTS: usize = 10_000;
 
+/// A local bucket's name, and a key in it.
 pub type LocalKey = (String, ObjectKey);
 /// A version of an object, and the content that it should have.
 pub type ExpectedContent = (LocalKey, Etag, BlobHash);
@@ -65,6 +66,7 @@ impl Drop for Deleting<'_> {
         let deletes = &mut self.copies.state.lock().deletes;
         let now = Instant::now();
         if let Some((key, _)) = deletes.remove(&self.ticket).filter(|_| self.may_apply) {
+            // Keep the deletes in flight. Drop the expired ones, and this key's earlier ones, which this one outlasts.
             deletes.retain(|_, (other, until)| until.is_none_or(|until| until > now && *other != key));
             deletes.insert(self.ticket, (key, Some(now + DELETE_WINDOW)));
         }

@@ -24,7 +24,7 @@ pub type InstanceId = [u8; 16];
 
 #[derive(Clone, Copy, Debug)]
 struct Responses {
-    /// When it first responded again after another instance.
+    /// When it first responded again after another instance. `last` is when it most recently took over from another.
     returned: Option<Instant>,
     last: Instant,
 }
@@ -49,7 +49,6 @@ impl Responders {
         }
     }
 
-    /// Whether the latest response came from this instance.
     pub fn is_latest(&self, id: InstanceId) -> bool {
         self.latest == Some(id)
     }

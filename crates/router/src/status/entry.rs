@@ -188,7 +188,6 @@ impl EntryStatus {
         self.inner.lock().conditions(Instant::now())
     }
 
-    /// The entry's id in the API.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -231,12 +230,10 @@ impl EntryStatus {
         }
     }
 
-    /// Describes the entry in health problems.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The parent of the entry's log events.
     pub fn span(&self) -> &Span {
         &self.span
     }
@@ -395,7 +392,6 @@ impl EntryStatus {
         }
     }
 
-    /// The failure to log again now, if any.
     fn due_reminder(&self, now: Instant) -> Option<Diagnostic> {
         let mut inner = self.inner.lock();
         let diagnostic = match &inner.report.state {
@@ -502,8 +498,8 @@ impl EntryStatus {
         self.inner.lock().cleanup_failure = failure;
     }
 
-    /// Counts a record that cannot be replicated. Applications can produce many, so the log names a few and gives a count
-    /// each minute.
+    /// Counts a record that cannot be replicated. Applications can produce many, so the log names a few and gives a
+    /// count each minute.
     pub fn count_unreplicable(&self, why: &str) {
         self.report_error(&Diagnostic::new(ErrorCode::Unreplicable, why));
         self.count_absent(Lost { unreplicable: 1, ..Lost::default() }, Absence::Loss);
@@ -516,7 +512,6 @@ impl EntryStatus {
         inner.newest = newest.or(inner.newest);
     }
 
-    /// Sets when the author announced the oldest missing item.
     pub fn set_missing_since(&self, missing: Option<SystemTime>) {
         self.inner.lock().missing_since = missing;
     }
@@ -529,7 +524,6 @@ impl EntryStatus {
         }
     }
 
-    /// Counts data rejected from a peer.
     pub fn count_rejection(&self, why: Rejection, diagnostic: &Diagnostic) {
         let mut inner = self.inner.lock();
         inner.add_rejection(why);

@@ -48,7 +48,6 @@ impl Lag {
     }
 }
 
-/// Why data from a peer was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
     Protocol,
@@ -110,7 +109,6 @@ pub struct LastError {
     pub at: SystemTime,
 }
 
-/// Counters and state of one entry.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     pub state: State,

@@ -12,8 +12,8 @@ pub struct Status<'a> {
     pub text: &'a [u8],
 }
 
-/// The status in a block's first line. Any publisher can store a message with one, so it is the server's only where no
-/// stored message can arrive.
+/// The status in a block's first line. Any publisher can store a message with a status line, so a status is certain to
+/// come from the server only where no stored message can arrive.
 pub fn status(block: &[u8]) -> Option<Status<'_>> {
     let line = memchr::memmem::find(block, CRLF).map_or(block, |end| &block[..end]);
     let rest = line.strip_prefix(VERSION)?.trim_ascii();

@@ -11,7 +11,6 @@ pub struct ServerInfo {
     pub server_name: String,
     pub version: String,
     pub cluster: Option<String>,
-    /// The server's JetStream domain.
     pub domain: Option<String>,
     /// The limit for headers and payload together, in bytes; 0 if there is none.
     pub max_payload: u64,
@@ -32,7 +31,6 @@ pub struct ServerInfo {
 }
 
 impl ServerInfo {
-    /// `None` if the JSON is malformed.
     pub fn read(json: &[u8]) -> Option<Self> {
         serde_json::from_slice(json).ok()
     }

@@ -20,7 +20,6 @@ use crate::connection::servers::Servers;
 use crate::connection::{auth, tls};
 use crate::fault::{is_auth_error, is_connection_limit};
 
-/// The backoff between rounds of attempts to reconnect.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 /// The idle time before each PING. The third interval without a reply closes the connection, after 7.5 s. That is
 /// before the raw connections time out, so the retry that they trigger does not send its first request into a dead
@@ -72,8 +71,8 @@ async fn attempt(
 ) -> Result<async_nats::Client, ConnectError> {
     let config: &Nats = &monitor.shared;
     let mut options = options(monitor, settings)?;
-    // The library's verifier rejects a self-signed server certificate. Ours is used only then, because with it the
-    // library insists on loading the system's CAs.
+    // `pins_server` means that the CA file holds a server's own certificate, which the library's verifier rejects. Ours
+    // is used only then, because with a custom verifier the library insists on loading the system's CAs.
     if monitor.pins_server {
         options = options.tls_client_config(tls::config(config.tls.as_ref()).await?);
     }
@@ -175,8 +174,8 @@ async fn log_in(credentials: Option<Credentials>, nonce: Vec<u8>) -> Result<Auth
     Ok(auth)
 }
 
-/// The delay before an attempt, counted from 1. Every server is tried once without a delay. Then it doubles with every
-/// round, less up to half as jitter.
+/// The delay before an attempt, counted from 1. Every server is tried once without a delay, unless the last connection
+/// closed within a second (`was_short_lived`). Then the delay doubles with every round, less up to half as jitter.
 fn backoff(attempt: usize, servers: usize, was_short_lived: bool) -> Duration {
     let round = attempt.saturating_sub(1) / servers.max(1) + usize::from(was_short_lived);
     let Some(doublings) = round.checked_sub(1) else { return Duration::ZERO };

@@ -11,7 +11,6 @@ use crate::connection::protocol::denied::{Denied, Operation};
 /// How long a permission error can explain a timeout. async-nats waits up to ten seconds for a response.
 const DENIAL_TTL: Duration = Duration::from_secs(12);
 
-/// The latest errors that the server sent on one connection.
 #[derive(Debug, Default)]
 pub(crate) struct ServerErrors {
     /// The server has denied the subscription to the connection's inbox.

@@ -16,7 +16,6 @@ pub fn replies(inbox: &str) -> String {
     format!("{inbox}.*.*.fail.*.*.$FI")
 }
 
-/// Builds the reply subjects of one batch.
 #[derive(Debug)]
 pub struct ReplySubjects {
     subject: Vec<u8>,
@@ -53,12 +52,10 @@ pub fn parse_reply_subject(subject: &[u8]) -> Option<(u64, usize)> {
     Some((decimal(tokens.nth(2)?)?, index))
 }
 
-/// A reply to a message of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchReply<'a> {
     /// A stream has stored this many messages so far. A new leader sends one too.
     Flow(usize),
-    /// The batch has ended.
     Ended {
         stream: Cow<'a, str>,
         /// Its JetStream domain; empty for none.

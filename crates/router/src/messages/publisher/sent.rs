@@ -38,8 +38,8 @@ pub(super) struct Request<'a> {
 
 /// Records what a queue's logs in the old storage format 1 list, before a new log replaces them.
 ///
-/// The new log lists the messages in flight again, and subscribers pass them by their watermarks. Format 1 had no replicas and
-/// no skips, so a subscriber was sent every listed message below its watermark.
+/// The new log lists the messages in flight again, and subscribers pass them by their watermarks. Format 1 had no
+/// replicas and no skips, so a subscriber was sent every listed message below its watermark.
 pub(super) async fn inherit_format1(
     cx: &Context,
     publication: &Publication,
@@ -139,7 +139,6 @@ impl SentStore {
         }))
     }
 
-    /// Records where the pull starts.
     pub async fn resume(&self, next: OpSeq) -> Result<(), StateError> {
         self.update(|sent| sent.resume(next, &self.wanted, self.is_only_subscriber)).await
     }
@@ -157,7 +156,8 @@ impl SentStore {
         let add =
             |sent: &mut Sent| batches.iter().for_each(|(operation, payloads)| sent.add(operation, payloads, first));
         if !is_urgent {
-            // It can wait for the next write. The first one is stored to show that this peer reads the log.
+            // Batches of only unsubscribed subjects can wait for the next write. Operation 0 never waits, because its
+            // record shows that this peer reads the log.
             self.current.send_modify(|sent| add(Arc::make_mut(sent)));
             return Ok(());
         }

@@ -1,8 +1,10 @@
-//! The task that keeps a subscription's *receipts* up to date: its signed statements of which source messages it stores.
+//! The task that keeps a subscription's *receipts* up to date: its signed lists of the source messages it stores.
 //!
-//! For each of the author's logs it tracks a [`Coverage`], the source sequences that the destination stream holds, and
-//! *posts* that to be signed. Each checkpoint adds a [`CoverageDelta`], and the stream's [`Extent`] (bounds and message count)
-//! reveals removals. When those are inconclusive, an *audit* scans the stream.
+//! For each of the author's logs, of which this node keeps a copy (a *replica*), it tracks a [`Coverage`], the source
+//! sequences that the destination stream holds, and *posts* that to be signed. The sessions that write the stream
+//! report to it through the subscription's `journal`. Each checkpoint adds a [`CoverageDelta`], and the stream's
+//! [`Extent`] (bounds and message count) reveals removals. When those are inconclusive, an *audit* scans the stream;
+//! `Coverage::audit` is `Some` while one is due.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -40,7 +42,6 @@ const STORE_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause after an audit, as a multiple of its duration.
 const AUDIT_PAUSE_FACTOR: u32 = 10;
 
-/// Runs until the subscription stops.
 pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> impl Future<Output = ()> + Send {
     let of = Arc::clone(&subscription);
     let board = &cx.replication.receipts.board;
@@ -130,6 +131,7 @@ impl Task<'_> {
             sleep(DEBOUNCE).await;
             sleep_until(self.next_post).await;
             let replicas = self.subscription.replicas.all();
+            // The logs may still be loading, and posting none would withdraw the earlier receipts.
             if replicas.is_empty() && started.elapsed() < RECOVERY_GRACE {
                 continue;
             }
@@ -140,7 +142,7 @@ impl Task<'_> {
             if let Err(error) = self.update(replicas).await {
                 respond(std::mem::take(&mut self.requesters), &Err(error.to_string()));
                 debug!(parent: self.subscription.status.span(), %error, "failed to check the destination for receipts");
-                // If NATS is merely unreachable, there is no evidence of a loss.
+                // Withdraw the receipts only if the stream is gone or an audit is due. An outage alone shows no loss.
                 let is_missing = matches!(error.downcast_ref(), Some(SourceError::Missing(_)));
                 if is_missing || self.logs.iter().any(|log| log.coverage.audit().is_some()) {
                     self.posting.post(Vec::new());
@@ -154,7 +156,7 @@ impl Task<'_> {
 
     async fn update(&mut self, replicas: Vec<Arc<LogReplica>>) -> Result<()> {
         let mut has_changed = self.follow(replicas).await? || !self.requesters.is_empty();
-        // A session reports a commit before it advances the replica, so these are not ahead of the deltas.
+        // A session reports a commit's delta before it advances the replica, so no end is ahead of the deltas.
         let ends: Vec<_> = self.logs.iter().map(|log| log.replica.end().borrow().head).collect();
         let reports = self.subscription.journal.take();
         if let Some((seen, at)) = reports.polled.filter(|(_, at)| self.polled.is_some_and(|polled| *at > polled)) {
@@ -165,7 +167,7 @@ impl Task<'_> {
         for (log, end) in self.logs.iter_mut().zip(&ends) {
             if reports.needs_audit {
                 log.coverage.request_audit();
-                // Nothing else would reveal restored messages after a restart.
+                // Messages were restored outside a session. Persist the audit request now, or a restart misses them.
                 log.stored.1 = None;
             }
             has_changed |= log.head != *end || log.coverage.audit().is_some() && Instant::now() >= self.next_audit;
@@ -227,6 +229,7 @@ impl Task<'_> {
                 log.coverage.apply(delta, &stream.extent());
             }
             log.move_to(log.head, &cx.state, stream.extent()).await?;
+            // `observe` returns whether the stream has dropped its oldest messages.
             if log.coverage.observe(observed(&stream, log.coverage.extent(), self.is_purged)) {
                 trim(log, &stream, subscription).await.inspect_err(|_| log.coverage.request_audit())?;
             }
@@ -279,6 +282,7 @@ impl Task<'_> {
     /// Before `rhio wait` at the author counts a receipt, checks for losses that the destination's state does not show.
     /// Where newer messages replace older ones, as in a KV bucket, a lost message looks like a replaced one.
     async fn confirm(&mut self, stream: &SourceStream) -> Result<()> {
+        // A destination that is the author's own source stream is no second copy, so the wait must not count it.
         if let State::Waiting(why) = self.subscription.status.report().state
             && why.error_code() == ErrorCode::StreamIsSource
         {
@@ -327,8 +331,8 @@ impl Task<'_> {
     }
 }
 
-/// The destination's extent. What has left a work queue since `before` counts as consumed, unless the queue was purged, has no
-/// consumer or is at a limit that evicts.
+/// The destination's extent. What has left a work queue since `before` counts as consumed, unless the queue was purged,
+/// has no consumer or is at a limit that evicts.
 fn observed(stream: &SourceStream, before: Option<Extent>, is_purged: bool) -> Extent {
     let now = stream.extent();
     if !now.is_work_queue || removed(now) == before.map_or(0, removed) {

@@ -1,8 +1,8 @@
-//! The errors that end the replication of a signed log into a destination stream, their classification, and the timeouts
-//! that their messages name.
+//! The errors that end the replication of a signed log into a destination stream, their classification, and the
+//! timeouts that their messages name.
 //!
-//! The *author* signed the log. The *provider* is the peer that serves it: the author, or a *replica* that forwards it. An
-//! *operation* is a log entry that lists a batch of messages (*records*). Checkpoints are in rhio's *state stream*.
+//! The *author* signed the log. The *provider* is the peer that serves it: the author, or a *replica* that forwards it.
+//! An *operation* is a log entry that lists a batch of messages (*records*). Checkpoints are in rhio's *state stream*.
 
 use std::time::Duration;
 
@@ -72,7 +72,6 @@ pub enum ApplyError {
     /// A replica has nothing more, although the author may.
     #[error("replica {0} has no newer messages from the author")]
     ReplicaExhausted(PublicKey),
-    /// A replica advertises more and does not deliver it.
     #[error("timeout waiting for messages that replica {0} advertises; trying another peer")]
     ReplicaSlow(PublicKey),
     /// A replica lags behind the author, or lacks one of its logs.
@@ -153,7 +152,8 @@ impl ApplyError {
         matches!(source.fault(), Full(_) | Forbidden | IngestQueueFull | ReadOnly)
     }
 
-    /// What the error means for the messages that the destination has acknowledged.
+    /// Whether the destination keeps what it has acknowledged. It does after `Rejected`, and may have lost it after
+    /// `DestinationLost`. `Interrupted` means that the cause was elsewhere.
     pub(super) fn session_end(&self, has_uncommitted: bool) -> SessionEnd {
         use SinkError::{Denied, Overlap, Rejected, SubjectTooLong, TooLarge};
         match self {
@@ -161,7 +161,7 @@ impl ApplyError {
                 SessionEnd::Rejected
             }
             _ if self.is_checkpoint_refused() => SessionEnd::Rejected,
-            // In a cluster, the state stream holds elections of its own.
+            // The state stream has its own leader elections, so its failure says nothing about the destination.
             Self::State(_) => SessionEnd::Interrupted { has_uncommitted },
             _ if self.is_local() => SessionEnd::DestinationLost,
             _ => SessionEnd::Interrupted { has_uncommitted },

@@ -1,9 +1,9 @@
 //! The event loop that replicates one signed log into a destination stream. [`open`] starts it.
 //!
 //! The *provider*, which is the log's author or a *replica* that forwards it, sends batches: a signed log entry (an
-//! *operation*) with its messages (*records*). The *applier* verifies each, and the writer publishes it. Once the destination
-//! has acknowledged them, operations are *committed* to rhio's state stream as the checkpoint, and acknowledged to the
-//! provider. A *queue* is a stream with work-queue or interest retention.
+//! *operation*) with its messages (*records*). The *applier* verifies each, and the writer publishes it. Once the
+//! destination has acknowledged them, operations are *committed* to rhio's state stream as the checkpoint, and
+//! acknowledged to the provider. A *queue* is a stream with work-queue or interest retention.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ use watchdog::{PollFailures, Watchdog};
 const ADVERTISEMENT_TTL: Duration = Duration::from_secs(90);
 /// How long to collect a replica's batches after an incomplete operation.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an interrupted session may take to finish a write, and then to commit. Both fit into the worker's stop timeout.
+/// How long an interrupted session may take to finish a write, and then to commit. Both fit the worker's stop timeout.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// The provider's list of the author's logs, with their heads.
@@ -132,7 +132,6 @@ struct Session<'a> {
     /// The inputs for recognising messages that the earlier rhio implementation has delivered.
     original: original::Target<'a>,
 
-    /// The position of the last accepted record.
     accepted: Position,
     /// Batches that are not committed yet.
     pending: VecDeque<PendingBatch>,
@@ -142,9 +141,7 @@ struct Session<'a> {
     /// The state stream sequence of the last commit; 0 for none.
     state_seq: u64,
     last_prune_seq: u64,
-    /// When the current or last commit started.
     commit_started_at: Instant,
-    /// When the last commit was stored.
     committed_at: Instant,
     /// The state stream has refused a commit, so the session is ending. `ApplyError::is_checkpoint_refused` is wider:
     /// it holds for any refused write to the state stream, such as the bookkeeping that precedes a batch's messages.
@@ -198,8 +195,8 @@ impl Session<'_> {
             let timeout = if self.subscription.control.is_paused() { DRAIN_TIMEOUT } else { FLUSH_TIMEOUT };
             let _ = tokio::time::timeout(timeout, self.drain(&mut committing)).await;
         }
-        // The commit's outcome must be known before the log's end is read. The next attempt starts after it, so its messages
-        // and losses are counted here.
+        // The commit's outcome must be known before the log's end is read. The next attempt starts after it, so its
+        // messages and losses are counted here.
         if let Some(committing) = committing
             && let Ok(Ok(_)) = tokio::time::timeout(ACK_TIMEOUT, committing).await
         {
@@ -278,7 +275,8 @@ impl Session<'_> {
                 advanced = self.advance(committing) => {
                     if let Some(head) = advanced? {
                         failures.clear();
-                        // A queue releases its messages on the acknowledgement.
+                        // Acks are delayed only on a link that is worth compressing, and never for a source queue
+                        // (`consumed`), which releases its messages on the acknowledgement.
                         let may_delay = self.acks.is_compression_worthwhile() && logs.borrow().iter().all(|state| !state.consumed);
                         if ack.committed(head, self.applier.durable().total.bytes, may_delay) {
                             client::acknowledge::<ApplyError>(&mut self.acks, head).await?;
@@ -312,6 +310,7 @@ impl Session<'_> {
                     }
                     self.check(&mut watchdog, reader, state.as_ref())?;
                     self.finish_original(state.as_ref().is_some_and(|state| self.has_caught_up(state)));
+                    // If the guard has locked out other subscriptions, restart without the lock once the log is idle.
                     if let Some(guard) = &self.guard {
                         guard.check_idle(self.applier.durable().next(), state.as_ref())?;
                     }

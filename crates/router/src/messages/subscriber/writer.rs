@@ -1,8 +1,9 @@
-//! Writes the verified messages (*records*) of one signed log to the destination stream, one batch (*operation*) at a time.
+//! Writes a signed log's verified messages (*records*) to the destination stream, one batch (*operation*) at a time.
 //!
-//! The IO-free [`Writer`] chooses the write mode and tracks the acks. This module drives it over a NATS connection, and adds
-//! what depends on the records: it skips oversized ones, writes contested keys only if they are newer, and applies the
-//! source's *removals*, which are rollups and deletes. A *queue* is a work-queue or interest stream.
+//! The IO-free [`Writer`] chooses the write mode and tracks the acks. This module drives it over a NATS connection, and
+//! adds what depends on the records: it skips oversized ones, writes KV keys that have other writers only if the value
+//! is newer (a *conditional* record), and applies the source's *removals*, which are rollups and deletes. A *queue* is
+//! a work-queue or interest stream. An `exclusive` stream is configured to have no writer but rhio.
 
 use std::slice;
 use std::sync::Arc;
@@ -34,7 +35,8 @@ pub mod exclusive;
 mod oversize;
 mod removal;
 
-/// How many of the node's subscriptions write to this one's stream: at least 1.
+/// How many of the node's subscriptions write to this one's stream: at least 1. A subscription is *covered*, and writes
+/// nothing, if an overlapping one writes all of its subjects.
 pub fn count_writers(cx: &Context, subscription: &Subscription) -> u64 {
     let all = cx.registry.subscriptions();
     all.iter().filter(|other| other.stream == subscription.stream && !other.scope.is_covered()).count().max(1) as u64
@@ -108,7 +110,6 @@ impl<'a> StreamWriter<'a> {
         &self.state
     }
 
-    /// `None` unless the subscription is exclusive.
     pub fn exclusive(&self) -> Option<&Exclusive> {
         self.destination.exclusive.as_deref()
     }
@@ -136,8 +137,8 @@ impl<'a> StreamWriter<'a> {
         Ok(())
     }
 
-    /// Checks that the records' subjects lead to the stream, finds the deletes among the operation's missing messages, and
-    /// probes the limits that the server does not report, as far as these records need them.
+    /// Checks that the records' subjects lead to the stream, finds the deletes among the operation's missing messages,
+    /// and probes the limits that the server does not report, as far as these records need them.
     pub async fn prepare(&mut self, write: &Write, store: &StateStore) -> Result<(), ApplyError> {
         self.destination.sink.check_route(&write.records).await?;
         if self.removal.is_some() {
@@ -170,6 +171,7 @@ impl<'a> StreamWriter<'a> {
     }
 
     async fn send(&mut self, write: &Write, keys: KeyPolicy) -> Result<(), ApplyError> {
+        // `write_with_removals` writes nothing and returns `false` unless a record may need a purge.
         if self.removal.is_some() && Box::pin(self.write_with_removals(write, keys)).await? {
             return Ok(());
         }
@@ -182,6 +184,7 @@ impl<'a> StreamWriter<'a> {
         Ok(())
     }
 
+    /// Deletes `write.delete` (newest first), and logs the `late` records, which must be written after newer ones.
     async fn delete_out_of_order(&self, write: &Write) -> Result<(), ApplyError> {
         let status = &self.subscription.status;
         if let (Some(first), Some(last)) = (write.delete.last(), write.delete.first()) {
@@ -230,7 +233,6 @@ impl<'a> StreamWriter<'a> {
         self.state.on_ack(&mut self.retry.writes, ack, self.destination.now())
     }
 
-    /// Waits for the acks of all records in flight.
     pub async fn drain(&mut self) -> Result<(), ApplyError> {
         self.state.drain(&mut self.destination, &mut self.retry.writes).await
     }

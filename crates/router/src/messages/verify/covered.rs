@@ -1,4 +1,4 @@
-//! Checks a subscriber's *receipt*, its signed statement of which source sequences it stores (*covers*), against the source.
+//! Checks a subscriber's *receipt*, its signed list of the source sequences it stores (*covers*), against the source.
 //!
 //! It runs when the publishing node waits for replication, if newer messages replace older ones in the destination. The
 //! destination's state cannot distinguish a replaced message from a lost one, but the source still holds a lost one.
@@ -13,8 +13,9 @@ use super::source::{self, Source};
 use crate::messages::provenance::source_position;
 use crate::messages::{Context, Subscription};
 
-/// Whether the destination lacks a covered message that the source holds. `is_covered` takes a source stream's id and a
-/// sequence. Returns `false` if the publishing node cannot list its messages.
+/// Whether the destination lacks a covered message that the source holds. `is_covered` takes a source stream's id (its
+/// incarnation) and a sequence. Returns `false` if the publishing node cannot list its messages: it is offline or too
+/// old, or its stream is a work-queue or interest stream, which removes the messages that were replicated.
 pub async fn lacks_covered(
     cx: &Context,
     subscription: &Subscription,
@@ -26,7 +27,7 @@ pub async fn lacks_covered(
         return Ok(false);
     }
     for source in source::discover(cx, subscription).await? {
-        // Read first: whatever replication has replaced by then is not in the source's list.
+        // Read the destination first: a message that was replaced there is then gone from the source's list too.
         let stored = stored_sequences(&source, destination).await?;
         let mut after = source.stream.first_seq.saturating_sub(1);
         while after < source.stream.last_seq {

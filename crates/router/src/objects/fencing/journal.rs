@@ -43,7 +43,8 @@ struct State {
     /// The mutations in flight, by a ticket number that counts up.
     active: BTreeMap<u64, Mutation>,
     next_ticket: u64,
-    /// Mutations that ended without a response, oldest first.
+    /// Mutations that ended without a response, oldest first. They may still take effect, so they count as in flight
+    /// for `RECHECK_WINDOW_MS`, the time during which a successor rechecks their keys for a late write.
     abandoned: VecDeque<(Instant, Mutation)>,
     /// The last acknowledged record.
     recorded: BTreeSet<Mutation>,

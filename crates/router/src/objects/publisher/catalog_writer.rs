@@ -51,7 +51,7 @@ impl From<&PublishError> for ErrorCode {
     }
 }
 
-/// Where an operation's entries come from.
+/// Where an operation's entries come from: the scheduler's changes, or `CatalogWriter::marks`.
 #[derive(Clone, Copy)]
 enum Source {
     Scan,
@@ -69,7 +69,7 @@ pub struct CatalogWriter<'a> {
     view: CatalogEnd,
     /// The state stream's sequence of the last operation.
     state_seq: u64,
-    /// They are deleted once this epoch is complete.
+    /// The earlier epochs. They are deleted once this one is complete, that is, has announced the whole bucket.
     old_epochs: Vec<LogDescriptor>,
     /// The extra entries that begin and end the initial listing of a catalog with a key filter. `None` without a
     /// filter.
@@ -140,14 +140,15 @@ impl<'a> CatalogWriter<'a> {
         if is_same { Ok(()) } else { Err(PublishError::LogUncertain("the NATS server restarted")) }
     }
 
-    /// Adds an imported object. `done` is signalled once its entry is durable.
+    /// Adds an imported object. `done` is signalled once its entry is durable, or dropped if the filter excludes it.
     pub fn announce(&mut self, scheduler: &mut ScanScheduler, put: Put, done: oneshot::Sender<()>) {
         if self.publication.filter.admits(put.key.as_str()) {
             self.waiters.push_back((self.taken + scheduler.announce(put) as u64, done));
         }
     }
 
-    /// The entries of the next operation. All earlier ones must be committed.
+    /// The entries of the next operation. All earlier ones must be committed. Queued marks go first. `intercept`
+    /// removes the scheduler's `Complete` entry, which ends the initial listing, and queues the end mark in its place.
     fn next_entries(&mut self, scheduler: &mut ScanScheduler) -> Option<(Source, Catalog)> {
         loop {
             if let Some(marks) = &mut self.marks
@@ -221,6 +222,7 @@ impl<'a> CatalogWriter<'a> {
             is_complete
         };
         entries.iter().filter_map(|entry| entry.key()).for_each(|key| publication.clear_read_failure(key));
+        // Offer the new objects to content validation, in which nodes vote on whether an object is valid.
         self.cx.validation.report(changes.iter().filter_map(|entry| publication.candidate(self.cx.me, entry)));
         self.view.total = self.log.total();
         self.view.head = self.log.head();

@@ -4,6 +4,9 @@
 //! A commit marker is an object, such as `_SUCCESS`, that is published only after the data in its folder (its table),
 //! which gets a listing of its own. Of the requests, `Read` hashes an object, `Find` confirms a delete, `Glance`
 //! follows a notification, and `Witness` checks a known object to prove that the bucket is available.
+//!
+//! A bucket may be a local folder. If a drive in it was unmounted or swapped, `publication.folder` *holds* the deletes
+//! below that drive, so that they are not replicated. On S3 it allows every delete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,7 +52,7 @@ const REASON_REPLACED: &str = "the published folder was replaced";
 #[derive(Default)]
 struct Skipped {
     reasons: BTreeMap<String, Diagnostic>,
-    /// How many of them count as lag.
+    /// How many of them count as lag: all but those that are not objects, such as pipes.
     missing: u64,
     /// The bucket has metadata objects of the original rhio, this project's predecessor.
     has_side_files: bool,
@@ -67,7 +70,6 @@ pub struct Scanner<'a> {
     requests: JoinSet<(ScanRequest, Result<ScanResult, HashError>, u64)>,
     rescan: MetadataRescan,
     side_files: Arc<SideFiles>,
-    /// What the running listing has skipped.
     skipped: Skipped,
     /// The drives of a folder bucket when the running listing started. `None` on S3.
     volumes: Option<Volumes>,
@@ -104,7 +106,6 @@ impl<'a> Scanner<'a> {
         self.scheduler.pending().map(|pending| pending + self.unreplicable)
     }
 
-    /// Schedules a check of objects that may have changed.
     pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
         for key in keys.into_iter().filter(|key| !is_probe(key)) {
             let is_published = self.publication.filter.admits(key.as_str());
@@ -131,7 +132,6 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Starts the object requests that are due and have a slot.
     pub fn start_reads(&mut self) {
         let now = now_millis();
         while let Some(request) = self.scheduler.next(&self.publication.inventory(), now) {
@@ -174,7 +174,7 @@ impl<'a> Scanner<'a> {
             return;
         }
         if !self.listings.is_running() {
-            // The watch starts first, so that no change falls between the two.
+            // Watch for changes before the listing starts, so that no change falls between the two.
             if let Err(error) = self.listings.watch(&*self.publication.bucket).await {
                 info!(
                     parent: self.publication.status.span(),
@@ -268,11 +268,13 @@ impl<'a> Scanner<'a> {
         }
         let mut inventory = publication.inventory_mut();
         for listed in page.objects {
-            // What was published before `backup_prefix` was set stays so, or subscribers would delete it.
+            // rhio's own backups and running imports are listed but not read (`is_held`). An object that was published
+            // before `backup_prefix` was set stays published, or subscribers would delete it.
             let is_backup = self.is_backup(&listed.key) && !inventory.holds(&listed.key);
             let is_held = is_backup || publication.is_importing(&listed.key);
             self.scheduler.see(&mut inventory, requests::listed(listed), is_held, now);
         }
+        // Record the paths that the listing could not enter, so that subscribers do not delete what is below them.
         page.hidden.iter().for_each(|name| self.scheduler.hide(&mut inventory, name));
         drop(inventory);
         if page.next.is_none() {
@@ -372,9 +374,10 @@ impl<'a> Scanner<'a> {
         if self.publication.folder.holds_deletes() && !self.publication.status.is_waiting() {
             self.report_replaced();
         }
+        // Clear the key's reported failure once there is a final result. Each listing reports the failures that remain.
         let is_resolved = result.as_ref().is_ok_and(|result| match result {
             ScanResult::Changed(_) | ScanResult::There(_) | ScanResult::Hidden(_) => false,
-            // That a listed object cannot be read may be the failure itself.
+            // A read that finds a listed object gone may be the reported failure itself, so it clears nothing.
             ScanResult::Gone => !matches!(request, ScanRequest::Read { .. }),
             ScanResult::Put(_) | ScanResult::Foreign(_) | ScanResult::Described(..) | ScanResult::Failed(_) => true,
         });

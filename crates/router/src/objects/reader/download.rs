@@ -1,8 +1,8 @@
 //! Fetches ranges of one object for a user's read, from the best provider: the local bucket, then the author, then
 //! other subscribers (replicas). Content arrives in pieces, each verified against the object's hash.
 //!
-//! A provider that fails is replaced at the next unverified byte. One that is silent is raced against the next (a
-//! hedged request), because it may be frozen as well as rehashing the object.
+//! A provider that fails is replaced at the next unverified byte. A silent one is raced against the next (a hedged
+//! request). It is not dropped, because it may only be reading the whole object to rebuild its hash tree (outboard).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -144,7 +144,6 @@ impl SharedDownload {
         (links.is_refused_by(author) && links.get(author).is_none()) || self.subscriptions().iter().any(is_refused)
     }
 
-    /// The best provider that has not been tried.
     fn select(&self, tried: &BTreeSet<Provider>) -> Option<Provider> {
         let cx = &self.cx;
         let RequestedObject { author, key, hash, size, is_local, .. } = &self.object;
@@ -170,6 +169,7 @@ impl SharedDownload {
                 Some(peer) if peer == author => 3,
                 Some(_) => 4,
             };
+            // Among equals, prefer peers that should hold a copy. The XOR distance spreads nodes over those peers.
             let tie = provider.map(|peer| (!replicas.contains(&peer), distance(&cx.me, &peer)));
             (ranking.failed.contains(provider), order, tie)
         };

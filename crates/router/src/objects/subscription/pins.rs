@@ -57,6 +57,7 @@ impl Pins {
         Ok(())
     }
 
+    /// This node's record, or else the latest one under any node key, so that pins survive a key rotation.
     async fn read(&self, state: &StateStore) -> Result<Option<BTreeSet<String>>, StateError> {
         match state.record(&self.subject).await? {
             (_, None) => state.inherited_record(&self.subject).await,
@@ -64,6 +65,7 @@ impl Pins {
         }
     }
 
+    /// Changes and stores the pins. Once read or written (`is_recorded`), the pins in memory override the record.
     pub async fn update<T>(
         &self,
         state: &StateStore,
@@ -83,7 +85,6 @@ impl Pins {
     }
 }
 
-/// Whether another pin is within the limits.
 pub fn has_capacity(pins: &BTreeSet<String>, prefix: &str) -> bool {
     pins.len() < MAX_PINS && pins.iter().map(String::len).sum::<usize>() + prefix.len() <= MAX_PINS_LEN
 }

@@ -56,7 +56,6 @@ pub struct MultipartCheckpoint {
 const VERSION: u8 = 1;
 
 impl MultipartCheckpoint {
-    /// The record of an upload that is about to be created.
     fn new(bucket: &dyn Bucket, key: &ObjectKey, hash: BlobHash, size: u64, modified: u64) -> Self {
         Self {
             version: VERSION,
@@ -78,7 +77,6 @@ impl MultipartCheckpoint {
         self.hash == BlobHash::from_bytes([0; 32])
     }
 
-    /// Whether it uploads this version of an object.
     pub fn is_of(&self, put: &Put) -> bool {
         self.hash == put.hash && self.size == put.size && self.modified == put.modified
     }
@@ -248,7 +246,6 @@ pub(crate) async fn exists(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -
     Ok(cx.state.upload(&name(bucket.name(), key)).await?.1.is_some())
 }
 
-/// Aborts the upload of one object, if there is one.
 pub(crate) async fn abort(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<(), TransferError> {
     let (mut handle, stored) = cx.state.upload(&name(bucket.name(), key)).await?;
     let Some(stored) = stored else { return Ok(()) };

@@ -6,8 +6,7 @@
 //! the object's hash. Blocks are compared one *segment*, a run of consecutive blocks, at a time, which bounds memory.
 //! Where sampled blocks all differ, the range is downloaded without a comparison.
 //!
-//! A local block is hashed in memory, and those same bytes are uploaded. Whatever fails on the way is downloaded
-//! instead.
+//! A local block is hashed in memory, and those same bytes are uploaded. Whatever fails is downloaded instead.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
@@ -37,7 +36,7 @@ use crate::objects::transfer::download::Download;
 use crate::objects::transfer::error::TransferError;
 use crate::objects::writer::download::{BalancedSources, RemoteContent, reject_content};
 
-/// A read of the copy ends after this long with the blocks that it has, so that the upload that waits does not time out.
+/// A read of the copy ends after this long with the blocks that it has, so that the waiting upload does not time out.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The parts in flight span at most two windows, unless parts are configured to be very large.
 const CACHED_WINDOWS: usize = 4;
@@ -76,7 +75,8 @@ impl Basis {
         window
     }
 
-    /// Reads blocks of the copy, and keeps those that the new version has too. After an error or a timeout they are fewer.
+    /// Reads blocks of the copy; a block is `None` if the new version differs there. An error or a timeout cuts the
+    /// list short. The planner counts failed reads, and downloads everything after too many in a row.
     async fn read(&self, window: &Window, blocks: Range<u64>) -> Vec<Option<Bytes>> {
         let mut read = Vec::new();
         let result = tokio::time::timeout(READ_TIMEOUT, self.read_into(window, blocks, &mut read)).await;
@@ -126,7 +126,7 @@ enum Span {
     Streamed(Box<Download<BalancedSources>>),
 }
 
-/// It holds at most one segment in memory.
+/// Yields one range of the new version, and holds at most one segment in memory.
 pub(super) struct DeltaReader {
     basis: Arc<Basis>,
     counter: Counter,
@@ -169,7 +169,7 @@ impl DeltaReader {
         }
     }
 
-    /// Takes one step of the plan.
+    /// Takes one step of the plan. `compared` records whether any block matched; after a miss, the planner samples.
     async fn plan(&mut self) -> Result<(), TransferError> {
         let basis = Arc::clone(&self.basis);
         let step = basis.planner.lock().step(self.left.clone());
@@ -210,7 +210,7 @@ impl DeltaReader {
         Ok(())
     }
 
-    /// Queues the next blocks: those that matched, and downloads for the others.
+    /// Queues the next blocks: those that matched, and downloads for the others, which may span some matching blocks.
     fn merge(&mut self, read: Vec<Option<Bytes>>, window: &Arc<Window>) {
         let first = self.left.start;
         let ranges = requests(first, read.iter().map(Option::is_some));

@@ -87,13 +87,14 @@ impl rpc::Message for Response {
 pub struct AuditResult {
     /// How many replicated objects are missing or changed.
     pub lost: u64,
+    /// Whether an audited subscription applies the author's deletes.
     pub follows_deletes: bool,
-    /// On request. Released nodes describe none.
+    /// Where the subscriber writes, if the request had `identify`. Releases before 0.5 describe none.
     #[serde(default)]
     destinations: Vec<Destination>,
     /// The version of each receipt after the audit, by `LOG/SUBSCRIPTION`.
     versions: BTreeMap<String, u64>,
-    /// The lowest version of any other receipt that is signed later.
+    /// The lowest version of any other receipt that is signed later. Versions are rising timestamps in microseconds.
     next_version: u64,
 }
 
@@ -138,7 +139,6 @@ pub enum AuditProgress {
 pub struct Audits(pub BTreeMap<PublicKey, AuditProgress>);
 
 impl Audits {
-    /// Whether a receipt counts.
     pub fn admits(&self, receipt: &Receipt) -> bool {
         match self.0.get(&receipt.signer()) {
             None | Some(AuditProgress::Offline) => true,
@@ -202,12 +202,14 @@ async fn audit(
             }
         };
         let known = cx.receipts.signed_by(node, cx.me);
-        // A signer that has restarted with an earlier clock learns its previous versions from its receipt stream.
+        // A subscriber that has restarted with an earlier clock may report versions so low that outdated receipts would
+        // count. Retry then: it learns its previous versions from the author, over the stream that exchanges receipts.
         let is_monotonic =
             |result: &AuditResult| known.iter().all(|receipt| receipt.claim().version <= result.min_version(receipt));
         match timeout(AUDIT_TIMEOUT, request_audit(&connection, request)).await.unwrap_or(Err(StreamError::Timeout)) {
             Ok(Response::Audited(result)) if is_monotonic(&result) => {
                 let audited = Instant::now();
+                // This fails if the node may share a destination with another, and so holds no separate copy.
                 let Err(error) = Box::pin(distinct.add(cx, node, &result.destinations)).await else {
                     return report(AuditProgress::Audited(Arc::new(result), audited));
                 };

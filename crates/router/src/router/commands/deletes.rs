@@ -1,6 +1,6 @@
 //! The `confirm-deletes` command. When many objects or KV keys would be deleted at once, rhio holds the deletes back
-//! until an operator confirms them. They can be held by a bucket's publication, by a bucket's subscription, or by
-//! `resync --prune` of a KV bucket; the command's name selects one of these.
+//! until an operator confirms them. They can be held by the publication of a local folder whose drive was replaced, by
+//! a bucket's subscription, or by `resync --prune` of a KV bucket; the command's name selects one of these.
 
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::shell;

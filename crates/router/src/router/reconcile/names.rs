@@ -7,7 +7,6 @@ use rhio_core::settings::router::{DesiredEntries, Fetch, PeerRef, SubscribeBucke
 use crate::router::roster::Roster;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// The configuration after name resolution.
 #[derive(Debug, Default)]
 pub struct Resolved {
     /// With joined peers in `nodes`, and only the subscriptions that can start.
@@ -38,8 +37,8 @@ pub fn resolve(configured: &DesiredEntries, roster: &Roster, me: PublicKey) -> R
     let nodes = &desired.nodes;
     let mut blocked = Vec::new();
 
-    // The configuration check cannot see that a name and a key are the same joined author. The subscription with the
-    // key wins, because it may be running already.
+    // The configuration check cannot see that a name and a key are the same joined author. If two such subscriptions
+    // conflict in one stream, the one that gives the key wins, because it may be running already.
     let subjects = &configured.subscribe.nats_subjects;
     let overlapped = |entry: &SubscribeSubject, author: PublicKey| {
         subjects.iter().find(|other| {

@@ -143,8 +143,8 @@ impl Lister<'_> {
         Ok(())
     }
 
-    /// Finds the key behind a masked entry, after `skip` others with an equal entry. The server still matches `prefix` against
-    /// real keys, so this tries each character in place of each mask, depth first.
+    /// Finds the key behind a masked entry, after `skip` others with an equal entry. The server still matches `prefix`
+    /// against real keys, so this tries each character in place of each mask, depth first.
     async fn unmask(&self, entry: &ListEntry, mut skip: usize) -> Result<Option<String>, BucketError> {
         let pieces: Vec<&str> = entry.name.split(MASK).collect();
         let extended = |start: &str, depth: usize| -> Vec<(String, usize)> {

@@ -36,7 +36,8 @@ const UNSETTLED: &str = ":new";
 /// How long a version stays unsettled. Timestamps have a resolution of one second.
 const SETTLE_MS: u64 = 2000;
 
-/// Parses the headers of a response to a HEAD or GET of `key`.
+/// Parses the response to a HEAD or GET of `key`. `is_elsewhere` means that rhio wrote the metadata for another key, as
+/// after an application's copy. `is_as_written` says whether the ETag is the recorded one, if that is known.
 pub(crate) fn object(key: &ObjectKey, headers: &HeaderMap) -> Result<Object, String> {
     object_with(key, headers, None, None)
 }

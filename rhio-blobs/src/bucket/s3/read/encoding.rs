@@ -39,13 +39,14 @@ async fn is_stored_as_gzip(client: &BucketClient, key: &ObjectKey, gzip: &Header
     if let Some(stored) = gzip.get(STORED_ENCODING) {
         return Ok(stored == "gzip");
     }
+    // A weak ETag without a length is the mark of compression on the fly.
     if is_weak(gzip) && headers::content_length(gzip).is_none() {
         client.detected.behavior().transcodes_gzip = true;
         return Ok(false);
     }
     let response = client.send(accepting("identity", Request::new(Method::HEAD).key(key))).await?;
     if response.status().is_client_error() && response.status() != reqwest::StatusCode::TOO_MANY_REQUESTS {
-        // The object is gone, which the repeated request shows.
+        // The object may be gone. The caller repeats its request, and gets the error from that.
         return Ok(false);
     }
     if !response.status().is_success() {
@@ -53,6 +54,7 @@ async fn is_stored_as_gzip(client: &BucketClient, key: &ObjectKey, gzip: &Header
     }
     let plain = response.headers();
     if is_gzip(plain) {
+        // The server sends gzip even unasked, so it is the stored form, unless the object has changed meanwhile.
         return Ok(headers::etag(plain) == headers::etag(gzip));
     }
     client.detected.behavior().transcodes_gzip = true;

@@ -139,9 +139,9 @@ impl Writer<'_> {
         options.uses_kms() || options.needs_restore() || self.state.encrypts.load(Ordering::Relaxed)
     }
 
-    /// Classifies the rejection of a streamed PUT, which cannot be repeated. The cause may be a header, or a missing checksum as
-    /// under Object Lock. A multipart upload negotiates its headers without content and has a checksum for each part, so later
-    /// objects use one too.
+    /// Classifies the rejection of a streamed PUT, which cannot be repeated. The cause may be a header, or a missing
+    /// checksum as under Object Lock. A multipart upload negotiates its headers without content and has a checksum for
+    /// each part, so later objects use one too.
     async fn streamed_put_error(
         &self,
         key: &ObjectKey,

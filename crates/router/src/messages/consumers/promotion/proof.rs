@@ -1,7 +1,7 @@
 //! Compares a consumer's backlog at the source site with that of its paused local copy, for `rhio promote`.
 //!
-//! It scans the local stream from the copy's position and looks up each message at the source. The result, a [`BacklogDifference`],
-//! counts the messages that a promotion would skip or replay. A *drill* is a forced promotion that was only a test.
+//! It scans the local stream from the copy's position and looks up each message at the source. The result (a *proof*)
+//! counts the messages that a promotion would skip or replay. An `Outcome` is the latest state of one copied consumer.
 
 use std::collections::HashMap;
 
@@ -48,13 +48,16 @@ pub async fn measure(
             source_replied = outcome.candidate.is_some_and(|candidate| candidate.is_source_current);
             let counted = Box::pin(counted(destination, stream, source, backlog, count_by)).await?;
             let filters = config::filters(&local.config)?;
-            // Not from its ack floor, because it may have acknowledged messages above that.
+            // Start after the copy's last delivery, not at its ack floor: it may have acknowledged messages above that.
             let next = local.delivered.saturating_add(1);
             let mut tally = BacklogScan::new(filters, source.consumer.floor(), next, stream.last_seq);
+            // If the consumer has run here before, `base` is the local sequence up to which it has acknowledged. After
+            // a drill (a forced promotion that was only a test), the scan also covers what the drill consumed.
             if let Some(entry) = destination.ownership.entries.get(&outcome.name) {
                 tally.base = entry.base;
                 tally.include_drill(entry.drill_start());
             }
+            // The snapshot's count omits messages acknowledged above the floor, so the scan must omit them too.
             if counted.is_none() {
                 tally.limit_in_flight(source.consumer.delivered, source.consumer.ack_pending);
             }
@@ -88,7 +91,8 @@ async fn counted(
     }
 }
 
-/// Extends a copy's backward scan to the whole stream, to find missing backlog. Returns whether that scan is unfinished.
+/// Called when a promotion would skip messages. Extends the backward scan, which looks before the copy's position for
+/// messages that are unacknowledged at the source, to the whole stream. Returns whether that scan is unfinished.
 pub fn search_whole_stream(cache: &mut RoundCache, outcome: &Outcome) -> bool {
     let Some((backward, cursor)) = cache.backward_scans.get_mut(&outcome.name).zip(outcome.cursor.as_ref()) else {
         return false;

@@ -1,8 +1,9 @@
 //! The event loop that signs a source stream into a log, from one recovery to the next error.
 //!
 //! It batches the messages that a NATS consumer (the [`Follower`]) delivers, signs each batch as one *operation*, and
-//! appends that to rhio's state stream. Only then may subscribers get it. If the source is a *queue* (work-queue or interest
-//! retention), the *ledger* holds each message's ack until a subscriber has stored it.
+//! appends that to rhio's state stream. Only then may subscribers get it, from the `live` log. If the source is a
+//! *queue* (work-queue or interest retention), the *ledger* holds each message's ack until a subscriber has stored it.
+//! A message is *stranded* if subscribers have passed it and none is known to have stored it.
 //!
 //! [`Ingest`](rhio_core::messages::publisher::ingest::Ingest) decides whether to sign, skip or reject each delivery. A
 //! message with rhio's headers (`stamped`) is not signed: it was replicated here, or an application copied those
@@ -89,7 +90,6 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Signs until something fails.
     pub async fn run(&mut self, mut follower: Follower) -> Result<Infallible, PublishError> {
         let mut poll = None;
         let mut lookup = None;
@@ -104,12 +104,14 @@ impl Session {
                 self.sign();
             }
             self.memory.hold(self.ingest.signer.queued_memory());
+            // A queue may redeliver a message from before the log's end. A lookup finds out whether it was signed.
             if lookup.is_none()
                 && let Some(wanted) = self.ingest.lookup()
             {
                 let streams = QueueLookup { state: Arc::clone(&self.cx.state), live: Arc::clone(&self.live) };
                 lookup = Some(Box::pin(wanted.run(streams)));
             }
+            // Poll now if skipped messages fill half of `max_ack_pending`: the poll makes the consumer forget them.
             if poll.is_none() && self.ingest.ledger.is_congested() {
                 tick.reset_immediately();
             }
@@ -196,13 +198,12 @@ impl Session {
         if has_workers == self.release.is_some() { Ok(()) } else { Err(RecoveryCause::Start) }
     }
 
-    /// Whether unsigned messages are read and dropped. A signed message is acknowledged through its redelivery, which can
-    /// be behind more of them than the signer buffers. They stay queued, and the next session reads them again.
+    /// Whether unsigned messages are read and dropped. A signed message is acknowledged through its redelivery, which
+    /// can be behind more of them than the signer buffers. They stay queued, and the next session reads them again.
     fn skips_unsigned(&self) -> bool {
         self.release.is_some() || self.rejected_append.as_ref().is_some_and(|it| it.rejections >= SKIP_AFTER_REJECTIONS)
     }
 
-    /// Signs the next operation, if records wait, and starts its append.
     fn sign(&mut self) {
         let Some(operation) = self.ingest.signer.sign_batch(now_micros()) else { return };
         self.staged = Some(Commit::own(operation.raw().clone()));
@@ -268,7 +269,6 @@ impl Session {
         Ok(())
     }
 
-    /// Reports a message that is not replicated.
     fn reject(&self, seq: SourceSeq, rejection: &Rejection) {
         self.publication.status.count_unreplicable(&format!("cannot replicate source message {seq}: {rejection}"));
     }
@@ -305,6 +305,7 @@ impl Session {
         }
         let is_new = self.ingest.arrived(position)?;
         if gone > 0 {
+            // Check again whether each missing sequence was this publication's, because only then is a gap a loss.
             if self.ingest.needs_attribution(self.now()) {
                 let bounds = Box::pin(self.live.source.bounds()).await?;
                 self.ingest.attribute(&bounds, self.now());
@@ -324,6 +325,8 @@ impl Session {
         let content = match record {
             _ if is_copied => MessageClass::CopiedHeaders,
             Ok(Some(record)) => {
+                // A KV value must not be published if a newer one of its key was copied back from a subscriber.
+                // `Foreign` is the class of the messages that this node skips without an error.
                 let is_superseded = position.seq < self.last_returned
                     && Box::pin(failback::is_superseded(source, record.subject(), self.cx.me)).await?;
                 if is_superseded { MessageClass::Foreign } else { MessageClass::Record { record, is_signed } }

@@ -1,7 +1,8 @@
-//! The periodic checks while a signed log is replicated: reports the lag, polls the destination stream, and detects a stall.
+//! The periodic checks while a signed log is replicated: reports the lag, polls the destination stream, detects stalls.
 //!
-//! The *provider* is the peer that serves the log's entries (*operations*): its author, or a *replica* that forwards it.
-//! A slow replica is left for another peer. An *advertisement* is a node's gossiped statement of how much of a log it has.
+//! The *provider* is the peer that serves the log's entries (*operations*): its author, or a *replica* that forwards
+//! it. A slow replica is left for another peer. An *advertisement* is a node's gossiped statement of how much of a log
+//! it has. The *applier* verifies operations; it is idle when all are committed, and `durable` is its checkpoint.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -36,7 +37,6 @@ const MIN_LOGGED_LAG: u64 = 10_000;
 /// How long the destination may be missing. A restore or a move hides it briefly.
 const MISSING_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The counters that show whether a session makes progress.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Progress {
     committed_operations: u64,
@@ -177,7 +177,8 @@ impl Session<'_> {
         if is_behind || !self.applier.is_idle() {
             watchdog.timer.touch();
         } else if self.provider.is_replica() || self.guard.as_ref().is_some_and(DedupGuard::is_exclusive) {
-            // Advertisements do not wake the session, and subscriptions that wait for its exclusive lock need its next check.
+            // Keep ticking at full rate. With a replica, the author's advertisements do not wake this session. And if
+            // the duplicate check (`guard`) has locked the destination, other subscriptions wait for the next tick.
             watchdog.timer.cancel_backoff();
         }
         self.check_replica(watchdog, is_behind)?;
@@ -215,6 +216,7 @@ impl Session<'_> {
         if has_delivered {
             self.writer.retry.replica_delivered();
         }
+        // Waiting counts against the replica only while the author advertises more, or is not heard from at all.
         if has_delivered || !replica_may_lag(self.cx, self.provider, self.subscription, self.log, durable.total) {
             watchdog.awaited = durable.next();
             watchdog.awaited_since = Instant::now();

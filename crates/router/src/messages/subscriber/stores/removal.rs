@@ -3,7 +3,8 @@
 //! Each entry (*operation*) of the author's signed log lists a batch of messages (*records*). A *gap* is a source
 //! sequence that did not arrive, and may have been a delete marker. Only a destination with `allow_rollup_hdrs` takes
 //! part, and only within the subjects that are both published and subscribed. `Nats-Rollup: all` is never forwarded: it
-//! would empty the stream.
+//! would empty the stream. Of two overlapping subscriptions, the *primary* writes the subjects that both match. Keys
+//! are *contested* if local applications or other authors write them too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +37,7 @@ pub struct Removal {
     pub objects: Option<ObjectCleaner>,
     /// The gaps of the operation that was [started](Self::begin) last.
     pub gaps: Gaps,
-    /// The subscription covers the whole log.
+    /// The subscription's filter covers the whole log, and no primary writes a part of it.
     is_whole: bool,
     /// The KV subjects in scope, if the destination has any.
     kv: Option<Filter>,
@@ -78,7 +79,7 @@ impl Gaps {
 }
 
 impl Removal {
-    /// `None` when the destination allows no removals.
+    /// `None` if the destination allows no rollups, or if a primary writes all of this subscription's subjects.
     pub fn new(cx: &Context, subscription: &Subscription, log: &LogState, sink: &Sink) -> Option<Self> {
         let incarnation = log.descriptor.incarnation();
         let log_filter = log.descriptor.filter()?;
@@ -140,12 +141,13 @@ impl Removal {
         Ok(())
     }
 
-    /// Reconstructs the delete markers in the operation's gaps.
+    /// Reconstructs the delete markers in the operation's gaps. The log still has each unsent message's digest, which
+    /// `markers` compares with the digests of the possible markers of every known key.
     pub fn recover_markers(&mut self, subscription: &Subscription, write: &Write) {
         let Some((markers, _)) = &mut self.markers else { return };
         let keys = write.records.iter().map(|record| &record.parts.subject);
         keys.filter(|subject| subject.starts_with(b"$KV.") && is_queryable(subject)).for_each(|key| markers.add(key));
-        // These have the subjects that overlapping subscriptions write.
+        // The filters of the subjects that primaries write. Their markers are left to those subscriptions.
         let of_primaries = subscription.local_watermarks(&[]);
         let mut received = write.records.iter().map(|record| record.index).peekable();
         for (index, entry) in write.operation.records().iter().enumerate() {
@@ -166,7 +168,7 @@ impl Removal {
         if self.kv.is_none() || !was_offline || !self.is_whole {
             return;
         }
-        // An author never signs the messages that it has replicated from other nodes.
+        // With contested keys, unsigned gaps are normal: an author never signs what it has replicated from other nodes.
         let unsigned = if keys.is_contested { 0 } else { self.gaps.unsigned };
         status.count_possibly_lost(Lost { unsealed: unsigned, ..Lost::default() });
         status.count_possibly_missed_deletes(unsigned.saturating_add(self.gaps.unsent));
@@ -182,9 +184,9 @@ impl Removal {
         let subject = &record.parts.subject;
         !record.parts.headers.is_empty()
             && is_queryable(subject)
-            // The old metadata names the chunks to purge.
+            // A rollup of an object's metadata would remove the old version, which names the chunks to purge.
             && !(self.objects.is_some() && is_metadata(subject))
-            // It would remove newer messages of other writers, unless it is written only as the newest.
+            // On a contested key it could remove others' newer values, unless the record is written only if newest.
             && (!keys.is_contested || keys.is_conditional(record))
     }
 }

@@ -1,9 +1,11 @@
-//! Writes replicated messages (*records*) to KV keys and object names that others may write concurrently. Each is written
-//! only if it is newer than the key's last value.
+//! Writes replicated messages (*records*) to KV keys and object names that others may write concurrently. Each is
+//! written only if it is newer than the key's last value.
 //!
-//! This is a compare-and-set. The write names the message that was read, and the server rejects it if an application has put
-//! another value since. The key is then read again. The same read shows the outcome of a write without a reply, so none is
-//! written twice. A *burst* is a group of records in flight, and a *mark* is the number that matches an ack to its record.
+//! This is a compare-and-set. The write names the message that was read, and the server rejects it if an application
+//! has put another value since. The key is then read again. The same read shows the outcome of a write without a reply,
+//! so none is written twice. A *burst* is a group of records in flight, and a *mark* is the number that matches an ack
+//! to its record. Keys are *contested* if local applications or other authors write them too. A record is already
+//! `There` if an unacknowledged write has stored it, and `Passed` if it must not replace the stored value.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -78,8 +80,8 @@ impl StreamWriter<'_> {
         Ok(())
     }
 
-    /// Writes some of an operation's records, of which some may be conditional. Nothing else may be in flight. Returns the
-    /// highest sequence that holds one of them.
+    /// Writes some of an operation's records, of which some may be conditional. Nothing else may be in flight. Returns
+    /// the highest sequence that holds one of them.
     pub(super) async fn write_parts(
         &mut self,
         write: &Write,
@@ -98,8 +100,8 @@ impl StreamWriter<'_> {
         Ok(last)
     }
 
-    /// Writes the records that are newer than their subject's last message. Returns the highest sequence that holds one of
-    /// the records.
+    /// Writes the records that are newer than their subject's last message. Returns the highest sequence that holds one
+    /// of the records.
     pub(super) async fn write_if_newer(
         &mut self,
         records: &[Outgoing],
@@ -185,6 +187,7 @@ impl StreamWriter<'_> {
         Ok(last)
     }
 
+    /// One record at a time, until one has been read back to show that no subject mapping rewrites the subjects.
     fn max_conditional_burst(&mut self) -> usize {
         match self.destination.is_route_verified() {
             true => self.state.max_burst(&mut self.retry.writes, self.destination.now()).min(MAX_RECORDS),
@@ -206,11 +209,13 @@ impl StreamWriter<'_> {
             failpoint::hit("record-published");
         }
         let capabilities = destination.sink.capabilities();
+        // A `no_ack` stream never replies. Wait for its last sequence to advance; the next read shows the outcomes.
         if !capabilities.acks {
             destination.poll_end(LocalSeq(reservation.before.0 + records.len() as u64)).await?;
             self.state.release();
             return Ok(outcomes);
         }
+        // A stream in a cluster or behind a leaf node `may_drop` a write silently, so a missing ack is no error there.
         let mut dropped = None;
         while self.state.unacknowledged() > 0 {
             let ack = match destination.next_ack(if capabilities.may_drop { PROBE_AFTER } else { ACK_TIMEOUT }).await? {
@@ -232,6 +237,7 @@ impl StreamWriter<'_> {
             }
         }
         self.state.release();
+        // "No responders" counts as a leader election, unless the stream is gone or does not capture the subject.
         if let Some((record, _)) = dropped.and_then(|index| records.get(index)) {
             destination.check_subject(&record.parts.subject).await?;
         }
@@ -241,8 +247,8 @@ impl StreamWriter<'_> {
 
 /// Waits until the local clock has passed the newest of these values' timestamps, unless that is too far ahead.
 ///
-/// An application that reads a value and puts another must get a later timestamp. Otherwise the older value would win at
-/// the other sites, and not here. This matters only if the clock skew exceeds the latency between the clusters.
+/// An application that reads a value and puts another must get a later timestamp. Otherwise the older value would win
+/// at the other sites, and not here. This matters only if the clock skew exceeds the latency between the clusters.
 async fn wait_for_clock(records: &[&Outgoing]) {
     let newest = records.iter().map(|record| record.position.time).max().unwrap_or_default();
     let ahead = Duration::from_nanos(newest.saturating_sub(now_nanos()));

@@ -33,7 +33,7 @@ const RESYNC_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How long the subscription may be blocked meanwhile.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts or joins a job, and returns its id.
+/// Starts a job, or joins an equal one that is running, and returns its id.
 pub fn start(
     contexts: &Contexts,
     tasks: &Tasks,
@@ -53,7 +53,8 @@ pub fn start(
     Ok(id)
 }
 
-/// The subscriptions that `name` selects and to which the job applies.
+/// The subscriptions that `name` selects and to which the job applies. For `promote` and `demote`, which are not scans
+/// of a whole destination, `*` selects every stream subscription.
 fn targets(contexts: &Contexts, name: &str, kind: &JobKind) -> Result<Vec<Target>, CommandError> {
     let mut targets: Vec<Target> = if name == "*" && !kind.is_scan() {
         contexts.messages.registry.subscriptions().into_iter().map(Target::Stream).collect()
@@ -94,7 +95,6 @@ fn part(target: &Target) -> JobPart {
     JobPart { title: status.label().unwrap_or_else(|| id.clone()), id, progress: Progress::default() }
 }
 
-/// The result for one subscription.
 enum Output {
     Moved(Move),
     Verified(Verification),
@@ -137,6 +137,7 @@ impl Runner {
         result.map_err(|reason| format!("{}: {reason}", part.title))
     }
 
+    /// Runs the job on one subscription. `annotate` adds warnings about items that the author does not publish.
     async fn execute(&self, target: &Target, progress: &Progress) -> Result<Output, CommandError> {
         let cx = &*self.contexts.messages;
         match (&self.entry.kind, target) {
@@ -183,7 +184,6 @@ impl Runner {
     }
 }
 
-/// Runs a resync to its end.
 async fn resync(contexts: &Contexts, subscription: &Subscription) -> Result<ResyncReport, CommandError> {
     let refuse = |reason: &str| CommandError::conflict(format!("nothing was pruned: {reason}"));
     if subscription.control.is_paused() {

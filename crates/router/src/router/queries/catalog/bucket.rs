@@ -20,7 +20,6 @@ use crate::objects::subscription::queries::Entry;
 
 const HIDDEN: &str = "is incomplete here: its author cannot read a folder, or does not follow a link";
 
-/// What to list of one bucket.
 #[derive(Clone, Debug, Default)]
 pub struct BucketQuery {
     /// The author, as [`Router::resolve_node`] reads it.
@@ -80,6 +79,7 @@ impl Source {
         require(is_complete, INCOMPLETE)
     }
 
+    /// Adds this source's objects to the page. `fill_hidden` fails if the page would need a hidden folder's contents.
     async fn list_complete(&self, mut page: Page<Entry>) -> Result<Page<Entry>, &'static str> {
         match self {
             Self::Own(publication) => {
