@@ -96,8 +96,9 @@ pub async fn create(client: &Client, plan: &Plan<'_>, state_stream: &str) -> Res
     client.jetstream.get_stream(plan.stream).await.map(drop).map_err(|_| error)
 }
 
-/// Creates the stream with room for rhio's headers in `max_bytes`. If NATS cannot reserve that much, a stream with
-/// `discard: new` gets a smaller estimate. For any other stream this fails, because it would silently evict messages.
+/// Creates the stream with a `max_bytes` that holds a full source of the smallest messages plus rhio's headers. If NATS
+/// cannot reserve that much, a stream with `discard: new` gets an estimate from the average message size. Any other
+/// would silently evict messages, so this fails. `like` names the stream whose replica count is preferred.
 async fn create_sized(
     client: &Client,
     plan: &Plan<'_>,

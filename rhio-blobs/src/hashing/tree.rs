@@ -11,14 +11,12 @@ pub(crate) type ChainingValue = [u8; 32];
 
 /// Bytes of one BLAKE3 chunk.
 pub(crate) const CHUNK: usize = blake3::CHUNK_LEN;
-/// The number of chunks in a group.
 pub(crate) const GROUP_CHUNKS: u64 = (GROUP / CHUNK) as u64;
 /// Nodes of at least this level are stored in the outboard. Lower ones are within one group.
 pub(crate) const GROUP_LEVEL: u32 = GROUP_CHUNKS.trailing_zeros();
 /// The group size in bao-tree's representation.
 pub(crate) const BLOCK: BlockSize = BlockSize::from_chunk_log(GROUP_LEVEL as u8);
 
-/// The tree of content of this length.
 pub(crate) fn tree(size: u64) -> BaoTree {
     BaoTree::new(size, BLOCK)
 }

@@ -23,7 +23,6 @@ impl Error {
         self.fault
     }
 
-    /// Whether a stream does not exist.
     pub fn is_missing(&self) -> bool {
         self.fault == ServerFault::Missing
     }

@@ -40,7 +40,6 @@ const EVICTION_GRACE: Duration = Duration::from_secs(7);
 /// How long it may stay after the flood. NATS's default write deadline is 10 s.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// One message of a batch.
 #[derive(Clone, Debug)]
 pub struct Put<'a> {
     pub stream: &'a ManagedStream,
@@ -77,7 +76,7 @@ impl From<Rejection> for Error {
     }
 }
 
-/// The only connection that writes to a stream. It never reconnects, and other replicas can evict it.
+/// The only connection that writes to a stream. It never reconnects, and a standby process can make NATS close it.
 #[derive(Debug)]
 pub struct Writer {
     exchange: Exchange,
@@ -87,8 +86,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Connects, and claims `stream` once NATS has read the previous writer's connection to its end. Fails if another
-    /// connection keeps the claim.
+    /// Connects, waits until NATS has read the previous writer's connection to its end, and then takes the claim on
+    /// `stream`. Fails if another connection still holds the claim `CLOSE_TIMEOUT` after it was flooded.
     pub async fn open(client: &Client, lease: &Lease, stream: &ManagedStream) -> Result<Self, Error> {
         check(lease)?;
         let name = stream.name();

@@ -1,5 +1,4 @@
-//! Reads a stream in order with bounded memory, through a temporary pull consumer whose deliveries are checked for
-//! gaps.
+//! Reads a stream in order with bounded memory, through a temporary pull consumer, and checks its deliveries for gaps.
 
 use std::time::Duration;
 
@@ -61,7 +60,6 @@ pub struct StreamReader {
     pub(crate) resume_at: Start,
     /// The consumer's pending messages, as last reported.
     pending: u64,
-    /// Why the last read was interrupted.
     interruption: String,
 }
 

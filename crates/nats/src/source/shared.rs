@@ -151,7 +151,7 @@ impl Membership {
 
     fn offer(&mut self) {
         let Some(reader) = self.own.take() else { return };
-        // Nothing is read for it until the group has decided, so it must not count as caught up.
+        // Nothing is read until the group has decided. A backlog of at least 1 keeps it from counting as caught up.
         self.mailbox.push(&mut Vec::new(), reader.pending().max(1), Instant::now());
         let source = self.source.clone();
         let mailbox = Arc::clone(&self.mailbox);

@@ -35,7 +35,6 @@ impl OwnAddresses {
         Self { links, configured, resolved: Mutex::default(), observed: Mutex::default() }
     }
 
-    /// Resolves the configured names, unless the last result is recent.
     pub async fn resolve_configured(&self) {
         let is_recent = self.resolved.lock().as_ref().is_some_and(|(_, at)| at.elapsed() <= RESOLVE_INTERVAL);
         if self.configured.is_empty() || is_recent {

@@ -37,7 +37,7 @@ pub(crate) struct Acceptor {
     pub(crate) endpoint: iroh::Endpoint,
     /// The protocol versions that are offered.
     pub(crate) alpns: Alpns,
-    /// The endpoint's port, unless it is the configured one.
+    /// The port of a temporary endpoint, as used for dialling after a failover; `None` for the configured endpoint.
     pub(crate) ephemeral_port: Option<u16>,
     pub(crate) windows: WindowBudget,
     pub(crate) registry: Arc<ConnectionRegistry>,

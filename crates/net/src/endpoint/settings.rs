@@ -18,7 +18,6 @@ pub struct Transport {
 }
 
 impl Transport {
-    /// The defaults, on 127.0.0.1 only.
     pub fn loopback() -> Self {
         Self { bind_address: Some(Ipv4Addr::LOCALHOST.into()), ..Self::default() }
     }

@@ -48,7 +48,6 @@ impl Request {
         Some(Self { payload, name_len })
     }
 
-    /// The encoded name and body.
     pub fn payload(&self) -> &Bytes {
         &self.payload
     }

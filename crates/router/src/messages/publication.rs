@@ -55,7 +55,6 @@ pub fn open_log_state(log: &LogDescriptor, tail: Tail) -> LogState {
 #[derive(Debug)]
 pub struct Publication {
     pub filter: Filter,
-    /// The source stream.
     pub stream: String,
     logs: watch::Sender<Logs>,
     grant: Mutex<Option<Arc<SignedGrant>>>,

@@ -45,7 +45,7 @@ pub struct BlobRequest {
     pub subject: String,
     /// The node that signed the message.
     pub author: PublicKey,
-    /// When the message arrived, in milliseconds since the Unix epoch. 0 expires the request.
+    /// When the message arrived, in milliseconds since the Unix epoch. With 0, the next failed attempt is the last.
     pub since: u64,
 }
 
@@ -215,7 +215,6 @@ impl BlobRequests {
         conditions
     }
 
-    /// Schedules the next attempt, with backoff.
     pub fn retry(&self, hash: &BlobHash, now_ms: u64) {
         let mut pending = self.pending.lock();
         let Some(pending) = pending.get_mut(hash) else { return };

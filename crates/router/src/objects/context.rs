@@ -38,7 +38,7 @@ pub struct Context {
     pub store: Arc<ObjectStore>,
     pub blob_requests: Arc<BlobRequests>,
     pub validation: Validation,
-    /// The time between two listings of a bucket. `None`: it adapts.
+    /// The configured time between two listings of a published bucket. With `None`, the interval adapts.
     pub poll_interval: Option<Duration>,
     /// Whether `s3.events` is set.
     pub has_notifications: bool,

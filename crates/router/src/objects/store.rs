@@ -162,7 +162,6 @@ impl ObjectStore {
         self.stop.run_until_cancelled(Arc::clone(uploads).acquire_owned()).await?.ok()
     }
 
-    /// Waits until one more object of this size may be hashed.
     pub async fn hashing_permit(&self, size: u64) -> Result<SemaphorePermit<'_>, AcquireError> {
         if size < LARGE { self.hashing.acquire().await } else { self.large_hashing.acquire().await }
     }

@@ -1,5 +1,4 @@
-//! The state that all replication tasks of one node share. They replicate logs: an author's chains of signed
-//! operations.
+//! The state that a node's replication tasks share. They replicate logs: an author's chains of signed operations.
 
 use std::sync::Arc;
 
@@ -48,7 +47,6 @@ pub struct Context {
 }
 
 impl Context {
-    /// A peer's name, or else its abbreviated key.
     pub fn short_name(&self, peer: &PublicKey) -> String {
         self.links.name(peer).unwrap_or_else(|| peer.short())
     }

@@ -109,7 +109,8 @@ pub struct Router {
 }
 
 impl Router {
-    /// Starts the workers for `desired`, and then serves peers.
+    /// Starts the workers for `desired`, and then serves peers. With forwarding, it also accepts *guests*: unknown
+    /// nodes that another author's signed statement (a *grant*) allows to read that author's logs from this node.
     pub fn start(settings: Settings, resources: Resources, desired: &DesiredEntries) -> Self {
         let Resources { key, client, state, lease, store, network, connections, metrics, traces } = resources;
         let me = PublicKey::from(key.verifying_key());

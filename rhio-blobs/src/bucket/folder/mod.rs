@@ -129,8 +129,7 @@ impl BucketDir {
         }
     }
 
-    /// When the bucket was created, in nanoseconds since the Unix epoch. `None` if the file system does not record
-    /// that.
+    /// When the bucket was created, in nanoseconds since the Unix epoch. `None` if the file system does not record it.
     fn created_at(&self) -> Option<String> {
         let created = fs::metadata(self.folder()).ok()?.created().ok()?;
         Some(created.duration_since(UNIX_EPOCH).ok()?.as_nanos().to_string())
@@ -218,7 +217,6 @@ impl FolderBucket {
         .await
     }
 
-    /// Runs file system operations on the blocking thread pool.
     async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&BucketDir) -> Result<T, BucketError> + Send + 'static,

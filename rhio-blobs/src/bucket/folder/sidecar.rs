@@ -76,7 +76,7 @@ impl BucketDir {
         self.state_path(self.sidecar_path(key))
     }
 
-    /// The directory from which they are read: that in the first state directory that has one.
+    /// The directory from which they are read. The bucket's own state directory takes precedence over the root's.
     fn stored_sidecar_dir(&self, key: &ObjectKey) -> PathBuf {
         let path = self.sidecar_path(key);
         let found = self.state_dirs().map(|state| state.join(&path)).find(|folder| folder.is_dir());
@@ -104,7 +104,6 @@ impl BucketDir {
             Err(e) if is_absent(&e) => return Ok(self.inherit_sidecar(key, file)),
             Err(e) => return Err(self.error("read the object's metadata file", &e)),
         };
-        // Ignore a corrupt sidecar.
         let Ok(sidecar) = serde_json::from_slice::<Sidecar>(&text) else { return Ok(None) };
         if sidecar.changed.as_ref() == Some(&ctime(file)) {
             return Ok((!sidecar.is_foreign).then_some(sidecar));

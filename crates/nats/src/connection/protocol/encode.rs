@@ -69,14 +69,12 @@ fn exposed<S: serde::Serializer>(secret: &Option<Secret>, serializer: S) -> Resu
 pub struct Publish<'a> {
     pub subject: &'a [u8],
     pub reply: Option<&'a [u8]>,
-    /// The header block, from `NATS/1.0` to its empty line, in any number of pieces. Empty for a message without
-    /// headers.
+    /// The header block, from `NATS/1.0` to its empty line, in any number of pieces. Empty if there are no headers.
     pub headers: &'a [&'a [u8]],
     pub payload: &'a Bytes,
 }
 
 impl<'a> Publish<'a> {
-    /// A message without headers or a reply subject.
     pub fn new(subject: &'a str, payload: &'a Bytes) -> Self {
         Self { subject: subject.as_bytes(), reply: None, headers: &[], payload }
     }
@@ -165,7 +163,6 @@ impl WriteBuffer {
         self.put(b"\r\n");
     }
 
-    /// `PUB`, or `HPUB` for a message with headers.
     pub fn publish(&mut self, message: &Publish<'_>) -> Result<(), EncodeError> {
         check(message.subject)?;
         message.reply.map_or(Ok(()), check)?;

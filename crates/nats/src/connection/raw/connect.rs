@@ -99,7 +99,6 @@ pub(crate) struct Requirements {
     pub small_buffers: bool,
 }
 
-/// Like [`connect`], with requirements.
 pub(crate) async fn connect_with(
     servers: &Arc<Servers>,
     purpose: &str,
@@ -291,7 +290,8 @@ async fn connect_to(
     log_in(session, info, servers, purpose).await
 }
 
-/// Connects, up to the server's `INFO`.
+/// Connects, up to the server's `INFO`. Over TCP, a server may expect TLS before it sends that. So if it stays silent,
+/// a second connection starts with TLS, and the order that worked is tried first next time.
 async fn open(
     servers: &Servers,
     endpoint: &Endpoint,
@@ -308,7 +308,7 @@ async fn open(
         Transport::Tcp => {
             if servers.is_tls_first() {
                 match tls_first().await {
-                    // Its configuration has changed, or it is another server.
+                    // The server does not start with TLS: its configuration has changed, or it is another server.
                     Err(EndpointFailure::Tls(reason)) if is_plain_text(&reason) => {}
                     outcome => return outcome,
                 }
@@ -440,7 +440,6 @@ impl Handshake {
         Self { socket, is_secure, buffer: BytesMut::with_capacity(8 * 1024), parser: Parser::default() }
     }
 
-    /// Reads the server's `INFO`.
     async fn info(mut self) -> Result<(Self, ServerInfo), EndpointFailure> {
         match self.next(FIRST_OPERATION).await? {
             ServerOp::Info(json) => Ok((self, parse_info(&json)?)),

@@ -30,13 +30,10 @@ const PROBE_ROUNDS: [usize; 2] = [4, 44];
 /// Why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AskError {
-    /// No connection could be made.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// The connection was lost.
     #[error("lost the connection to NATS: {0}")]
     Lost(#[from] Lost),
-    /// The user lacks the permission.
     #[error("NATS permission denied: {}", .0.text)]
     Denied(Denied),
     /// The request is invalid or too large.
@@ -62,13 +59,11 @@ pub struct Exchange {
     pub writer: WriteHalf,
     pub reader: ReadHalf,
     inbox: String,
-    /// The last reply id that was used.
     last_reply_id: u64,
     /// The last subscription id that was used.
     sid: u64,
     /// The subscriptions other than the inbox.
     subscriptions: Vec<u64>,
-    /// A request has timed out.
     has_timed_out: bool,
     is_evictable: bool,
 }
@@ -79,7 +74,6 @@ impl Exchange {
         Self::open_with(servers, purpose, Requirements { max_payload, small_buffers: false }).await
     }
 
-    /// Like [`open`](Self::open), with further requirements.
     pub(crate) async fn open_with(
         servers: &Arc<Servers>,
         purpose: &str,
@@ -112,12 +106,10 @@ impl Exchange {
         &self.inbox
     }
 
-    /// The reply subject for a reply id.
     pub fn reply_subject(&self, reply_id: u64) -> String {
         format!("{}.{reply_id}", self.inbox)
     }
 
-    /// An unused reply id.
     pub fn next_reply_id(&mut self) -> u64 {
         self.last_reply_id += 1;
         self.last_reply_id

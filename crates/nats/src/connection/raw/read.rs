@@ -131,7 +131,6 @@ fn handle(op: ServerOp, batcher: &mut Batcher, shared: &Shared) -> Result<(), Lo
     Ok(())
 }
 
-/// Collects events, and forwards them within the read-ahead budget.
 struct Batcher {
     sender: mpsc::Sender<Batch>,
     budget: Arc<Semaphore>,

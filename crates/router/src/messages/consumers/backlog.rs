@@ -41,7 +41,7 @@ struct Response {
     through: u64,
 }
 
-/// Has the peer count a consumer's messages from its ack floor to the last sequence in `stream`.
+/// Has the peer count a consumer's messages from its ack floor to the last sequence in `stream`. It reads only headers.
 pub async fn count(
     cx: &Context,
     peer: &PublicKey,

@@ -103,14 +103,15 @@ pub(super) fn diagnose_stranded(stall: QueueStall<'_>) -> Diagnostic {
 /// The evidence that can clear stranded messages.
 #[derive(Default)]
 pub(super) struct StrandedCheck {
-    /// The subscribers' receipts, each with its log's epoch.
+    /// The subscribers' receipts, each with its log's epoch, which distinguishes the successive logs of one stream.
     receipts: Vec<(u64, Receipt)>,
     /// Messages that an operator has deleted.
     deleted: Vec<Position>,
 }
 
 impl StrandedCheck {
-    /// Reads nothing if `oldest`, the first stranded messages, is empty.
+    /// Collects the permitted subscribers' receipts for the current (`live`) and closed logs of this stream, and finds
+    /// which of `oldest`, the first stranded messages, have left the queue. Reads nothing if `oldest` is empty.
     pub async fn run(
         cx: &Context,
         publication: &Publication,
@@ -142,6 +143,7 @@ impl StrandedCheck {
         Ok(check)
     }
 
+    /// Releases the deleted messages, and confirms each message whose log entry, sequence and subject a receipt covers.
     pub fn apply<A>(self, ledger: &mut AckLedger<A>) {
         self.deleted.into_iter().for_each(|position| ledger.deleted(position));
         for (epoch, receipt) in self.receipts {

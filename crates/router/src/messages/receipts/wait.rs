@@ -44,12 +44,12 @@ pub struct Snapshot {
 pub struct StreamWait {
     stream: String,
     pub snapshot: Snapshot,
-    /// The snapshot's sequences, and the rule that decides when they count as replicated.
+    /// The snapshot's sequences (`present`), and the rule that decides when they count as replicated.
     pub barrier: MessageBarrier,
     /// The number of messages that left the stream before their sequences were read.
     vanished: u64,
     logs: BTreeMap<LogId, ListedSequences>,
-    /// Checks that a receipt refers to this node's own version of the log.
+    /// Checks that a receipt refers to this node's own version of the log, which is either live or closed (replaced).
     chain: ChainCheck,
     copied_headers: CopiedHeaderDetector,
 }
@@ -59,7 +59,7 @@ async fn open(cx: &Context, stream: &str) -> Result<SourceStream> {
 }
 
 impl StreamWait {
-    /// Takes a snapshot, or resumes from one.
+    /// Takes a snapshot, or resumes from one, and finds which of its sequences still hold a message.
     pub async fn begin(cx: &Context, stream: &str, nodes: usize, resumed: Option<Snapshot>) -> Result<Self> {
         let source = open(cx, stream).await?;
         let mut extent = source.extent();
@@ -94,7 +94,10 @@ impl StreamWait {
         Ok(Self { stream: stream.to_owned(), snapshot, barrier, vanished, logs, chain, copied_headers })
     }
 
-    /// What `nodes` lack of the whole stream.
+    /// What `nodes` lack of the whole stream. `audits` excludes receipts that predate a requested check of the
+    /// destination. A message that no log lists is read to find out why: it was replicated from another node
+    /// (`Foreign`; it has that node's header, and no application has merely copied that), is not signed yet (`Own`), or
+    /// matches no publication.
     pub async fn evaluate(&mut self, cx: &Context, nodes: &[PublicKey], audits: &Audits) -> Result<MissingItems> {
         let mut publications = cx.registry.publications();
         publications.retain(|publication| publication.stream == self.stream);
@@ -240,6 +243,7 @@ impl ListedSequences {
         Ok(())
     }
 
+    /// Reads the log until it has passed `last` or its rest is dense. Returns the listed sequences and the new cursor.
     async fn read_to(&self, state: &StateStore, tail: Tail, first: u64, last: u64) -> Result<(Ranges, (u64, u64))> {
         let subject = state.own_subject(self.log);
         let end = (tail.through.seq.0, tail.total.items);
@@ -274,8 +278,8 @@ impl ListedSequences {
     }
 
     /// The sequence before which the log and the stream agree. A rolled-back or re-created stream reuses sequences, so
-    /// the newest record that matters is compared with its message. 0 (nowhere) if that record is later than the
-    /// snapshot.
+    /// the timestamp that the log lists at or before `newest` is compared with the stream's. Returns 0, which means
+    /// that they agree nowhere, if that timestamp is later than the snapshot.
     async fn common_end(&self, state: &StateStore, source: &SourceStream, newest: u64, horizon: u64) -> Result<u64> {
         let seq = SourceSeq(newest);
         let commit = state.find_by(&state.own_subject(self.log), |operation| operation.through().seq >= seq).await?;

@@ -1,7 +1,7 @@
 //! Warns when a destination stream can discard messages that come from a *queue*, a work-queue or interest stream.
 //!
 //! The source deletes such a message once it is replicated, so the destination has the only copy. While a subscription
-//! replicates a queue, this task polls the destination's limits and consumers.
+//! replicates a queue, this task polls the destination. The finding degrades health, unless that stream is an archive.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub(super) async fn watch(
             continue;
         }
         timer.tick().await;
-        // Sessions report a destination that does not respond.
+        // The replication sessions already report a destination that does not respond.
         let Ok(stream) = inspector.stream(&subscription.stream).await else { continue };
         let state = (StreamFacts { messages: 0, bytes: 0, ..stream.clone() }, subjects.clone());
         // The remedy may be at the source or in a consumer's filter, which the stream's state does not show.
@@ -61,11 +61,12 @@ fn queue_subjects(subscription: &Subscription, logs: &[LogState]) -> Vec<Filter>
     queues.map(|log| subscription.local_filter_of(&log.descriptor)).collect()
 }
 
-/// Whether the stream's limits are a retention period rather than a risk to unprocessed messages.
+/// Whether it is an archive: its limits are long enough to be a retention period, and no risk to unprocessed messages.
 fn is_archive(stream: &StreamFacts) -> bool {
     stream.retention == Retention::Limits && !stream.has_short_retention() && stream.max_messages_per_subject.is_none()
 }
 
+/// Finds limits that remove messages, or subjects without a consumer. A `max_age` that the source matches is harmless.
 async fn inspect(
     cx: &Context,
     subscription: &Subscription,
@@ -105,7 +106,7 @@ async fn without_interest(
     stream: &StreamFacts,
     subjects: &[Filter],
 ) -> Option<Filter> {
-    // Without any consumer, nothing is written.
+    // `lacks_interest` means that it has no consumer at all, in which case replication refuses to write to it.
     if stream.retention != Retention::Interest || stream.lacks_interest() {
         return None;
     }
@@ -117,7 +118,7 @@ async fn without_interest(
             return None;
         }
     };
-    // The filters of the other consumers are unknown.
+    // Only the filters of durable consumers are known here, and one of the other consumers may cover the subject.
     if (durable.len() as u64) < stream.consumers {
         return None;
     }

@@ -37,6 +37,7 @@ pub struct Source<'a> {
     pub subscription: &'a Subscription,
     /// Its stream when the command started.
     pub stream: Arc<DescribedStream>,
+    /// The subscribed part under the destination's subjects. `filter` is the same part under the source's subjects.
     pub local_filter: Filter,
     pub publication: Filter,
     filter: Filter,
@@ -117,7 +118,7 @@ impl Source<'_> {
             && position_in(message, &self.author, &self.stream.incarnation).is_some()
     }
 
-    /// The replica of the publication's live log.
+    /// The replica of the publication's live log: the one that the author still writes, as opposed to closed ones.
     pub fn replica(&self) -> Option<Arc<LogReplica>> {
         self.subscription.replicas.all().into_iter().find(|replica| {
             replica.descriptor.filter() == Some(&self.publication)
@@ -125,7 +126,8 @@ impl Source<'_> {
         })
     }
 
-    /// The source sequence up to which the publication is committed. An empty live log continues where an earlier one ended.
+    /// The source sequence up to which the publication is committed, according to its newest log that has any entry. An
+    /// empty live log continues where an earlier one ended.
     pub fn committed(&self) -> u64 {
         let mut replicas = self.subscription.replicas.all();
         replicas.retain(|replica| {
@@ -137,7 +139,7 @@ impl Source<'_> {
         latest.map_or(0, |replica| replica.end().borrow().through.seq.0)
     }
 
-    /// The page after a sequence, and the last sequence that it covers.
+    /// Requests the hashes of a page of source messages after `after`. Also returns the last sequence that it covers.
     pub async fn list(&self, after: u64, fingerprinter: Fingerprinter) -> Result<(u64, Vec<FingerprintEntry>)> {
         let from = after + 1;
         let through = self.stream.last_seq;

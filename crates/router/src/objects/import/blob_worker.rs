@@ -158,7 +158,7 @@ async fn attempt(cx: &Context, import: &Import, request: BlobRequest) {
     }
 }
 
-/// The import bucket, whether or not it is published.
+/// The bucket that `import.bucket` names, whether or not it is published. The default is the first published one.
 fn import_target(cx: &Context, import: &Import) -> Result<ImportTarget, Diagnostic> {
     let no_bucket = |message: String| Diagnostic::new(ErrorCode::BlobNoBucket, message);
     match &import.bucket {

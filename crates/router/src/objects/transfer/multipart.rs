@@ -36,7 +36,6 @@ impl<E, F: Future<Output = Result<Written<Part>, E>>> PartUploads<F> {
         self.in_flight.push(upload);
     }
 
-    /// Waits for all parts in flight.
     pub async fn flush(&mut self) -> Result<(), E> {
         self.wait_until(0).await
     }

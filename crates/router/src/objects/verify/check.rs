@@ -31,7 +31,8 @@ pub struct Checker<'a> {
 
 impl Checker<'_> {
     /// Checks one of the author's keys. A difference or an error counts only if replication has left the key alone
-    /// during the check.
+    /// during the check. `Behind` means that a write from before `cut` is still pending, and `Unreadable` that the
+    /// author cannot read it.
     pub async fn check(&self, key: &ObjectKey) -> Result<Finding> {
         let expected = self.expectation(key).await?;
         let finding = match &expected {
@@ -76,11 +77,14 @@ impl Checker<'_> {
         })
     }
 
+    /// Checks a key that the author has deleted, and whose delete is failing or awaits an operator's confirmation here.
     async fn check_deleted(&self, key: &ObjectKey) -> Result<Finding> {
         let local = self.subscription.keys.local(key)?;
         Ok(if self.subscription.bucket.head(&local).await?.is_some() { EXTRA } else { Finding::AbsentOnBothSides })
     }
 
+    /// Checks a key that the catalog lacks. An object under it is extra, unless this node publishes it, another
+    /// subscription has written it, or it is this subscription's copy and deletes are not applied.
     async fn check_absent(&self, key: &ObjectKey) -> Result<Finding> {
         let cx = self.cx;
         let subscription = self.subscription;
@@ -100,7 +104,7 @@ impl Checker<'_> {
                 && is_copy_of(other)
         };
         let is_own = is_copy_of(subscription);
-        // An application's overwrite may keep rhio's metadata.
+        // An application's overwrite may keep rhio's metadata, but its ETag then differs from the recorded one.
         let is_published =
             cx.registry.publishes(bucket.name(), &local) && (!is_own || object.is_as_written == Some(false));
         if is_published || cx.registry.subscriptions().iter().any(belongs_to) {

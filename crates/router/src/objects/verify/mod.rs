@@ -88,7 +88,8 @@ async fn compare(
     Ok(())
 }
 
-/// Reports the extra objects. Returns the fingerprints of the copies that are listed with the source's size and ETag.
+/// Reports the extra objects. Returns a digest of key and hash (a fingerprint) for each copy that is listed with the
+/// source's size and ETag. An identical object triggers a test that fails if this is the author's own bucket.
 async fn scan_bucket(checker: &Checker<'_>, report: &mut Report) -> Result<HashSet<[u8; 16]>> {
     let subscription = checker.subscription;
     let progress = checker.progress;
@@ -180,7 +181,8 @@ async fn check_all(checker: &Checker<'_>, keys: Vec<ObjectKey>, report: &mut Rep
     Ok(())
 }
 
-/// Requests the catalog's current state. What the session has last received may be from an author that is gone.
+/// Requests the catalog's current state, because the one last received may be from an author that is gone. It waits for
+/// `pending`, the number of unsigned changes, which is known once the author has listed its whole bucket.
 async fn author_state(cx: &Context, subscription: &BucketSubscription) -> Result<LogState> {
     let replication = &cx.replication;
     let author = subscription.author;

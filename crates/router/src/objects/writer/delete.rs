@@ -41,12 +41,14 @@ pub async fn delete(
         if needs_backup {
             backup::keep(destination, key, &object, None).await?;
         }
-        // Reading or copying the object takes time, and some servers ignore `If-Match` on a DELETE.
+        // A check that read the content, or a backup, takes time in which the object may have been overwritten. Some
+        // servers ignore `If-Match` on a DELETE, so the ETag is compared again.
         let has_run = |check| inspection.evidence.get(check).is_ok();
         let was_read = has_run(ObjectCheck::MatchesOrigin) || has_run(ObjectCheck::MatchesSideFile);
         if (was_read || needs_backup) && bucket.head(key).await?.is_none_or(|current| current.etag != object.etag) {
             return Err(TransferError::CONCURRENT);
         }
+        // Fails if a second process with this node's key may have written a newer version.
         destination.check_freshness().await?;
         // This is the last safe point to stop: an abandoned DELETE could remove the next version.
         if stop.is_cancelled() {

@@ -2,7 +2,8 @@
 //! [`rhio_core::objects::writer::bucket`] either decides or names the next [`ObjectCheck`], and this file runs that check.
 //!
 //! The origin is the metadata with the author and hash that rhio writes with each replica. The original rhio, this
-//! project's predecessor, kept the same in a separate object, the side file.
+//! project's predecessor, kept the same in a separate object, the side file. After an application's copy, the origin
+//! names another key (`is_elsewhere`). `is_as_written` is whether the ETag or CRC is the one that rhio recorded.
 
 use futures_util::StreamExt;
 use rhio_blobs::bucket::{Bucket, BucketError, Object};
@@ -90,7 +91,8 @@ impl<'a> Inspection<'a> {
             ObjectCheck::MatchesSource => {
                 let Some(put) = self.source.filter(|put| put.size == object.size) else { return Ok(false) };
                 let reading = read_hash(bucket, key, object);
-                // An earlier attempt's write is visible already, so it is verified even if it is superseded.
+                // An object with the source's metadata is an earlier attempt's write. Readers can already see it, so it
+                // is verified even if `stop` says that a newer version has superseded this one.
                 let content = match self.existing.is_same_version(put.size) {
                     true => reading.await,
                     false => stop.run_until_cancelled(reading).await.ok_or(TransferError::Superseded)?,
@@ -108,7 +110,7 @@ impl<'a> Inspection<'a> {
         }
     }
 
-    /// Whether the server's checksums prove that an unreadable replica has the source's content.
+    /// Whether an archived replica has the source's content. Its origin proves that unless the object was overwritten.
     async fn is_checksummed(&self) -> Result<bool, TransferError> {
         Ok(matches!(self.existing.origin, ObjectOrigin::ThisKey { same_hash: true, .. })
             && self.object.is_as_written == Some(true)
@@ -127,13 +129,12 @@ impl<'a> Inspection<'a> {
             known => known,
         };
         let Some(hash) = content else { return Ok(false) };
-        // A conflict is retried, and must not be read each time.
+        // Cache the hash: a write that conflicts with this object is retried, and must not read it each time.
         destination.hashes.insert(key, &object.etag, &hash, true);
         Ok(side_file.has_hash(&hash))
     }
 }
 
-/// Reads an object, and returns whether it has this hash and size.
 pub async fn has_content(
     bucket: &dyn Bucket,
     key: &ObjectKey,

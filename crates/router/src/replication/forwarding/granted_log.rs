@@ -46,7 +46,7 @@ impl GrantedLog {
         Self { replica, interest, grants: Arc::clone(&cx.grants), stop }
     }
 
-    /// When the reader's access expires, in Unix milliseconds; 0 if it has none.
+    /// When the grant that admits the reader and lists this log expires, in Unix milliseconds; 0 if there is none.
     fn until(&self, reader: &PublicKey) -> u64 {
         let author = self.replica.descriptor.author;
         let governing = self.grants.governing(author, &self.interest, reader);

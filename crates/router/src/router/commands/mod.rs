@@ -46,7 +46,6 @@ pub enum Command {
         /// How long to wait for its end.
         wait: Duration,
     },
-    /// Reads a job.
     PollJob {
         id: String,
         /// How long to wait for its end.

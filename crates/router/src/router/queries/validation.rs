@@ -15,7 +15,8 @@ use tokio::sync::broadcast;
 use crate::objects::validation::{Candidate, Verdicts};
 use crate::router::Router;
 
-/// How long a subscription may take to respond. One that is loading reports a change when it has finished.
+/// How long a query of a subscription's *plan*, its in-memory state of each key, may take. A subscription does not
+/// respond while it loads its catalog (the author's signed log of objects), and reports a change when it has finished.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A position among all candidates. The default is the start.
@@ -33,8 +34,8 @@ impl Router {
         self.contexts.objects.validation.verdicts.send_replace(verdicts);
     }
 
-    /// Objects as they are published, stored or held back; some repeat. After `None` or a lag, only
-    /// [`Router::candidates`] has them all.
+    /// Yields objects as they are published, stored or held back; some repeat. After a `None` or a lag of the receiver,
+    /// some may have been missed, and the caller must list them with [`Router::candidates`].
     pub fn candidate_changes(&self) -> broadcast::Receiver<Option<Arc<Candidate>>> {
         self.contexts.objects.validation.candidates.subscribe()
     }
@@ -97,12 +98,13 @@ impl Router {
     }
 }
 
-/// The selected objects of one page, and whether each is stored.
+/// The objects of one page that the subscription wants, each with whether it is stored, and the next page's position.
 fn page(plan: &TransferPlan, from: usize, max: usize) -> (Vec<(Put, bool)>, Option<usize>) {
     let (listed, next) = plan.page(from, max);
     (listed.iter().filter_map(|object| stored_put(plan.live_object(&object.key)?)).collect(), next)
 }
 
+/// The object's catalog entry, and whether it is stored. `None` if the author cannot read it, so its hash is unknown.
 fn stored_put(object: LiveObject) -> Option<(Put, bool)> {
     Some((object.known?.put(object.key.clone()), object.is_stored))
 }

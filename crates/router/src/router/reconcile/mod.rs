@@ -29,6 +29,7 @@ pub struct Reconciler {
     contexts: Contexts,
     settings: Settings,
     tasks: Tasks,
+    /// Broadcasts whether the roster has been loaded from JetStream. Publishers wait for that before they start.
     gate: RosterGate,
     /// Held during a whole reconciliation, so that a reload and a join cannot interleave.
     state: Mutex<State>,
@@ -102,6 +103,7 @@ impl Reconciler {
         workers::apply(self, &desired, &state.configured);
         self.gate.set(load.clone());
 
+        // Until the roster is loaded, an unknown name may belong to a joined peer, so it is not reported as an error.
         if *load != RosterLoad::Done {
             conditions.clear();
         }

@@ -110,7 +110,6 @@ impl ErrorResponse {
         }
     }
 
-    /// Classifies the failure of CompleteMultipartUpload.
     pub(crate) fn into_completion_error(self, condition: &Condition) -> BucketError {
         // The client never sends a part that is too small, so that error means data loss too.
         let lacks_parts = matches!(self.code.as_str(), "InvalidPart" | "InvalidPartOrder" | "EntityTooSmall");
@@ -134,7 +133,6 @@ impl ErrorResponse {
         }
     }
 
-    /// Classifies the failure of any request.
     pub(crate) fn into_error(self) -> BucketError {
         let mut reason = self.reason();
         let is_quota = self.is_quota();

@@ -120,7 +120,6 @@ pub(crate) fn timestamps(now: OffsetDateTime) -> (String, String) {
     (day, time)
 }
 
-/// The value of the `Host` header.
 fn host(url: &Url) -> Option<String> {
     let host = url.host_str()?;
     Some(url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}")))

@@ -2,7 +2,7 @@
 //!
 //! A [`Negotiation`] repeats a rejected request without the optional headers that the server may not support. The
 //! caller restarts the upload after [`BucketError::NotKept`] (the server lost or rejects the stored parts), and with
-//! another part size after [`BucketError::NotAtOnce`].
+//! another part size after [`BucketError::NotAtOnce`]. A result is `checked` if the server has confirmed its checksum.
 //!
 //! [`PartCrcs`] tracks the uploads that were created with CRC-64/NVME checksums. AWS rejects a part's CRC unless
 //! CreateMultipartUpload declared the algorithm. Once it is declared, MinIO requires each part's CRC in
@@ -31,7 +31,6 @@ use crate::bucket::{BucketError, Condition, Content, Etag, Labels, ListedUpload,
 
 /// The maximum length of an upload ID, in bytes.
 const MAX_UPLOAD_ID_LEN: usize = 2048;
-/// The maximum number of ListMultipartUploads pages that are read.
 const MAX_UPLOAD_PAGES: usize = 100;
 const CRC_ALGORITHM: &str = "CRC64NVME";
 /// The maximum number of uploads whose CRCs are tracked at once. Further uploads use `Content-MD5`.
@@ -46,7 +45,8 @@ pub(crate) struct Uploader<'a> {
 }
 
 impl Uploader<'_> {
-    /// Declares part CRCs if parts are small enough to buffer, because a CRC precedes its content.
+    /// Declares part CRCs if parts are small enough to buffer, because a CRC precedes its content. `verifies_part_crc`
+    /// is whether this server has echoed a part's CRC, and `None` until one was sent.
     pub(crate) async fn create(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
         let is_supported = self.client.detected.behavior().verifies_part_crc != Some(false);
         let uses_crc = is_supported && part_size <= MAX_BUFFERED && self.crcs.has_capacity();

@@ -60,7 +60,8 @@ impl Recovery<'_> {
     fn earlier_subscriptions(&self) -> Vec<EarlierSubscription<Self>> {
         let wanted = &self.subscription.filter;
         let earlier = self.earlier.iter().filter_map(|(id, SubscriptionScope { filter, primaries })| {
-            // Another scope may take over the subjects that this one leaves to its primaries, and needs the checkpoint then.
+            // The earlier scope is wider if it wrote subjects that this one does not, and narrower in the reverse case.
+            // Subjects that are left to primaries count, because another scope may need their checkpoint later.
             let is_wider = !wanted.covers(filter) || !self.subscription.scope.primaries.is_empty();
             let is_narrower = !filter.covers(wanted) || !primaries.is_empty();
             let filter = filter.intersection(wanted)?;
@@ -120,7 +121,7 @@ impl Copies for Recovery<'_> {
         Ok(())
     }
 
-    /// Deletes an earlier filter's commits up to `end`, which the current filter's checkpoint has superseded.
+    /// Deletes a previous scope's superseded commits up to `end`, once the last one would survive a power cut.
     async fn retire(&self, log: &LogDescriptor, end: u64) -> Result<(), ApplyError> {
         let state = &self.cx.state;
         let subject = self.subject(log);
@@ -150,14 +151,14 @@ impl LocalStream for Recovery<'_> {
         if local == LocalSeq(0) && log.same_origin(self.descriptor) {
             return Ok(committed > self.destination.since);
         }
-        // A commit after an overwritten message looks intact, and hides the gap before it.
+        // A restore has replaced the message at `overwritten`. Later commits look intact, but would hide that gap.
         if self.retry.overwritten.is_some_and(|(of, overwritten)| of == log.id() && local > overwritten) {
             return Ok(false);
         }
         Ok(self.sink.check_presence(local, &log.incarnation(), through, committed).await? == Presence::Present)
     }
 
-    /// Scans the destination after `after` for this log's messages, except those that a watermark in `floors` covers.
+    /// Scans the destination after `after` for this log's messages. Those up to a position in `floors` are skipped.
     async fn find(
         &self,
         log: &LogDescriptor,
@@ -189,16 +190,17 @@ impl LocalStream for Recovery<'_> {
         let writes = self.subscription.writes;
         let is_ordered = self.sink.allows_batches() || writes.strict_order;
         if capabilities.is_queue && !is_ordered && (capabilities.may_reject || capabilities.may_drop) {
-            // A rejected or dropped job looks like a consumed one. Only the acks distinguish them, and a crash forgets those.
+            // In a queue, a write that was rejected or dropped while later ones were stored looks like a consumed
+            // message. Only the acks distinguish the two, and a crash forgets those.
             return Ok(false);
         }
-        // A dropped or denied message was never stored.
+        // Limits explain an absence only if no write can have been dropped silently, or denied for lack of permission.
         let is_lossless = !capabilities.may_drop && !self.retry.is_denied();
         let keeps_few = is_lossless && capabilities.is_short_lived;
         Ok(capabilities.is_queue || keeps_few && self.sink.first_seq().await? > after.next())
     }
 
-    /// If the message at `found` may have overtaken a rejected write: the last one acknowledged before that write.
+    /// If the message at `found` may have overtaken a rejected write, returns the last position acknowledged before.
     async fn gap_before(&self, found: Position) -> Result<Option<Position>, ApplyError> {
         Ok(Box::pin(self.retry.rejections.gap_before(&self.cx.state, self.descriptor, self.id, found)).await?)
     }
@@ -245,9 +247,9 @@ pub async fn earlier(
     Ok(latest.into_iter().map(|scope| (subscription.checkpoint_id_under(&scope, local_created), scope)).collect())
 }
 
-/// Takes over from earlier logs of the same messages. Waits until the last one's writes in flight are stored, because they
-/// may be sent again, and returns whether there were any. Deletes the replicas of logs that the author has dropped, once a
-/// later replica has durably passed them.
+/// Takes over from earlier logs of the same messages, which have a lower `epoch`. Waits until the last one's writes in
+/// flight are stored, because they may be sent again, and returns whether there were any. Deletes the local copy
+/// (*replica*) of a log that the author has dropped from `listed`, once a later replica has durably passed it.
 pub async fn take_over(
     cx: &Context,
     subscription: &Subscription,
@@ -288,7 +290,7 @@ pub async fn completed(recovery: &Recovery<'_>, state: &LogState) -> Result<Opti
     Ok(resume::is_done(state, &end).then_some(end))
 }
 
-/// The checkpoint to resume from: see [`resume::load`].
+/// Finds the checkpoint, and the messages written after it. `is_interrupted` means that writes may still be in flight.
 pub async fn load(recovery: &Recovery<'_>, is_interrupted: bool) -> Result<ResumePoint, ApplyError> {
     // A growing stream may still be storing messages from an earlier connection.
     let is_interrupted = is_interrupted || recovery.sink.last_seq().await? > recovery.sink.last_seq_at_open();
@@ -357,8 +359,9 @@ pub async fn prune_if_full(recovery: &Recovery<'_>, last: u64, records: u64) -> 
     }
 }
 
-/// Prunes commits whose records have left the destination, since recovery cannot check them. Where newer messages replace
-/// older ones, it prunes the commits that recovery will not rewind to. The newest prunable commit stays, and so does the
+/// Prunes commits whose messages (*records*) have left the destination, since recovery cannot check them. With a
+/// per-subject limit its first sequence may never advance, so durable commits are pruned too once the log lists many
+/// times more records than the stream holds (`is_outgrown`). The newest prunable commit stays, and so does the
 /// checkpoint. `last` is the checkpoint's state sequence, and `records` its record total.
 pub async fn prune(
     state: &StateStore,

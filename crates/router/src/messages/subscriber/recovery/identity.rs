@@ -68,7 +68,7 @@ pub async fn resolve(
     Ok(DestinationIdentity { created, id, since })
 }
 
-/// The earlier id of the stream, if it has one.
+/// The stream's earlier id, if it has one. `known` pairs each id of a stream of this name with a subscription's id.
 async fn recognise(cx: &Context, sink: &Sink, known: Vec<(u64, String)>) -> Result<Option<u64>, ApplyError> {
     let mut by_id: BTreeMap<u64, (usize, Vec<Checkpoint>)> = BTreeMap::new();
     for (id, subscription) in known {
@@ -79,6 +79,7 @@ async fn recognise(cx: &Context, sink: &Sink, known: Vec<(u64, String)>) -> Resu
             checkpoints.extend(found);
         }
     }
+    // A stream with checkpoints under its current `Created` time keeps that id. Otherwise try the id used last.
     if by_id.get(&sink.created()).is_some_and(|(read, _)| *read > 0) {
         return Ok(None);
     }
@@ -95,11 +96,12 @@ async fn recognise(cx: &Context, sink: &Sink, known: Vec<(u64, String)>) -> Resu
     let committed = furthest.stored.time;
     let oldest = sink.oldest();
     let first_ever = sink.configured_first_seq();
+    // The message at the checkpoint decides. Without one, the stream's bounds must show that it is not a new one.
     let evidence = DestinationEvidence { checkpoint, committed, is_authors, oldest, first_ever, last };
     Ok(evidence.is_same_stream().then_some(id))
 }
 
-/// Whether a message came from this author, and not after the checkpoint: rhio may have written to a new stream before it noticed.
+/// Whether a message is this author's and not after the checkpoint. A later one may have been written to a new stream.
 fn is_covered(message: &ScannedMessage, author: PublicKey, through: Position) -> bool {
     is_from(message, &author.to_string())
         && source_header(message).is_some_and(|(_, at)| at.seq <= through.seq || at.time <= through.time)

@@ -24,7 +24,7 @@ use crate::messages::{Context, Subscription};
 use crate::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT};
 
 /// Replicates a log until it is closed and complete, and returns its checkpoint. `preempted` is cancelled when another
-/// subscription needs the destination alone.
+/// subscription needs the destination alone. `retry` and `recheck` carry what failed attempts have learnt.
 pub async fn run(
     cx: &Context,
     subscription: &Subscription,
@@ -41,6 +41,7 @@ pub async fn run(
         descriptor.filter().cloned().ok_or(Violation::Frame("a non-message log for a subject subscription"))?;
     Box::pin(retry.rejections.flush(&cx.state)).await;
     let sink = connect(cx, subscription, descriptor, *destination, retry).await?;
+    // The source is a queue that deletes what is replicated, and an interest stream without consumers would store none.
     if assigned.consumed && sink.info().lacks_interest() {
         return Err(ApplyError::NoInterest(subscription.stream.clone()));
     }
@@ -78,6 +79,7 @@ pub async fn run(
         acks,
         tracker,
         absence,
+        // `ALL` counts whatever a forwarding node lacks as lost. `missing: skip` sets it while the author is offline.
         skips_missing: loss_bounds.is_some_and(|bounds| bounds.trimmed == RetainedRange::ALL),
         transformed,
         guard,

@@ -23,7 +23,8 @@ use crate::messages::subscriber::stores::removal::{Gaps, is_rollup};
 use crate::status::diagnostic::Diagnostic;
 
 impl StreamWriter<'_> {
-    /// Records an operation's gaps, and recovers the delete markers in them. `write` must still have all received records.
+    /// Records an operation's gaps, and recovers their delete markers by matching the destination's keys to the
+    /// digests. Writes in flight must end before the keys are indexed. `write` must still have all received records.
     pub(super) async fn inspect_gaps(&mut self, write: &Write) -> Result<(), ApplyError> {
         let Some(removal) = &mut self.removal else { return Ok(()) };
         removal.begin(self.subscription, write);
@@ -36,6 +37,7 @@ impl StreamWriter<'_> {
     }
 
     /// Writes an operation in which a record may need a purge. Returns `false`, with nothing written, for any other.
+    /// `keys` decides which records are written only if they are newer than their subject's last message.
     pub(super) async fn write_with_removals(&mut self, write: &Write, keys: KeyPolicy) -> Result<bool, ApplyError> {
         let Some(removal) = &mut self.removal else { return Ok(false) };
         removal.report_gaps(&self.subscription.status, &write.operation, keys);
@@ -46,7 +48,7 @@ impl StreamWriter<'_> {
             None => None,
         };
 
-        // These are written one at a time.
+        // These are written one at a time, unless a purge request could not name their exact subject (`is_queryable`).
         let mut single: BTreeSet<usize> = recovered.iter().map(|record| record.index).collect();
         if self.sink().refuses_per_subject() {
             single.extend(write.records.iter().filter(|record| is_rollup(record)).map(|record| record.index));
@@ -56,6 +58,8 @@ impl StreamWriter<'_> {
         }
         self.drain().await?;
         let mut reusing = BTreeSet::new();
+        // An object store is purged only while no earlier cleanup is unfinished (`is_swept`). `reusing` is the metadata
+        // that may rename or delete an object. `free_space` purges the chunks of uploads that the source has abandoned.
         if let Some(store) = store.as_deref_mut().filter(|store| store.is_swept) {
             reusing = store.track(write.operation.seq(), &write.records, gap);
             single.extend(self.superseding(store, &write.records).await.iter().chain(&reusing));
@@ -92,7 +96,7 @@ impl StreamWriter<'_> {
         Ok(true)
     }
 
-    /// The indexes of metadata whose name is already in use.
+    /// The indexes of the metadata records that overwrite an object in the stream or earlier in this batch.
     async fn superseding(&self, store: &mut CleanupState, records: &[Outgoing]) -> Vec<usize> {
         let metadata: Vec<&Outgoing> = records.iter().filter(|record| is_metadata(&record.parts.subject)).collect();
         let subjects: Vec<&[u8]> = metadata.iter().map(|record| &*record.parts.subject).collect();

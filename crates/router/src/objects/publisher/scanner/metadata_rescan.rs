@@ -26,7 +26,6 @@ pub(super) struct MetadataRescan {
 }
 
 impl MetadataRescan {
-    /// Starts the next batch, if one is due and none is in flight.
     pub fn start_batch(&mut self, publication: &BucketPublication) {
         if self.batch.is_empty() && std::mem::take(&mut self.is_due) {
             let (entries, next) = publication.inventory().page(self.from, RESCAN_BATCH);

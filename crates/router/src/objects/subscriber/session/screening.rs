@@ -48,14 +48,13 @@ pub struct VerdictLookups<'a> {
 
 impl<'a> VerdictLookups<'a> {
     pub fn new(subscription: &'a BucketSubscription, validation: &'a Validation, plan: &mut TransferPlan) -> Self {
-        // No session has followed the verdicts since the last one ended.
+        // Verdicts may have changed since the subscription's last session ended, so all are looked up again.
         plan.recheck_admission(None);
         let mut source = validation.verdicts.subscribe();
         source.mark_changed();
         Self { subscription, validation, source, verdicts: None, lookup: None, listed: None }
     }
 
-    /// Starts the next lookup, unless one is in flight.
     pub fn start(&mut self, plan: &mut TransferPlan) {
         let Some((verdicts, _)) = self.verdicts.as_ref().filter(|_| self.lookup.is_none()) else { return };
         let puts = plan.take_unchecked(BATCH);
@@ -96,6 +95,7 @@ impl<'a> VerdictLookups<'a> {
         }
     }
 
+    /// Updates the plan. Content that a key still awaits and that has no verdict is reported, so that it gets votes.
     pub fn handle(&mut self, event: Event, plan: &mut TransferPlan) {
         let checked = match event {
             Event::Changed(hash) => return plan.recheck_admission(hash.as_ref()),

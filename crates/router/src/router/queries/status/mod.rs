@@ -123,7 +123,6 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
     status
 }
 
-/// A [`Status`] under construction, with its inputs.
 struct Builder<'a> {
     contexts: &'a Contexts,
     notices: NoticeSnapshot<'a>,
