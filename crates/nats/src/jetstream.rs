@@ -4,8 +4,7 @@
 //! out, and is then reported as denied. [`JetStream::over`] sends requests over a *raw* connection of rhio's own client
 //! instead, which reports a denial at once and returns stored messages as bytes.
 //!
-//! These requests take the first response, which may come from a deposed leader. The `leader` module guards against
-//! that.
+//! These requests take the first response, even that of a deposed leader. The `leader` module guards against that.
 
 use std::sync::Arc;
 use std::time::Duration;

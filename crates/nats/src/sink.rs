@@ -9,7 +9,7 @@
 //! to the claim's subject. The writes of a killed process can wait in a socket for as long as the server is paused, but
 //! the server reads a connection to its end before it drops its subscriptions. So once a claim is vacant, no more
 //! writes of its owner can arrive. An owner that stays is *flooded* with filler, so that NATS closes it unless it still
-//! reads.
+//! reads. With high availability (`is_replica`), a node's new leader process *evicts* the old one in this way.
 //!
 //! | methods of `Sink` | job |
 //! | --- | --- |

@@ -23,7 +23,6 @@ pub(crate) fn storage_type(storage: nats::Storage) -> StorageType {
     }
 }
 
-/// The inverse of [`storage_type`].
 pub(crate) fn storage_setting(storage: StorageType) -> nats::Storage {
     match storage {
         StorageType::File => nats::Storage::File,
@@ -69,7 +68,6 @@ impl JetStream {
         }
     }
 
-    /// A stream's replicas; `None` if it does not exist.
     async fn replicas_of(&self, name: &str) -> Result<Option<usize>, Error> {
         match self.get_stream(name).await {
             Ok(stream) => Ok(Some(stream.cached_info().config.num_replicas)),

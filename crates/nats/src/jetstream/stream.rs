@@ -63,7 +63,6 @@ impl Stream {
         self.jetstream.request(Operation::StreamInfo, &self.subject("STREAM.INFO"), &json!({})).await
     }
 
-    /// Replaces the cached info with the current one.
     pub async fn refresh(&mut self) -> Result<(), Error> {
         self.info = Arc::new(self.get_info().await?);
         Ok(())
@@ -140,7 +139,6 @@ impl Stream {
         self.jetstream.request(Operation::ConsumerInfo, &subject, &json!({})).await
     }
 
-    /// A consumer's info; `None` if it does not exist.
     pub async fn find_consumer(&self, name: &str) -> Result<Option<ConsumerInfo>, Error> {
         match self.consumer_info(name).await {
             Err(error) if error.has_code(ErrorCode::CONSUMER_NOT_FOUND) => Ok(None),

@@ -1,7 +1,7 @@
 //! Reads and writes the lease record, which names the leader among a node's processes, in rhio's state stream.
 //!
-//! Neither waits for a sole stream leader, which would delay renewals. A stale response can cost the lease but never grant it,
-//! because only a committed write does.
+//! Reads and writes do not wait until exactly one NATS server responds as the stream's leader, which would delay
+//! renewals. A stale response can cost the lease but never grant it, because only a committed write does.
 
 use std::sync::Arc;
 

@@ -126,8 +126,7 @@ impl QueueConsumer {
         if source.is_work_queue() {
             source.delete_consumers(node, former.iter().filter(|former| former.overlaps(filter))).await?;
             if consumer.counts_and_ack_wait().await?.is_none() {
-                // An edited consumer never delivers what it has skipped. A new one delivers all remaining messages in
-                // order.
+                // An edited consumer never delivers what it has skipped. A new one delivers all that remains, in order.
                 source.delete_consumer(&consumer.name).await?;
             }
         }
@@ -144,7 +143,6 @@ impl QueueConsumer {
         Ok(consumer)
     }
 
-    /// Creates or updates the consumer.
     async fn put(&self, redelivery: Redelivery) -> Result<(), jetstream::Error> {
         let filter = &self.source.filter;
         let late = failpoint::setting("RHIO_TEST_ACK_WAIT_SECONDS").map_or(ACK_WAIT, Duration::from_secs);
@@ -201,8 +199,7 @@ impl QueueConsumer {
     }
 
     /// Makes the consumer redeliver all unacknowledged messages now. Their receiver is gone, and until `ack_wait` they
-    /// would count against `max_ack_pending`, possibly exhausting it. After an error, the next reader restores its
-    /// settings.
+    /// would count against `max_ack_pending`, possibly exhausting it. After an error, `ensure` restores the settings.
     pub async fn redeliver(&self) -> Result<(), SourceError> {
         // The update may have taken effect despite an error. If not, the publisher sees the counters and retries.
         let _ = self.put(Redelivery::Soon).await;
@@ -214,8 +211,8 @@ impl QueueConsumer {
     /// messages stay in the stream and are not redelivered.
     ///
     /// A consumer drops a message that has reached `max_deliver`. So this sets that to 1 for a moment, and sends
-    /// negative acks. Any that the consumer has not dropped by then are redelivered at once. After an error, the next
-    /// reader restores its settings.
+    /// negative acks. Any that the consumer has not dropped by then are redelivered at once. After an error, `ensure`
+    /// restores the settings when the publication starts again.
     pub async fn abandon(&self, acks: Vec<Ack>) -> Result<(), SourceError> {
         let source = &self.source;
         self.put(Redelivery::Never).await.map_err(|error| self.rejected(error))?;

@@ -1,5 +1,4 @@
-//! Appends, reads, searches and prunes the commits of one log in the state stream, where a node keeps its durable
-//! state.
+//! Appends, reads, searches and prunes the commits of one log in the state stream, which has a node's durable state.
 //!
 //! A *log* is the chain of signed *operations* in which a node, its *author*, lists what it publishes from one stream
 //! or bucket. Its *descriptor* names the author and the source. A *commit* is one message with one or more operations.
@@ -27,7 +26,6 @@ const MIN_OUTGROWN_RECORDS: u64 = 100_000;
 /// A log is outgrown when it lists more than this many records per message in its stream.
 const OUTGROWN_RATIO: u64 = 8;
 
-/// The subject of a log's commits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LogSubject(pub(super) String);
 
@@ -37,7 +35,6 @@ impl LogSubject {
     }
 }
 
-/// A commit as it is stored in the state stream.
 #[derive(Clone, Debug)]
 pub struct StoredCommit {
     /// Its sequence in the state stream.
@@ -58,7 +55,6 @@ impl StoredCommit {
         self.operations_with(state, Operation::read_stored)
     }
 
-    /// Decodes the operations with `read`.
     pub fn operations_with(
         &self,
         state: &StateStore,
@@ -266,7 +262,6 @@ impl PendingCommit for Append<'_> {
     }
 }
 
-/// Reads a log's commits in order.
 pub struct StateReader {
     messages: RangeReader,
     stream: StateStream,

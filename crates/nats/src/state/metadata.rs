@@ -51,8 +51,8 @@ impl StateStore {
         Ok(filters)
     }
 
-    /// Where the end of an own log was acknowledged, and the source position after which the log was started or
-    /// continued there. The [storage id](Self::storage_id) changes when a restart of NATS may have lost writes.
+    /// The [storage id](Self::storage_id) under which this node last started or continued one of its logs, and the
+    /// source position at which it did. The id changes when a restart of NATS may have lost the log's last writes.
     pub async fn log_storage(&self, log: LogId) -> Result<Option<(String, Position)>, StateError> {
         let message = self.stream.last_message(&StateSubject::Server(log).of(self.node)).await?;
         Ok(message.map(|message| {

@@ -37,7 +37,6 @@ impl PeerStats {
     }
 }
 
-/// Why there is no connection.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ConnectionFailure {
     #[error("{0}")]
@@ -52,7 +51,6 @@ impl ConnectionFailure {
     }
 }
 
-/// The statistics of a bounded number of peers.
 #[derive(Debug)]
 pub struct StatsTable {
     peers: HashMap<PublicKey, PeerStats>,
@@ -77,7 +75,6 @@ impl StatsTable {
     }
 }
 
-/// A snapshot of an open connection.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConnectionStats {
     pub dialled: bool,
@@ -125,7 +122,6 @@ pub fn traffic(connection: &Connection) -> (u64, u64) {
     (stats.udp_rx.bytes, stats.udp_tx.bytes)
 }
 
-/// The current state of one peer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PeerReport {
     pub peer: PublicKey,
@@ -133,7 +129,6 @@ pub struct PeerReport {
     pub known: bool,
     /// Its configured addresses.
     pub addresses: Vec<String>,
-    /// Its discovered addresses.
     pub discovered: Vec<(SocketAddr, Origin)>,
     /// Whether this node subscribes to its data.
     pub is_author: bool,

@@ -2,8 +2,9 @@
 //!
 //! A batch is a signed operation, whose manifest lists the positions and digests of some messages, and one slot per
 //! message, which holds the message or marks it as absent. The compact frame leaves out the fields that the receiver
-//! can compute, such as the digests, and compresses the slots against the history: the last slots sent on this QUIC
-//! stream.
+//! can compute, such as the digests, or predict from the previous frame. The other fields are `numbers`, which
+//! compress, and `opaque` keys, hashes and the signature. The slots are compressed against the history: the last slots
+//! sent on this QUIC stream.
 //!
 //! Each stream has one [`Encoder`] and one [`Decoder`]. The decoder rebuilds the exact batch and verifies nothing: the
 //! signature covers every computed field. `docs/design/protocol.md` has the layout.
@@ -26,7 +27,6 @@ pub const CAPABILITY: &str = "compact-batches";
 pub const KIND: u8 = 37;
 /// The longest batch frame that is transcoded, and so the longest section.
 pub const MAX_PLAIN_LEN: usize = 1024 * 1024;
-/// The longest payload.
 pub const MAX_LEN: usize = MAX_PLAIN_LEN + 1024;
 /// Larger messages gain too little from dropping their 32-byte digest.
 const MAX_MEAN_SLOT_LEN: usize = 4096;
@@ -37,7 +37,6 @@ const LENGTH_LEN: usize = 4;
 /// The flag that empties the history before the frame is decoded. [`operation`] has the other flags.
 const RESET: u8 = 1;
 
-/// The sending side of one stream.
 #[derive(Debug, Default)]
 pub struct Encoder {
     previous: Option<Prediction>,
@@ -89,7 +88,6 @@ pub struct Decoded {
     pub compressed: usize,
 }
 
-/// The receiving side of one stream.
 #[derive(Debug, Default)]
 pub struct Decoder {
     previous: Option<Prediction>,

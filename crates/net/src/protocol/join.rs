@@ -18,7 +18,6 @@ pub const MAX_FRAME_LEN: usize = extension::max_frame_len(32);
 pub const REQUEST: u8 = 18;
 const REPLY: u8 = 19;
 
-/// Whether this header starts a join request.
 pub fn is_request(header: [u8; HEADER_LEN]) -> bool {
     extension::kind(header) == Some(REQUEST)
 }
@@ -39,7 +38,6 @@ impl Proof {
         blake3::hash(&self.0).to_hex().to_string()
     }
 
-    /// The request frame.
     pub fn encode(&self) -> Bytes {
         extension::encode(REQUEST, &self.0)
     }
@@ -52,7 +50,6 @@ impl Proof {
     }
 }
 
-/// The inviter's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The joiner is a peer now, durably.
@@ -66,7 +63,6 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// The reply frame.
     pub fn encode(self) -> Bytes {
         extension::encode(REPLY, &[self as u8])
     }

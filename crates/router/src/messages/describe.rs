@@ -87,7 +87,8 @@ pub async fn fetch(cx: &Context, subscription: &Subscription, with_consumers: bo
     }
 }
 
-/// Whether the subscription has checkpointed everything that the stream held when it was described.
+/// Whether the subscription has checkpointed everything that the stream held when it was described. The author must
+/// have signed all of it (`unsigned` is 0), and the local copy of each log (in `replicas`) must reach the log's head.
 pub fn is_applied(subscription: &Subscription, stream: &DescribedStream) -> bool {
     let replicas = subscription.replicas.all();
     let heads =
@@ -119,7 +120,6 @@ pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> 
     serde_json::to_vec(&response).ok().map(Bytes::from)
 }
 
-/// A validated request.
 struct Query {
     peer: PublicKey,
     filter: Filter,
@@ -129,8 +129,7 @@ struct Query {
 }
 
 impl Query {
-    /// Whether to list an ephemeral consumer. One that only `*` selects and that ends with its client has no position
-    /// to move.
+    /// Whether to list an ephemeral consumer. One that only `*` selects and that ends with its client needs no copy.
     fn lists_ephemeral(&self, consumer: &ConsumerSnapshot) -> bool {
         let named = ConsumerPatterns(self.consumers.0.iter().filter(|it| *it != "*").cloned().collect());
         self.with_ephemeral && (named.matches(&consumer.name) || consumer.outlives_client())
@@ -162,7 +161,7 @@ async fn respond(cx: &Context, peer: PublicKey, body: &[u8]) -> anyhow::Result<R
     let mut streams = Vec::new();
     for (name, publications) in by_stream {
         let mut stream = DescribedStream { name, ..DescribedStream::default() };
-        // In this order, so that the state covers every ack floor.
+        // The state is read after the consumers, so that its last sequence covers every ack floor.
         add_consumers(cx, &query, &mut stream).await?;
         add_state(cx, &query, &publications, &mut stream).await?;
         streams.push(stream);

@@ -1,6 +1,5 @@
 //! The interface to content validation, in which nodes vote on whether an object's content is valid. The router reports
-//! the objects that need a vote (candidates), and receives the verdicts that subscriptions with `require: valid` wait
-//! for.
+//! the objects that need a vote (candidates), and receives the verdicts for subscriptions with `require: valid`.
 
 use std::sync::Arc;
 
@@ -13,7 +12,6 @@ use tokio::sync::{broadcast, watch};
 /// How many candidates a slow listener may fall behind before it has to scan.
 const QUEUE_LEN: usize = 4096;
 
-/// The voters' decision on a content hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// More than half vote valid.
@@ -66,8 +64,7 @@ impl Validation {
         }
     }
 
-    /// Sends `None`, which makes listeners scan: a bucket's list of objects was loaded, and they are not reported one
-    /// by one.
+    /// Sends `None`, which makes listeners scan. The objects of a newly loaded catalog are not reported one by one.
     pub fn catalog_loaded(&self) {
         let _ = self.candidates.send(None);
     }

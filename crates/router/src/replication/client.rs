@@ -2,8 +2,7 @@
 //! each of which lists messages or objects. A log's head is its last operation.
 //!
 //! Each attempt recovers local state and selects a provider, which is the author or a replica: a node that stores and
-//! forwards the author's logs. A [`LogConsumer`] then applies the logs until it fails, and the failure decides the
-//! retry.
+//! forwards the author's logs. A [`LogConsumer`] then applies the logs until it fails. The failure decides the retry.
 
 pub mod log_watch;
 pub mod source_selection;
@@ -36,8 +35,7 @@ use crate::status::{Diagnostic, EntryStatus, ErrorCode, Lag, Rejection};
 use log_watch::LogWatch;
 use source_selection::{Provider, ProviderQuery, find};
 
-/// The minimum time between comparisons of a log's head with one provider's. A lagging replica reports a new head with each
-/// batch.
+/// The minimum time between two comparisons of a log's head. A lagging replica reports a new head with each batch.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The class of a failure, which decides the retry and the next provider.
@@ -63,11 +61,8 @@ pub enum Fault<'a> {
     Other,
 }
 
-/// Applies an author's logs. Each kind of log implements it.
 pub trait LogConsumer: Send + Sync {
-    /// What ends an attempt.
     type Failure: Error + PeerError + From<StateError> + Send;
-    /// The recovered local state.
     type Recovered: Send;
 
     fn entry(&self) -> &dyn Supervised;
@@ -189,7 +184,8 @@ impl<F: LogConsumer> Subscriber<F> {
         Self { cx, consumer, providers, is_stuck: false, was_on_replica: false, unavailable_on: None, conflicts }
     }
 
-    /// Records the outcome for the next source selection.
+    /// Records the outcome for the next choice of provider. An attempt that outlasts the longest backoff resets the
+    /// peer's backoff (`served`), and `failed` extends it. `lacks` returns whether another replica may fill the gap.
     fn record_outcome(&mut self, provider: &Provider, duration: Duration, failure: &F::Failure) {
         let peer = provider.peer;
         let now = now_millis();
@@ -290,12 +286,13 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
             Ok(mut watch) => {
                 let mut following = pin!(consumer.follow(recovered, &provider, &mut watch));
                 let upstream = Upstream { author: query.author, provider: Some(provider.peer) };
+                // Requests the author's heartbeats, so that a stalled replica cannot pass for an idle author.
                 let monitoring = Box::pin(upstream.monitor(cx, &query.interest, consumer.held(), consumer.control()));
                 tokio::select! {
                     outcome = &mut following => outcome,
                     never = monitoring, if provider.is_replica() => match never {},
                     () = consumer.held().state_lost() => {
-                        // Let the session drain. The next attempt fetches the lost state from the provider.
+                        // The state stream has lost commits. Let the session drain. The next attempt refetches them.
                         stream::close(&provider.connection, CloseCode::Done);
                         following.await
                     }

@@ -15,7 +15,6 @@ impl Progress {
         *self.0.lock() = JobProgress { phase: text.to_owned(), done: 0, total };
     }
 
-    /// Counts items of the current phase as done.
     pub fn add(&self, done: u64) {
         let mut progress = self.0.lock();
         progress.done = progress.done.saturating_add(done);

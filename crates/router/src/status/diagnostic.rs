@@ -1,5 +1,4 @@
-//! Errors as operators see them. A [`Diagnostic`] is a message with an [`ErrorCode`], which has a stable name and a
-//! remedy.
+//! Errors as operators see them. A [`Diagnostic`] is a message and an [`ErrorCode`] with a stable name and a remedy.
 //!
 //! Errors of the lower crates are mapped to codes here, by exhaustive matches and never by their text. The router's own
 //! errors are mapped beside their types.
@@ -59,7 +58,6 @@ impl Diagnostic {
         self.error_code == other.error_code && without_digits(&self.message) == without_digits(&other.message)
     }
 
-    /// Replaces the message and keeps the code.
     #[must_use]
     pub fn with_message(self, message: impl Into<String>) -> Self {
         Self { message: message.into(), ..self }

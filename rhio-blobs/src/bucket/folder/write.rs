@@ -43,7 +43,6 @@ pub(super) fn unique_id() -> String {
     format!("{now:012x}{:08x}{number:06x}", std::process::id())
 }
 
-/// Removes abandoned temporary files.
 pub(super) fn sweep(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
@@ -61,8 +60,7 @@ pub(super) fn sync_folder(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Writes content at the file's position, and syncs it. Fails unless it has the declared length. `inspect` gets each
-/// chunk.
+/// Writes content at the file's position, and syncs it. Fails unless it has the declared length.
 pub(super) async fn write_content(
     dir: &BucketDir,
     file: &mut tokio::fs::File,
@@ -94,7 +92,6 @@ impl BucketDir {
         Ok((File::create_new(&path)?, TempFile(path)))
     }
 
-    /// Writes content to a synced temporary file.
     pub(super) async fn write_temporary(&self, content: Content) -> Result<TempFile, BucketError> {
         let dir = self.clone();
         // If this future is dropped, the task still creates the file, and its guard then removes it.
@@ -152,8 +149,8 @@ impl BucketDir {
         // Sync each new directory, and the one that contains the topmost.
         let synced = path.ancestors().skip(1).take(created + 1).try_for_each(sync_folder);
         synced.map_err(|e| self.error("fsync the directory", &e))?;
-        // The move has changed the ctime. If another writer has replaced the file already, do not return that file's
-        // version.
+        // The move has changed the ctime, which is part of the ETag. If another writer has replaced the file already,
+        // as its fingerprint (size, mtime and inode) shows, do not return that file's version.
         let existing = fs::symlink_metadata(&path).ok();
         let existing = existing.filter(|existing| fingerprint(existing) == fingerprint(&new)).unwrap_or(new);
         self.record_ctime_in_sidecar(key, &existing);

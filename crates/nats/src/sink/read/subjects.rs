@@ -1,6 +1,5 @@
 //! Queries a destination stream by subject, to decide what to purge. These methods need only a [`Client`], so they can
-//! run while replicated messages are written. Each first waits until exactly one server responds as the stream's
-//! leader.
+//! run while replicated messages are written. Each first waits until exactly one server responds as the stream leader.
 
 use std::time::Duration;
 
@@ -36,7 +35,6 @@ impl Client {
         Ok(page.state.subjects.get(subject).copied().unwrap_or_default())
     }
 
-    /// The last message of a subject.
     pub async fn last_stored(&self, stream: &str, subject: &str) -> Result<Option<ScannedMessage>, SinkError> {
         let mut pooled = checkout(self, stream).await?;
         Ok(last_over(&mut pooled, self.jetstream.api(), stream, subject).await?.map(ScannedMessage::from))

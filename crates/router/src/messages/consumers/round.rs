@@ -1,9 +1,10 @@
-//! One periodic update (a *round*) of the paused local copies of a source site's consumers, from a snapshot of those.
+//! One periodic update (a *round*) of the paused local copies of a source site's consumers, from a snapshot of them.
 //!
-//! It assigns roles, creates or updates each copy, and scans the local stream: backwards for messages that the source has
-//! not acknowledged, then forwards past those that it has. It then resets the copy to that position. A *demoted* consumer
-//! keeps its own position until it has a *successor*: the same consumer at the other site, promoted after that demotion.
-//! A *drill* is a forced promotion that was only a test.
+//! It assigns roles, creates or updates each copy, and scans the local stream: backwards for messages that the source
+//! has not acknowledged, then forwards past those that it has. It then resets the copy to that position. A *demoted*
+//! consumer keeps its own position until it has a *successor*: the same consumer at the other site, promoted after that
+//! demotion. A *drill* is a forced promotion that was only a test. A `floor` is an ack floor, a `candidate` pairs a
+//! local consumer with the source's, and `has_other_owner` means that another subscription manages the consumer.
 
 use std::time::Duration;
 
@@ -30,9 +31,7 @@ pub struct Options<'a> {
     pub source_replied: bool,
     /// Every message that the snapshot describes has been replicated.
     pub is_replicated: bool,
-    /// The promotion that the round is part of.
     pub promotion: Option<Promoting<'a>>,
-    /// How long the round may scan.
     pub budget: Duration,
 }
 
@@ -132,7 +131,8 @@ async fn start(
     let name = source.consumer.name.as_str();
     let floor = source.consumer.floor();
     let had_own_position = destination.own(name)?.is_demoted;
-    // The local consumer has a position of its own. It gives that up only to a successor, or for a promotion.
+    // A local consumer takes the source's position if it `Follows`, as a copy does, or a demoted one with a successor.
+    // A promotion can also make a demoted one give up its position (`yields`), for example after a drill.
     if let Some(candidate) = destination.candidate(name, source.site, options.source_replied) {
         let promotion = options.promotion.filter(|it| it.consumer.is_none_or(|only| only == name));
         // An old snapshot may advance a copy, but only a command lets it replace an application's position.
@@ -146,6 +146,7 @@ async fn start(
     if !options.source_replied {
         return Ok(Some((cursor, None)));
     }
+    // The last round's scan continues, unless the source stream was re-created (a new incarnation) or its floor fell.
     let is_valid = |known: &BackwardScan| known.incarnation == stream.incarnation && known.floor <= floor;
     let mut backward =
         backward.filter(|known| !is_changed && !had_own_position && is_valid(known)).unwrap_or_else(|| BackwardScan {
@@ -198,6 +199,7 @@ async fn prepare(
         entry.base = 0;
     }
     let base = entry.base;
+    // Whether the source's consumer was reset to below the floor that an earlier round stored in `entry.source`.
     let is_rewound = source_replied && entry.is_rewound(&stream.incarnation, source.delivered);
     let mut next = base + 1;
     let mut needs_reset = false;

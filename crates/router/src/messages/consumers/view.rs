@@ -1,8 +1,9 @@
 //! Computes the failover status of each consumer after a periodic update (a *round*) of a subscription's consumers.
 //!
 //! A `Following` consumer is a paused copy that rhio moves along with the source site's. It is *ready* if it could be
-//! promoted. Its *shortfall* is the number of the source's pending messages that it lacks, and it is *pinned* by a message
-//! that it cannot pass, because the source does not have it or has not located it yet.
+//! promoted. Its *shortfall* is the number of the source's pending messages that it lacks, and it is *pinned* by a
+//! message that it cannot pass, because the source does not have it or has not located it yet. A `candidate` pairs a
+//! local consumer with the source's, and `has_other_owner` means that another subscription manages the consumer.
 
 use rhio_api::model::{ActiveSite, ConsumerRole, FollowedConsumer};
 use rhio_core::messages::consumers::cursor::StopReason;
@@ -74,6 +75,7 @@ impl Round<'_> {
         let is_compared = self.source_replied && !outcome.has_other_owner && outcome.role != ConsumerRole::Unsupported;
         let is_diverged = is_compared && outcome.relation() == Some(SiteRelation::Diverged);
         let last_shortfall = earlier.and_then(|row| row.shortfall);
+        // The sites' counts are not read at one instant, so a shortfall shows as `missing` only in its second round.
         let (shortfall, missing) = match self.shortfall(outcome) {
             Some(count) => (Some(count), Some(if last_shortfall > Some(0) { count } else { 0 })),
             None if outcome.cursor.is_none() => (None, None),
@@ -152,7 +154,8 @@ impl Round<'_> {
         Some(outcome.source.as_ref()?.consumer.backlog().saturating_sub(local.backlog()))
     }
 
-    /// The time of the last snapshot that was fully applied.
+    /// The time of the last snapshot that was fully applied. A copy that is held back by a message that the source
+    /// lacks keeps its earlier time. A consumer that `Leads`, whose position the source takes, has nothing to apply.
     fn applied(&self, outcome: &Outcome, before: Option<u64>) -> Option<u64> {
         let keeps_position = outcome.role == ConsumerRole::Following && outcome.relation() == Some(SiteRelation::Leads);
         match outcome.completed() {

@@ -29,8 +29,8 @@ const MAX_INCARNATIONS: usize = 8;
 /// The maximum number of logs for one incarnation. Each reuse of its sequences needs another.
 const MAX_LOGS: usize = 3;
 
-/// Finds the returned messages in a stream, and signs those that none of `logs` lists. `logs` are latest first. Fails
-/// while a mirror is still copying them.
+/// Finds the returned messages in a stream, and signs those that none of `logs` lists. `logs` are latest first, and a
+/// log's `through` (its *tail*) is the position of its last message. Fails while a mirror is still copying them.
 pub(super) async fn prepare(
     cx: &Context,
     publication: &Publication,
@@ -59,6 +59,7 @@ pub(super) async fn prepare(
         let reason = "waiting for the mirror to finish copying this node's messages back".to_owned();
         return Err(SourceError::Interrupted(reason).into());
     }
+    // Messages were copied in if they are older than the stream itself, or than the tail of an earlier stream's log.
     let predates = |log: &KnownLog| log.stream_id() != source.id() && oldest < log.through.time;
     let is_copy = has_returned || oldest < source.created() || logs.iter().any(predates);
     if !is_copy && lineage.returned.is_empty() {
@@ -83,8 +84,8 @@ fn origin<'a>(message: &'a ScannedMessage, me: &str) -> Option<(&'a [u8], Positi
     source_header(message).filter(|_| is_from(message, me))
 }
 
-/// Whether a key's value, written at the other site during the failover, was replaced by a returned one. It must not be
-/// published, because it would arrive after the newer value.
+/// Whether a KV value or an object's metadata (`$O.*.M`), written at the other site during the failover, was replaced
+/// by a returned one. It must not be published, because it would arrive after the newer value.
 pub(super) async fn is_superseded(source: &SourceStream, subject: &[u8], me: PublicKey) -> Result<bool, SourceError> {
     let Ok(subject) = std::str::from_utf8(subject) else { return Ok(false) };
     let is_key = subject.starts_with("$KV.") || subject.starts_with("$O.") && subject.split('.').nth(2) == Some("M");
@@ -106,7 +107,7 @@ struct BackfillLog {
 }
 
 impl Backfill<'_> {
-    /// The last position of each log that may list these messages.
+    /// The tail of each log that may list these messages. A log lists those at or before its tail (`precedes`).
     fn tails(&self, returned: &Returned) -> Vec<Position> {
         self.logs.iter().filter(|log| returned.is_in(&log.descriptor)).map(|log| log.through).collect()
     }
@@ -163,6 +164,7 @@ impl Backfill<'_> {
                 continue;
             };
             let position = record.position;
+            // Sequences in a log must rise. A later timestamp shows a reused sequence, which needs a new log.
             if let Some(log) = signing.as_mut().filter(|log| position.seq <= log.last.seq) {
                 if position.time <= log.last.time || started_logs == MAX_LOGS {
                     continue;

@@ -50,7 +50,8 @@ impl RedirectCheck {
         }
         let peer = incoming.peer;
         let scope = filter.as_str();
-        // A subscriber that returns has found no replica, and stays for the whole session.
+        // `fall_back` marks each redirected subscriber for a while, and `is_direct` reads that mark. One that returns
+        // with it has found no replica, and stays for the whole session.
         let is_back = publications.iter().any(|of| of.redirects.with(|policy, now| policy.is_direct(peer, scope, now)));
         self.next = (!is_back).then(|| Instant::now() + REDIRECT_INTERVAL);
         let targets: Option<Vec<_>> = publications.iter().map(|of| replicas(cx, of, peer, filter)).collect();
@@ -95,6 +96,7 @@ fn replicas(
     let whole = live.progress().borrow().tail.total;
     let readership = &publication.readership;
     let readers = candidates(&cx.replication, readership, live.log, |other, advertised| {
+        // A reader qualifies if it subscribes to all of these subjects, and advertises nearly the `whole` log.
         let covers = [filter, &publication.filter].into_iter().any(|wanted| readership.covers(&other.peer, wanted));
         if covers { ReplicaCoverage::of_stream(advertised, whole) } else { ReplicaCoverage::Lacking }
     });

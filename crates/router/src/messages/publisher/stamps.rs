@@ -19,7 +19,6 @@ use crate::messages::{Context, Publication};
 /// The capacity of each of the two generations of the cache of recent messages.
 const GENERATION_LEN: usize = 2048;
 
-/// Classifies the messages with rhio's headers in one publication's stream.
 #[derive(Debug, Default)]
 pub struct CopiedHeaderDetector {
     /// The filters under which subscriptions have written to the stream, once they are needed.
@@ -57,6 +56,7 @@ impl CopiedHeaderDetector {
         Ok(earlier.is_some_and(|earlier| earlier.subject != message.subject || earlier.payload != message.payload))
     }
 
+    /// Whether a present or former subscription of this node has written this subject to a stream of this name.
     async fn is_subscribed(&mut self, cx: &Context, stream: &str, subject: &[u8]) -> Result<bool, PublishError> {
         let subscribed = match &mut self.subscribed {
             Some(subscribed) => subscribed,

@@ -1,7 +1,8 @@
 //! Scans a destination stream to find which messages of an author's signed log it holds.
 //!
-//! The result goes into *receipts*, a subscriber's signed statements of what it stores. An audit runs when checkpoints and
-//! the stream's state no longer show that. Each log entry (an *operation*) lists the source positions of a batch of messages.
+//! The result goes into *receipts*, a subscriber's signed statements of what it stores. An audit runs when checkpoints
+//! and the stream's state no longer show that. Each log entry (an *operation*) lists the source positions of a batch of
+//! messages. `replica` is this node's stored copy of the log, whose oldest operations may have been pruned.
 
 use anyhow::Result;
 use rhio_core::id::{LocalSeq, OpSeq};
@@ -24,8 +25,8 @@ pub fn position_reader(replica: &LogReplica) -> impl Fn(&ScannedMessage) -> Opti
     move |message| position_in(message, &author, &incarnation)
 }
 
-/// Compares the operations from `from` up to `end` with the headers of the destination's messages. Returns the source
-/// sequences that are stored, and whether they are in the source's order.
+/// Compares the operations from `from.operation` up to `end` with the headers of the destination's messages after
+/// sequence `from.local`. Returns the source sequences that are stored, and whether they are in the source's order.
 ///
 /// A resync restores messages whose operations the replica has pruned. Those count by their headers alone, if they are
 /// later than `since`: an earlier log may have used their sequences for other messages.
@@ -44,6 +45,7 @@ pub async fn run(
         return Ok((stored, true));
     };
     let operations = first.operations(state)?;
+    // If the first operations to compare were pruned, `pruned_end` is the source position at which the rest begin.
     let oldest = operations.first().filter(|oldest| oldest.seq().0 > from.operation && oldest.seq() < end);
     let pruned_end = oldest.map(|oldest| match oldest.records().first() {
         Some(record) => (record.position.seq.0, record.position.time),
@@ -51,6 +53,7 @@ pub async fn run(
     });
     let is_pruned =
         |at: &Position| pruned_end.is_some_and(|(seq, time)| at.seq.0 < seq && at.time <= time && at.time > since);
+    // This scan notes only the range of source timestamps in each block of messages. Lookups load blocks as needed.
     let mut index = DestinationIndex::default();
     let position_of = position_reader(replica);
     let mut previous = LocalSeq(0);
@@ -84,6 +87,7 @@ pub async fn run(
                 is_ordered &= local.is_none_or(|local| std::mem::replace(&mut previous, local) <= local);
                 records.push((record.position.seq.0, local.is_some()));
             }
+            // A range also spans the unlisted sequences between stored records, unless the author reports losses.
             spans.add(&mut stored, (operation.seq().0, has_losses(&operation)), records);
             stored.keep_highest(MAX_RANGES);
         }

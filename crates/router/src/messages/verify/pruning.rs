@@ -56,6 +56,7 @@ async fn prune_all(cx: &Context, subscription: &Subscription, report: &mut Prune
         Box::pin(Sink::open(&cx.client, &subscription.stream, &subscription.local_filter, subscription.author)).await?;
     let removable = Box::pin(find_removable(&sources, &sink, report, progress)).await?;
 
+    // The guard subtracts the keys that an earlier run has held and the operator has confirmed since.
     let unconfirmed = subscription.prune_guard.lock().start(sink.created(), &removable);
     if let Some(total) = Box::pin(mass_delete_total(&sources, &sink, unconfirmed)).await? {
         let count = removable.count();
@@ -83,7 +84,7 @@ async fn prune_all(cx: &Context, subscription: &Subscription, report: &mut Prune
     Ok(())
 }
 
-/// Reads the values that the subscription has replicated from one source.
+/// Reads the values that the subscription has replicated from one `Source`: the subscribed part of one publication.
 struct Revisions<'a> {
     source: &'a Source<'a>,
     walk: RangeReader,
@@ -159,7 +160,7 @@ async fn mass_delete_total(sources: &[Source<'_>], sink: &Sink, deleted: u64) ->
     Ok(Some(total))
 }
 
-/// Whether a local subject is written by this subscription, and not by one that overlaps it.
+/// Whether this subscription writes a local subject. `primaries` are the filters of those that write it in its place.
 fn writes(subscription: &Subscription, subject: &[u8]) -> bool {
     let subject = subscription.subjects.to_source(subject).unwrap_or_default();
     !subscription.scope.primaries.iter().any(|primary| primary.matches(&*subject))

@@ -83,8 +83,9 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// The position at which a message is published. One that was replicated here has none, unless it is this node's own
-    /// and a failback has copied it back (`returned`).
+    /// The position at which a message is published. A JetStream schedule has none. Nor has a message that was
+    /// replicated here, unless it is this node's own and a failback has copied it back (`returned`). Its `X-Rhio-`
+    /// headers (`stamped`) then have its position, and the incarnation (`life`) of the earlier stream.
     fn position(&self, message: &ScannedMessage) -> Option<Position> {
         let flags = HeaderFlags::of(&message.headers);
         if !flags.came_through_rhio {
@@ -162,7 +163,7 @@ impl Reader<'_> {
         Ok(found)
     }
 
-    /// `None` for a message that no subscriber has to hold.
+    /// `None` for a message that no subscriber has to hold, such as the delete marker that each site's server writes.
     fn describe(&self, message: &ScannedMessage) -> Option<(PublishedMessage, HeaderFlags)> {
         check_subject(&message.subject).ok()?;
         let time = self.position(message).filter(|_| !is_server_marker(&message.headers))?.time;
@@ -171,7 +172,7 @@ impl Reader<'_> {
         Some((PublishedMessage { time, is_tombstone, subject }, HeaderFlags::of(&message.headers)))
     }
 
-    /// Whether the publication's signature policy lets a message through.
+    /// Whether the publication's policy on applications' signatures lets a message through.
     async fn is_admitted(&self, seq: u64, flags: HeaderFlags) -> Result<bool> {
         if flags.came_through_rhio || self.signatures == Signatures::Ignore {
             return Ok(true);

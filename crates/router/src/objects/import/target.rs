@@ -66,6 +66,7 @@ pub(crate) async fn store(
         let message = format!("key '{key}' {reason}; set \"key\" to one that bucket '{name}' publishes");
         return Err(CommandError::invalid(message));
     }
+    // The guard keeps the publisher from reading the key meanwhile. `Some(None)` means that another import has it.
     let guard = target.publication.as_ref().map(|publication| publication.begin_import(key));
     if matches!(guard, Some(None)) {
         let message =

@@ -28,12 +28,12 @@ const UPDATE_INTERVAL: Duration = Duration::from_millis(25);
 /// How often the reader's replicas are chosen again.
 const REFERRAL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Serves a watch of a bucket until the subscriber leaves.
 pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result<(), SessionError> {
     let peer = incoming.peer;
     incoming.writer.set_priority(PRIORITY);
     let publication = cx.registry.publication(bucket);
     let Some(publication) = publication.filter(|publication| publication.readership.admits(&peer)) else {
+        // A former reader gets the grants that end its access, or its right to forward the bucket.
         for grant in cx.replication.grants.revocations(&Interest::Bucket(bucket.to_owned()), &peer) {
             send(&mut incoming.writer, &Frame::Charter(grant.raw().clone())).await?;
         }
@@ -48,10 +48,11 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
     let mut sent_logs: Option<Vec<LogState>> = None;
     let mut introduced = Introduced::new();
     let mut referred: Vec<PublicKey> = Vec::new();
+    // The first referral waits until the replicas can be expected to have the grant that admits this reader.
     let delay = cx.replication.grants.get(cx.me, offer.clone()).map(|grant| grant_delay(&grant));
     let mut next_referral = Instant::now() + delay.unwrap_or_default();
     loop {
-        // A reload has replaced the publication: the reader has to watch the new one.
+        // After a reload, the reader has to watch the new publication. It is first told that the old one has no log.
         let is_replaced = cx.registry.publication(bucket).is_some_and(|now| !Arc::ptr_eq(&now, &publication));
         if is_replaced && sent_logs.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());

@@ -33,7 +33,7 @@ mod source;
 
 /// How often a waiting reader polls, so that it counts as active and finds free memory.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a reader may wait for memory.
+/// How long a reader may wait while the buffer has no memory for its next bytes (`Poll::Full`).
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// A longer read does not fill the cache, because one scan would evict everything else.
 const MAX_CACHED_READ: u64 = 16 << 20;
@@ -124,6 +124,7 @@ impl Reads {
         if range.is_empty() {
             return Ok(stream::empty().boxed());
         }
+        // An eager reader fetches ahead before its first bytes have arrived, which saves a round trip.
         let is_eager = caching != Caching::Off;
         let (id, download) = self.buffer.lock().join(download, range, is_eager).ok_or_else(overloaded)?;
         let reader = Reader { reads: self.clone(), id, download, caching };

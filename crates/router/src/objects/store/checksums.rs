@@ -29,8 +29,7 @@ struct BucketState {
 }
 
 impl EtagChecks {
-    /// Whether to accept a read. `version` identifies the key and the ETag. `md5_matches` is `None` if the ETag is no
-    /// MD5.
+    /// Whether to accept a read. `version` names the key and the ETag. `md5_matches` is `None` if the ETag is no MD5.
     pub fn accepts(
         &self,
         bucket: &str,

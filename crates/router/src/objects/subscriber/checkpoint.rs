@@ -32,7 +32,6 @@ use crate::status::{Count, LogEnd};
 /// The local copy of the catalog, and the plan that follows from it.
 pub(crate) type LocalCatalog = CatalogReplica<RecordHandle>;
 
-/// A subscription's copies of the author's catalogs.
 pub(crate) struct StoredCatalogs<'a> {
     cx: &'a Context,
     subscription: &'a BucketSubscription,
@@ -41,7 +40,7 @@ pub(crate) struct StoredCatalogs<'a> {
     /// It has never run. Other subscriptions' logs must not make it look like a restart, after which every delete in the
     /// catalog's history counts as pending.
     is_new: bool,
-    /// With high availability, it learns from the catalog what the keys of a former leader's writes should contain.
+    /// With high availability, it rechecks the keys that a former leader was writing against their catalog entries.
     fence: Option<&'a Fence>,
 }
 
@@ -110,7 +109,8 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
     }
 }
 
-/// Selects the subscription's [slot](slots) in the state stream. Returns whether it is a new one.
+/// Selects the subscription's [slot](slots): one with the same prefix, else an overlapping one, else one that no
+/// subscription uses, else a new one. Returns whether it is new.
 async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
     let Destination { cx, subscription, .. } = destination;
     let bucket = subscription.bucket.name();
@@ -144,7 +144,8 @@ async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
     Ok(is_new)
 }
 
-/// Recovers the catalog and its checkpoint, and advertises the catalog to peers.
+/// Recovers the catalog and its checkpoint, and advertises the catalog to peers. With high availability, it also
+/// returns the prior version of the journal of in-flight writes. Pins name what an on-demand subscription stores.
 pub async fn load(destination: &Destination) -> Result<(LocalCatalog, Option<JournalVersion>), SubscribeError> {
     let Destination { cx, subscription, fence, .. } = destination;
     destination.freshness.reset().await;
@@ -158,7 +159,7 @@ pub async fn load(destination: &Destination) -> Result<(LocalCatalog, Option<Jou
     };
     let stored = StoredCatalogs { is_new, fence: fence.as_ref(), ..StoredCatalogs::new(cx, subscription) };
     let mut catalog = LocalCatalog::load_with(&stored, || subscription.plan(), now_millis()).await?;
-    // A new selection is recorded first: the previous checkpoint would count evicted objects as stored.
+    // A changed selection of objects is stored first, or the previous checkpoint would count evicted ones as stored.
     if let Some((mut handle, payload)) = catalog.begin_checkpoint() {
         cx.state.update_raw_record(&mut handle, payload).await?;
         catalog.end_checkpoint(handle);
@@ -214,6 +215,7 @@ pub fn publish_progress(subscription: &BucketSubscription, catalog: &mut LocalCa
     subscription.status.set_end(LogEnd { log: copy.log(), head, total, source: None }, None);
     let missing_since = catalog.missing_since().map(|micros| UNIX_EPOCH + Duration::from_micros(micros));
     let lag = catalog.plan.lag();
+    // Objects that content validation has rejected never arrive, so they alone do not make the destination stale.
     let denied = catalog.plan.screened().denied;
     let lacks_only_invalid = denied > 0 && lag.objects + lag.removals == denied;
     subscription.status.set_missing_since(missing_since.filter(|_| !lacks_only_invalid));

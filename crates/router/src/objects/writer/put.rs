@@ -3,7 +3,7 @@
 //! An object becomes visible whole or not at all, and only verified bytes are sent. Its origin metadata, with the hash
 //! and the author, distinguishes a replica from an application's object, also after a crash. An identical object that
 //! is there already is adopted: it counts as a replica without a transfer. `before` is what this node last stored under
-//! the key.
+//! the key. An *outboard* is an object's BLAKE3 hash tree, with which ranges are verified.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,7 +42,6 @@ pub enum Stored {
 
 pub struct ObjectWriter<'a> {
     content: Fetcher<'a>,
-    /// The metadata and tags to write.
     labels: Labels,
     /// A local key that has the same content.
     copy_from: Option<&'a ObjectKey>,
@@ -64,8 +63,7 @@ impl<'a> ObjectWriter<'a> {
         let put = content.put;
         let subscription = &content.destination.subscription;
         // Most servers use MD5 ETags, so expecting the source's ETag saves computing the MD5. It is a guess
-        // (`likely_name`) until a write shows whether the ETags match, and after that either certain (`name`) or
-        // unused.
+        // (`likely_name`) until a write shows whether the ETags match. After that it is certain (`name`) or unused.
         let matching_etags = subscription.capabilities().matching_etags;
         let labels = Labels {
             modified: Some(put.modified),
@@ -82,6 +80,7 @@ impl<'a> ObjectWriter<'a> {
         let Stored::Written(etag) = &stored else { return Ok(stored) };
         self.content.keep_outboard().await;
         self.record_etag(etag).await;
+        // A replaced object's adoption record is deleted. In an archive, the new version may have a record too.
         if adoption::is_archive(destination.bucket()) {
             Box::pin(adoption::forget_other(&destination.cx, destination.bucket(), &put.key, etag)).await?;
         } else if self.replaces_adopted.load(Ordering::Relaxed) {
@@ -103,6 +102,7 @@ impl<'a> ObjectWriter<'a> {
 
     async fn store_object(&self, before: PriorState) -> Result<Stored, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
+        // Fails if the destination turns out to be the author's own bucket, as does `check_object` in `reconcile`.
         same_bucket::check_nesting(&destination.cx, &destination.subscription).await?;
         if is_folder_marker(&put.key, put.size) {
             return self.store_folder_marker(before).await;
@@ -112,6 +112,7 @@ impl<'a> ObjectWriter<'a> {
         let mut attempts = WriteAttempts::new(needs_head);
         while !attempts.is_exhausted() {
             let condition = match found {
+                // Some servers reject `If-None-Match` even for a free key. After a few such rejections it is left out.
                 None if attempts.requires_absent() => Condition::Absent,
                 None => Condition::None,
                 Some(object) => match self.reconcile(object, before).await? {
@@ -176,6 +177,7 @@ impl<'a> ObjectWriter<'a> {
         let bucket = destination.bucket();
         bucket.check_key(&put.key, put.size).await?;
         same_bucket::check_object(&destination.cx, &destination.subscription, put, &object).await?;
+        // An earlier attempt has read this version, found other content, and declared a conflict.
         if destination.hashes.get(&put.key, &object.etag, &put.hash) == Some(false) {
             return Ok(Break(Stored::Conflict));
         }
@@ -193,6 +195,7 @@ impl<'a> ObjectWriter<'a> {
         if action == PutAction::Overwrite {
             backup::keep(destination, &put.key, &object, Some(put.hash)).await?;
         }
+        // Fails if a second process with this node's key may have written a newer version.
         if action.is_destructive() {
             destination.check_freshness().await?;
         }
@@ -207,6 +210,7 @@ impl<'a> ObjectWriter<'a> {
                 Break(Stored::Conflict)
             }
             PutAction::Keep => Break(Stored::Unchanged),
+            // An earlier attempt wrote it and was not confirmed. What is left of its multipart upload is dropped.
             PutAction::Confirm => {
                 checkpoint::abort(&destination.cx, bucket, &put.key).await?;
                 Break(Stored::Written(object.etag))
@@ -224,8 +228,7 @@ impl<'a> ObjectWriter<'a> {
         })
     }
 
-    /// Adopts an identical object. It gets origin metadata if that changes nothing else, and a record in rhio's state
-    /// otherwise.
+    /// Adopts an identical object. It gets origin metadata if that changes nothing else, and a state record otherwise.
     async fn adopt(&self, object: Object) -> Result<Etag, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         let bucket = destination.bucket();
@@ -254,6 +257,7 @@ impl<'a> ObjectWriter<'a> {
         Ok(marked.unwrap_or(object.etag))
     }
 
+    /// Reads back a replica of this version that may be corrupt. If it is, it is deleted and must be written again.
     async fn repair(&self, object: Object) -> Result<ControlFlow<Stored, Condition>, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         let verified = match verify::by_reading(destination, put, object).await {
@@ -306,7 +310,7 @@ impl<'a> ObjectWriter<'a> {
         if put.size >= LOGGED_SIZE {
             info!(parent: span, code = "object_fetching", key = %put.key, size = put.size, "fetching a large object");
         }
-        // One open request outlasts a replacement at the source; later parts of the old version would be gone.
+        // The source keeps replacing a volatile object. One open request outlasts that, but later parts would be gone.
         let is_streamed = self.content.is_volatile && put.size <= subscription.capabilities().max_put;
         let needs_parts = subscription.capabilities().needs_multipart_for(precondition(&condition), put.size);
         let single = if (needs_parts || subscription.strategy().is_multipart(put.size)) && !is_streamed {
@@ -333,7 +337,8 @@ impl<'a> ObjectWriter<'a> {
         Ok(etag)
     }
 
-    /// The first small new object probes `If-None-Match`: it is written twice, and the second write must fail.
+    /// Sends one PUT, with its precondition in a header (`by_condition`), checked by a HEAD (`by_head`), or both. The
+    /// first small new object probes `If-None-Match`: it is written twice, and the second write must fail.
     async fn single_put(&self, content: Content, condition: &Condition) -> Result<Written<Etag>, BucketError> {
         let Fetcher { destination, put, .. } = self.content;
         let subscription = &destination.subscription;

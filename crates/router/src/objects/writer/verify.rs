@@ -32,7 +32,7 @@ pub async fn by_head(destination: &Destination, put: &Put, written: Written<Etag
     let Some(object) = destination.bucket().head(&put.key).await? else {
         return Err(BucketError::NotKept("the object is missing after a successful write".to_owned()).into());
     };
-    // The object is visible already, so nothing cancels this.
+    // The object is visible already, so nothing cancels this. `Replaced` means that another writer has overwritten it.
     let same_etag = object.etag == written.what;
     let never = CancellationToken::new();
     let verification = Inspection::new(destination, &put.key, &object, Some(put))

@@ -28,12 +28,11 @@ pub fn operations(state: &StateStore, stored: &StoredCommit) -> Result<Vec<Opera
     stored.operations_with(state, read)
 }
 
-/// The last operation of a commit in either format.
 pub fn last_operation(state: &StateStore, stored: &StoredCommit) -> Result<Option<Operation>, StateError> {
     Ok(operations(state, stored)?.pop())
 }
 
-/// Purges a subscription's format 1 checkpoints, once a commit of its copy of `log` that `is_durable` reaches further.
+/// Purges a subscription's format 1 checkpoints, once its copy of `log` has reached them in a commit that `is_durable`.
 pub async fn purge_superseded(
     state: &StateStore,
     log: &LogDescriptor,

@@ -20,8 +20,7 @@ pub struct ChainCheck(BTreeMap<ReceiptKey, (Head, bool)>);
 
 impl ChainCheck {
     /// The valid receipts that `is_wanted` accepts, for one of this node's logs, which ends at `end`. A receipt beyond
-    /// `end` counts only if the log is closed, because subscribers may hold more of such a log than its author has
-    /// kept.
+    /// `end` counts only if the log is closed, because subscribers may hold more of such a log than its author does.
     pub async fn receipts(
         &mut self,
         cx: &Context,

@@ -55,6 +55,7 @@ pub async fn resync_result(subscription: &Subscription, id: u64) -> Option<Resul
 }
 
 async fn resync_stream(contexts: &Contexts, subscription: &Subscription, title: &str) -> Result<String, CommandError> {
+    // A subscription with `create` waits after its stream was deleted, until a resync lets it create another.
     let is_recreating = subscription.create().is_some()
         && matches!(subscription.status.report().state, State::Waiting(why) if why.error_code() == ErrorCode::StreamDeleted);
     let id = request_resync(contexts, subscription).await?;
@@ -119,6 +120,7 @@ async fn audit_bucket(subscription: &BucketSubscription) -> String {
     if subscription.stored().messages == 0 {
         return format!("bucket '{bucket}' has no replicated objects, and the subscription selects none");
     }
+    // Queues the audit for the subscription's worker. It replies with the number of altered objects.
     let outcome = subscription.losses.audits.push(&subscription.keys.prefix);
     subscription.losses.changed.notify_one();
     match timeout(AUDIT_REPLY_TIMEOUT, outcome).await {

@@ -2,7 +2,7 @@
 //!
 //! In a notice, an author reports that a publication is blocked ("waiting"), or that it skips items which were
 //! replicated from a third node. A subscriber (reader) responds with a report of the skipped items that it does not get
-//! from that node either. Both sides warn only of those.
+//! from that node either. Both sides warn only of those (`not_covered`). A `Scope` is a subject filter or a key prefix.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,6 +65,7 @@ impl<'a> NoticeSnapshot<'a> {
     pub fn waiting_publication(&self, subscription: &Subscription) -> Option<Diagnostic> {
         let received = self.notices.iter().find(|received| received.peer == subscription.author)?;
         let is_direct = subscription.provider().is_none_or(|provider| provider == subscription.author);
+        // The subscription itself waits only if the author serves it directly and this publication covers all of it.
         let is_hidden = |scope: &&Scope| match scope {
             Scope::Subject(filter) => {
                 filter.overlaps(&subscription.filter) && !(is_direct && filter.covers(&subscription.filter))

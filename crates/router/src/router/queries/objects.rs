@@ -35,8 +35,7 @@ fn parse_cursor(cursor: &str) -> Option<(usize, usize)> {
 }
 
 impl Router {
-    /// The failed objects of the entry with this id, in the order of their keys. `None` when no bucket entry has the
-    /// id.
+    /// The failed objects of the entry with this id, in the order of their keys. `None` if no bucket entry has the id.
     pub fn object_failures(&self, id: &str, after: Option<&str>, max: usize) -> Option<Vec<Obstacle>> {
         let published = self.contexts.objects.registry.publications();
         let subscribed = self.contexts.objects.registry.subscriptions();

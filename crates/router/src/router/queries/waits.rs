@@ -40,7 +40,6 @@ const RECONNECT_MILLIS: u64 = 5_000;
 /// A wait that would succeed on an audit older than this repeats its audits, once.
 const MAX_AUDIT_AGE: Duration = Duration::from_secs(30);
 
-/// One poll of a wait.
 #[derive(Clone, Debug)]
 pub struct WaitRequest {
     /// `BUCKET`, `BUCKET/PREFIX` or `STREAM`.
@@ -147,7 +146,6 @@ impl Router {
         receipts::report(&self.contexts).await
     }
 
-    /// Starts or polls a wait.
     pub async fn wait(&self, request: WaitRequest) -> Result<Wait, CommandError> {
         let is_starting = now_millis().saturating_sub(self.contexts.objects.started) < STARTUP_MILLIS;
         let target = self.wait_target(&request).map_err(|error| match error.kind {
@@ -225,6 +223,7 @@ impl Router {
             let node = self.resolve_node(name)?;
             let refuse = |kind, problem: &str| Err(CommandError::new(kind, format!("node '{name:.200}' {problem}")));
             let mut readerships = streams.iter().map(|of| &of.readership).chain(bucket.iter().map(|of| &of.readership));
+            // A publication that is open to all readers admits any key, so it does not show that the node exists.
             let is_known = readerships.any(|readers| !readers.is_open() && readers.admits(&node))
                 || replication.links.configured_peers().contains(&node)
                 || replication.links.get(&node).is_some()
@@ -297,6 +296,7 @@ async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, state: &wa
             audits = auditor.audits.borrow_and_update().clone();
             evaluate(cx, target, &audits, stream.as_mut(), bucket.as_mut()).await.map(Ok)
         };
+        // The outer error is retried, and the inner one is fatal.
         let outcome: anyhow::Result<Result<Vec<Part>, CommandError>> = evaluating.await;
         let is_complete = matches!(&outcome, Ok(Ok(parts)) if parts.iter().all(|part| part.missing.is_empty()));
         if is_complete && !has_repeated && audits.any_older_than(MAX_AUDIT_AGE) {
@@ -305,6 +305,7 @@ async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, state: &wa
         }
         state.send_modify(|progress| match outcome {
             Ok(Ok(mut parts)) => {
+                // The wait fails once an item is missing for a final reason, which waiting longer cannot change.
                 let mut missing = parts.iter().flat_map(|part| &part.missing).peekable();
                 progress.verdict = match missing.peek() {
                     None => Some(true),
@@ -344,6 +345,7 @@ fn stream_publications(cx: &Contexts, target: &Target) -> Vec<Arc<Publication>> 
 fn start_audits(cx: &Contexts, target: &Target) -> Auditor {
     let (bucket, prefix) = target.bucket.clone().unzip();
     let subjects = stream_publications(cx, target).iter().map(|publication| publication.filter.to_string()).collect();
+    // With several nodes, each describes its destination, so that a shared one can be detected.
     let identify = target.nodes.len() > 1;
     let request = audit::Request { bucket, prefix: prefix.unwrap_or_default(), subjects, identify, probe: None };
     let grace = (cx.objects.started + RECONNECT_MILLIS).saturating_sub(now_millis()).min(RECONNECT_MILLIS);
@@ -402,6 +404,7 @@ async fn evaluate(
     }
     if let Some(wait) = bucket {
         let MissingItems(missing) = wait.evaluate(&cx.objects, nodes, *copies, audits).await?;
+        // Rejected objects are those that no subscriber can ever sign for.
         let rejected: u64 = wait.barrier.rejected.0.iter().map(|missing| missing.count).sum();
         let total = wait.barrier.total() + rejected;
         parts.push(Part { unit: MissingUnit::Objects, total, foreign: wait.barrier.foreign(), missing });

@@ -20,6 +20,7 @@ use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
 
 pub(super) async fn serve(cx: &Contexts, incoming: Incoming) -> Result<(), SessionError> {
     let Incoming { peer, mut reader, mut writer, .. } = incoming;
+    // The board lists the authors that this node subscribes to. Only they may request an audit.
     let is_author = cx.replication.receipts.board.providers().contains_key(&peer);
     let Some(_permit) = cx.replication.receipts.audits.try_acquire(peer) else {
         writer.reset(CloseCode::Unavailable);
@@ -47,6 +48,8 @@ pub(super) async fn serve(cx: &Contexts, incoming: Incoming) -> Result<(), Sessi
 
 const NOT_SUBSCRIBED: &str = "it does not subscribe to this target";
 
+/// Queues an audit with each matching subscription, for a key prefix (empty for a stream), and sums the lost items.
+/// With `identify`, the result describes the destinations, so that the author can detect a shared one.
 async fn audit(cx: &Contexts, author: PublicKey, request: &Request) -> Result<AuditResult, String> {
     let filters: Vec<_> = request.subjects.iter().filter_map(|filter| Filter::parse(filter).ok()).collect();
     let mut outcomes = Vec::new();

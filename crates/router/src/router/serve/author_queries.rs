@@ -1,5 +1,4 @@
-//! Responds to the queries that a subscriber sends to a log's author, or relays them if this node only forwards the
-//! log.
+//! Responds to a subscriber's queries to a log's author, or relays them if this node only forwards the log.
 //!
 //! A subscriber does not trust a forwarding node about what is absent, so the author signs the responses. A heartbeat
 //! states where the log ends. Omissions state which of its messages the source no longer has. A refresh makes the
@@ -19,6 +18,7 @@ use crate::runtime::clock::now_millis;
 /// Serves one query. A refusal looks like any other failure, so it does not reveal which logs this node has.
 pub async fn serve(cx: &Contexts, peer: PublicKey, body: Bytes) -> Option<Bytes> {
     let query = Query::decode(body).ok()?;
+    // This node responds itself only if it is the log's author, and its own grant admits the peer.
     if cx.replication.grants.admits_to(&peer, &cx.replication.me, query.log, now_millis()) {
         timeout(QUERY_TIMEOUT, Box::pin(respond(cx, peer, query))).await.ok()?
     } else {
@@ -28,6 +28,7 @@ pub async fn serve(cx: &Contexts, peer: PublicKey, body: Bytes) -> Option<Bytes>
 
 async fn respond(cx: &Contexts, peer: PublicKey, Query { log, kind, .. }: Query) -> Option<Bytes> {
     let publication = cx.messages.registry.publisher_of(log).filter(|found| found.readership.admits(&peer));
+    // Without a stream's publication, the log may be a bucket's. A blocked (waiting) one signs no heartbeat.
     match (kind, publication) {
         (QueryKind::Heartbeat(nonce), Some(publication)) if !publication.status.is_waiting() => {
             let live = publication.logs().borrow().live.clone().filter(|live| live.log == log)?;

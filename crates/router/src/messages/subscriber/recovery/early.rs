@@ -1,5 +1,4 @@
-//! Records where a destination stream holds *early* messages, which were stored while preceding ones were still
-//! missing.
+//! Records where a destination stream holds *early* messages: those stored while preceding ones were still missing.
 //!
 //! If early messages cannot be deleted, the missing ones are appended after them, and the checkpoint passes both.
 //! Recovery scans only after the checkpoint, so without this record it would write the early ones again.
@@ -12,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::messages::records::{self, StoredPosition};
 
+/// The early messages follow the destination sequence `after`, and `last` is the latest source position among them.
 #[derive(Serialize, Deserialize)]
 struct Record {
     after: u64,

@@ -20,7 +20,8 @@ fn subject(subscription: &Subscription) -> StateSubject {
     StateSubject::Start(subscription.status.state_key())
 }
 
-/// The stored position, or else one that is resolved at `now` (Unix nanoseconds). `id` names the subscription's checkpoints.
+/// The stored position, also from a former key of this node. Otherwise one is resolved at `now` (Unix nanoseconds),
+/// which skips nothing after a message that is already replicated. `id` names the subscription's checkpoints.
 pub async fn resolve(
     cx: &Context,
     subscription: &Subscription,

@@ -30,7 +30,6 @@ pub(super) enum Recovered {
     Incomplete(Box<Resumption>),
 }
 
-/// The state in which a session starts.
 pub(super) struct Resumption {
     pub checkpoint: Cursor,
     /// The state stream sequence of the checkpoint's commit; 0 for none.
@@ -69,18 +68,22 @@ pub(super) async fn recover(
     }
     let (point, transformed, guard) = find_stored(opening, &recovery, &filter, *is_interrupted, recheck).await?;
     let ResumePoint { cursor: checkpoint, state_seq, found, mut floors, .. } = point;
+    // Recovery has now rewound to before any committed message of this log that a restore had replaced.
     retry.overwritten.take_if(|(of, _)| *of == log);
 
+    // The previous session's writes that NATS acknowledged and that no checkpoint covers.
     let acknowledged = retry.acknowledged(log, sink);
     let losses = acknowledged.map(|kept| kept.losses.clone());
     // A subscription is new without a checkpoint or watermark, apart from the watermark of its own uncommitted writes.
     let is_new = checkpoint.head.is_none() && floors.len() == usize::from(acknowledged.is_some());
+    // A message's absence is no loss if a newer one replaced it, or another reader of a queue (`consumed`) took it.
     let removes_by_design = replaces(sink, descriptor) || state.consumed && is_shared(cx, descriptor);
     let absence = AbsenceRule::new(is_new, state.head, removes_by_design);
-    // Any other stream may have been purged since, and is audited instead.
+    // Receipts count those writes only in a queue. Any other stream may have been purged since, and is audited instead.
     let inherited = acknowledged.filter(|_| sink.capabilities().is_queue).map(|kept| kept.stored.clone());
     let tracker =
         ReceiptTracker::new(sink.created(), &checkpoint, &floors, assignment.start, inherited.unwrap_or_default());
+    // It never wants what its `start` setting skips, or what an overlapping subscription writes in its place.
     let skipped = assignment.start.map(|through| Floor { filter: subscription.filter.clone(), through });
     let unwanted: Vec<Floor> = skipped.into_iter().chain(subscription.scope.watermarks()).collect();
     floors.splice(..0, unwanted.iter().cloned());
@@ -120,7 +123,7 @@ async fn find_stored(
     let mut point = checkpoint::load(recovery, is_interrupted).await?;
     let transformed = match count_writers(cx, subscription) {
         1 => Box::pin(sink.find_transformed(&descriptor.incarnation(), point.cursor.local, point.found.len())).await?,
-        // Each would read what all the others have written.
+        // With several subscriptions on this stream, each would read what all the others have written.
         _ => TransformedRecords::default(),
     };
     checkpoint::prune_if_full(recovery, point.state_seq, point.cursor.total.items).await?;
@@ -149,7 +152,7 @@ fn replaces(sink: &Sink, descriptor: &LogDescriptor) -> bool {
     sink.info().replaces || descriptor.source().is_some_and(|source| is_store(&source.stream))
 }
 
-/// Whether the author lets more than one node read a log.
+/// Whether the author's grant lets more than one node read a log. It admits anyone, or has one mark for each node.
 fn is_shared(cx: &Context, descriptor: &LogDescriptor) -> bool {
     let grant = cx.replication.grants.get(descriptor.author, Offer::of(descriptor).name());
     grant.is_some_and(
@@ -161,7 +164,7 @@ fn is_shared(cx: &Context, descriptor: &LogDescriptor) -> bool {
 fn loss_bounds(opening: Opening<'_>) -> Option<LossBounds> {
     let Opening { cx, subscription, assignment, descriptor, .. } = opening;
     let mut bounds = assignment.provider.loss_bounds(descriptor)?;
-    // A connected author may still have them.
+    // With `missing: skip`, all that the replica lacks counts as lost, unless a connected author may still have it.
     if subscription.skips_missing() && cx.replication.links.get(&subscription.author).is_none() {
         bounds.trimmed = RetainedRange::ALL;
     }

@@ -12,7 +12,6 @@ use rhio_nats::read::ScannedMessage;
 use rhio_nats::read::range::{BinarySubjects, Range, RangeReader};
 use rhio_nats::sink::{Remover, SinkError, is_queryable};
 
-/// Purges single subjects of one stream, within a scope.
 #[derive(Clone)]
 pub struct Purger {
     client: Client,

@@ -1,6 +1,7 @@
 //! The IO of the core's [stream writer](rhio_core::messages::subscriber::writer), on a NATS connection. It decides
 //! nothing. A *burst* is a group of messages (*records*) in flight, and a *mark* matches an ack to its record. An
-//! *intent* is a write-ahead record that assigns the next sequences of an `exclusive` stream to messages.
+//! *intent* is a write-ahead record that assigns the next sequences of an `exclusive` stream to messages. Only rhio may
+//! write to such a stream, and the node's writers take *turns* under a lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,6 @@ pub struct NatsDestination<'a> {
     /// The headers for the records of the [current operation](Self::begin_operation).
     pub stamp: Stamp,
     subscription: &'a Subscription,
-    /// The source stream's incarnation.
     incarnation: String,
     /// The local subjects of the log's messages.
     local_filter: Filter,
@@ -96,6 +96,7 @@ impl Destination for NatsDestination<'_> {
         self.sink.allows_batches()
     }
 
+    /// Whether the server has just refused to start such a batch, so that only single records keep their order.
     fn is_batch_declined(&self) -> bool {
         self.sink.is_batch_declined()
     }
@@ -116,10 +117,12 @@ impl Destination for NatsDestination<'_> {
         Ok(self.sink.check_capacity(&self.stamp, record).await?)
     }
 
+    /// Fails if the stream no longer exists, or no longer captures this subject.
     async fn check_subject(&mut self, subject: &[u8]) -> Result<(), ApplyError> {
         Ok(self.sink.check_captures(subject).await?)
     }
 
+    /// Waits until exactly one server responds as the stream's leader.
     async fn await_leader(&mut self) -> Result<LeaderWait, ApplyError> {
         Ok(self.sink.await_leader().await?)
     }

@@ -49,14 +49,14 @@ impl<'a> Repairs<'a> {
         Self { destination, running: HashMap::new(), tasks: JoinSet::new() }
     }
 
-    /// Starts the checks that are due. `is_busy`: a transfer has the key.
+    /// Starts the checks that are due. The `fence` has their schedule, and exists only with high availability. A check
+    /// waits until its entry in the current catalog is done (in `progress`), and no transfer has the key (`is_busy`).
     pub fn start(&mut self, catalog: &LocalCatalog, is_busy: impl Fn(&ObjectKey) -> bool) {
         let Some(fence) = &self.destination.fence else { return };
         let is_idle = |ExpectedEntry { key, log, entry, .. }: &ExpectedEntry| {
             catalog.copy().map(CatalogCopy::log) == Some(*log)
                 && catalog.plan.progress().contains(*entry)
-                // A delete without a catalog entry needs the author's confirmation, which only a normal transfer
-                // requests.
+                // A delete without a catalog entry needs the author's confirmation, which a repair does not request.
                 && !catalog.plan.is_omitted(key)
                 && !is_busy(key)
                 && !self.running.contains_key(key)
@@ -132,7 +132,7 @@ impl<'a> Repairs<'a> {
     }
 }
 
-/// The task that applies an entry again.
+/// The task that applies an entry again. `Land` writes an object, and `Other` assumes nothing about the existing one.
 fn task(expected: &ExpectedEntry) -> Task {
     let key = expected.key.clone();
     let entry = expected.entry;

@@ -33,6 +33,7 @@ impl AuthorListing {
             *self = Self { was_known: announced.is_some(), unknown: None };
             return failures.clear(NAME);
         };
+        // A first listing that still adds to the catalog, and so moves its head, restarts the timeout.
         let unknown = self.unknown.filter(|(_, head)| self.was_known || *head == state.head);
         let (since, _) = *self.unknown.insert(unknown.unwrap_or((Instant::now(), state.head)));
         let timeout = match self.was_known {

@@ -69,6 +69,7 @@ impl<'a> ResyncListing<'a> {
             Event::Page(Ok(page)) => {
                 for object in &page.objects {
                     if let Some(key) = subscription.keys.remote(object.key.as_str()) {
+                        // `key` is the author's key. `end_check` requeues the objects that were not seen or differ.
                         catalog.plan.see(&key, object.size, &object.etag.0);
                     }
                 }
@@ -94,6 +95,7 @@ impl<'a> ResyncListing<'a> {
             missing,
             "resync has listed the destination bucket; fetching any missing objects"
         );
+        // The message id of an arrival event includes this time, so a restored object's event is not deduplicated.
         self.destination.missing_at.store(now_millis(), Ordering::Relaxed);
         catalog.mark_dirty();
         if missing > 0 {

@@ -2,7 +2,7 @@
 //! destination stream from another origin, such as a backup or another author. They are found in the stream, or in
 //! other logs' checkpoints.
 //!
-//! Each origin's last twin becomes a *watermark* ([`Floor`]), the source position up to which the log is not written again.
+//! Each origin's last twin becomes a *watermark* ([`Floor`]): the source position up to which the log is not written.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub(super) enum Twin {
     Checkpoint(usize, Digest),
 }
 
-/// Another log's checkpoint in the same destination.
+/// Another log's checkpoint in the same destination, at sequence `local`. It was stored at the time `committed`.
 struct OtherLog {
     author: PublicKey,
     incarnation: String,
@@ -47,7 +47,6 @@ struct OtherLog {
     committed: u64,
 }
 
-/// The twins that one destination may hold for one log.
 pub(super) struct Twins<'a> {
     recovery: &'a Recovery<'a>,
     incarnation: String,
@@ -134,7 +133,8 @@ impl<'a> Twins<'a> {
         }
     }
 
-    /// The index in `origins` of this author and filter. Adds them if they are new.
+    /// The index in `origins` of this author and filter, which are added if they are new. A `Local` twin is from an
+    /// application, restore or mirror. A `Predecessor` is the log's author, or one that is no longer subscribed.
     fn origin(&mut self, author: Option<&[u8]>, filter: &Filter) -> usize {
         let writer = match author {
             None => TwinWriter::Local,
@@ -162,6 +162,7 @@ impl<'a> Twins<'a> {
         self.origin(headers::get(&message.headers, headers::PUBLIC_KEY), &filter)
     }
 
+    /// The twin at a position, and its origin. The scan noted only each block's time range, so blocks are loaded here.
     async fn find(&mut self, position: Position) -> Result<Option<(usize, Twin)>, ApplyError> {
         if let Some(&(index, digest)) = self.anchors.get(&position)
             && let Some(log) = self.logs.get(index)
@@ -188,7 +189,9 @@ impl<'a> Twins<'a> {
         }
     }
 
-    /// Compares the log's next record.
+    /// Adds the log's next record to `prefix`, which collects each origin's last twins. A rival could copy one record
+    /// to hide all earlier ones. So its twin vouches for that record alone (`is_exact`), unless the record predates its
+    /// source stream. Such a twin must match the digest, and `accepts` refuses it once any record has lacked a twin.
     pub async fn compare(&mut self, record: &ManifestEntry, prefix: &mut TwinPrefix<Twin>) -> Result<(), ApplyError> {
         if let Some((origin, twin)) = self.find(record.position).await?
             && let Some(&(writer, _)) = self.origins.get(origin)
@@ -223,7 +226,7 @@ impl<'a> Twins<'a> {
             == Presence::Present)
     }
 
-    /// The watermark of each origin.
+    /// The watermark of each origin: the latest of its candidate twins that passes verification and is still held.
     pub async fn floors(&self, prefix: TwinPrefix<Twin>) -> Result<Vec<Floor>, ApplyError> {
         let mut floors = Vec::new();
         for (origin, candidates) in prefix.finish() {
