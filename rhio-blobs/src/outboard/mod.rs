@@ -4,8 +4,7 @@
 //!
 //! A file is `<dir>/<first two hex digits>/<hash>.obao4`. It holds the left and right chaining values, 32 bytes each,
 //! of every parent node above the 16 KiB groups, in post-order. Its length is therefore 64 bytes for each group but the
-//! first, which reveals truncation. It needs no checksum, because every pair is verified against the blob's hash on
-//! use.
+//! first, which reveals truncation. It needs no checksum, as every pair is verified against the blob's hash on use.
 //!
 //! Files are written under a temporary name and renamed. They are never modified or synced; one that a power cut
 //! destroys is rebuilt from the object.
@@ -182,7 +181,6 @@ fn outboard_len(size: u64) -> io::Result<u64> {
     Ok(tree::tree(size).outboard_size())
 }
 
-/// Removes a file that may be gone.
 fn remove_file(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

@@ -112,8 +112,7 @@ pub async fn read_request(recv: &mut impl RecvStream) -> Result<BlobRequest, Ser
 
 /// Sends the response, and leaves the stream open: drop it to finish, or reset it with an error code after a failure.
 /// Everything sent before an error is verified. Memory is bounded by the read-ahead of eight chunks and one write, for
-/// any blob size, and a peer that does not read applies backpressure. Each contiguous range of groups is one bucket
-/// read.
+/// any blob size, and a peer that does not read applies backpressure. Adjacent groups share one bucket read.
 ///
 /// # Errors
 /// If the outboard, the bucket, the content or the stream fails, or a write blocks for ten minutes. The response is

@@ -26,7 +26,6 @@ struct StreamPolls {
     found_at: Option<Instant>,
     /// The stream's first sequence in the last response.
     first: Option<u64>,
-    /// How many messages this client has requested to delete.
     deletes: u64,
 }
 
@@ -35,7 +34,6 @@ impl Polls {
         access(self.0.lock().entry(name.to_owned()).or_default())
     }
 
-    /// Records the outcome of a request for a stream's info.
     pub fn record(&self, name: &str, is_found: bool) {
         self.with(name, |polls| polls.found_at = is_found.then(Instant::now));
     }

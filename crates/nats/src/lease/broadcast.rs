@@ -18,7 +18,6 @@ use crate::client::{Client, Subscription};
 
 const SEND_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What a replica broadcasts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Notice {
@@ -26,7 +25,7 @@ pub enum Notice {
     Changed,
     /// The state stream is full, and this is the record.
     Unrecorded(Record),
-    /// A standby stops forwarding from these addresses.
+    /// A standby stops forwarding peers' packets from these addresses, so the leader closes those connections.
     Leaving(Vec<SocketAddr>),
 }
 

@@ -1,7 +1,7 @@
-//! Hedged requests.
+//! Hedged requests for the lease, the expiring lock that makes one of a node's processes its leader.
 //!
-//! JetStream drops requests during an election, and waiting for their timeout would use up the lease. A shorter timeout would
-//! instead fail every request to a slow server.
+//! JetStream drops requests during an election, and waiting for their timeout would use up the lease. A shorter timeout
+//! would instead fail every request to a slow server.
 
 use std::time::Duration;
 

@@ -91,7 +91,6 @@ impl Acks {
         self.awaited.is_empty() && self.ready.is_empty()
     }
 
-    /// Starts awaiting the ack of the record with this reply id.
     pub fn expect(&mut self, reply_id: u64) {
         self.awaited.insert(reply_id);
         if self.awaited.len() > MAX_AWAITED

@@ -32,7 +32,7 @@ use permissions::PublishPermissions;
 
 mod permissions;
 
-/// Upper bound on the bytes that a [`Condition`] adds to a header block.
+/// Upper bound on the bytes that a [`Condition`] (an expected sequence, or a message id) adds to a header block.
 pub(super) const MAX_CONDITION_LEN: usize = 60;
 /// Timeout of the request for the stream's domain.
 const DOMAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,10 +41,8 @@ pub(super) struct Destination {
     pub client: Client,
     pub stream: Stream,
     pub id: StreamId,
-    /// The author whose records are written.
     pub author: PublicKey,
     pub capabilities: StreamCapabilities,
-    /// The subjects that the stream captures.
     pub subjects: Vec<Filter>,
     /// The stream's `max_msg_size`, which counts headers and payload.
     pub max_message_size: Option<usize>,
@@ -169,7 +167,6 @@ impl Destination {
         SinkError::Nats { stream: self.id.name.clone(), source }
     }
 
-    /// The error for a write that the stream has rejected.
     pub fn rejected(&self, rejection: ResponseError) -> SinkError {
         let reason = match rejection {
             ResponseError::NoResponders => "no responders (no stream captures the subject)".to_owned(),

@@ -109,7 +109,6 @@ impl Sink {
         self.destination.config().max_bytes > 0
     }
 
-    /// Whether the stream captures any subject under a filter.
     pub fn captures_any(&self, filter: &Filter) -> bool {
         self.destination.subjects.iter().any(|captured| captured.overlaps(filter))
     }
@@ -135,12 +134,10 @@ impl Sink {
         }
     }
 
-    /// The first sequence that is still stored.
     pub async fn first_seq(&self) -> Result<LocalSeq, SinkError> {
         Ok(LocalSeq(self.destination.current_info().await?.state.first_sequence))
     }
 
-    /// The last sequence that the stream has assigned.
     pub async fn last_seq(&self) -> Result<LocalSeq, SinkError> {
         Ok(LocalSeq(self.destination.current_info().await?.state.last_sequence))
     }

@@ -77,6 +77,7 @@ impl Sink {
     }
 
     /// Waits until it is known whether the records so far have reached their source stream, and fails if they have.
+    /// `loops` is verifying while it checks whether a stream with the source's name is the source itself.
     pub(super) async fn finish_loop_check(&mut self) -> Result<(), SinkError> {
         if self.loops.awaits_foreign_acks && self.mapping.is_done() {
             let deadline = Instant::now() + FOREIGN_ACK_WINDOW;
@@ -93,7 +94,8 @@ impl Sink {
         self.loops.fail_on_overlap(&self.destination, &self.acks)
     }
 
-    /// The next outcome among the replies that have arrived. Cancel-safe.
+    /// The next outcome among the replies that have arrived. Cancel-safe. To detect a subject mapping, `mapping`
+    /// withholds the first record's ack until it has read that record back and compared its subject.
     async fn ready_outcome(&mut self) -> Result<Option<(u64, Result<LocalSeq, SinkError>)>, SinkError> {
         loop {
             if let Some((reply_id, local)) = self.mapping.read_back(&self.destination).await? {

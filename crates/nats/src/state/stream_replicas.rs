@@ -19,6 +19,8 @@ pub async fn expected(inspector: &AccountInspector, config: &State, is_clustered
     }
     let three = State { replicas: FAULT_TOLERANT as u8, ..config.clone() };
     let account = inspector.account(&three).await.unwrap_or_default();
+    // A tiered account has separate limits for each number of replicas, which count a stream once and not for each
+    // copy. It `lacks_replicas` if it has no tier for three.
     let has_servers = account.is_tiered || is_clustered && !inspector.has_two_servers();
     let copies = if account.is_tiered { 1 } else { FAULT_TOLERANT as u64 };
     let reserved = config.max_bytes.unwrap_or(0).saturating_mul(copies).saturating_add(account.reserved_storage);
@@ -28,7 +30,6 @@ pub async fn expected(inspector: &AccountInspector, config: &State, is_clustered
     if has_servers && has_capacity { three.replicas } else { 1 }
 }
 
-/// A stream with too few replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shortfall {
     pub stream: String,

@@ -91,9 +91,9 @@ pub(crate) struct Estimator {
     last_overflow: Option<u64>,
     /// The rate to maintain when other flows compete, in bytes per second.
     target: f64,
-    /// Present while a queue would hold the rate below the target.
+    /// Present while a queue would hold the rate below the target. Its window is the target times the current RTT.
     probe: Option<Probe>,
-    /// An instant, and its time since the Unix epoch.
+    /// An instant, and its time since the Unix epoch. Probes follow this clock, so that connections probe together.
     clock: (Instant, Duration),
 }
 
@@ -194,7 +194,8 @@ impl Estimator {
         if let Some(probe) = self.probe.take_if(|probe| probe.is_over()) {
             self.target = probe.next_target();
             let next = Probe::new(self.wall_clock(now), self.target, self.smoothed_rtt);
-            // A standing queue inflates the minimum RTT, and with it the BDP.
+            // Keep probing if the target rate needs a window of at least the BDP, or if the queue is mostly our own.
+            // Such a standing queue inflates the minimum RTT, and with it the BDP.
             self.probe = (probe.owns_queue() || next.base() >= self.bdp()).then_some(next);
         }
         let min_rtt = self.min_rtt();

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use rhio_core::id::PublicKey;
 use rhio_core::settings::net::NodeEndpoint;
 
-/// The peers as the configuration defines them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Directory {
     /// Nodes with the addresses to dial; some are known by key alone.

@@ -34,11 +34,10 @@ pub enum TokenError {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
     pub inviter: PublicKey,
-    /// See [`network_check`](Self::network_check).
+    /// A hash of the network's id, from `network_check`.
     pub network: u64,
     /// In milliseconds since the Unix epoch, by the inviter's clock.
     pub expires: u64,
-    /// See [`Self::random_secret`].
     pub secret: [u8; 32],
     pub endpoints: Vec<NodeEndpoint>,
     pub relays: Vec<String>,
@@ -73,8 +72,7 @@ impl Token {
         Proof(blake3::derive_key("rhio invite proof", &self.body()))
     }
 
-    /// Encodes the token as text. Fails if [`parse`](Self::parse) would refuse it: too many addresses, or an invalid
-    /// one.
+    /// The token's text. Fails if [`parse`](Self::parse) would refuse it: too many addresses, or an invalid one.
     pub fn encode(&self) -> Result<String, TokenError> {
         self.check()?;
         let body = self.body();

@@ -40,6 +40,7 @@ pub async fn sign(
     let span = publication.status.span();
     let failed = |error: &SourceError| debug!(parent: span, %error, "failed to read the source for omissions");
     let (absent, bounds) = reading.await.inspect_err(failed).ok()?;
+    // Absence proves nothing if the stream was re-created, its retention changed, or another process is now the leader.
     if bounds.created != source.created() || bounds.is_retention_changed || !cx.lease.is_held() {
         return None;
     }
@@ -52,7 +53,8 @@ pub async fn sign(
 }
 
 /// The stream that holds a log's messages at their original sequences, and the log's filter. `None` for a work-queue or
-/// interest stream, whose messages leave once any subscriber has them, and for messages that a failback has copied back.
+/// interest stream, whose messages leave once any subscriber has them. Also `None` for an earlier log whose stream was
+/// deleted, or whose messages were copied back (`returned_in`) from a subscriber.
 fn source_of(publication: &Publication, log: LogId) -> Option<(SourceStream, Filter)> {
     let logs = publication.logs().borrow().clone();
     let live = logs.live.as_ref().filter(|live| !live.source.is_queue())?;

@@ -1,7 +1,8 @@
 //! The small JSON records that stream publishers and subscribers keep in rhio's state stream, and the subject of each.
 //!
-//! A stream's `id` is the first `Created` time under which rhio saw it. A *queue* is a stream with work-queue or interest
-//! retention. Subjects are hashes of their inputs, so changing a format string here orphans the stored records.
+//! A stream's `id` is the first `Created` time under which rhio saw it. A log's `incarnation` is a hash of its author
+//! and of its stream's name and id. A *queue* is a stream with work-queue or interest retention. Subjects are hashes of
+//! their inputs, so changing a format string here orphans the stored records.
 
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
@@ -102,7 +103,7 @@ pub(crate) fn rejected(log: &LogDescriptor, subscription: &str) -> StateSubject 
     StateSubject::Rejected(key(&format!("{} {filter} {subscription}", log.incarnation())))
 }
 
-/// A subscription's last range of [early records](rhio_core::messages::subscriber::applier::EarlyRecords).
+/// A subscription's last range of *early* messages: those that the destination has stored ahead of a missing one.
 pub(crate) fn early(log: &LogDescriptor, subscription: &str) -> StateSubject {
     let filter = log.filter().map_or("", Filter::as_str);
     StateSubject::Early(key(&format!("{} {filter} {subscription}", log.incarnation())))

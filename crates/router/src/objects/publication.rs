@@ -101,7 +101,7 @@ pub struct Location {
 #[derive(Debug)]
 pub struct BucketPublication {
     pub bucket: Arc<dyn Bucket>,
-    /// Whether a missing file may count as deleted.
+    /// For a bucket that is a directory: decides whether a missing file was deleted, or its drive is unmounted.
     pub folder: SourceFolder,
     /// The keys that are published. Changing it takes a new publication.
     pub filter: KeyFilter,
@@ -197,7 +197,7 @@ impl BucketPublication {
         self.view.subscribe()
     }
 
-    /// Describes a put entry for the content validator.
+    /// Describes a put entry for content validation, in which nodes vote on whether an object's content is valid.
     pub fn candidate(&self, me: PublicKey, entry: &CatalogEntry) -> Option<Candidate> {
         let CatalogEntry::Put(put) = entry else { return None };
         let bucket = self.bucket.name();
@@ -275,8 +275,8 @@ impl BucketPublication {
         }
     }
 
-    /// Schedules a metadata check, even if the ETag is unchanged. `keys` are spellings of one key: if the inventory has
-    /// one of them, only that is checked.
+    /// Schedules a metadata check, even if the ETag is unchanged. Only some servers encode the key in a notification,
+    /// so `keys` has its possible spellings. If the inventory has one of them, only that is checked.
     pub fn hint(&self, mut keys: Vec<ObjectKey>) {
         keys.retain(|key| self.filter.admits(key.as_str()));
         let known = keys.iter().find(|key| self.inventory().holds(key)).cloned();

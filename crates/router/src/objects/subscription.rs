@@ -2,7 +2,7 @@
 //!
 //! The worker follows the catalog, the author's signed log of the bucket's changes, and keeps a [`TransferPlan`] of the
 //! outstanding work. `fetch` selects all keys, pinned prefixes, or this node's share of a shard (a group that divides
-//! the keys).
+//! the keys). A *replica* is a subscriber that forwards the catalog and its objects to other subscribers.
 //!
 //! [`Resync`] passes `rhio resync` requests to the worker, and their results back. A resync lists the destination
 //! bucket, and fetches the missing objects again.
@@ -67,7 +67,7 @@ pub struct BucketSubscription {
     configured: Selection,
     pub pins: Pins,
     pub deletes: Deletes,
-    /// Only content whose verdict is valid is stored.
+    /// Only content that the nodes have voted valid is stored (`require: valid`).
     pub requires_valid: bool,
     /// New versions reuse the unchanged blocks of stored ones.
     pub delta: bool,
@@ -239,7 +239,7 @@ impl BucketSubscription {
         snapshot.stored = Count { messages: plan.stored_objects() as u64, bytes: plan.stored_bytes() };
         snapshot.screened = plan.screened();
         if let Some(log) = catalog {
-            // A partial replica's progress includes the entries that it has skipped.
+            // A partial replica advertises no progress, because that includes the entries that it has skipped.
             let advertised = if self.is_full_replica() { plan.progress().told() } else { Progress::default() };
             snapshot.progress = Some((log, advertised));
         }

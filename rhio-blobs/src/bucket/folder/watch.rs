@@ -120,7 +120,7 @@ fn is_within_prefix(dir: &BucketDir, folder: &Path, keys: &Prefix, name: &OsStr)
         && (is_split_segment || start.starts_with(&dir.prefix) || dir.prefix.starts_with(&start))
 }
 
-/// The key prefix of a subfolder.
+/// The key prefix of a subfolder. A `Partial` name is one piece of a key segment that is too long for a file name.
 fn below(prefix: &Prefix, name: &OsStr) -> Option<Prefix> {
     Some(match prefix.name(name)? {
         Name::Complete(key) => Prefix::below(&key),
@@ -163,7 +163,6 @@ impl Watch {
         Ok(Self { dir, fd, folders, ready: VecDeque::new(), mount_table, volumes, needs_restart: false })
     }
 
-    /// Waits for the next batch of events, and queues its changes.
     async fn next_batch(&mut self) -> io::Result<()> {
         if self.folders.is_empty() {
             return Err(io::Error::other("the bucket directory no longer exists"));

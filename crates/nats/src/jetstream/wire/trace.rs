@@ -7,7 +7,6 @@ use serde::Deserialize;
 use super::PROBE_HEADERS;
 use crate::connection::protocol::headers::CRLF;
 
-/// The most reports of one trace that are read.
 const MAX_REPORTS: usize = 4096;
 
 /// The reports that have arrived about one traced message.
@@ -77,8 +76,8 @@ impl Trace {
         (numbers.next(), numbers.next()) >= (Some(2), Some(11))
     }
 
-    /// The headers of a message that is traced to `inbox` and not delivered. A stream without trace support rejects it
-    /// too.
+    /// The headers of a message that is traced to `inbox` and not delivered. They expect a last sequence that no stream
+    /// has, so every stream rejects the message, even without trace support, and reports its real one.
     pub fn headers(inbox: &str) -> Vec<u8> {
         let probe = PROBE_HEADERS.strip_suffix(CRLF).unwrap_or(PROBE_HEADERS);
         [probe, format!("Nats-Trace-Only: true\r\nNats-Trace-Dest: {inbox}\r\n\r\n").as_bytes()].concat()
@@ -108,7 +107,6 @@ impl Trace {
         }
     }
 
-    /// The streams that it has reached so far.
     pub fn streams(&self) -> &[TracedStream] {
         &self.streams
     }

@@ -54,7 +54,6 @@ pub(crate) async fn wait_for_vacancy(
     }
 }
 
-/// Whether no connection holds the claim on a subject.
 pub(crate) async fn is_vacant(exchange: &mut Exchange, subject: &str) -> Result<bool, AskError> {
     if !has_subscribers(exchange, subject).await? {
         return Ok(true);

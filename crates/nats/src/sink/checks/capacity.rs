@@ -16,7 +16,8 @@ use crate::sink::error::SinkError;
 /// Upper bound on the bytes that NATS counts for a message besides its subject, headers and payload.
 const FRAMING_LEN: usize = 34;
 
-/// Fails if a record would exceed a limit of a stream that remembers the ids of rejected messages.
+/// Fails if a record would exceed a limit of a stream that remembers the ids of rejected messages, as a replicated
+/// stream on an older server does. Such a stream would take the retry for a duplicate.
 pub async fn check_record(destination: &Destination, stamp: &Stamp, record: &Outgoing) -> Result<(), SinkError> {
     if !StreamFacts::from(destination.info_at_open()).remembers_rejected_ids() {
         return Ok(());
@@ -39,7 +40,7 @@ async fn exceeded_limit(
         if stream.discards_new_per_subject {
             return Ok(Some((Limit::PerSubject, "max_msgs_per_subject")));
         }
-        // The record replaces the subject's oldest message. Only a queue checks its other limits first.
+        // The record replaces the subject's oldest. Only work-queue and interest streams check other limits first.
         if stream.retention == Retention::Limits {
             return Ok(None);
         }
@@ -53,7 +54,7 @@ async fn exceeded_limit(
 }
 
 /// Lowers `limit` as the stream nears its limits. A full stream may reject one record and store the next, so the last
-/// records are sent one at a time.
+/// records are sent one at a time. A burst has at least one record, even under a limit of 0.
 pub async fn limit_burst(destination: &Destination, limit: BurstLimit) -> Result<BurstLimit, SinkError> {
     let config = destination.config();
     let is_limited = config.max_messages > 0 || config.max_bytes > 0;

@@ -183,6 +183,7 @@ async fn extend_index(source: &mut SourceIndex, stream: &SourceStream, all: &Fil
     Ok(())
 }
 
+/// An index entry keeps this as its `origin`, so that a match needs the subject as well as the position.
 fn subject_hash(subject: &str) -> usize {
     let mut hasher = DefaultHasher::new();
     subject.hash(&mut hasher);
@@ -227,7 +228,7 @@ async fn coverage(cx: &Context, stream: &str) -> Result<Vec<Coverage>> {
     Ok(coverage)
 }
 
-/// Whether retention explains why a covered message is gone. Only `published` subjects are looked up.
+/// `Dropped` if retention explains why a covered message is gone. Only `published` subjects are looked up.
 async fn explain_absence(stream: &SourceStream, published: &Filter, query: &Query) -> Result<Location> {
     if stream.range().0 > stream.configured_first_seq() && stream.oldest().is_none_or(|oldest| query.time < oldest) {
         return Ok(Location::Dropped);

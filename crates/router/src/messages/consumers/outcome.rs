@@ -35,7 +35,7 @@ pub struct Outcome {
     pub reason: Option<String>,
     /// Another subscription manages the consumer.
     pub has_other_owner: bool,
-    /// It is paused here, and no application has left it at its position.
+    /// It is paused at a position that rhio took from the other site, not where a local application left it.
     pub is_copy: bool,
     /// Its deliver policy is `new`, so it cannot be kept as a copy. A promotion can create it at the end of the stream.
     pub starts_at_end: bool,
@@ -44,6 +44,7 @@ pub struct Outcome {
     pub candidate: Option<PromotionCandidate>,
     /// The forward scan, if the copy was moved to its position.
     pub cursor: Option<ConsumerCursor>,
+    /// The backward scan from the copy's position, for messages that the source holds unacknowledged.
     pub backward: Option<BackwardScan>,
 }
 
@@ -62,7 +63,7 @@ impl Outcome {
 pub const CONFLICT_REMEDY: &str =
     "run 'rhio demote' at the site whose position is wrong, then 'rhio promote --force' at the other";
 
-/// How to end the state in which both sites are active.
+/// How to end the state in which both sites are active. A consumer `succeeds` another if its position prevails.
 pub fn both_active_remedy(PromotionCandidate { local, source, .. }: &PromotionCandidate) -> &'static str {
     if local.is_drill() && !source.is_drill() {
         "to end this site's drill, run 'rhio demote' here"

@@ -57,7 +57,7 @@ struct Ring {
 }
 
 impl Ring {
-    /// The current size limit, in bytes.
+    /// The current size limit, in bytes. All rings share a memory budget, and each is guaranteed an equal `part`.
     fn limit(&self) -> usize {
         self.memory.limit().min(MAX_RING_BYTES)
     }
@@ -271,7 +271,7 @@ impl LiveLog {
             .filter(|recent| is_delivered || recent.signed_at >= started && recent.signed_at.elapsed() < MAX_SEND_AGE)
     }
 
-    /// Records that a subscriber has committed an operation of this log, or of a closed one before it.
+    /// Records that a subscriber has committed an operation of this log, or of an earlier one, which has another epoch.
     pub fn record_commit(&self, commit: SubscriberAck) {
         let filter = &commit.subjects.filter;
         let offset = commit.offset;

@@ -14,7 +14,6 @@ pub enum PublishError {
     Source(#[from] SourceError),
     #[error(transparent)]
     State(StateError),
-    /// Another process with this key has written to the log.
     #[error("another process with the same private key is writing this log; backing off")]
     OtherWriter,
     /// The NATS connection is blocked.

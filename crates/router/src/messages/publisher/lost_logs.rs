@@ -44,7 +44,7 @@ pub async fn find(cx: &Context, publication: &Publication, source: &SourceStream
         is_confirmed |= cx.state.log_storage(log.id()).await?.is_some_and(|(server, _)| server == cx.state_host_id());
     }
     if is_confirmed || newest.is_none() {
-        // Either nothing was lost since the last check, or everything was and a new log starts.
+        // Either NATS has kept its storage since a log was written, or every log was lost and a new one starts.
         return Ok(());
     }
     let mut lost: Vec<LogDescriptor> = Vec::new();
@@ -64,7 +64,7 @@ pub async fn find(cx: &Context, publication: &Publication, source: &SourceStream
         let (tail, state_seq) = own_end(cx, descriptor).await?.unwrap_or_default();
         logs.push(KnownLog { descriptor: descriptor.clone(), tail, state_seq });
     }
-    // The state stream has lost the end of its newest log too, and the next log starts after that end.
+    // The state stream has lost the end of its newest log too. Fetch that back, because the next log starts after it.
     if let Some(newest) = logs.last_mut() {
         reclaim(cx, publication, newest).await?;
     }
@@ -131,6 +131,7 @@ async fn first_position(cx: &Context, publication: &Publication, log: LogId) -> 
 
 /// Whether the source holds a message between the end of one log and the first message of the next.
 async fn has_gap(source: &SourceStream, filter: &Filter, previous: Tail, next: Position) -> Result<bool, SourceError> {
+    // `Forgotten` means that the source stream was truncated, and matches the log only up to `held`.
     let covered = match tail_record(&SourceStreamEnd(source), previous).await? {
         TailRecord::Forgotten(held) => held,
         TailRecord::Held | TailRecord::Expired => previous.through,
@@ -150,7 +151,6 @@ pub(super) async fn query_subscribers(cx: &Context, publication: &Publication, t
     responses.await.into_iter().flatten().collect()
 }
 
-/// Requests the list of an author's logs that a peer has.
 async fn query_logs(
     connection: &Connection,
     author: PublicKey,

@@ -1,8 +1,9 @@
 //! Serves one of this node's signed logs, with its messages, to one subscriber.
 //!
-//! Each log entry (an *operation*) lists the digests of a batch of messages (*records*). Recent batches come from a ring
-//! buffer. Older records are read from the source stream again and checked against their digests. An *omission* is a signed
-//! list of the records that the subscriber's filter leaves out. A *queue* is a work-queue or interest stream.
+//! Each log entry (an *operation*) lists the digests of a batch of messages (*records*). Recent batches come from a
+//! ring buffer. Older records are read from the source stream again and checked against their digests. An *omission* is
+//! a signed list of the records that the subscriber's filter leaves out. A *queue* is a work-queue or interest stream.
+//! The *live* log is still being written, and a *closed* one has been replaced by a later log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +59,7 @@ pub struct ServedMessages {
     filter: Filter,
     /// The records that the subscriber wants.
     selection: Selection,
-    /// Decides which missing messages count as lost for the subscriber.
+    /// Tells lost messages from those that predate the subscriber (`History`), or that the source removes by design.
     absence: AbsenceRule,
     /// Signs omissions, so that the subscriber can forward the rest; `None` if forwarding is disabled.
     signer: Option<SigningKey>,
@@ -121,6 +122,7 @@ async fn open_closed<'a>(
         Ok(_) | Err(SourceError::Missing(_)) => return Err(unavailable()),
         Err(error) => return Err(error.into()),
     };
+    // A stream's id is its first `Created` time. A log with another id belongs to a deleted stream of the same name.
     let source = (about.created == logs.lineage.id).then_some(stream);
     let returned = match logs.lineage.returned_in(&closed.descriptor) {
         Some(Returned { incarnation, first, last, .. }) => {
@@ -147,6 +149,7 @@ impl ServedMessages {
         let is_new = next == OpSeq(0) && floors.is_empty();
         let is_shared = publication.is_shared();
         let request = Request { peer, connection, next, wanted: RequestedPayloads::new(&filter, &floors) };
+        // Messages leave by design if newer ones replace them, or if another subscriber may take them from a queue.
         let removes = |source: &SourceStream| source.info().replaces || source.is_queue() && is_shared;
         let live = logs.live.clone().filter(|live| live.log == log);
         let LogSource { descriptor, filter: covered, progress, source, returned } = match &live {
@@ -350,7 +353,8 @@ impl ServedLog for ServedMessages {
         let listed = prefetched.partition_point(|record| record.position.seq <= operation.through().seq);
         let mut records: Vec<_> = prefetched.drain(..listed).collect();
         self.add_returned(returned, operation, &mut records).await?;
-        // The stream was read under the subscriber's filter, so unwanted records are absent too.
+        // The stream was read under the subscriber's filter, so unwanted records are absent too (`Outside`). Those
+        // before the stream's first sequence become `Dropped`, because they may have been wanted.
         let mut selected = self.selection.select(operation, &records);
         check(operation, &selected, &records).map_err(|position| self.altered(position))?;
         if selected.contains(&Selected::Outside) {
@@ -362,6 +366,7 @@ impl ServedLog for ServedMessages {
         }
         let gone = selected.iter().filter(|slot| matches!(slot, Selected::Gone | Selected::Dropped)).count() as u64;
         let gone = Lost { unfetched: gone, ..Lost::default() };
+        // Under a narrower filter than the log's, a missing record may be unwanted, so it is only possibly lost.
         match self.selection.is_whole() {
             true => self.publication.status.count_absent(gone, self.absence.of(operation.seq())),
             false if self.absence.of(operation.seq()) == Absence::History => {}

@@ -19,7 +19,8 @@ use crate::messages::{Context, Subscription};
 /// How often a subscription logs that it is still waiting for access.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Applies a log until it is complete, and returns its checkpoint. After an error, the next call resumes from the last commit.
+/// Applies a log until it is complete, and returns its checkpoint. After an error, the next call resumes from the last
+/// commit. A session restarts if it asks for a duplicate check (`Recheck`), or another subscription preempts it.
 pub async fn apply(
     cx: &Context,
     subscription: &Subscription,

@@ -12,20 +12,20 @@ use rhio_nats::sink::{SinkError, is_queryable};
 use crate::messages::context::Context;
 use crate::messages::provenance::{is_from, source_header};
 
-/// The filter that matches only this subject, if there is one.
+/// The filter that matches only this subject; `None` if the subject is not UTF-8 or has a wildcard token.
 pub fn literal_filter(subject: &[u8]) -> Option<Filter> {
     Filter::parse(std::str::from_utf8(subject).ok()?).ok().filter(|_| is_queryable(subject))
 }
 
-/// Whether an application wrote the message to a subject that this node only subscribes to.
+/// Whether an application, not rhio or the server, wrote the message to a subject that this node only subscribes to.
 pub fn is_local_write(cx: &Context, stream: &str, message: &ScannedMessage) -> bool {
     !HeaderFlags::of(&message.headers).came_through_rhio
         && !is_server_marker(&message.headers)
         && !cx.registry.publications().iter().any(|own| own.stream == stream && own.filter.matches(&message.subject))
 }
 
-/// Whether a per-subject limit or a rollup has removed a message. Both remove a subject's oldest messages, so no stored one
-/// may precede it.
+/// Whether a per-subject limit or a rollup has removed a message. Both remove a subject's oldest messages, so no stored
+/// one may precede it. `precedes` tells whether a stored message is older than the missing one.
 pub async fn is_evicted(
     cx: &Context,
     stream: &StreamFacts,

@@ -48,7 +48,7 @@ async fn compare(
     for (source, committed) in sources.iter().zip(committed) {
         let awaited =
             Box::pin(source_pass::run(source, &destination, committed, &mut matches, report, progress)).await?;
-        // Messages count as in flight only if they do arrive.
+        // `awaited` is the last source sequence in flight. Messages count as in flight only if they do arrive.
         let has_arrived = move || source.committed() >= awaited;
         is_caught_up = is_caught_up && source::wait_for(subscription, &has_arrived).await;
     }

@@ -22,8 +22,7 @@ use super::upload::write_error;
 use crate::objects::context::Context;
 use crate::objects::store::transfers::Direction;
 
-/// rhio's own probe objects start with this. Listings hide them, so an upload with such a name would leave the catalog
-/// again.
+/// rhio's own probe objects start with this. Listings hide them, so the catalog would drop an upload with such a name.
 const RESERVED_PREFIX: &str = ".rhio-probe";
 /// How long an upload waits for others to finish.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -42,7 +41,6 @@ pub struct PutRequest {
     pub hash: Option<BlobHash>,
 }
 
-/// An object that is stored and in the catalog.
 #[derive(Clone, Debug)]
 pub struct Stored {
     pub bucket: String,
@@ -66,7 +64,7 @@ pub async fn put(
     let busy = || CommandError::unavailable("too many uploads are in progress; retry later");
     let permit = tokio::time::timeout(QUEUE_TIMEOUT, cx.store.upload_permit(request.size)).await;
     let permit = permit.ok().flatten().ok_or_else(busy)?;
-    // Some servers would store these under another key, or hide an object that is there.
+    // Some servers would store the key `a//b` as `a/b`, or list only one of the objects `d` and `d/e`.
     target.bucket.check_key(&key, request.size.unwrap_or(u64::MAX)).await.map_err(write_error)?;
     target.bucket.check_nested(&key).await.map_err(write_error)?;
 

@@ -1,8 +1,7 @@
 //! Responds to a subscriber's query whether a key exists in a published bucket.
 //!
 //! A subscriber sends it before it deletes an object that a new epoch (generation) of the bucket's catalog no longer
-//! lists. It also sends it for an empty probe object that it has written, to detect that both nodes use the same
-//! bucket.
+//! lists. It also sends it for an empty probe object that it has written, to detect that both nodes share a bucket.
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::object::ObjectKey;
@@ -30,7 +29,7 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
             writer.reset(CloseCode::Refused);
             return Ok(());
         };
-        // The filter may exclude a probe that lies beside a published object.
+        // This peer's probe object lies beside a published object, but the key filter may exclude it.
         let result = if Overlap::Same.is_probed_by(&key, &peer) {
             publication.bucket.head(&key).await.map(|probe| Some(probe.is_some()))
         } else {
@@ -52,9 +51,9 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
     timeout(RESPONSE_TIMEOUT, responding).await.map_err(|_| StreamError::Timeout)?
 }
 
-/// Whether the object is published. `None` while the bucket appears empty, as an unmounted one does, or is a replaced
-/// folder. Like the scanner, it reports a delete only after two HEADs without the object, with proof between them that
-/// the bucket is there.
+/// Whether the object is published. `None` while the bucket appears empty, as an unmounted one does, or is a directory
+/// whose drive was swapped. Like the scanner, it reports a delete only after two HEADs without the object, with proof
+/// between them that the bucket is there.
 async fn check(
     cx: &Context,
     publication: &BucketPublication,
@@ -75,7 +74,8 @@ async fn check(
     Ok(is_deleted.then_some(false))
 }
 
-/// Whether a subscriber may delete its copy from `epoch`. In a folder, this node must know which drives that epoch had.
+/// Whether a subscriber may delete its copy from `epoch`. If the bucket is a directory, this node must know which
+/// drives were mounted in that epoch, because the file may be on one that is missing now.
 fn allows_unlisted_delete(publication: &BucketPublication, key: &ObjectKey, epoch: Option<u64>) -> bool {
     // The folder's record is loaded before the catalog becomes visible.
     let Some(current) = publication.view().borrow().as_ref().map(|view| view.descriptor.epoch) else { return false };
@@ -107,7 +107,7 @@ async fn is_published(cx: &Context, publication: &BucketPublication, key: &Objec
         Ok(None) | Err(BucketError::Unsuitable(_)) => return Ok(false),
         Err(error) => return Err(error),
     };
-    // Some replicas are recognised only when the scanner reads them.
+    // `Foreign` objects were replicated from another node. The scanner recognises some only when it reads them.
     let observed = publication.inventory_mut().compare(key, object.size, object.modified, &object.etag.0);
     let ownership = classify(cx, publication.bucket.name(), key, &object).await;
     Ok(ownership != Ownership::Foreign && !matches!(observed, Observed::Foreign))

@@ -2,8 +2,8 @@
 //!
 //! Foreign content must never be published as this node's own. rhio writes origin metadata (author, content hash and,
 //! if known, the ETag) with everything that it fetches, and that alone decides: the subscription may have been removed
-//! since, and rhio's state may be lost. This project's predecessor, the original rhio, wrote a separate side file
-//! instead.
+//! since, and rhio's state may be lost. This project's predecessor, the original rhio, wrote a separate metadata object
+//! (side file) instead. `is_as_written` says whether an object still has the ETag that its metadata records.
 
 use rhio_blobs::bucket::Object;
 use rhio_core::id::{BlobHash, PublicKey};
@@ -28,8 +28,8 @@ pub(super) enum Ownership {
 }
 
 impl Ownership {
-    /// Metadata travels with every copy that an app makes: a copy under another key is the app's, and so is one of this
-    /// node's own objects that came back.
+    /// Metadata travels with every copy that an app makes: a copy under another key has no `own_origin` and is the
+    /// app's, and so is one of this node's own objects that came back.
     pub(super) fn of(object: &Object, me: PublicKey) -> Self {
         match object.own_origin().filter(|origin| origin.author != me.to_string()) {
             None => Self::Own,
@@ -49,7 +49,7 @@ impl Ownership {
     }
 }
 
-/// Like [`Ownership::of`], but origin metadata that lacks the ETag counts only for a [`VerifiedVersion`].
+/// Like [`Ownership::of`], but origin metadata without an ETag counts only once rhio has verified this version.
 pub(super) async fn classify(cx: &Context, bucket: &str, key: &ObjectKey, object: &Object) -> Ownership {
     let ownership = Ownership::of(object, cx.me);
     if ownership == Ownership::Foreign

@@ -45,6 +45,7 @@ impl Worker for BucketPublisher {
         let cx = &self.cx;
         let publication = &self.publication;
         let (mut catalog, scheduler) = CatalogWriter::recover(cx, publication, self.needs_new_epoch).await?;
+        // A bucket that is a directory has a record of its drives, so that an unmount is not taken for a mass delete.
         if let Some(folder) = cx.store.buckets().folder(publication.bucket.name()) {
             let folder = folder.with_prefix(&publication.filter.prefix);
             publication.folder.load(&cx.state, folder, cx.store.outboards.dir(), catalog.oldest_epoch()).await?;

@@ -30,7 +30,7 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(180);
 /// The most copies that [`forget_absent`] checks.
 const MAX_CHECKED: usize = 10_000;
 
-/// The configuration's generation, for [`HandoverRound`]: 0, and 1 once a reload has stopped the subscription.
+/// The configuration's generation: 0, and 1 once a reload has stopped the subscription. A change voids the round.
 pub fn generation(subscription: &BucketSubscription) -> u64 {
     subscription.stop.is_cancelled().into()
 }
@@ -111,6 +111,8 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Handove
         forget(subscription, key, hash).await;
         return Ok(false);
     }
+    // While `deleting` lives, this node confirms the copy to no other member. If it is dropped with `may_apply` set,
+    // the DELETE may still take effect, so that refusal lasts a while longer.
     let mut deleting = cx.registry.shard_copies.begin_delete((destination.bucket().name().to_owned(), local.clone()));
     if !round.may_delete(generation(subscription)) {
         return Err(TransferError::Superseded);

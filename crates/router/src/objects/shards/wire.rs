@@ -1,5 +1,5 @@
-//! The JSON request and response of a shard handover, in which a node has the owners of some objects confirm their
-//! copies before it deletes its own. Unknown fields are skipped.
+//! The JSON request and response of a handover in a shard, a group of nodes that divide a bucket's keys. A node has the
+//! owners of some objects confirm their copies before it deletes its own. Unknown fields are skipped.
 
 use bytes::Bytes;
 use rhio_core::id::{BlobHash, PublicKey};

@@ -29,7 +29,7 @@ enum Stored {
 }
 
 impl Selection {
-    /// Without pins. A shard's members have to be resolved to keys.
+    /// The configured selection, without any pins yet. A shard's members must be given as public keys, not as names.
     pub fn of(fetch: &Fetch, me: PublicKey) -> Self {
         match fetch {
             Fetch::All => Self::All,

@@ -47,6 +47,7 @@ pub(crate) async fn open(
 ) -> Result<(impl SendStream + use<>, Response), TransferError> {
     let supports = |name| connection.capabilities().is_some_and(|all| all.contains(name));
     let is_chunked = supports(content::ZSTD_CAPABILITY);
+    // A plain `Blob` request is served at the lowest priority, `History`, which is that of a backlog.
     let opening = async {
         let (mut writer, frames) = stream::open(connection).await?;
         if is_chunked {

@@ -6,8 +6,7 @@
 //! the metadata until the object is replaced or deleted.
 //!
 //! A multipart upload to an archive storage class gets a record too, once checksums have verified it. Its metadata
-//! precedes its content and it cannot be read, so nothing else distinguishes it from an upload that failed
-//! verification.
+//! precedes its content and it cannot be read, so nothing else tells it from an upload that failed verification.
 
 use rhio_blobs::bucket::{Bucket, Etag, Object, Origin};
 use rhio_core::object::ObjectKey;
@@ -59,7 +58,9 @@ pub async fn record(
     cx.state.write_record(handle, &record).await
 }
 
-/// Sets an adopted object's origin from its record. Returns whether it has one.
+/// Sets an adopted object's origin from its record. Returns whether it has one. `own_origin` is origin metadata that
+/// was written for this very key. `is_as_written` says whether the ETag or CRC is the one that rhio recorded there, and
+/// is `None` if it recorded none, as for a multipart upload.
 pub async fn resolve(
     cx: &Context,
     bucket: &dyn Bucket,
@@ -74,7 +75,7 @@ pub async fn resolve(
     }
     let (_, Some(record)) = cx.state.record::<Record>(&subject(bucket, key)).await? else { return Ok(false) };
     if !record.is_of(object) {
-        // An unverified write has replaced the verified one, which the plan may still count as stored.
+        // An unverified write has replaced the verified one, which the subscription may still count as stored.
         if needs_proof {
             object.is_as_written = Some(false);
         }

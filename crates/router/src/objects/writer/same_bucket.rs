@@ -25,7 +25,7 @@ const NOTICE: &str = "local_bucket";
 const NO_RESPONSE: TransferError =
     TransferError::Retry("the author has not confirmed that the destination is not its own bucket");
 
-/// Whether a probe has found the author's bucket.
+/// Whether a probe has found the author's bucket. That finding is kept as a notice on the `local_bucket` setting.
 pub fn is_detected(subscription: &BucketSubscription) -> bool {
     subscription.notices.get(NOTICE).is_some()
 }
@@ -139,8 +139,8 @@ impl Probe<'_> {
         Err(TransferError::NotAttempted(diagnostic))
     }
 
-    /// `None` if the author cannot be queried. A site that only reaches replicas must replicate too, and is never
-    /// audited.
+    /// Whether the author sees the probe object; `None` if it cannot be queried. A site that only reaches forwarding
+    /// nodes must replicate too, and the author never asks it to confirm its copies.
     async fn run(&self, cx: &Context, subscription: &BucketSubscription) -> Result<Option<bool>, TransferError> {
         let Some(author) = cx.replication.links.get(&subscription.author) else {
             return if subscription.provider() == Some(subscription.author) { Err(NO_RESPONSE) } else { Ok(None) };

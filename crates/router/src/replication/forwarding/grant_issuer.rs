@@ -37,7 +37,7 @@ pub struct GrantIssuer {
     /// The age at which an unchanged grant is renewed.
     renew: Duration,
     last: Option<Issued>,
-    /// The last version signed, stored or not.
+    /// The last version signed, stored or not. Versions are timestamps in milliseconds that always increase.
     version: Option<u64>,
     is_expedited: bool,
 }
@@ -182,7 +182,7 @@ fn is_urgent(last: &Terms, now: &Terms) -> bool {
     last.readers != now.readers || logs(last) != logs(now)
 }
 
-/// A salt that is unpredictable and unique to the version.
+/// A salt that is unpredictable and unique to the version. An `Admission` lists the readers as salted key hashes.
 fn salt(cx: &Context, version: u64) -> [u8; 16] {
     let text = [&cx.key.as_bytes()[..], &version.to_be_bytes()].concat();
     let mut salt = [0; 16];

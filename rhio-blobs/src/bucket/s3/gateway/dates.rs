@@ -1,5 +1,4 @@
-//! The date formats of the S3 gateway's headers, listings and signatures. Times are in milliseconds since the Unix
-//! epoch.
+//! The date formats of the S3 gateway's headers, listings and signatures. Times are in Unix milliseconds.
 
 use time::OffsetDateTime;
 use time::format_description::well_known::{Rfc2822, Rfc3339};

@@ -28,6 +28,7 @@ impl Writer<'_> {
     }
 
     /// Copies a version that [`Self::copy_source_size`] has checked. `flag` names a metadata entry to set on the copy.
+    /// The result is `checked`, and need not be read back, if the copy has the source's ETag.
     pub(crate) async fn copy(
         &self,
         source: (&ObjectKey, &Etag),
@@ -42,6 +43,7 @@ impl Writer<'_> {
             .header("x-amz-copy-source", format!("/{}/{}", self.client.name, encoded(source_key.as_str())))
             .header("x-amz-metadata-directive", "REPLACE");
         let mut optional = vec![Header::TaggingDirective];
+        // If the server sent no ETag, rhio has derived the version itself, and the server cannot match it.
         optional.extend((!headers::is_derived_version(source_etag)).then_some(Header::SourceIfMatch));
         let mut negotiation = Negotiation::new(*self, Operation::Copy, key, condition, &optional)
             .with_labels(labels, checksum::is_md5(source_etag).then_some(&*source_etag.0))

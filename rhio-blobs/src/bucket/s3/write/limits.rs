@@ -17,7 +17,7 @@ pub(crate) const MAX_PUT: u64 = 5 << 30;
 pub(super) const MAX_BUFFERED: u64 = 16 << 20;
 
 pub(crate) fn current(behavior: &ServerBehavior, options: &WriteOptions) -> Limits {
-    // A streamed PUT or a copy has no CRC, so it may have to be read back, which an archive does not allow.
+    // A streamed PUT or a copy has no CRC, so it may have to be read back, which an archive (Glacier) forbids.
     let is_archive = options.needs_restore();
     let max_copy = if is_archive { 0 } else { MAX_PUT };
     let max_put = if behavior.requires_multipart || is_archive { MAX_BUFFERED } else { MAX_PUT };

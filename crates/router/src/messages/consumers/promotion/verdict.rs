@@ -34,13 +34,15 @@ pub struct ConsumerCheck<'a> {
     pub local: Option<&'a ConsumerSnapshot>,
     /// The source's consumer is where it was when the local one last followed it.
     pub is_source_idle: bool,
+    /// The comparison of the two backlogs. It `holds` if no message would be skipped or replayed.
     pub proof: Option<BacklogDifference>,
     /// The missing part of its backlog may still be found before its position.
     pub is_searching: bool,
 }
 
 impl ConsumerCheck<'_> {
-    /// What a planned promotion needs for a consumer that it manages and that exists at both sites.
+    /// What a planned promotion needs for a consumer that it manages and that exists at both sites: nothing if it is
+    /// active (`Keep`) or paused at the newest position (`Resume`), or else equal backlogs (`Prove`).
     pub fn plan(&self) -> Option<PromotionPlan> {
         let is_managed = !self.outcome.has_other_owner && self.outcome.role != ConsumerRole::Unsupported;
         self.outcome.candidate.filter(|_| is_managed).map(|candidate| candidate.plan(self.is_source_idle))
@@ -100,6 +102,7 @@ impl ConsumerCheck<'_> {
         self.outcome.reason.as_deref().unwrap_or("its backlog is still being compared")
     }
 
+    /// The blocker of a consumer that needs a proof. `Diverged` means that neither site takes the other's position.
     fn unproven(&self, candidate: &PromotionCandidate, dry_run: bool) -> Option<Blocker> {
         let in_flight = self.outcome.source.as_ref().map_or(0, |source| source.consumer.ack_pending);
         if candidate.relation() == SiteRelation::Diverged {

@@ -47,8 +47,10 @@ impl Session {
         let state = Arc::clone(&self.cx.state);
         let now = self.now();
         live.evict_stale();
+        // Deliveries that are neither replicated nor acknowledged count against `max_ack_pending` until abandoned.
         let passed = self.ingest.ledger.take_passed(now);
         let interval = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs);
+        // The reserve is padding in the state stream, which is purged when storage is full so that a queue can drain.
         let refills = live.source.is_queue() && self.rejected_append.is_none() && self.ingest.signer.is_idle();
         let prunes = self.rejected_append.is_some() || self.pruned_at.elapsed() >= timer.maintenance_interval(interval);
         if prunes {
@@ -61,6 +63,7 @@ impl Session {
         let publication = Arc::clone(&self.publication);
         let release = self.release.clone();
         Box::pin(async move {
+            // A work queue is being handed over to local workers. The session restarts once no signed job is left.
             if let Some(release) = release
                 && !Box::pin(release.is_waiting(&state, &publication, &live.source)).await?
             {
@@ -86,7 +89,8 @@ impl Session {
             if refills {
                 state.refill_reserve().await;
             }
-            // Without it the next process only reports more possible losses, so a full state stream must not stop signing.
+            // The checkpoint says how far losses have been counted. Without it the next process only reports more
+            // possible losses, so a full state stream must not stop signing.
             if let Some(checkpoint) = checkpoint
                 && let Err(error) = state.put_loss_checkpoint(live.log, checkpoint).await
             {
@@ -98,7 +102,8 @@ impl Session {
 
     /// Whether polls may become rarer while their result stays the same.
     pub(super) fn may_back_off(&self, bounds: &SourceBounds, counts: ConsumerCounts) -> bool {
-        // Where gaps prove nothing, a message that comes and goes between two polls counts as possibly lost.
+        // Unless every missing sequence proves a loss (`counts_head_gap`), losses are estimated. A message that comes
+        // and goes between two polls then counts as possibly lost.
         let is_estimating = bounds.may_lose && !self.ingest.counts_head_gap(bounds);
         self.ingest.signer.is_idle()
             && counts.ack_pending == 0
@@ -133,7 +138,8 @@ impl Session {
     }
 }
 
-/// Drops the operations whose messages have left the stream, and replaces a log that has outgrown it.
+/// Drops the operations whose messages have left the stream, and replaces an *outgrown* log, which lists many times
+/// more messages than the stream holds. `drained` says how far a queue's messages have been acknowledged.
 async fn prune(
     state: &StateStore,
     live: &LiveLog,

@@ -3,9 +3,9 @@
 //! author's signed logs, from the author or from a *replica*, a node that forwards it.
 //!
 //! All of it is in memory, except for [`Rejections`]: where a work queue or interest stream has rejected a write, for
-//! example because it was full. Recovery presumes that the jobs before the first one that it finds in the stream were
-//! consumed. If that one overtook a rejected job, only this record distinguishes the rejected job from the consumed
-//! ones.
+//! example because it was full. Recovery presumes that the messages (jobs) before the first one that it finds in the
+//! stream were consumed. If that one overtook a rejected job, only this record distinguishes the rejected job from the
+//! consumed ones.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ pub struct Acknowledged {
     pub stored: Ranges,
 }
 
-/// The monotonic clock of the core's policies.
+/// The monotonic clock for logic that takes the time as an argument, such as the write throttle.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock(Instant);
 

@@ -66,7 +66,7 @@ pub(super) async fn pull(
     Ok(Pulling { reader, acks, logs, subject, replica })
 }
 
-/// Shows a subscription that has nothing to pull as active, whenever the author confirms that.
+/// Shows a subscription with nothing to pull as active, while the author's heartbeats arrive through another node.
 async fn show_heartbeats(subscription: &Subscription) -> Infallible {
     loop {
         if subscription.replicas.reaches_author() {
@@ -76,7 +76,8 @@ async fn show_heartbeats(subscription: &Subscription) -> Infallible {
     }
 }
 
-/// Waits until the provider, a replica, has operations after the checkpoint.
+/// Waits until the provider, a replica, has operations after the checkpoint. At each timeout it gives up on that
+/// replica if the author advertises more, or sends neither advertisements nor heartbeats.
 async fn wait_for_more(opening: Opening<'_>, logs: &mut LogList, checkpoint: &Cursor) -> Result<(), ApplyError> {
     let Opening { cx, subscription, assignment, descriptor, halt, .. } = opening;
     let provider = &assignment.provider;

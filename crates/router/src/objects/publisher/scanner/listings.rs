@@ -68,7 +68,6 @@ pub struct Listings {
     is_notified: bool,
     /// A change since the last listing started needs another one.
     is_expedited: bool,
-    /// The last listing failed.
     has_failed: bool,
     /// How many listings in a row have failed after their first page.
     interruptions: u32,
@@ -128,7 +127,7 @@ impl Listings {
         }
     }
 
-    /// Starts the watch, unless it runs or was attempted recently.
+    /// Starts the watch, unless it runs or was attempted recently. A bucket on S3 has none, and returns `Ok(None)`.
     pub async fn watch(&mut self, bucket: &dyn Bucket) -> Result<(), String> {
         if self.watch.is_none() && Instant::now() >= self.next_watch_attempt {
             self.next_watch_attempt = Instant::now() + WATCH_RETRY_INTERVAL;
@@ -225,7 +224,6 @@ impl Listings {
         self.next = Instant::now() + delay;
     }
 
-    /// Brings the next listing forward.
     fn expedite(&mut self) {
         self.is_expedited = true;
         self.next = self.next.min(self.ended + self.delay(EXPEDITED_DELAY));
@@ -246,7 +244,6 @@ impl Listings {
 pub(super) struct TableListing {
     /// The bucket, with listings limited to the table.
     bucket: Arc<dyn Bucket>,
-    /// The continuation token of the next page.
     token: Option<String>,
     request: Option<BoxFuture<'static, Result<Page, BucketError>>>,
     /// The delay before the next request.

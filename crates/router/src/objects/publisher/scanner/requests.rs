@@ -3,7 +3,7 @@
 //! `Read` hashes an object, `Find` confirms a delete, `Glance` fetches metadata after a notification, and `Witness`
 //! checks a known object to prove that the bucket is available. A foreign object was replicated from another node, and
 //! is not published. Its metadata shows that, or a side file: a metadata object of the original rhio, this project's
-//! predecessor.
+//! predecessor. A key is `Hidden`, and does not count as deleted, if a symbolic link or the like is in its way.
 
 use rhio_blobs::bucket::{BucketError, Listed, Object, Skipped, Unfit};
 use rhio_core::object::{ObjectKey, TAGS_ATTRIBUTE};
@@ -67,6 +67,7 @@ pub(super) async fn run(
             return Ok(ScanResult::There(scanned(key, object)));
         }
     }
+    // An `exact` read accepts only the version that was seen, because another one may still be changing.
     let (size, wanted) = match request {
         ScanRequest::Read { seen, exact } => (seen.size, exact.then_some(seen)),
         ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => (0, None),
@@ -96,7 +97,7 @@ pub(super) async fn run(
     }
 }
 
-/// Requests an object's metadata and tags.
+/// Requests an object's metadata and tags. The result omits them if they are incomplete or the object may be foreign.
 async fn describe(
     cx: &Context,
     publication: &BucketPublication,

@@ -30,7 +30,6 @@ struct State {
     decreased_at: Option<Instant>,
 }
 
-/// The right to have one request in flight.
 #[derive(Debug)]
 pub(in super::super) struct Permit<'a>(&'a Limiter);
 
