@@ -45,7 +45,6 @@ impl ClientError {
     }
 }
 
-/// Why a request has no response.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RequestError {
     #[error("no responders for the NATS request")]
@@ -94,7 +93,7 @@ impl Stream for Subscription {
     }
 }
 
-/// The ack subject of a queue's message.
+/// The ack subject of a message from a work-queue or interest stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ack(pub(crate) Subject);
 
@@ -120,7 +119,7 @@ impl Client {
         self.polls.prune();
     }
 
-    /// The [idle interval](crate::connection::idle::idle_interval) of this client's pollers.
+    /// The longest interval between two polls of an idle stream. Zero if there are too few pollers to back off.
     pub fn idle_interval(&self) -> Duration {
         self.pool.servers.idle_interval()
     }
@@ -131,8 +130,8 @@ impl Client {
         self.pool.servers.set_credentials(credentials);
     }
 
-    /// Whether the CA file held the server's own certificate when this client was created. The TLS verifier was chosen
-    /// by that, and does not change when the file does.
+    /// Whether the CA file held the server's own certificate when this client was created. That decided which TLS
+    /// verifier is used, and the verifier does not change when the file does.
     pub fn pins_server(&self) -> bool {
         self.reconnecting.pins_server
     }

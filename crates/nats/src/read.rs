@@ -32,12 +32,11 @@ pub use ordered::{Start, StreamReader};
 pub enum ReadError {
     #[error("failed to read the stream: {0}")]
     Nats(#[source] jetstream::Error),
-    /// A request on a raw connection got no response.
+    /// A request on a raw connection (rhio's own, which never reconnects) got no response.
     #[error("failed to read the stream: {0}")]
     Request(#[from] AskError),
     #[error("failed to read the stream: pull request ended with status {code} ({text})")]
     Ended { code: u16, text: String },
-    /// JetStream responded with an error.
     #[error("JetStream request failed: {0}")]
     Response(#[from] ResponseError),
     #[error(

@@ -37,8 +37,7 @@ const MAX_READ_LEN: usize = 256 * 1024;
 const MAX_PREALLOCATION: usize = 1024 * 1024;
 /// The kind of a [`packed`] batch.
 const PACKED_BATCH: u8 = 132;
-/// Above this many bytes per second, the CPU limits a backlog, and hashing its messages again for a compact frame would
-/// slow it.
+/// Above this many bytes per second, a backlog is CPU-bound, and hashing it again for compact frames would slow it.
 const MAX_COMPACT_RATE: u64 = 25_000_000;
 
 #[derive(Debug, Error)]
@@ -46,17 +45,14 @@ pub enum StreamError {
     /// The peer reset or stopped the stream with this code.
     #[error("closed by the peer: {}", .0.reason())]
     Closed(CloseCode),
-    /// The peer sent a `Refused` frame.
     #[error("request rejected by the peer: {reason}")]
     Refused { code: CloseCode, reason: String },
     #[error("lost the connection to the peer: {0}")]
     Lost(String),
     #[error("rejected an invalid frame from the peer: {0}")]
     Invalid(#[from] DecodeError),
-    /// A read or write made no progress in time.
     #[error("timed out waiting for the peer to send or read a frame")]
     Timeout,
-    /// The stream ended in the middle of a frame.
     #[error("truncated frame: the peer ended the QUIC stream early")]
     Truncated,
     /// A valid frame that the protocol does not allow here.
@@ -240,7 +236,6 @@ fn frame_len(header: [u8; HEADER_LEN], max_len: usize) -> Result<usize, DecodeEr
 
 pub struct FrameWriter {
     stream: Option<SendStream>,
-    /// A frame is only partly written.
     is_mid_frame: bool,
     /// The connection's backpressure and rate limits; `None` bypasses them.
     send_state: Option<Arc<SendState>>,
@@ -297,8 +292,9 @@ impl FrameWriter {
     /// peer is known to accept it. Not cancel-safe.
     pub async fn send_batch(&mut self, connection: &Connection, frame: Bytes) -> Result<(), StreamError> {
         let send_state = &connection.send_state;
-        // A compact frame costs CPU, so it is used for small frames and on slow or unmeasured paths. A local path gets
-        // one too, because there `effort` is `None` unless the operator has set `compression: always`.
+        // `effort` is the zstd level that pays on this path, if any. A compact frame costs CPU, so it is used for small
+        // frames and on slow or unmeasured paths (`None` is below any rate). A local path gets one too, because there
+        // `effort` is `None` unless the operator has set `compression: always`.
         let is_local = send_state.min_rtt() < Duration::from_millis(1) && send_state.max_rate().is_none();
         let effort = send_state.effort().filter(|_| {
             let is_cheap =
@@ -354,6 +350,7 @@ impl FrameWriter {
         self.written
     }
 
+    /// Compresses a batch. Other frames and tiny batches (not `is_worth_a_try`) stay as they are, and cause no backoff.
     fn pack(&mut self, frame: Bytes) -> Bytes {
         let Some(effort) = self.send_state.as_ref().and_then(|send_state| send_state.effort()) else { return frame };
         if self.skip_compression > 0 {

@@ -205,8 +205,7 @@ pub struct Object {
     pub attributes: Attributes,
     /// What rhio recorded when it wrote the object; `None` for an application's object.
     pub origin: Option<Origin>,
-    /// The origin was recorded for another key: an application has copied the object, or the server maps two keys to
-    /// one.
+    /// The origin was recorded for another key: an application copied the object, or the server maps two keys to one.
     pub is_elsewhere: bool,
     /// Whether the ETag or CRC equals the one that rhio recorded; `None` if it recorded none, as for multipart objects.
     /// An application's overwrite may keep rhio's metadata, and then only the content shows who wrote the object.
@@ -240,8 +239,7 @@ pub struct Labels {
     pub attributes: Attributes,
     /// `None` for a local import.
     pub origin: Option<Origin>,
-    /// The modification time at the source, in milliseconds since the Unix epoch. It is used if the attributes have
-    /// none.
+    /// The modification time at the source, in milliseconds since the Unix epoch. Used if the attributes have none.
     pub modified: Option<u64>,
     /// The expected ETag on a server whose ETags are MD5s, if it is known.
     pub name: Option<Etag>,
@@ -585,8 +583,7 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         Ok(())
     }
 
-    /// Whether a listing contains exactly this key. An object that is found under an unlisted key belongs to another
-    /// key.
+    /// Whether a listing contains exactly this key. An object found under an unlisted key belongs to another key.
     async fn is_listed(&self, _: &ObjectKey) -> Result<bool, BucketError> {
         Ok(true)
     }
@@ -626,8 +623,7 @@ pub trait Bucket: Send + Sync + fmt::Debug {
     /// whose upload was never acknowledged may be truncated.
     async fn parts(&self, upload: &Upload) -> Result<Vec<Part>, BucketError>;
 
-    /// Completes an upload, which makes the object visible. Fails with [`BucketError::NotKept`] if the bucket has lost
-    /// a part.
+    /// Completes an upload, which makes the object visible. Fails with [`BucketError::NotKept`] if a part was lost.
     async fn complete(
         &self,
         upload: &Upload,

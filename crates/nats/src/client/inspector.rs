@@ -18,7 +18,6 @@ pub enum AccountError {
     /// JetStream is disabled for this server or account.
     #[error("JetStream is not enabled")]
     Disabled,
-    /// JetStream responded with this error.
     #[error("{0}")]
     Rejected(String),
     /// There was no usable response.
@@ -30,7 +29,6 @@ pub enum AccountError {
 pub enum StreamError {
     #[error("stream not found")]
     Missing,
-    /// JetStream responded with an error.
     #[error("{1}")]
     Rejected(ServerFault, String),
     /// There was no usable response.
@@ -51,7 +49,7 @@ impl AccountInspector {
         Self { client: client.clone(), jetstream: client.jetstream.with_timeout(timeout), timeout }
     }
 
-    /// The account's limits for streams with the replicas and storage of the state stream.
+    /// The account's limits for streams with the replicas and storage of the state stream, where rhio keeps its state.
     pub async fn account(&self, state: &State) -> Result<AccountFacts, AccountError> {
         let response = timeout(self.timeout, self.jetstream.account()).await.map_err(|_| AccountError::NoResponse)?;
         let account = response.map_err(|error| match error.api_error() {
@@ -96,7 +94,7 @@ impl AccountInspector {
         found.map(drop)
     }
 
-    /// The stream that captures a subject. `None` also after `limit`, because many users lack the permission.
+    /// The stream that captures a subject. Also `None` after the timeout `limit`: many users may not send this request.
     pub async fn captured_by(&self, subject: String, limit: Duration) -> Option<String> {
         timeout(limit, self.jetstream.stream_by_subject(&subject)).await.ok()?.ok()?
     }

@@ -24,7 +24,6 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of throttled errors. They may name subjects, so their variety is unbounded.
 const MAX_THROTTLES: usize = 100;
 
-/// Dereferences to the settings.
 #[derive(Debug)]
 pub struct Servers {
     /// Without the credentials, which can be replaced.
@@ -69,7 +68,6 @@ impl Servers {
         idle_interval(self.pollers.load(Ordering::Relaxed))
     }
 
-    /// The credentials for the next connection.
     pub(crate) fn credentials(&self) -> Option<Credentials> {
         self.credentials.lock().clone()
     }
@@ -78,12 +76,11 @@ impl Servers {
         *self.credentials.lock() = credentials;
     }
 
-    /// Whether the last server needed the TLS handshake before its `INFO`.
     pub(crate) fn is_tls_first(&self) -> bool {
         self.tls_first.load(Ordering::Relaxed)
     }
 
-    /// Records that order, so that the next connection need not detect it.
+    /// Records whether TLS came before `INFO`, so that the next connection need not detect it.
     pub(crate) fn set_tls_first(&self, tls_first: bool) {
         self.tls_first.store(tls_first, Ordering::Relaxed);
     }

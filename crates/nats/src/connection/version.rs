@@ -29,7 +29,6 @@ const BUGS: [Bug; 4] = [
     },
 ];
 
-/// A problem with a server's version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Concern {

@@ -30,13 +30,11 @@ impl fmt::Display for Eviction {
     }
 }
 
-/// The limits, separated by commas.
 pub fn list(evictions: &[Eviction]) -> String {
     evictions.iter().map(Eviction::to_string).collect::<Vec<_>>().join(", ")
 }
 
 impl StreamFacts {
-    /// The limits that remove stored messages.
     pub fn evictions(&self) -> Vec<Eviction> {
         let evictions = [
             self.max_messages.filter(|_| !self.discards_new).map(Eviction::Messages),

@@ -45,10 +45,8 @@ const MESSAGE_HEADROOM: i32 = 1024;
 const FILE_FRAMING: u64 = 30;
 const MEMORY_FRAMING: u64 = 16;
 
-/// Why there is no configuration for a stream.
 #[derive(Debug, Error)]
 pub enum PlanError {
-    /// The author sent settings that cannot be read.
     #[error("the source's configuration is invalid: {}", .0.to_string().escape_debug())]
     Invalid(#[from] serde_json::Error),
     #[error(transparent)]
@@ -64,7 +62,6 @@ pub enum PlanError {
     Unsupported { setting: &'static str, version: &'static str },
 }
 
-/// What a stream is created from.
 #[derive(Debug)]
 pub struct Plan<'a> {
     pub stream: &'a str,
@@ -76,7 +73,6 @@ pub struct Plan<'a> {
     pub average_size: Option<u64>,
     /// How many bytes `local_subject` adds to a subject.
     pub subject_growth: u64,
-    /// The subscription's overrides.
     pub create: &'a CreateStream,
     /// Whether only rhio may write to it.
     pub is_exclusive: bool,

@@ -84,7 +84,6 @@ impl RangeReader {
         Self::snapshot(client, &client.jetstream.get_stream(stream).await?, range).await
     }
 
-    /// Uses no consumer.
     pub fn singly(client: &Client, stream: &str, range: Range) -> Self {
         Self { client: client.clone(), stream: stream.to_owned(), range, source: Source::Singly }
     }

@@ -88,7 +88,8 @@ impl Sink {
         Ok(Some(StreamEnd { given: if is_exact { assigned } else { assigned.max(stored) }, stored }))
     }
 
-    /// Drops the outcomes that arrived during a probe. Fails on a subject mapping, which would divert every probe too.
+    /// Drops the records' replies that arrived during a probe. `acks` holds back a reply that may be another stream's
+    /// until its `deadline`. Fails if a subject mapping has sent a record `Elsewhere`, as it would every probe.
     fn discard_outcomes(&mut self) -> Result<(), SinkError> {
         if self.acks.deadline().is_some_and(|deadline| deadline <= Instant::now()) {
             self.acks.release();
@@ -104,9 +105,10 @@ impl Sink {
 
     /// Waits until the stream has stored what its server has read from any connection. A standalone server queues up to
     /// 100,000 messages, and may store only a few hundred per second. Does not wait if the user may not publish a probe
-    /// under `filter`.
+    /// under `filter` (a `violation`).
     pub async fn drain_ingest_queue(&self, filter: &Filter) -> Result<(), SinkError> {
         let destination = &self.destination;
+        // NATS would deliver a probe to MQTT subscribers, so such an account is flushed without one where possible.
         if Box::pin(mqtt::is_used(&destination.client)).await
             && Box::pin(mqtt::flush(destination, BACKLOG_TIMEOUT)).await?
         {

@@ -18,11 +18,11 @@ use crate::connection::raw::{Incoming, ROUND_TRIP_TIMEOUT, WriteHalf};
 use crate::connection::{AskError, Exchange, Publish};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often the confirmation is repeated. In a cluster, it can overtake a new subscription.
+/// How often `share_claim` repeats the owner's message. In a cluster, the message can overtake a new subscription.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs concurrently with its sink. With high availability it fails once the sink's connection is closed, so a deposed
-/// leader that resumes cannot remove what its successor relies on.
+/// Runs concurrently with its sink. With high availability (`is_replica`) it fails once the sink's connection is
+/// closed, so a deposed leader that resumes cannot remove what its successor relies on.
 #[derive(Clone, Debug)]
 pub struct Remover {
     client: Client,
@@ -70,6 +70,7 @@ impl Remover {
 /// Joins a claim, and then has the claim's `owner` send this connection a message. Its arrival proves that the owner
 /// was still connected after the join, so no other writer can have taken the claim in between.
 async fn share_claim(exchange: &mut Exchange, subject: &str, owner: &WriteHalf) -> Result<(), AskError> {
+    // If this process freezes while it holds the claim, a standby process can have the server close this connection.
     exchange.allow_eviction().await?;
     exchange.join_group(subject).await?;
     exchange.writer.round_trip().await?;

@@ -1,5 +1,5 @@
-//! Decides when to check that a consumer which delivers nothing has really missed nothing. One on a replica that is cut
-//! off from the stream's leader reports no backlog, so only a request to the leader shows a missed message.
+//! Decides when to check that a consumer which delivers nothing has really missed nothing. A consumer on a replica that
+//! is cut off from the stream's leader reports no backlog, so only a request to the leader shows a missed message.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 /// How long a stored message may take to reach a consumer that has no backlog.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How far a consumer has delivered.
 #[derive(Debug)]
 pub(super) struct Progress {
-    /// It has missed nothing before this sequence.
+    /// The consumer has missed nothing before this sequence.
     next: u64,
     /// The stream's last sequence at a poll since the last delivery, and when that was.
     stored: Option<(u64, Instant)>,
@@ -25,7 +24,8 @@ impl Progress {
         *self = Self::new(self.next.max(seq + 1));
     }
 
-    /// Records the stream's last sequence. Returns the sequences among which any message for the consumer is overdue, once.
+    /// Records the stream's last sequence at a poll. Returns the sequences that have been stored for `DELIVERY_TIMEOUT`
+    /// without a delivery, which the caller checks for a missed message. Each sequence is returned only once.
     pub fn take_overdue(&mut self, last: u64, now: Instant) -> Option<RangeInclusive<u64>> {
         if last < self.next {
             return None;

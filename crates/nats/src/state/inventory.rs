@@ -88,7 +88,6 @@ impl StateStore {
         Ok(found)
     }
 
-    /// This node's subjects that match a pattern.
     pub async fn subjects(&self, pattern: &StatePattern) -> Result<Vec<StateSubject>, StateError> {
         Ok(self.matching(&pattern.of(self.node)).await?.into_iter().map(|(_, subject)| subject).collect())
     }

@@ -24,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::{decode_error, now};
 
-/// How often the local logs are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often an unchanged log is advertised again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
@@ -54,7 +53,6 @@ pub trait AdvertisedLogs: Send + Sync {
     fn feeds(&self, peer: &PublicKey, log: LogId) -> bool;
 }
 
-/// Maintains this node's table of advertisements.
 pub struct Advertiser {
     me: PublicKey,
     key: SigningKey,

@@ -21,7 +21,6 @@ use tracing::{debug, warn};
 use crate::links::Links;
 use crate::links::discovered::Origin;
 
-/// Lifetime of a discovered address.
 const ADDRESS_TTL: Duration = Duration::from_secs(TTL as u64);
 /// Interval between unsolicited announcements.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(TTL as u64 / 3);
@@ -29,7 +28,6 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(TTL as u64 / 3);
 const MAX_JITTER: Duration = Duration::from_millis(100);
 /// Minimum interval between announcements, regardless of the number of queries.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
-/// Delay before a retry after a socket error.
 const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Announces this node and discovers peers, until stopped.

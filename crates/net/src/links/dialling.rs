@@ -19,7 +19,6 @@ use crate::connection::{CloseReason, Connection};
 use crate::endpoint::NetworkError;
 use crate::endpoint::port_search::DialUrgency;
 
-/// The first delay between dials.
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
 /// The maximum delay. A connection that outlasts it resets the backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
@@ -153,7 +152,6 @@ impl Links {
         None
     }
 
-    /// Waits until the peer's endpoints differ from `from`.
     async fn endpoints_changed(&self, peer: &PublicKey, from: &[NodeEndpoint]) {
         let mut changed = self.changes();
         while self.endpoints(peer) == from {

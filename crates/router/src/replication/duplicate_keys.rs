@@ -1,8 +1,7 @@
 //! A background task that detects several running nodes with one peer's private key, such as clones of a disk image.
 //!
 //! Each process has a random instance id, which is requested on every connection. Ids that keep alternating are
-//! reported. The request is repeated only after another instance has responded, so a healthy connection carries just
-//! one.
+//! reported. The request is repeated only after another instance has responded, so a healthy connection carries one.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -13,7 +13,7 @@ use tracing::debug;
 
 use crate::runtime::supervisor::{MAX_BACKOFF, retry};
 
-/// An unchanged record is rewritten this often, before it expires.
+/// An unchanged record is rewritten this often, before it expires. Its `version` is its time in Unix milliseconds.
 const REFRESH_INTERVAL_MS: u64 = 86_400_000;
 const WRITE_INTERVAL: Duration = Duration::from_secs(5);
 

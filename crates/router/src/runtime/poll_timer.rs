@@ -42,8 +42,8 @@ impl IdleBackoff {
         self.active_at.elapsed().min(self.client.idle_interval())
     }
 
-    /// The interval of work that mostly follows from activity, such as pruning. It is `usual` until that has run once after
-    /// the last activity.
+    /// The interval of work that mostly follows from activity, such as pruning. It grows with the idle time, starting
+    /// from `usual`, so the work still runs once on schedule after the last activity.
     pub fn maintenance_interval(&self, usual: Duration) -> Duration {
         self.active_at.elapsed().min(max_maintenance_delay(&self.client)).max(usual)
     }
@@ -100,7 +100,6 @@ impl PollTimer {
         self.idle.current()
     }
 
-    /// See [`IdleBackoff::maintenance_interval`].
     pub fn maintenance_interval(&self, usual: Duration) -> Duration {
         self.idle.maintenance_interval(usual)
     }

@@ -16,7 +16,6 @@ use super::diagnostic::{Diagnostic, ErrorCode};
 /// Why messages that do not arrive may be absent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absence {
-    /// They are lost.
     Loss,
     /// They are history from before the publication or the subscriber first began.
     History,
@@ -118,8 +117,7 @@ impl Losses {
         self.notice.pending.deletes = self.notice.pending.deletes.saturating_add(count);
     }
 
-    /// The counts to log now: certain losses, and the rest. Each has its own rate limit, so that a notice never delays
-    /// a warning.
+    /// The counts to log now: certain losses, and the rest. Each has its own rate limit, so no notice delays a warning.
     pub(super) fn take_unlogged(&mut self, now: Instant) -> (Lost, Unlogged) {
         (self.warning.take(now), self.notice.take(now))
     }

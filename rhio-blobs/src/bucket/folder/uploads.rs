@@ -21,7 +21,6 @@ use super::{BucketDir, MAX_PARTS, MAX_PUT};
 use crate::bucket::{BucketError, Condition, Content, Etag, Labels, ListedUpload, Part, Upload};
 
 const DATA: &str = "data";
-/// The name of the file with the [`UploadInfo`].
 const INFO: &str = "upload.json";
 
 #[derive(Serialize, Deserialize)]
@@ -32,7 +31,6 @@ struct UploadInfo {
     sidecar: Sidecar,
 }
 
-/// Records a part that has been synced to disk.
 #[derive(Serialize, Deserialize)]
 struct Marker {
     offset: u64,

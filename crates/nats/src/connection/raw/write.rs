@@ -1,4 +1,4 @@
-//! The write task of a raw connection: sends the queued operations, with a timeout for each write.
+//! The write task of a raw connection (rhio's own NATS connection): sends queued operations, with a timeout per write.
 
 #![expect(clippy::indexing_slicing, reason = "a write returns at most the length of its input")]
 
@@ -11,7 +11,8 @@ use tokio::time::timeout;
 use super::{Lost, Shared, WRITE_DEADLINE};
 use crate::connection::protocol::encode::WriteBuffer;
 
-/// Writes until the connection closes.
+/// Writes until the connection is `lost`. A failed write only marks it `broken`, so that the read task can still
+/// receive the server's error before it closes the connection.
 pub(super) async fn run<S: AsyncWrite + Unpin>(mut socket: S, shared: Arc<Shared>) {
     tokio::select! {
         Err(reason) = write(&mut socket, &shared) => {

@@ -30,7 +30,6 @@ pub struct LastRequest<'a> {
     pub filter: &'a str,
 }
 
-/// A stored message that was requested singly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredMessage {
     pub seq: u64,
@@ -128,8 +127,7 @@ pub fn subject_of_direct(response: &Message, seq: u64) -> Option<Vec<u8>> {
     value(b"Nats-Subject:").filter(|_| is_this).map(<[u8]>::to_vec)
 }
 
-/// Splits a block into the published part, without its terminator, and the values of the headers that the server has
-/// appended.
+/// Splits a block into the published part, without its terminator, and the values of the server's appended headers.
 fn split_added(block: &[u8]) -> Option<(&[u8], [&[u8]; 4])> {
     const NAMES: [&[u8]; 4] = [b"Nats-Stream", b"Nats-Subject", b"Nats-Sequence", b"Nats-Time-Stamp"];
     let mut rest = block.strip_suffix(b"\r\n\r\n")?;

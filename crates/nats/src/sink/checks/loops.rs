@@ -49,7 +49,8 @@ pub struct LoopGuard {
 }
 
 impl LoopGuard {
-    /// Sets the source. Fails if it is the destination itself, or if an `earlier` sink's overlap still exists.
+    /// Sets the source. Fails if it is the destination itself: it has the same name and creation time, and the author
+    /// reads from it. Also fails if the overlap that an `earlier` sink (writing connection) found still exists.
     pub async fn start(
         &mut self,
         destination: &Destination,
@@ -72,7 +73,8 @@ impl LoopGuard {
         if trace.is_some_and(|trace| trace.is_complete() && !trace.has_untraced_hops()) {
             return Ok(());
         }
-        // Every stream that captures the subject rejects a probe, so count the rejections under the other stream's name.
+        // The trace is inconclusive, so send a probe, a message that every stream which captures the subject rejects.
+        // Count the rejections under the other stream's name.
         let expected = 1 + usize::from(earlier.other.name == destination.name());
         let subject = destination.publish_subject(&earlier.subject).into_owned();
         let mut pooled = destination.client.pool.checkout().await?;
@@ -182,7 +184,8 @@ impl LoopGuard {
         }
     }
 
-    /// Traces a subject and checks the streams that it reaches. `None` if tracing is unavailable.
+    /// Traces a subject and checks the streams that it reaches. `None` if tracing is unavailable. A trace `is_complete`
+    /// if every server on its path has reported. Untraced hops lead to another account or to a server without tracing.
     async fn trace(
         &mut self,
         destination: &Destination,

@@ -11,7 +11,6 @@ use crate::sink::error::SinkError;
 /// The progress of the first record.
 #[derive(Debug)]
 pub enum MappingCheck {
-    /// No record was sent yet.
     Pending,
     Sent {
         reply_id: u64,

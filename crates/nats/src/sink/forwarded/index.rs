@@ -1,11 +1,11 @@
 //! A bounded index from replicated messages' positions (sequence and timestamp in the source stream) to their sequences
-//! in the destination stream. A node that forwards them to other subscribers finds those that are out of order with it.
+//! in the destination stream. A node that forwards messages to other subscribers uses it for those stored out of order.
 
 use std::collections::BTreeMap;
 
 use rhio_core::log::record::Position;
 
-/// The lowest positions are kept, because they are needed first. A later session indexes the rest.
+/// A full index keeps the lowest positions, which are needed first. A later forwarding session indexes the rest.
 const MAX_ENTRIES: usize = 1 << 18;
 
 #[derive(Debug, Default)]

@@ -21,7 +21,6 @@ use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::ErrorCode;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
-/// How often the registry is checked for new subscriptions.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a round waits for the messages that its snapshot counts, to compare the backlogs.
 const REPLICATION_WAIT: Duration = Duration::from_secs(1);
@@ -51,7 +50,7 @@ pub async fn run(cx: Arc<Context>) {
 /// Returns the subscription's id once it has stopped or selects no consumers.
 async fn follow(cx: &Context, subscription: Arc<Subscription>, permits: &Semaphore) -> String {
     let follower = cx.consumers.follower(subscription.status.id());
-    // Keeps the stream's ownership record in memory between rounds.
+    // Keeps the stream's record of which subscription manages which consumer in memory between rounds.
     let _record = cx.consumers.record(&subscription.stream);
     loop {
         let next = Instant::now() + ROUND_INTERVAL;
@@ -65,6 +64,7 @@ async fn follow(cx: &Context, subscription: Arc<Subscription>, permits: &Semapho
     }
 }
 
+/// Runs one round. The status shows its error as the `failure`, and a missing feature or setting as the `problem`.
 async fn poll(cx: &Context, subscription: &Subscription, follower: &Follower, permits: &Semaphore) {
     if let Err(problem) = check_server(cx) {
         follower.view.lock().problem = Some(problem);
@@ -92,6 +92,7 @@ async fn apply(
     options: Options<'_>,
     permits: &Semaphore,
 ) -> Result<()> {
+    // If the source has not responded since the start, the round uses the last stored snapshot.
     snapshot::load(cx, subscription, cache).await?;
     snapshot::store(cx, subscription, cache).await?;
     let record = cx.consumers.record(&subscription.stream);

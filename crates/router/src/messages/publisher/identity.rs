@@ -130,6 +130,10 @@ pub(super) async fn resolve(
     Ok(source)
 }
 
+/// Collects evidence of whether `log` was made from this stream. It suffices that the stream holds the log's last or
+/// oldest message, with the same sequence and time. Otherwise the stream's first messages are looked up in the log. An
+/// unlisted one speaks against a match, unless that part of the log is `Pruned`, or a newer value on its subject may
+/// have `Replaced` it before it was signed.
 async fn compare(
     cx: &Context,
     source: &SourceStream,

@@ -38,6 +38,8 @@ pub async fn find_log(
 ) -> Result<Recovered, PublishError> {
     let about = Source { stream: publication.stream.clone(), created: source.id(), filter: publication.filter.clone() };
     let is_rolled_back = has_replaced_values_again(cx, source, &about).await?;
+    // `doubt` is set if a subscriber's copy is ahead of the log or differs from it. `max_closed` is how many finished
+    // logs are kept. With 0, a new log replaces all others, which is called compaction.
     let doubt = reason.mismatch();
     let max_closed = if is_rolled_back { 0 } else { reason.max_closed() };
     let wanted = signer::WantedLog { author: cx.me, about, doubt, now: now_micros() / 1000, max_closed };
@@ -213,7 +215,7 @@ pub(super) async fn reclaim(cx: &Context, publication: &Publication, log: &mut K
     Ok(all_responded && started.elapsed() < signer::MAX_RECLAIM_PAUSE)
 }
 
-/// Reclaims from one subscriber. Returns `false` if its response was incomplete.
+/// Reclaims from one subscriber. Returns `false` if its response was incomplete, or conflicts with this node's log.
 async fn reclaim_from(
     cx: &Context,
     log: &mut KnownLog,

@@ -1,7 +1,8 @@
 //! Serves a subscriber's *watch*, the long-lived QUIC stream on which it learns what there is to pull.
 //!
-//! It sends the list of this node's signed logs under the subscriber's filter, with each log's head, whenever that changes.
-//! It also sends the *forwarding grants*: signed statements of who may read those logs from a *replica*, a forwarding node.
+//! It sends the list of this node's signed logs under the subscriber's filter, with each log's head, whenever that
+//! changes. It also sends the *forwarding grants* (`Charter` frames): signed statements of who may read those logs from
+//! a *replica*, a forwarding node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,10 +33,10 @@ const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a watch repeats its list for a publication that is starting. After that, the subscriber reports it.
 const STARTUP_GRACE: Duration = Duration::from_secs(15);
-/// The stream priority. Control frames are sent before all data.
+/// The QUIC stream priority. Control frames are sent before all data.
 const PRIORITY: i32 = 2;
 
-/// Serves a watch until the subscriber leaves or is redirected.
+/// Serves a watch until the subscriber leaves, or is redirected to a replica because this node serves too many itself.
 pub async fn serve(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
     run(cx, incoming, filter, RedirectCheck::periodic()).await
 }
@@ -87,6 +88,8 @@ async fn run(
         sent_grants = grants.iter().map(|grant| grant.raw().clone()).collect();
         let progress = admitted.iter().filter_map(|of| Some(of.logs().borrow().live.as_ref()?.progress())).collect();
         let logs = states(&admitted);
+        // `pending` counts the messages that are not signed yet. On a slow link, a list may be delayed if the logs have
+        // only grown a little, which the subscriber learns from the batches anyway.
         let is_idle = sent_logs.as_ref() == Some(&logs) && logs.iter().all(|log| log.closed || log.pending == Some(0));
         let may_delay = |sent_logs: &Vec<_>| {
             incoming.writer.is_compression_worthwhile() && may_delay_list(sent_logs, &logs, sent_at.elapsed())

@@ -24,7 +24,9 @@ struct MessagePublisher {
     publication: Arc<Publication>,
     /// Why the next attempt has to find the end of the log.
     reason: RecoveryCause,
+    /// The losses counted so far, because the next attempt may read the same gaps again.
     losses: LossHistory,
+    /// Retries a single failed compare-and-set on the log. A second soon after shows that another process writes it.
     conflicts: WriteConflicts,
 }
 

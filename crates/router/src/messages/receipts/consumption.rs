@@ -3,7 +3,6 @@
 
 use rhio_nats::source::inspect::Deliveries;
 
-/// The balance of one queue's deliveries and removals.
 #[derive(Debug, Default)]
 pub struct Consumption(Option<Sample>);
 
@@ -16,7 +15,8 @@ struct Sample {
 }
 
 impl Consumption {
-    /// Whether another sample can change anything. `removed` counts the messages that have ever left the queue.
+    /// Whether another sample can change anything: messages have left, or the credit exceeds the unacknowledged
+    /// deliveries and so has to shrink. `removed` counts the messages that have ever left the queue.
     pub fn needs_sample(&self, removed: u64) -> bool {
         self.0.as_ref().is_none_or(|last| last.removed != removed || last.credit > last.deliveries.ack_pending)
     }
@@ -40,6 +40,7 @@ impl Consumption {
     }
 }
 
+/// The removals that are accounted for: all deliveries, and the messages that rhio itself deleted to restore the order.
 fn total(deliveries: &Deliveries) -> u64 {
     deliveries.by_consumer.values().fold(deliveries.own_deletes, |sum, count| sum.saturating_add(*count))
 }

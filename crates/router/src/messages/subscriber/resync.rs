@@ -83,7 +83,8 @@ pub async fn run(
     report: ResyncReport,
 ) -> Result<ResyncReport, ApplyError> {
     let log = target.log;
-    // A work-queue or interest source (`consumed`) has deleted what this node has checkpointed.
+    // A work-queue or interest source (`consumed`) has deleted what this node has checkpointed. A subscription that
+    // `is_covered` writes nothing, because overlapping ones write all its messages. `replica` is its copy of the log.
     let has_any = !log.consumed && !subscription.scope.is_covered();
     let Some(replica) = subscription.replicas.find(log.descriptor.id()).filter(|_| has_any) else { return Ok(report) };
     let committed = replica.end().borrow().head;
@@ -92,6 +93,7 @@ pub async fn run(
     };
     let (preempted, _access) = access::wait(subscription, cx.writers.read(subscription.stream.clone())).await;
     let mut sink = session::connect(cx, subscription, &log.descriptor, target.destination, retry).await?;
+    // A destination queue removes consumed messages, and restoring those would deliver them again.
     if sink.capabilities().is_queue {
         return Ok(report);
     }
@@ -226,6 +228,8 @@ impl Resync<'_> {
         let head = gap.seq().0.checked_sub(1).zip(gap.backlink()).map(|(seq, hash)| Head { seq: OpSeq(seq), hash });
         let cursor = Cursor { head, total: gap.before(), ..Cursor::default() };
         let chain = (subscription.author, gap.log(), filter);
+        // `watermarks` exclude the messages that overlapping subscriptions write. The applier verifies each batch
+        // against the log. Its commits below only advance it in memory, and are never stored.
         let floors = self.floors.iter().cloned().chain(subscription.scope.watermarks()).collect();
         let mut applier = Applier::new(chain, subscription.filter.clone(), floors, cursor, FoundRecords::default());
         let (mut acks, mut reader) = client::pull::<ApplyError>(connection, applier.pull(), None).await?;
@@ -259,7 +263,8 @@ impl Resync<'_> {
         }
     }
 
-    /// Removes the records whose subject has a newer message, and counts those that retention does not explain.
+    /// Removes the records whose subject has a newer message at the destination. They count as `outdated` unless the
+    /// stream's retention would have removed them anyway. `keys` selects the records that are compared.
     async fn skip_superseded(&mut self, write: &mut Write, keys: KeyPolicy) -> Result<(), ApplyError> {
         let mut newest_first = Vec::new();
         for record in write.records.iter().rev() {

@@ -80,6 +80,8 @@ impl Sources for BlobSources<'_> {
         }
         match request_whole(&connection, self.hash).await {
             Ok((size, body)) => self.current = Some(Response { peer, connection, body, size, sized_by: peer }),
+            // It is no error that a peer lacks the blob or refuses, but it is one if the peer has it and cannot read
+            // it.
             Err(error) if error.is_unavailable() && !matches!(error, TransferError::Unreadable) => {}
             Err(error) => {
                 if is_misbehavior(&error) {

@@ -15,8 +15,8 @@ pub(super) fn catalog_may_contain(filter: &KeyFilter, key: &str) -> bool {
     filter.admits(key) || (key.ends_with('/') && filter.prefix.starts_with(key))
 }
 
-/// An excluded object of a page that has no published one. It shows that the bucket is there, so that the last published
-/// object can be deleted.
+/// An excluded object of a page that has no published one. It proves that the bucket is not empty, so that the deletion
+/// of the last published object is not mistaken for a lost bucket.
 pub(super) fn excluded_sample(filter: &KeyFilter, page: &Page) -> Option<Listed> {
     let has_published = page.objects.iter().any(|listed| filter.admits(listed.key.as_str()));
     page.objects.first().filter(|_| !has_published).cloned()
@@ -36,7 +36,8 @@ pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
     let (hidden, unpublished): (Vec<_>, Vec<_>) =
         page.hidden.into_iter().partition(|name| catalog_may_contain(filter, &format!("{name}/")));
     page.hidden = hidden;
-    // These names may be abbreviated, so the prefix is left to the bucket. They never leave the node.
+    // `skipped` names the entries that cannot be replicated, for this node's status only. The names may be truncated,
+    // so they are not compared with the prefix, which the bucket's listing has applied.
     page.skipped.retain(|skipped| !filter.exclude.matches(&skipped.name) && !unpublished.contains(&skipped.name));
     page.skipped.retain(|skipped| !is_side_file(&skipped.name));
     page

@@ -18,7 +18,7 @@ pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> BoxedTask {
     Box::pin(async move { _ = publication.stop.run_until_cancelled(maintain(&cx, &publication)).await })
 }
 
-/// Whether an epoch is known to name only keys that are published.
+/// Whether an epoch is known to name only published keys. `oldest_epoch` is the first one under the current filter.
 fn may_forward(publication: &BucketPublication, log: &LogTerms) -> bool {
     publication.filter == KeyFilter::default()
         || publication.oldest_epoch.get().is_some_and(|oldest| log.epoch >= *oldest)

@@ -54,9 +54,9 @@ struct Key {
 #[derive(Debug, PartialEq, Eq)]
 struct Change {
     bucket: String,
-    /// The object's key, if there is one. Some servers encode it and some do not, so it may be one of two.
+    /// The object's key, if any. Only some servers form-encode it, so both the decoded and the literal form are kept.
     keys: Vec<String>,
-    /// Only its tags have changed, which no listing shows.
+    /// Only the tags have changed. No listing shows that, so `hint` schedules a check of the object's metadata.
     is_tagging: bool,
 }
 
@@ -141,7 +141,6 @@ fn handle(cx: &Context, payload: &[u8]) {
 mod tests {
     use super::*;
 
-    /// A notification in MinIO's format.
     fn event(name: &str) -> String {
         let start = format!(r#"{{"EventName": "{name}", "Key": "out/a/b c.txt", "Records": [{{"eventVersion": "2.0","#);
         let about = r#"{"s3SchemaVersion": "1.0", "bucket": {"name": "out", "arn": "arn:aws:s3:::out"},

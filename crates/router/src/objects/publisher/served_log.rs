@@ -1,6 +1,6 @@
 //! Adapts this node's catalog of a bucket, the signed log of its changes, to the generic log server, for one
-//! subscriber. The operations are read from the state stream (rhio's own JetStream stream). Object content is requested
-//! separately.
+//! subscriber. The log's entries (operations) are read from the state stream, rhio's own JetStream stream. They have no
+//! payloads to load, because object content is requested separately. `view` follows the end of the current catalog.
 
 use std::sync::Arc;
 
@@ -33,6 +33,7 @@ impl ServedCatalog {
     }
 }
 
+/// Tells the log server where the catalog is stored (`subject`), who may read it (`readership`), and how far it goes.
 impl LogAccess for ServedCatalog {
     type Watch = watch::Receiver<Option<CatalogEnd>>;
 
@@ -49,8 +50,8 @@ impl LogAccess for ServedCatalog {
     }
 
     fn state_lost(&self) {
-        // The operation was durable, so the state stream was replaced or has lost it. Nothing else detects that until
-        // the bucket changes.
+        // A durable operation is missing, so the state stream was replaced or has lost it. Nothing else detects that
+        // until the bucket changes. `log_lost` makes the publisher start a new generation of the catalog.
         if self.publication.view().borrow().as_ref().is_some_and(|now| now.log == self.log) {
             debug!(parent: self.publication.status.span(), "state stream lost the latest catalog entries");
             self.publication.log_lost.notify_one();

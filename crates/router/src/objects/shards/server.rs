@@ -54,7 +54,7 @@ async fn check_all(cx: &Context, peer: &PublicKey, request: Request) -> Vec<Verd
     let deadline = Instant::now() + CHECK_TIMEOUT;
     let mut subscriptions = cx.registry.subscriptions();
     subscriptions.retain(|one| one.author == author && one.remote == bucket && one.shard().is_some());
-    // If the requester's probe object is visible here, both nodes use one bucket and there is only one copy.
+    // If a probe object written by the requester is visible here, both nodes use one bucket and there is only one copy.
     for subscription in subscriptions.iter().filter(|_| verify) {
         match timeout_at(deadline, probe::is_visible(subscription, peer)).await {
             Ok(Ok(false)) => {}
@@ -101,6 +101,7 @@ async fn from_state(
     Some((Verdict::of(&shard, &cx.me, key.as_str(), LocalCopyState { is_stored, is_deleting }), local))
 }
 
+/// Hashes the stored object. `verified` gives the verdict `Confirmed` if it matches, and `Lost` otherwise.
 async fn read_back(cx: &Context, subscription: &Arc<BucketSubscription>, key: ObjectKey, hash: BlobHash) -> Verdict {
     let object = match subscription.bucket.head(&key).await {
         Ok(Some(object)) => object,

@@ -38,7 +38,9 @@ fn is_large(lag: &Lag) -> bool {
     lag.objects >= LARGE_BACKLOG || lag.bytes >= LARGE_CONTENT
 }
 
-/// Watches replicas for one session, and falls back to the author if none that it names can serve.
+/// Watches replicas for one session, and records what they store in `sources`, from which downloads choose a peer.
+/// `provider` is the peer that serves the catalog. If none of the replicas that the author has referred this node to
+/// can serve, it falls back to the author, once per referral.
 pub(super) async fn run(cx: &Context, subscription: &BucketSubscription, provider: &Provider) -> Infallible {
     let sources = &subscription.sources;
     let mut backlog = subscription.backlog.subscribe();
@@ -48,7 +50,7 @@ pub(super) async fn run(cx: &Context, subscription: &BucketSubscription, provide
     let mut failed_at: BTreeMap<PublicKey, Instant> = BTreeMap::new();
     let mut referred: Vec<PublicKey> = Vec::new();
     let mut backlog_at: Option<Instant> = None;
-    // Each member of a shard has only some objects, so all are needed. So may be a peer that is leaving it.
+    // A shard's members divide the bucket's keys among themselves, so all are needed. So may be a peer that is leaving.
     let shard = subscription.shard();
     let mut needed: BTreeSet<PublicKey> = shard.iter().flat_map(|shard| shard.members()).copied().collect();
     loop {
@@ -87,7 +89,7 @@ pub(super) async fn run(cx: &Context, subscription: &BucketSubscription, provide
     }
 }
 
-/// Requests that the author serve this subscriber directly, with a `Seek` for the bucket.
+/// Requests that the author serve this subscriber directly, by opening a watch that it does not redirect.
 async fn fall_back(cx: &Context, subscription: &BucketSubscription, author: &Provider) {
     debug!(parent: subscription.status.span(), "no replica can serve the bucket; falling back to the author");
     let interest = Interest::Bucket(subscription.remote.clone());

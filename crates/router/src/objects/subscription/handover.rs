@@ -22,7 +22,7 @@ pub struct HandoverStatus {
 impl HandoverStatus {
     /// The reasons that degrade health.
     pub fn conditions(&self) -> Vec<Diagnostic> {
-        // An owner reports its own failures to replicate.
+        // Waiting for an owner's copy is no fault here, because the owner reports its own failures. Nor is a pause.
         let degrades = |reason: &Diagnostic| {
             self.is_stalled && !matches!(reason.error_code(), ErrorCode::ShardCopyPending | ErrorCode::ShardPaused)
         };
@@ -49,7 +49,7 @@ impl Handover {
         self.status.lock().clone()
     }
 
-    /// Changes at most twice for each catalog.
+    /// Notifies at most twice for each catalog: when it has first arrived, and when it is confirmed as complete.
     pub fn set_caught_up(&self, log: LogId, is_complete: bool) {
         let now = CaughtUp { log, is_complete };
         self.caught_up.send_if_modified(|before| {

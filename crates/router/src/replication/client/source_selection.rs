@@ -42,7 +42,6 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a replica may deliver nothing if there is no other provider to try.
 const SOLE_REPLICA_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The peer that serves a subscription.
 #[derive(Clone)]
 pub struct Provider {
     pub peer: PublicKey,
@@ -68,7 +67,6 @@ impl Provider {
         self.replica.is_some()
     }
 
-    /// Whether this is a replica that the author has redirected to.
     pub fn is_redirect_target(&self) -> bool {
         self.replica.as_ref().is_some_and(|replica| replica.is_redirect_target)
     }
@@ -89,7 +87,6 @@ impl Provider {
     }
 }
 
-/// What a subscription needs a provider for.
 pub struct ProviderQuery<'a> {
     pub author: PublicKey,
     pub interest: Interest,
@@ -100,7 +97,8 @@ pub struct ProviderQuery<'a> {
     pub unavailable_on: Option<Connection>,
 }
 
-/// Finds a provider and opens a watch on it. Waits without limit for the author, and tries replicas meanwhile.
+/// Finds a provider and opens a watch, the QUIC stream on which that peer lists its logs. Waits without limit for the
+/// author, and tries replicas meanwhile. The author goes first (`prefers_author`) unless it is in a backoff.
 pub async fn find<E: PeerError + Send>(
     cx: &Context,
     query: &ProviderQuery<'_>,
@@ -116,7 +114,8 @@ pub async fn find<E: PeerError + Send>(
         () = reconnected => {}
         found = search(cx, query, providers) => return found,
     }
-    // The author has reconnected, probably as a new process. Dialling an unreachable replica must not delay it.
+    // The author has reconnected, probably as a new process. `served` ends its backoff, so that dialling an unreachable
+    // replica does not delay the return to it.
     if !providers.is_crowded(now_millis()) {
         providers.served(query.author);
     }
@@ -164,7 +163,7 @@ async fn search<E: PeerError + Send>(
                 _ = cx.links.wait(&author) => continue,
             }
         }
-        // A gap that no replica has is the more useful diagnostic.
+        // While the subscription `is_stuck` at a gap that no replica can fill, that is the more useful diagnostic.
         if !providers.is_stuck(now_millis()) {
             query.status.set_waiting(cx.unreachable(&author, refused));
         }
@@ -199,12 +198,10 @@ pub fn possible_replicas(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey>
     others.filter(|peer| links.get(peer).is_some() || links.can_dial(peer)).collect()
 }
 
-/// Replicas that this author has introduced.
 fn introduced(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
     cx.gossip.introducer().map(|introducer| introducer.replicas(&author)).unwrap_or_default()
 }
 
-/// Peers that advertise a log of this author.
 fn advertisers(cx: &Context, author: PublicKey) -> BTreeSet<PublicKey> {
     cx.gossip.advertiser().map(|advertiser| advertiser.replicas(&author)).unwrap_or_default()
 }
@@ -286,7 +283,6 @@ fn author_returns(cx: &Context, author: PublicKey, backoff_ms: u64) -> Preemptio
     })
 }
 
-/// Why a replica does not serve a request.
 #[derive(Debug, Error)]
 enum ReplicaError {
     #[error(transparent)]

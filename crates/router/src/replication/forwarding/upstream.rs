@@ -62,12 +62,13 @@ impl Upstream {
                 while !allows_skip() && grants.changed().await.is_ok() {}
             }
         };
-        // Without it, the subscriber reports the gap and retries.
+        // Without a new grant, the subscriber reports the gap and retries.
         let _ = timeout(GRANT_TIMEOUT, refreshing).await;
     }
 
-    /// Requests heartbeats while the author is not connected. A round counts only if every open log is caught up or
-    /// advancing, so a stalled replica cannot pass for an idle author.
+    /// Requests heartbeats while the author is not connected. They count as contact with the author only if this node's
+    /// copy (in `replicas`) of every open log is caught up or advancing, or the subscription is paused. So a stalled
+    /// replica cannot pass for an idle author.
     pub async fn monitor(
         self,
         cx: &Context,

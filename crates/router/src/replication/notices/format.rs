@@ -1,5 +1,4 @@
-//! The frames of a notice stream, and the warning that they become. The payloads are JSON, and unknown fields are
-//! ignored.
+//! The frames of a notice stream, and the warning that they become. Payloads are JSON, and unknown fields are ignored.
 //!
 //! In notices, a publishing node reports what a subscriber cannot see in the data: that a publication is blocked
 //! ("waiting"), or that it skips items of its source which were replicated from another author.

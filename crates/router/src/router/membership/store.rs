@@ -76,7 +76,7 @@ impl RosterStore {
         Ok(outcome)
     }
 
-    /// Loads the roster and keeps it in sync. A node that never had one sends no further requests.
+    /// Loads the roster and keeps it in sync. While none has ever been written (version 0), it sends no more requests.
     pub async fn run(&self) {
         let mut backoff = backoff();
         let mut failures = 0;
@@ -103,7 +103,8 @@ impl RosterStore {
         if let Some(failure) = &failure {
             debug!(error = %failure, "failed to sync the joined peers with the state stream; retrying");
             if failure.error_code() == ErrorCode::StateDamaged {
-                // No retry repairs it, and the configured peers are still served.
+                // No retry repairs it. Publishers wait for a roster, so put the one in memory into effect, and the
+                // configured peers are still served.
                 self.reconciler.set_roster(self.reconciler.with_roster(Roster::clone));
             } else {
                 self.reconciler.set_load_failure(failure.clone());

@@ -1,5 +1,4 @@
-//! Streams object content. An upload's body enforces its declared length, and a download's resumes after an
-//! interruption.
+//! Streams object content. An upload enforces its declared length, and a download resumes after an interruption.
 
 use std::ops::Range;
 use std::pin::Pin;

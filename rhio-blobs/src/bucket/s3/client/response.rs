@@ -44,12 +44,10 @@ impl SendError {
 }
 
 impl BucketClient {
-    /// Streams the `len` bytes of object content in a response.
     pub(crate) fn content(&self, response: Response, len: u64) -> Content {
         body::download(response, len, self.server.config.stall)
     }
 
-    /// The ETag in the response to a write.
     pub(crate) fn written_etag(&self, response: &Response) -> Result<Etag, BucketError> {
         headers::etag(response.headers()).ok_or_else(|| self.unavailable("the server returned no ETag for the write"))
     }

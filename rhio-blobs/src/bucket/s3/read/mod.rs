@@ -24,7 +24,6 @@ use super::protocol::{checksum, headers, xml};
 use crate::bucket::{BucketError, Content, Etag, Object};
 use encoding::send_for_stored_bytes;
 
-/// The maximum number of attribute names in one log line.
 const MAX_LOGGED_NAMES: usize = 10;
 
 type Tags = Vec<(String, String)>;
@@ -54,6 +53,7 @@ impl<'a> Reader<'a> {
         Ok(self.is_stored_object(key, &object).await?.then_some(object))
     }
 
+    /// Like `head`, with the tags and without the CRC check. `Changed` means that the object was deleted meanwhile.
     pub(crate) async fn describe(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
         let Some(response) = self.head_response(key).await? else { return Ok(None) };
         let tags = match self.tags_if_any(key, response.headers()).await {
@@ -142,8 +142,7 @@ impl<'a> Reader<'a> {
         headers::object_with(key, headers, entry.size, entry.modified).map_err(|reason| self.client.unavailable(reason))
     }
 
-    /// SeaweedFS reports a marker object for every non-empty folder, even if none was written. Listings have only real
-    /// ones.
+    /// SeaweedFS reports a marker object for every non-empty folder, even if none was written. It lists only real ones.
     async fn is_stored_object(&self, key: &ObjectKey, object: &Object) -> Result<bool, BucketError> {
         Ok(object.size > 0 || !key.as_str().ends_with('/') || lookup::find_entry(self.client, key).await?.is_some())
     }
@@ -183,7 +182,8 @@ impl<'a> Reader<'a> {
         self.check_get_response(key, response).await
     }
 
-    /// A range of this version. The response's ETag decides, since servers ignore or misjudge `If-Match`.
+    /// A range of this version. The response's ETag decides, since servers ignore or misjudge `If-Match`. A derived
+    /// version is one that rhio made up because the server sent no ETag, so it cannot be a condition.
     async fn get_range(&self, key: &ObjectKey, version: &Etag, range: &Range<u64>) -> Result<Response, BucketError> {
         let bytes = format!("bytes={}-{}", range.start, range.end.saturating_sub(1));
         let request = Request::new(Method::GET).key(key).header(RANGE.as_str(), bytes);
@@ -286,7 +286,6 @@ fn log_unreadable_tags(client: &BucketClient, key: &ObjectKey, error: &BucketErr
     }
 }
 
-/// Logs the attributes that exceed the replication limits, if there are any.
 fn log_unsupported(client: &BucketClient, key: &ObjectKey, names: &[&str]) {
     if names.is_empty() {
         return;

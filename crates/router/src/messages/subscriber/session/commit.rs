@@ -1,4 +1,4 @@
-//! Checkpoints replication, and then updates the counters, metrics and receipts.
+//! Checkpoints replication, and then updates the counters, metrics and receipts (signed statements of what is stored).
 //!
 //! Once the destination stream has acknowledged all messages of a signed log entry (an *operation*), the entry is appended
 //! to rhio's state stream in a *commit*. Only then is its *head*, its number and hash, acknowledged to the sending peer.
@@ -57,7 +57,8 @@ impl Session<'_> {
         }
     }
 
-    /// Until when the next commit waits for more operations, if it does.
+    /// Until when the next commit waits for more operations, if it does. It waits only while few are uncommitted
+    /// (`is_light`), and never if a source queue needs it or recovery might not find the writes (`commits_eagerly`).
     fn linger_until(&self) -> Option<Instant> {
         let may_wait = !self.applier.is_idle() && self.applier.is_light() && !self.writer.commits_eagerly();
         Some(self.commit_started_at + COMMIT_LINGER).filter(|until| may_wait && *until > Instant::now())
@@ -68,13 +69,15 @@ impl Session<'_> {
         let subject = self.subject.clone();
         let expected = self.state_seq;
         let replica = Arc::clone(&self.replica);
+        // A queue removes consumed messages, so its commit lists the stored source sequences, for the receipts.
         let summary = self.writer.sink().capabilities().is_queue.then(|| self.tracker.summary(commit.operations.len()));
         Box::pin(
             async move { state.append_copy(&replica.descriptor, &subject, &commit, summary.as_ref(), expected).await },
         )
     }
 
-    /// Handles a stored commit. Returns the head to acknowledge to the provider.
+    /// Handles a stored commit. Returns the head to acknowledge to the provider. `gone` counts the messages that the
+    /// log includes but that were lost before replication.
     pub(super) fn committed(&mut self) -> Option<Head> {
         let before = self.applier.durable();
         let lost = self.applier.lost();
@@ -92,7 +95,8 @@ impl Session<'_> {
         let gone = after.gone - before.gone;
         let messages = (after.total.items - before.total.items).saturating_sub(gone);
         let paused = std::mem::replace(&mut self.committed_at, Instant::now()).elapsed();
-        // If the stream grew by more than these messages, others wrote to it, which can hide a restore from a backup.
+        // If the destination's sequence (`local`) grew by more than these messages, others wrote to the stream. That
+        // can hide a restore from a backup, so `pause` makes the next poll check the message at the earlier checkpoint.
         if before.local.0 > 0 && after.local.0 - before.local.0 > messages {
             self.pause = self.pause.max(Some((paused, before.local)));
         }

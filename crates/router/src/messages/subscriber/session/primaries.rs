@@ -46,12 +46,13 @@ pub(super) struct Primaries<'a> {
 }
 
 impl<'a> Primaries<'a> {
-    /// `None` when it has none.
+    /// `None` if no other subscription writes any of this subscription's messages from the log.
     pub fn of(cx: &'a Context, subscription: &'a Subscription, log: &'a LogDescriptor) -> Option<Self> {
         let filters: Vec<_> = subscription.scope.primaries_in(log.filter()?).collect();
         (!filters.is_empty()).then(|| Self { cx, subscription, log: log.id(), filters })
     }
 
+    /// Watches the checkpoint of the primary with this filter. `None` until it is running and has opened the log.
     fn checkpoint(&self, filter: &Filter) -> Option<watch::Receiver<Tail>> {
         let all = self.cx.registry.subscriptions();
         let ours = self.subscription;
@@ -62,7 +63,7 @@ impl<'a> Primaries<'a> {
         Some(primary?.replicas.find(self.log)?.end())
     }
 
-    /// Waits until all have committed the operation. Cancel-safe.
+    /// Waits until every primary has checkpointed the operation. Cancel-safe.
     pub async fn committed(&self, awaited: AwaitedOperation) -> Result<(), ApplyError> {
         let has_passed = |end: &Tail| end.head.is_some_and(|head| head.seq >= awaited.seq);
         for &filter in &self.filters {

@@ -20,16 +20,17 @@ pub struct KeyPolicy {
 }
 
 impl KeyPolicy {
-    /// Whether a record is compared with its subject's last message. That applies to the values of contested keys, and to
-    /// every `MaxAge` marker, which expires only the author's own value.
+    /// Whether a record is compared with its subject's last message. That applies to the values of contested keys, and
+    /// to every `MaxAge` marker, which expires only the author's own value. A subject that is not UTF-8 or has a
+    /// wildcard token cannot be looked up (`is_queryable`).
     pub fn is_conditional(self, record: &Outgoing) -> bool {
         let subject = &record.parts.subject;
         (self.is_expiry(record) || self.is_every_subject || self.is_contested && is_key(subject))
             && is_queryable(subject)
     }
 
-    /// Whether to write a record, given the last message of its subject. With a single writer, object metadata is written on a
-    /// condition only for the sake of recovery, and replaces an application's.
+    /// Whether to write a record, given its subject's last message. `judge` lets the newer one win. But uncontested
+    /// object metadata is compared only for the sake of recovery, and always replaces another writer's (`Others`).
     pub fn decide(self, last: LastValue, author: PublicKey, record: &Outgoing) -> LastWriteDecision {
         match last {
             LastValue::Others(_) if !self.is_conditional(record) && is_metadata(&record.parts.subject) => {

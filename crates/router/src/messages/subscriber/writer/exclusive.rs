@@ -1,6 +1,8 @@
 //! A session's access to a destination stream that only rhio should write (`exclusive`). Writers take *turns* under a
 //! lock, and first store an *intent*: a write-ahead record that assigns the next sequences to their messages. After a
-//! failed write, the stream's last sequence then shows how many were stored, even if consumers have removed them.
+//! failed write, the stream's last sequence then shows how many were stored, even if consumers have removed them. An
+//! intent is *open* until its outcome is known. `Evidence` says, for each sequence after the intent's `base`, whether
+//! the intended message or another client's (a *foreign* write) took it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +34,7 @@ pub struct Exclusive {
     log: Arc<IntentLog>,
     origin: Origin,
     filter: Filter,
-    /// The claim of the session's connection.
+    /// A lock held by the session's connection. Its release shows a successor that the server has read all its writes.
     claim: String,
     status: EntryStatus,
     /// What earlier sessions have stored and not committed.
@@ -100,6 +102,8 @@ impl Exclusive {
 
     async fn store_intent(&self, turn: &mut Turn, sink: &Sink, base: LocalSeq) -> Result<(), ApplyError> {
         self.log.store(turn).await?;
+        // A replacement of a stream that was never written would accept this write too, so the intent is also stored
+        // where a session on the replacement finds it.
         if base < sink.configured_first_seq() {
             Box::pin(self.log.store_first_intent(turn)).await?;
             // Another subscription may already have opened a new stream, and would not see this intent.
@@ -136,6 +140,7 @@ impl Exclusive {
             self.status.report_error(&Diagnostic::new(ErrorCode::StreamNotExclusive, message));
             turn.record_foreign_write();
         }
+        // If foreign writes are regular, a consumed message may have been one. A duplicate is better than a loss.
         if turn.is_shared() {
             intent::distrust_unknown(&mut evidence);
         }
@@ -158,7 +163,7 @@ impl Exclusive {
         self.log.intents.lock().open().cloned()
     }
 
-    /// Resolves an interrupted write, and returns the stream's last sequence.
+    /// Waits until an interrupted write has stopped arriving, resolves it, and returns the stream's last sequence.
     async fn recover(&self, turn: &mut Turn, sink: &mut Sink) -> Result<LocalSeq, ApplyError> {
         let is_foreign = self.log.load(turn).await?;
         let mut end = sink.last_seq().await?;
@@ -173,13 +178,16 @@ impl Exclusive {
                 previous = Some(std::mem::replace(&mut end, sink.last_seq().await?));
             }
         }
+        // An end below `reach`, the last sequence of any uncommitted write, makes messages count as not stored. So it
+        // must not come from a deposed leader.
         let reach = self.log.intents.lock().reach();
         if end < reach {
             end = sink.confirmed_last_seq().await?;
         }
         self.resolve(turn, sink, end, Vec::new()).await?;
         if is_foreign {
-            // Otherwise the next process would adopt the same intent, and count the same foreign write again.
+            // Another process wrote the intent. Unless its outcome is stored, the next process would adopt it too, and
+            // count the same foreign write again.
             self.store_outcome(turn).await?;
         }
         Ok(end)

@@ -66,7 +66,7 @@ pub struct Transfer {
     pub is_volatile: bool,
     /// For a commit marker that is downloaded ahead of its data: when it may be written.
     pub release: Option<oneshot::Receiver<()>>,
-    /// Cancelled when the repair that has its key has ended.
+    /// Cancelled when a running repair of this key, which applies an older entry again after a failover, has ended.
     pub after: Option<CancellationToken>,
     /// Cancelled when a newer entry supersedes it, whether or not it continues.
     pub superseded: CancellationToken,
@@ -89,7 +89,7 @@ impl Transfer {
         if let Some(repair) = &self.after {
             repair.cancelled().await;
         }
-        // The wait precedes the reservation of memory.
+        // Wait for another subscriber before any memory is reserved for the download.
         if let (Some((size, until)), None) = (self.deferral, &self.copy_from) {
             self.stop.run_until_cancelled(destination.subscription.sources.defer(self.wanted, size, until)).await;
         }
@@ -163,10 +163,12 @@ impl Transfer {
             Stored::Unchanged => return Ok(Outcome::Done),
             Stored::Written(etag) => etag,
         };
-        // The ETag of a smaller object shows whether an application has overwritten it.
+        // Cache the hash, so that a later check for an application's overwrite need not read the object. For an object
+        // that is written from memory (up to `held` bytes), the ETag alone shows an overwrite.
         if put.size > bucket.limits().held {
             destination.hashes.insert(&put.key, &etag, &put.hash, true);
         }
+        // If this node also publishes the destination bucket, it must not publish the replicated object as its own.
         if let Some(publication) = destination.cx.registry.publication(bucket.name())
             && publication.filter.admits(put.key.as_str())
         {
@@ -178,7 +180,7 @@ impl Transfer {
     }
 
     /// Announces that an object is whole and readable. A repeat after a crash has the same message id. An object that
-    /// was found missing and is restored gets a new id, although its catalog entry is the same. `put` has the local key.
+    /// was found missing and restored gets a new id, although its catalog entry is the same. `put` has the local key.
     async fn announce(&self, put: &Put) -> Result<(), TransferError> {
         let Destination { cx, subscription, missing_at, .. } = &*self.destination;
         let key = put.key.as_str();

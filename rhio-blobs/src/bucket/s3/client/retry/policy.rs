@@ -32,7 +32,6 @@ pub(in super::super) enum FailureKind {
     Timeout,
 }
 
-/// The retries of one request.
 #[derive(Debug, Default)]
 pub(super) struct RetryState {
     pub(super) retries: u32,
