@@ -20,14 +20,11 @@ use crate::jetstream::{self, ErrorKind, RawRequests, stream_info};
 use crate::read::ReadError;
 use crate::read::single::{get_over, last_over};
 
-/// The timeout for a response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long connecting and sending are retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
-/// The delay before each retry.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// A message that is ready to be sent.
 #[derive(Clone, Debug)]
 pub struct Outgoing {
     pub subject: String,
@@ -42,7 +39,6 @@ impl Outgoing {
         self.headers.len() + self.payload.len()
     }
 
-    /// Whether it has neither headers nor payload.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -51,15 +47,12 @@ impl Outgoing {
 /// Where a stream has stored a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kept {
-    /// The stream.
     pub stream: String,
-    /// The message's sequence in the stream.
     pub seq: u64,
     /// The stream already had a message with this `Nats-Msg-Id`, and stored nothing.
     pub repeated: bool,
 }
 
-/// Why a request to a service failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RequestError {
     /// There was no response.
@@ -78,7 +71,6 @@ pub struct CapturingStream {
     pub name: String,
     /// The stream's limit for one message with its headers, in bytes, if it has one.
     pub max_len: Option<u64>,
-    /// It acknowledges publishes.
     pub acks: bool,
     /// It has limits retention, so consumers do not remove its messages.
     pub has_limits_retention: bool,
@@ -148,7 +140,6 @@ impl Sender {
         Ok(Some(CapturingStream::new(name, if_available(info)?.map(|info| info.config))))
     }
 
-    /// The last message of a stream under a subject.
     pub async fn last(&mut self, stream: &str, subject: &str) -> Result<Option<StoredMessage>, ReadError> {
         let api = self.api.clone();
         last_over(self.exchange().await?, &api, stream, subject).await
@@ -209,7 +200,6 @@ impl Sender {
         confirm(exchange).await
     }
 
-    /// Sends a request to a service.
     pub async fn request(&mut self, subject: &str, payload: Bytes, timeout: Duration) -> Result<Bytes, RequestError> {
         let response = self.exchange().await?.request(subject, payload, timeout).await?;
         if is_no_responders(&response) {
@@ -266,7 +256,6 @@ async fn confirm(exchange: &mut Exchange) -> Result<(), AskError> {
     Ok(())
 }
 
-/// Whether a retry may succeed.
 fn is_transient(error: &AskError) -> bool {
     matches!(error, AskError::Lost(_) | AskError::TimedOut(_) | AskError::Connect(ConnectError::Unreachable { .. }))
 }

@@ -2,8 +2,8 @@
 //! records. A *log* is the chain of signed *operations* in which a node, its *author*, lists what it publishes from one
 //! stream or bucket. The *reserve* is padding that is purged to free storage when the server is full.
 //!
-//! [`subject`] lists what is stored under which subject. Every append to a log is a compare-and-set on its subject's last
-//! sequence, so of two processes that append to one log, one fails.
+//! [`subject`] lists what is stored under which subject. Every append to a log is a compare-and-set on its subject's
+//! last sequence, so of two processes that append to one log, one fails.
 //!
 //! | methods of [`StateStore`] | job |
 //! | --- | --- |
@@ -53,6 +53,7 @@ use stream::StateStream;
 pub struct StateStore {
     pub(crate) stream: StateStream,
     pub(crate) node: PublicKey,
+    /// The logs in the first release's format that have been read so far.
     format1: Arc<Format1Logs>,
     /// Whether a log in an unsupported format was reported.
     has_warned_of_format: Arc<AtomicBool>,
@@ -78,7 +79,6 @@ impl StateStore {
         self.stream.ensure().await
     }
 
-    /// Checks that the stream exists and responds.
     pub async fn check_available(&self) -> Result<(), StateError> {
         self.stream.check_available().await
     }

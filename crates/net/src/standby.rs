@@ -82,8 +82,8 @@ impl Forwarder {
         self.sockets.clone()
     }
 
-    /// Sets the leader's addresses. Packets go to one that responds, and are dropped while none does. Repeating the same
-    /// addresses changes nothing.
+    /// Sets the leader's addresses. Packets go to one that responds, and are dropped while none does. Repeating the
+    /// same addresses changes nothing.
     pub fn set_leader(&self, mut addresses: Vec<SocketAddr>) {
         addresses.truncate(leader::MAX_ADDRESSES);
         addresses.sort_unstable();
@@ -156,7 +156,6 @@ impl FlowTable {
     }
 }
 
-/// Forwards what arrives at one listener.
 struct Proxy {
     /// The address of upstream sockets, if one is configured.
     local: Option<IpAddr>,

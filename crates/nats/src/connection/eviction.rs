@@ -15,14 +15,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) const GROUP: &[u8] = b"rhio";
 /// Connections of a replica that receive the large flood. This bounds the NATS server's memory.
 const LARGE_SLOTS: usize = 8;
-/// The receive buffer of an evictable connection. The server's send buffer grows with it: on Linux with BBR, both together
-/// hold about 360 KiB. Autotuning would let them outgrow the small flood.
+/// The receive buffer of an evictable connection. The server's send buffer grows with it: on Linux with BBR, both
+/// together hold about 360 KiB. Autotuning would let them outgrow the small flood.
 const RECEIVE_BUFFER: u32 = 32 * 1024;
 /// The server sizes its send buffer by the segment size: 2.5 MiB from the start on loopback.
 #[cfg(target_os = "linux")]
 const MAX_SEGMENT: u32 = 1460;
 
-/// The subjects of one replica.
 #[derive(Debug)]
 pub(crate) struct ReplicaSubjects {
     /// Has a member of [`GROUP`] for each evictable connection.

@@ -26,7 +26,6 @@ pub enum Retention {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamFacts {
     pub name: String,
-    /// The subjects that it captures.
     pub subjects: Vec<String>,
     pub retention: Retention,
     /// `discard: new`: when it is full, it rejects messages instead of removing the oldest.
@@ -47,7 +46,6 @@ pub struct StreamFacts {
     pub replaces: bool,
     /// At least 1.
     pub replicas: u64,
-    /// Its server is part of a cluster.
     pub is_clustered: bool,
     pub sealed: bool,
     /// It mirrors another stream, and accepts no other messages.
@@ -56,13 +54,10 @@ pub struct StreamFacts {
     pub has_sources: bool,
     /// The server writes a marker when a subject's last message expires.
     pub has_delete_markers: bool,
-    /// The server may write scheduled messages to it.
     pub allow_schedules: bool,
     /// It accepts fast-ingest batches.
     pub allow_batched: bool,
-    /// It sends no publish acknowledgements.
     pub no_ack: bool,
-    /// Single messages cannot be deleted.
     pub deny_delete: bool,
     /// It publishes stored messages again, with their headers.
     pub republishes: bool,

@@ -30,7 +30,6 @@ use crate::state::{StateError, StateStore};
 
 /// How often a standby reads the lease, and a leader retries a renewal.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Timeout of one read or write.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How soon a request without a response is repeated.
 const HEDGE_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,7 +39,6 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 const TIE_WINDOW: Duration = Duration::from_millis(300);
 /// Old records are purged once per this many renewals.
 const PURGE_EVERY: u64 = 16;
-/// How often a standby's failing requests are logged.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_DEPARTURES: usize = 16;
 
@@ -64,13 +62,11 @@ pub struct Election {
     pub departures: mpsc::Receiver<Vec<SocketAddr>>,
     /// Takes the addresses under which standbys reach this process while it leads.
     pub addresses: watch::Sender<Vec<SocketAddr>>,
-    /// Takes the digest of this process's configuration.
     pub config_digest: watch::Sender<String>,
     leave: oneshot::Sender<Leave>,
     task: AbortOnDropHandle<()>,
 }
 
-/// How a process leaves the election.
 struct Leave {
     drained: bool,
     forwarded_from: Vec<SocketAddr>,
@@ -113,8 +109,8 @@ impl Election {
         Self { role: role_receiver, departures, addresses, config_digest, leave, task: AbortOnDropHandle::new(task) }
     }
 
-    /// Releases the lease, if this process holds it; `drained` means that it has no request in flight. A standby names the
-    /// addresses from which it forwards, so that the leader can have those peers reconnect.
+    /// Releases the lease, if this process holds it; `drained` means that it has no request in flight. A standby names
+    /// the addresses from which it forwards, so that the leader can have those peers reconnect.
     pub async fn leave(self, drained: bool, forwarded_from: Vec<SocketAddr>) {
         if self.leave.send(Leave { drained, forwarded_from }).is_ok() {
             let _ = timeout(RELEASE_TIMEOUT, self.task).await;
@@ -219,7 +215,6 @@ impl Candidate {
         }
     }
 
-    /// Probes for a process without a lease, after a delay.
     fn probe(&self, delay: Duration) -> AbortOnDropHandle<Option<bool>> {
         let client = self.client.clone();
         let node = self.store.0.node;
@@ -309,6 +304,7 @@ impl Candidate {
                 self.on_stored(seq);
                 self.channel.send(&Notice::Changed).await;
             }
+            // Leading without a record is allowed once another leader that only broadcasts would have been heard.
             LeaseWrite::Full if self.standby.may_lead_unrecorded(self.started.elapsed()) && self.wins_tie().await => {
                 self.on_stream_full();
             }
@@ -317,7 +313,7 @@ impl Candidate {
         Ok(Some((Lease::new(term, follows_failure, sent + VALIDITY), sent)))
     }
 
-    /// Broadcasts the record, and returns whether no rival's outranks it.
+    /// Broadcasts the record, and returns whether no rival's outranks it by a higher term, or else a higher replica id.
     async fn wins_tie(&mut self) -> bool {
         if !self.channel.send(&Notice::Unrecorded(self.record.clone())).await {
             return false;

@@ -35,7 +35,6 @@ pub(crate) struct Delivery {
     pub is_first: bool,
     /// The messages that remain after it.
     pub pending: u64,
-    /// Its ack subject.
     pub ack: Option<Bytes>,
 }
 
@@ -88,7 +87,6 @@ impl Drop for Puller {
 }
 
 impl Puller {
-    /// Starts reading an existing consumer.
     pub async fn open(client: &Client, stream: &str, consumer: &str) -> Result<Self, ReadError> {
         let mut pooled = client.pool.checkout().await?;
         let inbox = inbox(&client.pool.servers);

@@ -25,9 +25,7 @@ const BATCH_BACKOFF: Duration = Duration::from_secs(1);
 pub(super) struct Burst {
     /// The stream has `allow_batched`, as far as its replies show.
     pub allows_batches: bool,
-    /// When the server last declined a batch.
     declined_at: Option<Instant>,
-    /// The batch id, if it is a batch.
     batch: Option<u64>,
     first_reply_id: u64,
     pub tally: Tally,
@@ -45,12 +43,12 @@ impl Burst {
         self.declined_at.is_some_and(|at| at.elapsed() < BATCH_BACKOFF)
     }
 
-    /// Starts the next burst, of `len` records.
     pub fn begin(&mut self, first_reply_id: u64, len: usize, batch: Option<u64>) {
         *self = Self { batch, first_reply_id, tally: Tally::new(len), permanent_rejection: None, ..*self };
     }
 
-    /// Passes a reply to the tally and to `acks`. Returns it if it is the ack of another stream.
+    /// Passes a reply to the tally and to `acks`. Returns it if it is the ack of another stream that captures the same
+    /// subject. `acks.own` identifies the destination stream.
     pub fn on_reply<'a>(&mut self, acks: &mut Acks, reply_id: u64, message: &'a Message) -> Option<PubReply<'a>> {
         if reply_id == BATCH_REPLY_ID {
             return self.on_batch_reply(acks, message);
@@ -100,6 +98,7 @@ impl Burst {
             }
             _ if self.batch != Some(id) => {}
             BatchReply::Ended { count, seq, .. } => self.tally.end_batch(count, LocalSeq(seq)),
+            // A flow-control ack: the first `count` messages of the batch are stored.
             BatchReply::Flow(count) => self.tally.ack_prefix(count),
             BatchReply::Other => {}
         }

@@ -64,8 +64,8 @@ impl Sink {
         Ok(self.destination.message(seq).await?.map(ScannedMessage::from))
     }
 
-    /// Whether the stream has a message with this sequence that is not from the sink's author. `false` if the request fails.
-    /// The future does not borrow the sink.
+    /// Whether the stream has a message with this sequence that is not from the sink's author. `false` if the request
+    /// fails. The future does not borrow the sink.
     pub fn is_overwritten(&self, seq: LocalSeq) -> impl Future<Output = bool> + Send + use<> {
         let client = self.destination.client.clone();
         let name = self.destination.name().to_owned();
@@ -99,10 +99,12 @@ impl Sink {
         if local.0 == 0 {
             return Ok(Presence::Present);
         }
+        // A loss is confirmed with a majority of the stream's replicas.
         if self.last_seq().await? < local && self.confirmed_last_seq().await? < local {
             return Ok(Presence::Lost);
         }
         if let Some(message) = peek(&destination.client, &destination.stream, local.0).await? {
+            // The message must be the record at `through`, or an earlier one that was stored before the checkpoint.
             let is_same = source_position(&message, incarnation)
                 .is_some_and(|position| destination.capabilities.confirms(position, message.time, through, committed));
             return Ok(if is_same { Presence::Present } else { Presence::Lost });
@@ -116,9 +118,9 @@ impl Sink {
         Ok(if later.is_some_and(|seq| seq <= local.0) { Presence::Lost } else { Presence::Present })
     }
 
-    /// The records of this `incarnation` of the source stream after sequence `after`, in the destination's order, and the
-    /// source position of the first. Reads under the first of `filters`, and keeps the subjects under the second. Leaves out
-    /// records that are covered by `watermarks`.
+    /// The records of this `incarnation` of the source stream after sequence `after`, in the destination's order, and
+    /// the source position of the first. Reads under the first of `filters`, and keeps the subjects under the second.
+    /// Leaves out records that are covered by `watermarks`.
     pub async fn find_records(
         &self,
         filters: (&Filter, &Filter),
@@ -143,6 +145,7 @@ impl Sink {
         while let Some(message) = reader.next().await? {
             let Some(position) = source_position(&message, incarnation) else { continue };
             let subject = &message.subject;
+            // The reader returns a subject that is not UTF-8 as empty.
             let is_wanted = if subject.is_empty() {
                 server_matches(destination, covered, message.seq).await?
             } else {

@@ -29,7 +29,6 @@ impl Sequenced for ScannedMessage {
     }
 }
 
-/// Does the IO for a [`Sequencer`].
 pub(super) struct QueueReader {
     pub consumer: QueueConsumer,
     pub sequencer: Sequencer<ScannedMessage, Ack>,

@@ -1,5 +1,5 @@
-//! Finds out whether a stream is the one that a node publishes. A restored backup can have its name and creation time, but
-//! not that node's open pull requests.
+//! Finds out whether a stream is the one that a node publishes. A restored backup can have its name and creation time,
+//! but not that node's open pull requests.
 
 use futures_util::future::join_all;
 use rhio_core::id::PublicKey;
@@ -28,7 +28,6 @@ async fn is_pulled(stream: &Stream, name: String) -> Result<bool, Error> {
 }
 
 impl SourceStream {
-    /// Whether `node` is reading this stream for its publication of `filter`.
     pub async fn is_read_by(&self, node: PublicKey, filter: &Filter) -> Result<bool, SourceError> {
         has_reader(&self.stream, node, filter).await.map_err(|error| self.failed(error))
     }

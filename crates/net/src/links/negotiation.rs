@@ -45,7 +45,7 @@ async fn send(peer: PublicKey, connection: &Connection) {
     }
 }
 
-/// `None` when the connection ends first.
+/// `None` when the connection ends first. A peer that resets the stream has no capabilities.
 async fn receive(connection: &Connection) -> Result<Option<Capabilities>, DecodeError> {
     let Ok(mut stream) = connection.accept_uni().await else { return Ok(None) };
     match stream.read_to_end(Capabilities::MAX_FRAME_LEN).await {

@@ -9,15 +9,14 @@ use rhio_core::object::{MAX_BUCKET_LEN, MAX_KEY_LEN, ObjectKey};
 pub const CAPABILITY: &str = "object-exists";
 /// The node accepts an epoch in the request.
 pub const EPOCH_CAPABILITY: &str = "object-exists-epoch";
-/// The kind of the request's frame. Its payload is the bucket and the key, each after its length u16, and optionally the oldest
-/// catalog epoch that the sender's copy may stem from, as u64.
+/// The kind of the request's frame. Its payload is the bucket and the key, each after its length u16, and optionally
+/// the oldest catalog epoch that the sender's copy may stem from, as u64.
 pub const REQUEST: u8 = 39;
 /// The most bytes of that payload.
 pub const MAX_REQUEST_LEN: usize = 2 + MAX_BUCKET_LEN + 2 + MAX_KEY_LEN + 8;
 /// The kind of the response's frame. Its payload is one byte, which is 0 if there is no such object.
 pub const RESPONSE: u8 = 40;
 
-/// Asks whether the author's bucket has an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// The author's name for the bucket.

@@ -1,7 +1,8 @@
 //! Frame headers by protocol version, and the optional fields that version 2 allows in front of a payload.
 //!
-//! With [`HAS_FIELDS`] set in the kind, the payload starts with a length u16 and that many bytes of fields, each a tag u16,
-//! a length u16 and a value. No tag is assigned, so all are skipped.
+//! With [`HAS_FIELDS`] set in the kind, the payload starts with a length u16 and that many bytes of fields, each a tag
+//! u16, a length u16 and a value. No tag is assigned, so all are skipped. `VERSION`, a frame's first byte, is the frame
+//! format and not the protocol version.
 
 use bytes::Bytes;
 use rhio_core::codec::{DecodeError, Decoder};
@@ -9,14 +10,13 @@ use rhio_core::wire::{Frame, FrameHeader, HEADER_LEN, VERSION};
 
 use super::version::Version;
 
-/// The stream error code for an unknown request. It shares the number space of [`rhio_core::wire::CloseCode`], which reads it
-/// as `Unavailable`.
+/// The stream error code for an unknown request. It shares the number space of [`rhio_core::wire::CloseCode`], which
+/// reads it as `Unavailable`.
 pub const UNSUPPORTED: u32 = 11;
 /// Most bytes of optional fields in one frame.
 pub const MAX_FIELDS_LEN: usize = 4096;
 /// Most bytes that optional fields add to a payload.
 pub(super) const MAX_FIELDS_OVERHEAD: usize = 2 + MAX_FIELDS_LEN;
-/// The bit in a frame's kind that announces optional fields.
 const HAS_FIELDS: u8 = 0x40;
 
 /// A frame header whose length is within the bound of its kind.
@@ -55,7 +55,6 @@ impl Header {
         Ok(Self { kind, has_fields, len: u32::from_be_bytes(len) as usize })
     }
 
-    /// The rest of a payload after its optional fields.
     fn skip_fields(self, payload: Bytes) -> Result<Bytes, DecodeError> {
         if !self.has_fields {
             return Ok(payload);

@@ -113,7 +113,6 @@ pub struct SourceIndex {
     /// The live log and the NATS server's id. When either changes, sequences may have been reused.
     pub key: (LogId, String),
     pub index: DestinationIndex,
-    /// The last sequence in the index.
     pub indexed_through: u64,
 }
 
@@ -206,7 +205,6 @@ impl ConsumerState {
     }
 }
 
-/// The message for `consumers` patterns that select nothing.
 pub fn unmatched(patterns: &[String]) -> String {
     format!("no consumer at either site matches '{}'", patterns.join("', '"))
 }

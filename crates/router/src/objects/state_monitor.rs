@@ -19,6 +19,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 pub async fn run(cx: Arc<Context>) {
     let mut has_failed = false;
     loop {
+        // `idle_interval` grows with the number of the client's pollers, to bound their total request rate.
         sleep(if has_failed { RETRY_INTERVAL } else { POLL_INTERVAL.max(cx.client.idle_interval()) }).await;
         let publications = cx.registry.publications().into_iter().map(|entry| entry.status.clone());
         let subscriptions = cx.registry.subscriptions().into_iter().map(|entry| entry.status.clone());

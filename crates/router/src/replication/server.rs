@@ -65,7 +65,6 @@ pub struct LogRequest {
     pub held: Option<OpHash>,
 }
 
-/// An operation with its payloads, ready to send.
 pub struct EncodedBatch {
     pub frame: Bytes,
     pub count: Count,
@@ -73,7 +72,6 @@ pub struct EncodedBatch {
     pub selected: Vec<Selected>,
 }
 
-/// An operation and the frame that carries it.
 pub type PreparedBatch = (Arc<Operation>, EncodedBatch);
 
 /// Where a served log is stored, how far it goes, and who may read it.
@@ -119,7 +117,7 @@ pub trait ServedLog: LogAccess {
     /// The code for a subscriber whose replica is not a prefix of this log.
     fn refuse(&self, mismatch: Mismatch) -> CloseCode {
         match mismatch {
-            // It got further through another provider.
+            // This node's log is the shorter one: the subscriber got further through another peer.
             Mismatch::Behind => CloseCode::Unavailable,
             Mismatch::Diverged => CloseCode::Diverged,
         }
@@ -132,8 +130,8 @@ pub trait ServedLog: LogAccess {
     fn recover(&self, _refusal: Mismatch) {}
 
     fn payload_reader(&self) -> Self::PayloadReader;
-    /// Whether loading and sending cost round trips, which consecutive operations should share. Otherwise a backlog of small
-    /// operations would grow faster than it is sent.
+    /// Whether loading and sending cost round trips, which consecutive operations should share. Otherwise a backlog of
+    /// small operations would grow faster than it is sent.
     fn is_grouped(&self) -> bool {
         false
     }
@@ -159,7 +157,6 @@ pub trait ServedLog: LogAccess {
         async {}
     }
 
-    /// The hash of an operation that is cached in memory.
     fn cached_hash(&self, _seq: OpSeq) -> Option<OpHash> {
         None
     }
@@ -186,7 +183,6 @@ pub fn without_payloads(operation: &Operation, count: Count) -> EncodedBatch {
     EncodedBatch { frame: Frame::Batch(Batch::bare(operation.raw().clone())).encode(), count, selected: Vec::new() }
 }
 
-/// Serves a log until the subscriber leaves.
 pub async fn serve(
     cx: &Context,
     incoming: &mut Incoming,
@@ -263,7 +259,6 @@ async fn verify_mismatch(
     Ok(())
 }
 
-/// The hash that the log has for the operation before `next`.
 async fn hash_before(
     cx: &Context,
     source: &impl ServedLog,
@@ -292,7 +287,6 @@ struct ServerSession<'a, S> {
     acked: Notify,
 }
 
-/// Reads stored operations and their payloads.
 struct CatchUp<A> {
     reader: StateReader,
     payloads: A,
@@ -322,7 +316,6 @@ impl<S: ServedLog> ServerSession<'_, S> {
         session.next() == self.from || session.durable().is_some_and(|head| head.seq.next() >= session.next())
     }
 
-    /// Sends operations until an error occurs.
     async fn send(&self, writer: &mut FrameWriter) -> Result<(), SessionError> {
         let mut watch = self.source.watch();
         let connected = Instant::now();
@@ -384,7 +377,7 @@ impl<S: ServedLog> ServerSession<'_, S> {
             self.source.state_lost();
             return Err(SessionError::Refused(CloseCode::Unavailable));
         };
-        // A replica's commit may span a gap.
+        // In a forwarded log, one commit may have operations from both sides of a pruned gap.
         let operations = stored.operations(state)?;
         let oldest = operations.iter().find(|operation| operation.seq() >= seq);
         let first = oldest.map_or(seq, Operation::seq);
@@ -504,8 +497,8 @@ impl<S: ServedLog> ServerSession<'_, S> {
         }
     }
 
-    /// Receives acknowledgements until the subscriber leaves.
     async fn receive_acks(&self, reader: &mut FrameReader, guard: &SessionGuard) -> Result<(), SessionError> {
+        // A subscriber of a work queue may first report the source position up to which it has skipped messages.
         let notice = reader.optional_extension(skipped::NOTICE, skipped::LEN).await?;
         let skipped = notice.map(skipped::decode).transpose().map_err(StreamError::from)?.unwrap_or_default();
         loop {

@@ -28,7 +28,6 @@ pub enum SessionError {
         .position.seq
     )]
     Altered { stream: String, position: Position },
-    /// The request is denied with this code.
     #[error("request refused: {}", .0.reason())]
     Refused(CloseCode),
 }

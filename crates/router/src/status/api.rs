@@ -149,6 +149,7 @@ fn errors(report: &Report) -> EntryErrors {
     }
 }
 
+/// `possibly_lost` items may not have matched the filter, so a count is exact only if there are none.
 fn losses(report: &Report) -> model::Losses {
     let Report { lost, possibly_lost: possible, .. } = *report;
     let exact = |count: u64, possible: u64| (possible == 0).then_some(count);

@@ -49,7 +49,6 @@ pub enum ParseError {
 pub enum ServerOp {
     /// The JSON of an `INFO`.
     Info(Bytes),
-    /// `MSG` or `HMSG`.
     Message(Message),
     Ping,
     Pong,

@@ -18,7 +18,6 @@ use crate::fault::is_auth_error;
 /// After a connection that lasted less than this, the next attempt backs off.
 const SHORT_LIVED: Duration = Duration::from_secs(1);
 
-/// The configured endpoints, separated by commas.
 pub(super) fn addresses(config: &Nats) -> String {
     config.endpoint.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
@@ -32,6 +31,7 @@ pub(super) struct Monitor {
     pub server_errors: Arc<ServerErrors>,
     /// Lives as long as any clone of the client.
     owner: Weak<SharedListener>,
+    /// Whether the CA file held the server's own certificate when the connection was configured.
     pub pins_server: bool,
     state: Mutex<State>,
 }
@@ -175,6 +175,7 @@ impl Monitor {
             );
         } else {
             self.server_errors.set_auth_error(None);
+            // The server has closed without an `INFO` because it expects TLS first, or has answered TLS in plain text.
             let is_mismatch = failure.contains("got nothing") || tls::is_plain_text(&failure);
             let hint = if is_mismatch { " (if the server's handshake_first has changed, restart rhio)" } else { "" };
             tracing::warn!(

@@ -36,8 +36,8 @@ const GATHER: Duration = Duration::from_millis(250);
 const MAX_GATHER: Duration = Duration::from_secs(2);
 /// How long the consumer keeps the filter of a publication that has left.
 const DEPARTURE_DELAY: Duration = Duration::from_secs(1);
-/// A group that has been behind the stream for this long counts as a backlog of every member. Shorter than the interval at
-/// which publishers check for losses.
+/// A group that has been behind the stream for this long counts as a backlog of every member. Shorter than the interval
+/// at which publishers check for losses.
 const LAG: Duration = Duration::from_millis(400);
 /// How long a stalled member may block the group, and a lagging group may delay a quiet member.
 const MAX_DELAY: Duration = Duration::from_secs(2);
@@ -71,13 +71,11 @@ impl Offer {
     }
 }
 
-/// A publication that the group reads for.
 struct Member {
     source: SourceStream,
     mailbox: Arc<Mailbox>,
     /// It has all its messages before this sequence.
     next: u64,
-    /// Its messages of the current round.
     round: Vec<Delivered>,
     /// What remains of the backlog that its own reader had counted.
     backlog: u64,
@@ -106,6 +104,7 @@ pub(super) struct Group {
     members: Vec<Member>,
     routes: Routes,
     round: Round,
+    /// Detects that the consumer's filter delivers more unwanted bytes than wanted ones. All members are then evicted.
     waste: UnwantedBytes,
     release_at: Instant,
     behind_since: Option<Instant>,
@@ -262,6 +261,7 @@ impl Group {
                 member.mailbox.push(&mut member.round, pending, now);
             }
         }
+        // Each member signs one log entry per round, so a round lasts longer when many members have messages.
         self.release_at = now + linger(messages, served);
     }
 
@@ -369,6 +369,7 @@ impl Group {
         let mut offered =
             locate(source, readers.map(|reader| (reader.filter.as_str(), next_seq(reader))).collect(), end).await?;
         let shared = self.shared.as_ref().and_then(|_| offered.pop());
+        // The consumer restarts at its earliest member, so only offers near it, or else near each other, may join.
         let range = join_range(shared, &offered, state.bytes / state.messages.max(1));
         let starts: Vec<_> = offered.into_iter().map(|next| range.contains(&next).then_some(next)).collect();
         let Some(start) = shared.iter().chain(starts.iter().flatten()).min().copied() else { return Ok(()) };

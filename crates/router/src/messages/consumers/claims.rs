@@ -1,8 +1,8 @@
 //! The first step of each periodic update for site failover: assigns a role to every consumer that a subscription selects.
 //!
-//! A consumer is `Following` (a paused local copy that rhio moves along with the source's consumer), `Promoted` (handed to
-//! this site's application), `Local` (it belongs to an application or another subscription) or `Unsupported`. The stream's
-//! ownership record stores which subscription manages which consumer.
+//! A consumer is `Following` (a paused local copy that rhio moves along with the source's consumer), `Promoted` (handed
+//! to this site's application), `Local` (it belongs to an application or another subscription) or `Unsupported`. The
+//! stream's ownership record stores which subscription manages which consumer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -73,6 +73,7 @@ fn claim(destination: &mut Destination<'_>, cache: &RoundCache, name: String) ->
             (ConsumerRole::Unsupported, Some(reason.to_owned()))
         }
         ConsumerAction::Promoted => (ConsumerRole::Promoted, None),
+        // `check_movable` fails if NATS could not reset a copy. Such a consumer is reported with that reason.
         ConsumerAction::Local if !is_unmovable => (ConsumerRole::Local, None),
         ConsumerAction::Local | ConsumerAction::Follow => match adopt(destination, cache, &name, source.as_ref()) {
             Ok(()) => (ConsumerRole::Following, None),
@@ -83,6 +84,7 @@ fn claim(destination: &mut Destination<'_>, cache: &RoundCache, name: String) ->
             Err(error) => (ConsumerRole::Unsupported, Some(error.to_string())),
         },
     };
+    // A consumer with the deliver policy `new` cannot follow, but a promotion can create it at the stream's end.
     let starts_at_end = role == ConsumerRole::Unsupported
         && source.as_ref().is_some_and(|source| {
             config::starts_at_end(&source.consumer.config) && check_copyable(destination, cache, source).is_ok()
@@ -92,6 +94,8 @@ fn claim(destination: &mut Destination<'_>, cache: &RoundCache, name: String) ->
     Some(Outcome { name, role, reason, source, has_other_owner, is_copy, starts_at_end, ..Outcome::default() })
 }
 
+/// Whether rhio has paused the local consumer, and a promotion may resume it. A copy may not be resumed if a local
+/// stream captures its delivery subject.
 fn is_resumable(cache: &RoundCache, local: Option<Role>, source: Option<&SourceConsumer>) -> bool {
     match local {
         Some(Role::Demoted) => true,

@@ -84,11 +84,13 @@ fn record_demotion(destination: &mut Destination<'_>, consumer: &ConsumerSnapsho
     match destination.ownership.role(&consumer.name, consumer.is_standby) {
         Role::Active => {
             let entry = destination.own(&consumer.name)?;
+            // If an application is still connected after the other site's promotion, that site is not its successor.
             if consumer.is_attached() {
                 entry.observe_application();
             }
             entry.demote(consumer.floor(), consumer.delivered, is_shared);
         }
+        // `is_one_way`: this site does not publish the consumer, so no other site can take its position.
         Role::Demoted => destination.own(&consumer.name)?.is_one_way = !is_shared,
         Role::Copy => {}
     }
@@ -96,6 +98,7 @@ fn record_demotion(destination: &mut Destination<'_>, consumer: &ConsumerSnapsho
 }
 
 /// Explains what happens to a demoted consumer's position. `None` if the other site is about to take it, as expected.
+/// `yields(false)` is whether a promotion without `--force` would replace it with the other site's position.
 fn note(destination: &Destination<'_>, source: Option<&Description>, name: &str) -> Option<String> {
     destination.ownership.entries.get(name).filter(|entry| entry.is_demoted)?;
     let position = destination.consumers.get(name)?.position();

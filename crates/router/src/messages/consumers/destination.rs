@@ -69,7 +69,6 @@ impl<'a> Destination<'a> {
         Ok(Self { cx, subscription, key, stream, consumers, unavailable, ownership, stored, guard, record })
     }
 
-    /// The role and term of a local consumer.
     pub fn site(&self, name: &str) -> Option<ConsumerAtSite> {
         let consumer = self.consumers.get(name)?;
         Some(ConsumerAtSite {
@@ -124,7 +123,6 @@ impl<'a> Destination<'a> {
         Ok(entry)
     }
 
-    /// Stores the record if it has changed.
     pub async fn save(&mut self) -> Result<()> {
         if self.stored.as_ref() != Some(&self.ownership) {
             self.check_lease()?;
@@ -153,8 +151,8 @@ impl<'a> Destination<'a> {
         self.configure(name, &config, mode).await
     }
 
-    /// Creates or updates a paused consumer, or re-creates it if NATS cannot update it. After a crash in between, the next
-    /// periodic update finds its position again.
+    /// Creates or updates a paused consumer, or re-creates it if NATS cannot update it. After a crash in between, the
+    /// next periodic update finds its position again.
     pub async fn configure(&mut self, name: &str, config: &Config, mode: Mode) -> Result<()> {
         let Some(local) = self.consumers.get(name) else { return self.apply(name, Change::Create(config, mode)).await };
         if local.can_update(config, mode) {

@@ -19,6 +19,7 @@ pub(super) async fn free_storage(
     source: &SourceStream,
 ) -> Result<(), PublishError> {
     cx.state.release_reserve().await;
+    // Logs name their source by its first `Created` time. If a restore has changed that, an alias has the first one.
     let (_, alias) = cx.state.record::<Alias>(&records::source_alias(&publication.stream, source.created())).await?;
     let id = alias.map_or(source.id(), |alias| alias.id);
     let first_retained = source.bounds().await?.first;
@@ -33,7 +34,7 @@ pub(super) async fn free_storage(
     Ok(())
 }
 
-/// Drops the operations whose records have left the stream. The last one stays, because it marks the end of the log.
+/// Drops the operations whose messages have left the stream. The last one stays, as it marks the end of the log.
 pub(super) async fn prune_log(
     state: &StateStore,
     subject: &LogSubject,

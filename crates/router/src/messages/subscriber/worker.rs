@@ -1,6 +1,6 @@
 //! The task of one stream subscription. It watches the list of the publishing node's (the *author's*) signed logs, and
-//! replicates each in a *session*. While the subscription is paused it only tracks the lag, and on request it *resyncs*:
-//! it restores the messages that the destination has lost.
+//! replicates each in a *session*. While the subscription is paused it only tracks the lag, and on request it
+//! *resyncs*: it restores the messages that the destination has lost.
 //!
 //! The list comes from the *provider*: the author, or a *replica* that forwards its logs. [`Subscriber`] selects the
 //! provider, and retries after errors.
@@ -55,7 +55,6 @@ const MAX_RESYNC_FAILURES: u32 = 8;
 /// The number of the author's publications above which unused retry states are dropped.
 const MAX_RETRY_STATES: usize = 256;
 
-/// Runs one subscription until it is stopped.
 pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> BoxedTask {
     Box::pin(async move {
         let replication = Arc::clone(&cx.replication);
@@ -162,7 +161,7 @@ impl LogConsumer for MessageSubscriber<'_> {
         subscription.set_provider(Some(provider.peer));
         let outcome = match subscription.control.permit() {
             None => self.observe(provider, watch, logs).await,
-            // A resync needs a connection to the author itself.
+            // There is a permit unless the subscription is paused. A resync needs a connection to the author itself.
             Some(_permit) => match requests.resync.zip(self.cx.replication.links.get(&subscription.author)) {
                 Some((id, author)) => self.resync(worker, id, &author, destination, &logs).await,
                 None => {
@@ -249,6 +248,8 @@ impl MessageSubscriber<'_> {
     ) -> Result<Infallible, ApplyError> {
         let cx = &*self.cx;
         let subscription = &*self.subscription;
+        // An author that cannot read a source stream lists no open log of it, and reports it as a work queue. Its real
+        // retention is then unknown, and so is whether the `start` setting applies.
         if logs.is_empty() || logs.iter().any(|log| is_retention_unknown(log, logs)) {
             return Err(ApplyError::NothingPublished);
         }
@@ -350,6 +351,7 @@ impl MessageSubscriber<'_> {
             if list.iter().any(has_more) {
                 return Err(StreamError::Closed(CloseCode::Done).into());
             }
+            // `start` does not apply to a work queue, so a log waits until the author reports its source's retention.
             let is_deferred = |log: &LogState| subscription.start != Start::All && is_retention_unknown(log, &list);
             for log in startable(&list, |state| done.contains_key(&state.descriptor.id())) {
                 if is_deferred(log) || !running.insert(log.descriptor.id()) {
@@ -373,6 +375,7 @@ impl MessageSubscriber<'_> {
                 });
             }
             let is_over = |log: &LogState| log.closed && (done.contains_key(&log.descriptor.id()) || is_deferred(log));
+            // An author that is publishing has an open log, so one whose logs are all over has nothing to send.
             let has_no_log = list.is_empty() || !provider.is_replica() && list.iter().all(is_over);
             tokio::select! {
                 list = next_logs(subscription, watch) => {
@@ -387,6 +390,7 @@ impl MessageSubscriber<'_> {
                 _ = cx.replication.links.wait(&subscription.author), if requests.resync.is_some() => {
                     return Err(ApplyError::ControlChanged);
                 }
+                // The author has redirected this node to a replica, which has since fallen behind the author.
                 () = &mut behind, if provider.is_redirect_target() => return Err(ApplyError::ReplicaBehind(provider.peer)),
                 never = &mut discards => match never {},
                 () = tokio::time::sleep(NO_LOG_TIMEOUT), if has_no_log => {

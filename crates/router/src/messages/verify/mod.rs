@@ -1,5 +1,5 @@
-//! `rhio verify` and `rhio resync --prune`: compares a destination stream with its source, and prunes the KV keys that the
-//! source no longer has.
+//! `rhio verify` and `rhio resync --prune`: compares a destination stream with its source, and prunes the KV keys that
+//! the source no longer has.
 //!
 //! The signed logs list what was published, and some of that may have been deleted since. So the publishing node's
 //! [`server`] lists the messages that the source stream holds now. The subscriber looks up each of them in the

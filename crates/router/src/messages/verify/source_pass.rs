@@ -1,8 +1,8 @@
-//! The first pass of `rhio verify`: looks up each of the source's messages in the destination stream, to find missing and
-//! altered ones. The publishing node lists them page by page, each with its position and a fingerprint.
+//! The first pass of `rhio verify`: looks up each of the source's messages in the destination stream, to find missing
+//! and altered ones. The publishing node lists them page by page, each with its position and a fingerprint.
 //!
-//! An absent message is *excused* if retention or the subscription's `start` explains it, and *in flight* if it is after
-//! the checkpoint. Otherwise it is missing, once the source confirms that it still has it.
+//! An absent message is *excused* if retention or the subscription's `start` explains it, and *in flight* if it is
+//! after the checkpoint. Otherwise it is missing, once the source confirms that it still has it.
 
 use anyhow::{Context as _, Result, ensure};
 use rhio_api::model::{Difference, DifferenceKind, Verification};
@@ -31,7 +31,7 @@ struct Pass<'a> {
     source: &'a Source<'a>,
     destination: &'a SourceStream,
     report: &'a mut Verification,
-    /// An entry's `origin` is its fingerprint.
+    /// Finds destination messages by source position, and loads ranges on demand. An entry's `origin` is a fingerprint.
     index: DestinationIndex,
     fingerprinter: Fingerprinter,
     retention: Retention<'a>,
@@ -153,6 +153,7 @@ impl Pass<'_> {
         let count = absent.len();
         let start = self.start;
         let not_before = self.retention.not_before().await?;
+        // Excuses checkpointed messages that the destination's limits have removed, and those that `start` skips.
         absent.retain(|listed| {
             (listed.seq > self.committed || listed.position.time >= not_before)
                 && start.is_none_or(|start| !precedes(listed.position, start))
@@ -222,7 +223,8 @@ impl Retention<'_> {
         let stream = &self.limits.name;
         let Some(filter) = literal_filter(subject).filter(|_| self.limits.replaces) else { return Ok(false) };
         if is_versioned(subject) {
-            // A key without messages is as deleted as one with a tombstone.
+            // Only the last message of a KV key or of an object's metadata counts. A key without messages is as deleted
+            // as one with a tombstone.
             let last = client.last_stored(stream, filter.as_str()).await?;
             return Ok(last.map_or(is_tombstone, |last| source_position(&last).time >= position.time));
         }

@@ -55,7 +55,8 @@ impl FencedBucket {
         let Some(journal) = &self.journal else { return self.as_leader(request).await };
         let entry = journal.begin(kind(key_id(&[key.as_str()]))).await;
         let result = self.as_leader(request).await;
-        // These errors may hide a lost response, so the request may still take effect.
+        // These errors may hide a lost response, so the request may still take effect. `NotAtOnce` asks for a multipart
+        // upload, and is also what a streamed PUT returns when its connection fails.
         if !matches!(result, Err(BucketError::Unavailable { .. } | BucketError::NotAtOnce(_))) {
             entry.resolve();
         }
@@ -129,6 +130,7 @@ impl Bucket for FencedBucket {
         self.inner.generation().await
     }
 
+    /// The deprecated name of `is_recreated`.
     async fn is_anew(&self) -> bool {
         self.is_recreated().await
     }

@@ -1,9 +1,10 @@
 //! Keeps an unmounted or swapped drive in a published folder from being replicated as a mass delete.
 //!
-//! The identities of the folder's [`Volumes`] are recorded in the state stream (rhio's own JetStream stream), with a
-//! copy in `blobs_dir`. While a volume differs, deletes below it are held, until it lacks no published file or the
-//! operator confirms it. After a loss of both records, the catalog (the log of published files) starts a new epoch, and
-//! only subscribers know the earlier files. They query this node before they delete one, which starts the hold.
+//! [`Volumes`] are the identities of the folder and of each drive that is mounted below it, by key prefix. They are
+//! recorded in the state stream (rhio's own JetStream stream), with a copy in `blobs_dir`. While a volume differs,
+//! deletes below it are held, until it lacks no published file or the operator confirms it. After a loss of both
+//! records, the catalog (the log of published files) starts a new epoch, and only subscribers know the earlier files.
+//! They query this node before they delete one, which starts the hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -155,6 +156,7 @@ impl SourceFolder {
     }
 
     /// A listing of these volumes is complete. `lacks_files` returns whether it lacked a published file below a prefix.
+    /// A changed volume that lacks none is accepted. Otherwise its hold continues, if it has one.
     pub fn on_listed(&self, listed: Volumes, lacks_files: impl Fn(&str) -> bool) {
         let mut state = self.state.lock();
         let Some(accepted) = &state.accepted else {
@@ -190,8 +192,8 @@ impl SourceFolder {
         is_accepted
     }
 
-    /// Whether a subscriber may delete an absent file that it has from `epoch` or later. If the volumes of that epoch are unknown,
-    /// deletes are held.
+    /// Whether a subscriber may delete an absent file that it has from `epoch` or later. If the volumes of that epoch
+    /// are unknown, deletes are held.
     pub fn allows_unlisted_delete(&self, key: &ObjectKey, epoch: u64) -> bool {
         let state = &mut *self.state.lock();
         let Some(accepted) = &mut state.accepted else { return self.location.get().is_none() };

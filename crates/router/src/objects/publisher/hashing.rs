@@ -126,10 +126,13 @@ pub async fn hash_object(
         return Err(BucketError::Changed.into());
     }
     let version = format!("{key} {}", object.etag.0);
+    // An MD5 mismatch counts only if the bucket's ETags have matched before, and until the content proves stable.
     if !store.checksums.accepts(bucket.name(), &version, hashed.hash, md5_matches, Instant::now()) {
         let message = "the object's content does not match the MD5 in its ETag";
         return Err(BucketError::Body(message.to_owned()).into());
     }
+    // An application's overwrite may keep a replica's metadata, so the content hash decides. If the metadata has no
+    // ETag (`Unverified`), the result is recorded, so that this version need not be hashed again.
     if ownership.is_foreign(&hashed.hash) {
         if let Some(owner) = owner.filter(|_| matches!(ownership, Ownership::Unverified(_))) {
             VerifiedVersion::new(bucket.name(), key, &object.etag, &hashed.hash).record(&owner.state).await;
@@ -219,7 +222,6 @@ fn read_ranges<'a>(
     Box::pin(futures_util::stream::iter(starts).map(read).buffered(CONCURRENT_RANGES))
 }
 
-/// Reads content into memory, and hashes it there.
 async fn hash_whole(
     mut hasher: ContentHasher,
     content: Content,

@@ -13,8 +13,9 @@ use crate::objects::publication::BucketPublication;
 use crate::replication::forwarding::redirect::candidates;
 use crate::runtime::clock::now_millis;
 
-/// The policy's request, and the other subscribers with their progress. `None` while the bucket's catalog is not
-/// loaded.
+/// The policy's request, and the other subscribers with their progress, except those that store only part of the
+/// bucket. `None` while the bucket's catalog, its signed log of changes, is not loaded. `is_granted` means that this
+/// node has authorised replicas to serve the reader. `scope` is a subject filter, and so is empty for a bucket.
 fn policy_input(
     cx: &Context,
     publication: &BucketPublication,
@@ -67,7 +68,7 @@ pub fn should_redirect(
     decision == ContentDecision::Redirect
 }
 
-/// Handles a reader's `Seek` for this node's own bucket, by which it reports that no named replica serves it.
+/// Handles a `Seek` frame for this node's own bucket, by which a redirected reader reports that no replica serves it.
 pub async fn fall_back(cx: &Context, incoming: Incoming, bucket: &str) {
     let peer = incoming.peer;
     if let Some(publication) = cx.registry.publication(bucket).filter(|of| of.readership.admits(&peer)) {

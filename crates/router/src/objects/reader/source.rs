@@ -41,7 +41,6 @@ pub struct RequestedObject {
     pub is_local: bool,
 }
 
-/// A source that has delivered, and the piece.
 pub type Delivered = (Source, Bytes);
 
 /// An open request. Dropping it cancels the request.
@@ -51,7 +50,6 @@ pub enum Source {
 }
 
 impl Source {
-    /// Reads from a local bucket.
     pub async fn local(
         cx: &Context,
         object: &RequestedObject,

@@ -59,6 +59,7 @@ pub async fn prefix(cx: &Context, subscription: &BucketSubscription, prefix: &st
             break;
         }
     }
+    // Fails if the destination is the author's own bucket. An object that is `identical` to the source's hints at it.
     same_bucket::check(cx, subscription, identical).await?;
     // A listing may be outdated, so it neither proves a loss nor clears one.
     let losses = Arc::clone(&subscription.losses);

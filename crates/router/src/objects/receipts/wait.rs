@@ -66,6 +66,7 @@ struct Cursor {
 
 pub struct BucketWait {
     bucket: String,
+    /// The objects to wait for. Its `rejected` are those that can never be confirmed, and any of them fails the wait.
     pub barrier: ObjectBarrier,
     /// The listed objects that the catalog did not have, in case they are other authors'.
     unknown: Vec<Listed>,
@@ -85,8 +86,9 @@ fn publication(cx: &Context, bucket: &str) -> Result<Arc<BucketPublication>> {
     cx.registry.publication(bucket).context("the bucket is not published any more")
 }
 
-/// Whether an object under a `backup_prefix` is an application's, and not a backup. A backup has its content hash in
-/// its metadata. An overwrite may keep that, so the content is hashed if the ETag is not the one that rhio recorded.
+/// Whether an object under a `backup_prefix`, where a subscription keeps what it replaces or deletes, is an
+/// application's and not a backup. A backup has its content hash in its metadata. An overwrite may keep that, so the
+/// content is hashed if the ETag is not the one that rhio recorded.
 async fn is_application_object(bucket: &dyn Bucket, key: &ObjectKey) -> Result<bool> {
     let Some(object) = bucket.head(key).await? else { return Ok(false) };
     let Some(hash) = origin_hash(&object) else { return Ok(true) };
@@ -130,6 +132,7 @@ impl BucketWait {
             };
             wait.memory.push(permit);
             token = page.next.take();
+            // Side files (the original rhio's metadata) and subscribers' probe objects are never published.
             page.objects.retain(|object| object.key.as_str().starts_with(prefix) && !is_side_file(object.key.as_str()));
             page.objects.retain(|object| !is_probe(&object.key));
             wait.take_backups(cx, &publication, &*source, &mut page).await?;
@@ -189,6 +192,7 @@ impl BucketWait {
             let reason = if is_excluded { Reason::Unpublished } else { Reason::Unreadable };
             rejected.add(None, reason, 1, || named(&skipped.name));
         }
+        // Unlistable paths (`hidden`) are usually in `skipped` too, so they count only if nothing else is rejected.
         if rejected.0.is_empty() {
             page.hidden.iter().for_each(|name| rejected.add(None, Reason::Unreadable, 1, || named(name)));
         }
@@ -232,7 +236,8 @@ impl BucketWait {
         }
     }
 
-    /// What `nodes` lack of the objects that fewer than `copies` of them have signed for.
+    /// What `nodes` lack of the objects that fewer than `copies` of them have signed for. A receipt does not count if
+    /// it predates the check of its signer's bucket that this wait has requested (`audits`).
     pub async fn evaluate(
         &mut self,
         cx: &Context,
@@ -316,8 +321,8 @@ impl BucketWait {
     }
 }
 
-/// What `nodes` lack of a whole publication, by counting. A receipt has exactly the current objects at its head, so the counts
-/// are exact once that is the catalog's head, and otherwise estimates.
+/// What `nodes` lack of a whole publication, by counting. A receipt has exactly the current objects at its head, so the
+/// counts are exact once that is the catalog's head, and otherwise estimates.
 pub async fn lacking(cx: &Context, publication: &BucketPublication, nodes: &[PublicKey]) -> Result<MissingItems> {
     let view = publication.view().borrow().clone().context("the publication is not active")?;
     let pending = view.pending.context("the bucket has not been listed yet")?;

@@ -1,5 +1,6 @@
-//! Detects shard members that write to the same bucket. A member deletes an object once its owner has confirmed a copy,
-//! and there the owner would confirm the very object that is about to be deleted.
+//! Detects members of a shard (subscribers that divide a bucket's keys among themselves) that write to the same bucket.
+//! In a handover, a member deletes an object once the key's new owner has confirmed a copy. In a shared bucket, the
+//! owner would confirm the very object that is about to be deleted.
 //!
 //! So a member first writes an empty probe object. An owner that finds it in its own bucket confirms nothing.
 

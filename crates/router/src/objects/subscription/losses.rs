@@ -13,7 +13,7 @@ use crate::replication::audit_queue::AuditQueue;
 
 const MAX_SUSPECTS: usize = 1024;
 
-/// By the author's keys.
+/// The objects that are lost or in doubt, by their keys in the publishing node's bucket.
 #[derive(Debug, Default)]
 pub struct Keys {
     /// Each with the hash of the lost content.

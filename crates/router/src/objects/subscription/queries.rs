@@ -27,7 +27,7 @@ pub type Query = Box<dyn FnOnce(&mut CatalogReplica<RecordHandle>) + Send>;
 
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// The author's key.
+    /// The object's key in the author's bucket.
     pub key: ObjectKey,
     /// `None` when the author cannot read it.
     pub known: Option<ObjectVersion>,
@@ -47,7 +47,7 @@ impl From<LiveObject<'_>> for Entry {
 pub struct StoredEntries {
     pub log: LogId,
     pub head: Head,
-    /// The numbers of the live, selected put entries whose objects are stored.
+    /// The numbers of the catalog entries whose objects are current, wanted by the subscription, and stored.
     pub entries: Ranges,
 }
 
@@ -105,7 +105,6 @@ impl QueryHandle {
         self.query_replica(|catalog| read(&catalog.plan)).await
     }
 
-    /// Like [`read`](Self::read), with the catalog's copy as well.
     pub async fn read_replica<T: Send + 'static>(
         &self,
         read: impl FnOnce(&CatalogReplica<RecordHandle>) -> T + Send + 'static,
@@ -117,7 +116,9 @@ impl QueryHandle {
         self.read(move |plan| plan.page(from, max)).await
     }
 
-    /// `None` before the catalog's first operation. It drops the losses that the author has replaced or deleted.
+    /// What is stored, without the objects that the bucket has since lost (`losses`). `None` before the catalog's first
+    /// operation. Once the catalog has listed all of the author's bucket (`is_complete`), this also forgets the losses
+    /// that the author has replaced or deleted.
     pub async fn stored_entries(&self, losses: Arc<Losses>) -> Option<StoredEntries> {
         let query = move |catalog: &mut CatalogReplica<RecordHandle>| {
             let plan = &catalog.plan;

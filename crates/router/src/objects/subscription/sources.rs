@@ -62,11 +62,11 @@ impl Sources {
         shared.balancer.prune(&shared.availability, monotonic_millis());
     }
 
-    /// The peer that serves the catalog.
     pub fn provider(&self) -> Option<PublicKey> {
         self.state.lock().provider
     }
 
+    /// Adds or updates a replica from its report. `state.settled` has the catalog entries whose objects it stores.
     pub fn join(&self, peer: PublicKey, connection: &Connection, state: &LogState) {
         let mut shared = self.state.lock();
         let complete_entries = state.settled.clone().unwrap_or_default();
@@ -100,7 +100,6 @@ impl Sources {
         }
     }
 
-    /// The replicas that the author has redirected this node to.
     pub fn referred(&self) -> Vec<PublicKey> {
         self.state.lock().referral.replicas().to_vec()
     }
@@ -131,7 +130,7 @@ impl Sources {
         self.state.lock().referral.deadline(entry, received, monotonic_millis())
     }
 
-    /// Waits for a replica to have content of `len` bytes, while [that is worthwhile](Referral::defers) and until `deadline`.
+    /// Waits until a replica has the content of `len` bytes, the referred replicas stall, or `deadline` passes.
     pub async fn defer(&self, wanted: WantedContent, len: u64, deadline: u64) {
         let defers = || {
             let shared = &mut *self.state.lock();

@@ -117,7 +117,7 @@ impl Fetcher<'_> {
         // The bucket buffers a body of up to `held` bytes whole, and streams a larger one.
         let cost = if len <= destination.bucket().limits().held { len } else { len.min(STREAMED_COST) };
         // Each subscription has a few permits beside the shared budget. New objects have their own, so that they do not
-        // wait for a backlog.
+        // wait for a backlog (`History`).
         let reserved =
             if self.priority == Priority::History { &destination.reserved } else { &destination.reserved_live };
         let memory = self.stop.run_until_cancelled(destination.cx.store.reserve_memory(reserved, cost));

@@ -117,7 +117,7 @@ async fn run(
     Ok(etag)
 }
 
-/// Records that checksums have verified this version, for later attempts that cannot read it.
+/// Records that checksums have verified this version, because later attempts cannot read an archived object.
 async fn record_verified(content: &Fetcher<'_>, etag: &Etag) -> Result<(), TransferError> {
     let Fetcher { destination, put, .. } = *content;
     let found = destination.bucket().head(&put.key).await?;
@@ -129,8 +129,8 @@ async fn record_verified(content: &Fetcher<'_>, etag: &Etag) -> Result<(), Trans
     Ok(())
 }
 
-/// A resumed upload is read back if it can be: a part that an earlier attempt had in flight may be stored late, over one that
-/// was confirmed since.
+/// A resumed upload is read back if it can be: a part that an earlier attempt had in flight may be stored late, over
+/// one that was confirmed since.
 async fn verify_upload(
     content: &Fetcher<'_>,
     upload: &CheckpointedUpload<'_>,
@@ -211,6 +211,8 @@ async fn complete(
     condition: &Condition,
 ) -> Result<Written<Etag>, TransferError> {
     let id = &upload.id;
+    // Some versioned buckets always reject `If-None-Match: *` for a deleted key. After repeated rejections for a key
+    // that a HEAD finds absent, `requires_absent` turns false and the condition is dropped.
     let mut attempts = WriteAttempts::new(true);
     let completed = loop {
         let condition = if attempts.requires_absent() { condition } else { &Condition::None };

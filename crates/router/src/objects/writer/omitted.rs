@@ -96,6 +96,7 @@ pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> 
     }
     let subscriptions = cx.registry.subscriptions().into_iter().filter(|it| it.author == author && it.remote == bucket);
     let subscription = subscriptions.max_by_key(|it| it.is_full_replica())?;
+    // A query is never relayed back to the peer that sent it.
     let hops = if subscription.provider() == Some(peer) { 0 } else { hops.min(MAX_HOPS) };
     let is_deleted = match Box::pin(is_deleted(cx, &subscription, &key, epoch, hops)).await.ok().flatten() {
         Some(is_deleted) => is_deleted,
@@ -108,7 +109,8 @@ pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> 
     serde_json::to_vec(&Response { is_deleted }).ok().map(Bytes::from)
 }
 
-/// Whether a full replica has no copy of the author's object. `None` if that is unknown.
+/// Whether this node has no copy of the author's object. `None` if that is unknown, as it is unless the subscription is
+/// a full replica, one that stores every key.
 async fn lacks(cx: &Context, subscription: &BucketSubscription, key: &ObjectKey) -> Option<bool> {
     let key = subscription.keys.local(key).ok().filter(|_| subscription.is_full_replica())?;
     let Some(mut object) = subscription.bucket.head(&key).await.ok()? else { return Some(true) };

@@ -22,14 +22,13 @@ use crate::replication::context::Context;
 use crate::replication::grants::Grants;
 use crate::runtime::timeouts::{PeerError, RESPONSE_TIMEOUT, within};
 
-/// Completes when a better provider is available, which ends a watch on a replica.
+/// Completes when a better peer to replicate from is available, which ends a watch on a replica.
 pub type Preemption = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub struct LogWatch {
     // Dropping it ends the watch.
     _writer: FrameWriter,
     reader: FrameReader,
-    /// The first list, until [`Self::next`] returns it.
     first: Option<Vec<LogState>>,
     author: PublicKey,
     grants: Arc<Grants>,
@@ -58,7 +57,7 @@ impl LogWatch {
         Self::request(cx, connection, author, Frame::Watch(interest), None).await
     }
 
-    /// Like [`open`](Self::open), for a subscriber that a replica serves: the author does not redirect it.
+    /// Like [`open`](Self::open), but sends `Seek`, which the author never answers with a redirect to replicas.
     pub async fn open_without_redirect<E: PeerError>(
         cx: &Context,
         connection: &Connection,

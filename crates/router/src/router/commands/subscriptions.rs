@@ -18,7 +18,6 @@ use crate::status::EntryStatus;
 /// How long a worker may take to stop after its drain timeout.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A subscription of either kind.
 pub enum Target {
     Stream(Arc<Subscription>),
     Bucket(Arc<BucketSubscription>),

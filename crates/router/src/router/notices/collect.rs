@@ -70,6 +70,7 @@ pub fn refresh(contexts: &Contexts) {
     });
 }
 
+/// `subscriptions` write to the published stream. `is_total` means that the publication has no items of its own.
 fn of_stream(publication: &Publication, subscriptions: &[&Subscription]) -> Notices {
     let whole = || Scope::Subject(publication.filter.clone());
     let logs = publication.logs();
@@ -85,7 +86,8 @@ fn of_stream(publication: &Publication, subscriptions: &[&Subscription]) -> Noti
     for subscription in subscriptions {
         let Some(shared) = subscription.local_filter.intersection(&publication.filter) else { continue };
         has_writer = true;
-        // After a restart, a publication does not read again what precedes its own last message.
+        // `found` has the authors whose messages the publication has seen. After a restart it does not reread what
+        // precedes its own last message, so if it has one, the subscription's progress counts as evidence too.
         if found.contains(&subscription.author) || !is_empty && has_replicated(subscription, &shared) {
             skipped.push(Skipped {
                 scope: Scope::Subject(shared),
@@ -112,6 +114,7 @@ fn of_bucket<'a>(
     publication: &BucketPublication,
     subscriptions: impl Iterator<Item = &'a BucketSubscription>,
 ) -> Vec<Skipped> {
+    // `pending` is `None` until the bucket is listed. `unread` counts the objects that could not be read.
     let is_listed = publication.view().borrow().as_ref().is_some_and(|view| view.pending.is_some());
     let is_empty = {
         let inventory = publication.inventory();

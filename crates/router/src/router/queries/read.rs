@@ -14,8 +14,8 @@ use crate::router::Router;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 
 impl Router {
-    /// Streams a range of an object from the local bucket or from peers, verified against its hash. Returns once the first
-    /// bytes are verified, which includes the time that a peer needs to rehash the object. Dropping the stream
+    /// Streams a range of an object from the local bucket or from peers, verified against its hash. Returns once the
+    /// first bytes are verified, which includes the time that a peer needs to rehash the object. Dropping the stream
     /// cancels the read.
     pub async fn read(
         &self,
@@ -39,13 +39,11 @@ impl Router {
         self.reads.open_cached(&self.contexts.objects, wanted, range).await
     }
 
-    /// Whether the object's author is this node or a connected peer.
     pub fn is_author_online(&self, object: &CatalogObject) -> bool {
         let cx = &self.contexts.objects;
         object.author == cx.me || cx.replication.links.get(&object.author).is_some()
     }
 
-    /// The size and the counters of the block cache.
     pub fn cache_stats(&self) -> CacheStats {
         self.reads.cache_stats()
     }

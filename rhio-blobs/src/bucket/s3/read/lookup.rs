@@ -23,7 +23,7 @@ pub(crate) async fn first_entries(client: &BucketClient, prefix: &str, max_keys:
     fetch_page(client, list_request(prefix, max_keys)).await
 }
 
-/// The listing's entry for exactly this key.
+/// The listing's entry for exactly this key. `is_key` allows for servers that mask some characters in listed names.
 pub(crate) async fn find_entry(client: &BucketClient, key: &ObjectKey) -> Result<Option<ListEntry>, BucketError> {
     let page = first_entries(client, key.as_str(), 1).await?;
     Ok(page.entries.into_iter().find(|entry| entry.is_key(key.as_str())))

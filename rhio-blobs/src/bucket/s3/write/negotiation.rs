@@ -124,11 +124,13 @@ impl<'a> Negotiation<'a> {
             return self.retry_with_other_quoting(rejection).await;
         }
         let detected = &self.writer.client.detected;
+        // A generic 400, or `AccessDenied` for a write with tags, may be transient, so it is first repeated unchanged.
         let should_repeat = self.metadata.as_ref().is_some_and(|metadata| metadata.should_repeat(rejection, detected));
         self.is_repeat = should_repeat && !self.is_repeat;
         if self.is_repeat || self.optional.omit_next(rejection, &self.writer.state.support.lock()) {
             return Ok(true);
         }
+        // Omitting optional headers did not help, so they are sent again, with less metadata.
         self.optional.restore();
         if self.metadata.as_mut().is_some_and(|metadata| metadata.reduce(rejection)) {
             return Ok(true);

@@ -20,14 +20,14 @@ pub struct SourceCheck {
     /// The source's `Created` time, in nanoseconds since the Unix epoch.
     source_created: u64,
     suspect: Overlap,
-    /// The suspect's last sequence, if known.
     last_seq: Option<u64>,
 }
 
 impl SourceCheck {
     pub fn new(destination: &Destination, source: &Source, suspect: Overlap, last_seq: Option<u64>) -> Self {
         let client = destination.client.clone();
-        // A JetStream without a domain of its own is reachable only through its own servers.
+        // A suspect in the destination's domain is in another account or JetStream, where requests cannot reach it. One
+        // without a domain is reachable only if that is the JetStream of the connected server.
         let jetstream = match suspect.other.domain.as_str() {
             domain if domain == destination.id.domain => None,
             "" => client.is_remote_domain().then(|| client.jetstream.in_domain(None)),
@@ -36,7 +36,8 @@ impl SourceCheck {
         Self { client, jetstream, source_created: source.created, suspect, last_seq }
     }
 
-    /// Returns the suspect's domain if it is not the source. `copy_seq` is where it has stored one of the sink's records.
+    /// Returns the suspect's domain if it is not the source. Fails if it is, or if that cannot be ruled out. `copy_seq`
+    /// is where the suspect has stored one of the records.
     pub async fn run(mut self, copy_seq: Option<u64>) -> Result<String, Overlap> {
         let position = self.suspect.position;
         if self.last_seq.is_some_and(|last| last < position.seq.0) {

@@ -40,7 +40,6 @@ pub struct Target<'a> {
     /// The source is a work-queue or interest stream, which no longer has what was checkpointed.
     pub is_from_queue: bool,
     pub connection: &'a Connection,
-    /// The id of the destination stream.
     pub destination: u64,
     /// The source positions up to which the subscription wants no messages.
     pub floors: Vec<Floor>,
@@ -141,6 +140,7 @@ impl OriginalDeliveries {
 }
 
 impl Target<'_> {
+    /// The migration took place when the author's first log began. A log's `epoch` is that time, in milliseconds.
     fn horizon(&self, newest: u64) -> MigrationHorizon {
         let epochs = self.subscription.replicas.all().into_iter().map(|replica| replica.descriptor.epoch);
         MigrationHorizon { migrated: epochs.fold(self.log.epoch, u64::min).saturating_mul(1_000_000), newest }
@@ -229,6 +229,7 @@ impl Matching {
         sink: &Sink,
         extent: Extent,
     ) -> Result<Vec<usize>, SinkError> {
+        // `slide` advances the window to this source time, and returns whether it must be refilled with copies.
         while records.first().is_some_and(|first| self.matcher.slide(first.position.time)) {
             let is_copy = target.copy_test();
             let mut walk = sink.read(&target.subscription.local_filter_of(target.log), self.unread, extent.last);
@@ -248,6 +249,7 @@ impl Matching {
             subject: &parts.subject,
             fingerprint: original::fingerprint(&parts.subject, &parts.headers, &parts.payload),
             time: position.time,
+            // Whether the log lists every message that the source has ever stored before this one.
             follows_all: position.seq.0 == before.saturating_add(*index as u64 + 1),
         });
         let skips = self.matcher.skips(&described.collect::<Vec<_>>());

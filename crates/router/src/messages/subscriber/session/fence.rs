@@ -31,7 +31,7 @@ const EVICTION_GRACE: Duration = Duration::from_secs(7);
 /// A connection that is the only writer of a log's messages.
 pub(super) struct Fenced {
     pub sink: Sink,
-    /// `None` unless the subscription is exclusive.
+    /// The write-ahead log of writes to a stream that only rhio writes (`exclusive`). `None` for any other stream.
     pub exclusive: Option<Arc<Exclusive>>,
     /// The ids and filters under which the subscription has stored checkpoints before, oldest first.
     pub earlier: Vec<(String, SubscriptionScope)>,
@@ -57,6 +57,7 @@ pub async fn connect(
         let stream = subscription.stream.clone();
         return Err(SinkError::Rejected { stream, fault: ServerFault::Other, reason }.into());
     }
+    // Fails if writes would reach the source. `overlap` is a second stream whose subjects stopped the last session.
     let overlap = retry.check_blocked(&subscription.stream, &sink)?;
     Box::pin(sink.guard_against_loops(log.source(), overlap)).await?;
     retry.unblock();
@@ -92,8 +93,8 @@ pub(super) async fn fence(opening: Opening<'_>, mut sink: Sink) -> Result<Fenced
     Ok(Fenced { sink, exclusive, earlier, is_interrupted })
 }
 
-/// Waits for the connections that write this log, under this id or a previous one, or the log before it. Returns whether
-/// there was one.
+/// Waits for the connections that write this log, under this id or a previous one, or the log before it. Returns
+/// whether there was one.
 async fn outlive_writers(
     opening: Opening<'_>,
     earlier: &[(String, SubscriptionScope)],

@@ -29,7 +29,6 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// How often the background task checks for due probes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The backoff between failed sweeps.
 const BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_secs(60));
 /// How long probes may delay one batch of messages (an operation).
 const PROBE_BUDGET: Duration = Duration::from_secs(2);
@@ -211,8 +210,8 @@ impl CleanupState {
         }
     }
 
-    /// Purges what a metadata record has made obsolete, after it was stored or lost against a newer one. `is_reusing` means
-    /// that its chunks were not just uploaded. `later` is the rest of its operation.
+    /// Purges what a metadata record has made obsolete, after it was stored or lost against a newer one. `is_reusing`
+    /// means that its chunks were not just uploaded. `later` is the rest of its operation.
     pub async fn purge_obsolete(&mut self, record: &Outgoing, is_reusing: bool, later: &[Outgoing]) {
         if self.is_swept
             && let Ok(subject) = std::str::from_utf8(&record.parts.subject)
@@ -235,6 +234,8 @@ impl CleanupState {
         let Some(newest) = stored.last().cloned() else { return Ok(()) };
         let uses = stored.iter().filter(|one| one.metadata.chunks == metadata.chunks).count();
         let chunks = metadata.chunks.as_deref().filter(|chunks| self.purger.covers(chunks));
+        // This record is its name's newest, and the only one there that refers to these older chunks. So it may be a
+        // rename, which makes the metadata under the former name obsolete.
         if let Some(chunks) = chunks.filter(|_| is_reusing && uses == 1 && newest.metadata == *metadata) {
             match self.purger.last(chunks).await? {
                 Some(last) => stored.extend(self.former_name(subject, chunks, last.seq).await?),
@@ -249,7 +250,7 @@ impl CleanupState {
             stored.sort_by_key(|one| one.seq);
         }
         let mut obsolete = obsolete(&stored);
-        // It lost against a newer object of the same name, but its chunks were stored.
+        // No stored metadata has the record's new chunks: it lost against a newer object of the same name.
         obsolete.chunks.extend(chunks.filter(|_| uses == 0 && !is_reusing));
         if !obsolete.chunks.is_empty() {
             for record in later.iter().filter(|record| is_metadata(&record.parts.subject)) {

@@ -1,7 +1,7 @@
 //! Skips replicated messages (*records*) that exceed a size limit of the destination, so that they do not block the rest.
 //!
-//! [`OversizePolicy`](rhio_core::messages::subscriber::write_strategy::OversizePolicy) decides when to stop retrying one.
-//! Sizes include the *stamp*, the headers that rhio adds.
+//! [`OversizePolicy`](rhio_core::messages::subscriber::write_strategy::OversizePolicy) decides when to stop retrying
+//! one. Sizes include the *stamp*, the headers that rhio adds.
 
 use std::time::Duration;
 
@@ -47,6 +47,8 @@ impl StreamWriter<'_> {
         is_passed: impl Fn(Position) -> bool,
         is_blocked: &mut bool,
     ) -> Option<String> {
+        // A conditional write needs room for more headers. That is every write with `exclusive` or `deduplicate`,
+        // object store metadata, and what `keys` compares with its subject's last message, such as KV values.
         let is_conditional = self.state.config().effective_options().is_idempotent()
             || keys.is_conditional(record)
             || is_metadata(&record.parts.subject);

@@ -23,7 +23,7 @@ use crate::objects::context::Context;
 use crate::objects::publisher::filter;
 
 pub(super) struct Recovered {
-    /// Of older epochs it remembers only what the filter admits.
+    /// The epoch to append to. Its `remembered` objects, those of older epochs, are only what the filter admits.
     pub resumed: Resumed,
     /// The entries that begin and end a filtered epoch's initial listing. `None` without a filter.
     pub marks: Option<ScopeMarks>,
@@ -44,6 +44,7 @@ pub(super) async fn recover(
     let mut resumed = resume(&catalogs, wanted).await?;
     if history.lock().other_scope.contains(&resumed.descriptor.epoch) {
         drop(resumed);
+        // `doubted` forces a new epoch.
         resumed = resume(&catalogs, WantedCatalog { doubted: true, ..wanted }).await?;
     }
     let History { scope, other_scope, tombstones, .. } = history.into_inner();
@@ -51,11 +52,13 @@ pub(super) async fn recover(
     let outside: Vec<_> =
         remembered.keys().filter(|key| !filter::catalog_may_contain(filter, key.as_str())).cloned().collect();
     outside.into_iter().for_each(|key| remembered.apply(&CatalogEntry::Delete(key)));
+    // If older epochs had objects, an empty listing is distrusted, because it would delete them all.
     inventory.expect(remembered.len());
     let Some(scope) = scope else { return Ok(Recovered { resumed, marks: None, oldest_epoch: 0 }) };
 
     let same_scope = older.iter().rev().take_while(|log| !other_scope.contains(&log.epoch));
     let oldest_epoch = same_scope.last().unwrap_or(descriptor).epoch;
+    // An epoch that has completed its initial listing has already repeated the earlier deletes.
     let tombstones = if end.complete { Tombstones::default() } else { tombstones };
     let marks = Some(ScopeMarks::new(scope, tombstones, end.head.is_none()));
     Ok(Recovered { resumed, marks, oldest_epoch })

@@ -48,7 +48,6 @@ impl Tombstones {
     }
 }
 
-/// The entries that a filtered catalog has besides the scanner's.
 pub(super) struct ScopeMarks {
     scope: String,
     tombstones: Tombstones,
@@ -73,8 +72,8 @@ impl ScopeMarks {
         Catalog::new(changes.entries().iter().filter(|entry| **entry != CatalogEntry::Complete).cloned().collect()).ok()
     }
 
-    /// The entries that go before any further changes. `inventory` must reflect all earlier changes, and `remembered` is
-    /// what older epochs had in this scope.
+    /// The entries that go before any further changes. `inventory` must reflect all earlier changes, and `remembered`
+    /// is what older epochs had in this scope.
     pub fn take(&mut self, inventory: &Inventory, remembered: &Inventory) -> Option<Catalog> {
         if std::mem::take(&mut self.is_ending) {
             let earlier = self.tombstones.take(|key| inventory.holds(key) || remembered.holds(key));
