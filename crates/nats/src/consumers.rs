@@ -18,7 +18,7 @@ use crate::jetstream::consumer::ConsumerState;
 use crate::jetstream::types::ClusterInfo;
 use crate::leader::quorum::Leadership;
 
-/// The first release with `CONSUMER.RESET`, for messages.
+/// The first nats-server release with `CONSUMER.RESET`, as error messages name it.
 pub const MINIMUM_VERSION: &str = "2.14";
 /// The `pause_until` that marks a standby consumer. Unlike metadata, it survives an application's redeclaration.
 const STANDBY_UNTIL: &str = "2200-01-01T00:00:00Z";
@@ -43,7 +43,6 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// The settings that it suspends.
     fn suspends(self) -> &'static [&'static str] {
         match self {
             Self::Live => &[],
@@ -65,7 +64,6 @@ pub enum ConsumerError {
     TooMany(String),
 }
 
-/// A consumer's configuration and state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ConsumerSnapshot {
     pub name: String,
@@ -165,7 +163,8 @@ pub struct Listing {
 }
 
 impl ConsumerState {
-    /// Fails with the name unless it comes from a leader within its lease. Any other state can be stale.
+    /// Fails with the consumer's name unless its leader has heard from a majority so recently (within its lease) that
+    /// no successor can have been elected. Any other state can be stale.
     fn into_snapshot(mut self) -> Result<ConsumerSnapshot, String> {
         let is_current = |cluster: &ClusterInfo| {
             let leader = Leadership::of(cluster.replicas.len() + 1, Some(cluster));

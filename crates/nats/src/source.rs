@@ -85,7 +85,6 @@ pub struct SourceStream {
     created: u64,
     /// The first `Created` time under which this node has seen it.
     id: u64,
-    /// Messages are removed when they are acknowledged.
     queue: bool,
 }
 
@@ -147,7 +146,6 @@ impl SourceStream {
         SourceSeq(self.stream.cached_info().config.first_sequence.unwrap_or(1).max(1))
     }
 
-    /// Whether messages are removed when they are acknowledged.
     pub fn is_queue(&self) -> bool {
         self.queue
     }
@@ -234,6 +232,7 @@ impl SourceStream {
     }
 }
 
+/// An ordered consumer of its own, one that it shares with the stream's other publications, or a queue's consumer.
 enum Reader {
     Ordered(Box<StreamReader>),
     Shared(Box<shared::Membership>),
@@ -281,8 +280,8 @@ impl Follower {
         }
     }
 
-    /// Whether deliveries of a queue's consumer went elsewhere, so that it should [redeliver](QueueConsumer::redeliver). To be called
-    /// periodically with its [count](QueueConsumer::counts). `is_idle`: the caller has been waiting for messages.
+    /// Whether a queue's consumer has made deliveries that never arrived here, and so should redeliver. Call it
+    /// periodically with the consumer's count of `deliveries`, and with `is_idle` if the caller has been waiting.
     pub fn poll_missed(&mut self, deliveries: u64, is_idle: bool) -> bool {
         match &mut self.reader {
             Reader::Ordered(_) | Reader::Shared(_) => false,
@@ -290,9 +289,9 @@ impl Follower {
         }
     }
 
-    /// Checks that the consumer has not missed messages up to `last`, the leader's last sequence. It runs on any replica, and
-    /// one that is cut off from the others delivers nothing and reports no backlog. To be called periodically, while the caller
-    /// waits for [`Self::next_update`]. Fails if it has missed one.
+    /// Fails if the consumer has missed a message up to `last`, the leader's last sequence. A consumer runs on any
+    /// replica, and a replica that is cut off from the others delivers nothing and reports no backlog. Call it
+    /// periodically while waiting for [`Self::next_update`].
     pub async fn check_progress(&mut self, source: &SourceStream, last: SourceSeq) -> Result<(), SourceError> {
         if !leader::is_clustered(source.stream.cached_info()) || source.queue || self.pending > 0 {
             return Ok(());
@@ -353,7 +352,6 @@ fn holes(info: &StreamInfo) -> u64 {
     if has_normal_gaps(&info.config) { 0 } else { between.saturating_sub(state.messages) }
 }
 
-/// Whether a stream removes messages when they are acknowledged.
 fn is_queue(config: &StreamConfig) -> bool {
     !matches!(config.retention, RetentionPolicy::Limits)
 }

@@ -63,7 +63,6 @@ struct RecentRefusal {
     log: Throttle<Instant>,
 }
 
-/// Who refused a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ConnectionRefusal {
     ByUs,
@@ -76,7 +75,6 @@ pub trait GuestPolicy: Send + Sync {
     fn admits(&self, peer: &PublicKey) -> bool;
 }
 
-/// Receives connection events for the metrics.
 pub trait ConnectionMetrics: Send + Sync {
     fn refused(&self, by: ConnectionRefusal);
 }
@@ -324,7 +322,6 @@ impl Links {
         Some(preferred(live.get(peer)?)?.connection.clone())
     }
 
-    /// Waits for a live connection with a peer.
     pub async fn wait(&self, peer: &PublicKey) -> Connection {
         let mut changed = self.inner.changed.subscribe();
         loop {
@@ -379,7 +376,6 @@ impl Links {
         recent.log.allow(now)
     }
 
-    /// Removes a closed connection from the table.
     fn remove(&self, peer: PublicKey, connection: &Connection, reason: Option<CloseReason>) {
         let mut live = self.inner.live.lock();
         let Some(links) = live.get_mut(&peer) else { return };
@@ -402,7 +398,6 @@ impl Links {
         }
     }
 
-    /// Adds a closed connection's counters to its peer's statistics.
     fn record_closed(&self, peer: PublicKey, connection: &Connection, reason: Option<CloseReason>) {
         self.inner.stats.lock().update(peer, |record| {
             record.add_traffic(connection);
@@ -562,6 +557,7 @@ impl Links {
         }
         let reason = connection.close_reason();
         if matches!(reason, Some(CloseReason::TimedOut | CloseReason::ByPeer(CloseCode::Shutdown))) {
+            // The peer's process may have been replaced, so it is redialled more aggressively for a while.
             self.record_loss(peer);
         }
         self.remove(peer, &connection, reason);

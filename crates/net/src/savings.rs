@@ -35,7 +35,6 @@ impl AddAssign for Saved {
 pub struct Savings(Arc<Mutex<Saved>>);
 
 impl Savings {
-    /// Counts bytes that did not cross the link.
     pub fn add(&self, method: SavingMethod, bytes: u64) {
         let mut saved = self.0.lock();
         match method {

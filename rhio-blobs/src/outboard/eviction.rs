@@ -14,7 +14,6 @@ use super::{CacheDir, SUFFIX, remove_file};
 /// A file counts as a whole number of blocks of this size.
 const BLOCK: u64 = 4096;
 
-/// The size limit, and how much of it is used.
 #[derive(Debug)]
 pub(super) struct Quota {
     max_bytes: u64,
@@ -49,7 +48,7 @@ impl CacheDir {
         }
     }
 
-    /// Evicts on a thread of its own, because that reads every file's metadata. After a failure the next write tries again.
+    /// Evicts on its own thread, because that reads every file's metadata. After a failure the next write tries again.
     pub(super) fn start_eviction(self: &Arc<Self>, max_bytes: u64) {
         if self.quota.is_evicting.swap(true, Ordering::AcqRel) {
             return;
@@ -68,8 +67,8 @@ impl CacheDir {
         }
     }
 
-    /// Shrinks a cache that exceeds `max_bytes` to nine tenths of it, and returns the bytes left. The newest file always
-    /// stays, so that an object of any size can be served.
+    /// Shrinks a cache that exceeds `max_bytes` to nine tenths of it, and returns the bytes left. The newest file
+    /// always stays, so that an object of any size can be served.
     pub(super) fn evict(&self, max_bytes: u64) -> io::Result<u64> {
         let counted = self.quota.used.load(Ordering::Relaxed);
         let mut files = Vec::new();
@@ -96,7 +95,6 @@ impl CacheDir {
     }
 }
 
-/// Visits every outboard in the cache.
 pub(super) fn for_each_file(dir: &Path, mut visit: impl FnMut(BlobHash, DirEntry) -> io::Result<()>) -> io::Result<()> {
     for shard in fs::read_dir(dir)? {
         let shard = shard?;

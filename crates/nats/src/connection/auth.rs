@@ -50,7 +50,6 @@ fn sign(key: &nkeys::KeyPair, nonce: Option<&str>) -> Option<Secret> {
     Some(Secret::new(BASE64URL_NOPAD.encode(&signature)))
 }
 
-/// The login with the user's JWT and nkey in a `.creds` file.
 async fn login_from_file(path: &Path, nonce: Option<&str>) -> Result<Login, AuthError> {
     const KEY: &str = "nats.credentials.creds_file";
     let failed = |reason: &str| AuthError::File { key: KEY, path: path.into(), reason: reason.into() };

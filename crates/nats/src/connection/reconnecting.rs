@@ -1,7 +1,7 @@
 //! The async-nats connection, which reconnects by itself and buffers what is sent meanwhile.
 //!
-//! It carries JetStream's management requests, appends to the state stream, and rhio's own events. It cannot carry the messages
-//! of applications, because it fails on subjects and headers that are not UTF-8.
+//! It carries JetStream's management requests, appends to the state stream, and rhio's own events. It cannot carry the
+//! messages of applications, because it fails on subjects and headers that are not UTF-8.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -11,8 +11,8 @@ use crate::jetstream::types::{DiscardPolicy, RetentionPolicy, StreamConfig};
 pub enum Layout {
     /// Every message.
     Log,
-    /// The last message of each subject. A random token follows the prefix, so that no stream behind a leaf node, and no
-    /// earlier stream of this name, shares its subjects.
+    /// The last message of each subject. A random token follows the prefix, so that no stream behind a leaf node, and
+    /// no earlier stream of this name, shares its subjects.
     Table,
     /// A KV bucket with a history of one.
     Bucket,

@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use crate::jetstream::Stream;
 
-/// The `inactive_threshold`, capped by the stream's limit.
 pub(crate) fn inactive_threshold(stream: &Stream, wanted: Duration) -> Duration {
     let allowed = stream.cached_info().config.consumer_limits.as_ref().map(|limits| limits.inactive_threshold);
     allowed.filter(|allowed| !allowed.is_zero()).map_or(wanted, |allowed| wanted.min(allowed))
 }
 
-/// The `max_ack_pending`, capped by the stream's limit.
 pub(crate) fn max_ack_pending(stream: &Stream, wanted: i64) -> i64 {
     let allowed = stream.cached_info().config.consumer_limits.as_ref().map(|limits| limits.max_ack_pending);
     allowed.filter(|allowed| *allowed > 0).map_or(wanted, |allowed| wanted.min(allowed))

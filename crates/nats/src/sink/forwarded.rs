@@ -66,8 +66,8 @@ pub struct ForwardedReader {
 }
 
 impl ForwardedRecords {
-    /// Opens the destination stream of a subscription with this `filter`. `incarnation` is that of the source stream, and
-    /// `covered` is the log's filter.
+    /// Opens the destination stream of a subscription with this `filter`. `incarnation` is that of the source stream,
+    /// and `covered` is the log's filter.
     pub async fn open(
         client: &Client,
         name: &str,
@@ -182,8 +182,8 @@ pub fn restore(message: &ScannedMessage, subject: &[u8], incarnation: &str) -> O
 }
 
 impl ForwardedReader {
-    /// The listed records that the stream holds, in source order. Call it for consecutive operations, and only with records
-    /// that should be stored: a missing one causes a scan of the whole stream.
+    /// The listed records that the stream holds, in source order. Call it for consecutive operations, and only with
+    /// records that should be stored: a missing one causes a scan of the whole stream.
     pub async fn records(&mut self, entries: &[ManifestEntry]) -> Result<Vec<SourceRecord>, SourceError> {
         let mut missing: BTreeSet<Position> = entries.iter().map(|entry| entry.position).collect();
         let mut found = self.read_sequentially(&mut missing).await?;

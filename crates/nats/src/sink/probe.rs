@@ -2,10 +2,10 @@
 //! one shows that the destination stream has processed all earlier writes, or which other streams a subject reaches. A
 //! *reply id* is the number by which a reply is matched to its message.
 //!
-//! From NATS 2.11 on, a probe is a message trace without delivery, which no NATS subscriber receives. A stream handles it in
-//! its ingest queue, but outside its Raft log. So a replicated stream is also sent a no-op API request that goes through the
-//! log. Where either is impossible, the probe is an empty message with an unsatisfiable expected sequence. Every stream
-//! rejects that, but core subscribers receive it.
+//! From NATS 2.11 on, a probe is a message trace without delivery, which no NATS subscriber receives. A stream handles
+//! it in its ingest queue, but outside its Raft log. So a replicated stream is also sent a no-op API request that goes
+//! through the log. Where either is impossible, the probe is an empty message with an unsatisfiable expected sequence.
+//! Every stream rejects that, but core subscribers receive it.
 
 use std::time::Duration;
 
@@ -128,7 +128,8 @@ impl<'a> Probe<'a> {
         }
     }
 
-    /// Traces a message through the stream's ingest queue. `None` if traces do not reach it.
+    /// Traces a message through the stream's ingest queue. `None` if traces are unavailable, or if this one missed the
+    /// stream but an ordinary message may travel further: to a server without trace support, or into another account.
     async fn pass_queue(&mut self, id: &StreamId) -> Result<Option<Flushed>, SinkError> {
         let reached = |trace: &Trace| {
             let own = trace.streams().iter().find(|stream| id.is(&stream.name, &stream.domain));
@@ -139,8 +140,8 @@ impl<'a> Probe<'a> {
         Ok(reached(&trace).or((!trace.has_untraced_hops()).then_some(otherwise)))
     }
 
-    /// Traces a message without delivering it, until the trace is complete or `is_enough`, or the timeout. `None` when the
-    /// server or the user's permissions allow no traces.
+    /// Traces a message without delivering it, until the trace is complete or `is_enough`, or the timeout. `None` when
+    /// the server or the user's permissions allow no traces.
     pub async fn trace(&mut self, is_enough: impl Fn(&Trace) -> bool + Send + Sync) -> Result<Option<Trace>, AskError> {
         if !Trace::is_supported(&self.exchange.writer.info().version) {
             return Ok(None);
@@ -226,8 +227,8 @@ async fn barrier(client: &Client, config: &StreamConfig, timeout: Duration) -> R
     Ok(Barrier::Impossible)
 }
 
-/// Whether the stream has applied a delete and found no such message. The leader uses the same code when it denies a delete
-/// without proposing it.
+/// Whether the stream has applied a delete and found no such message. The leader uses the same code when it denies a
+/// delete without proposing it.
 fn is_not_found(error: &ResponseError) -> bool {
     let ResponseError::Server { err_code, description, .. } = error else { return false };
     let codes = [ErrorCode::STREAM_MESSAGE_DELETE_FAILED.0, ErrorCode::SEQUENCE_NOT_FOUND.0];

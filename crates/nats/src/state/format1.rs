@@ -3,8 +3,8 @@
 //! bucket. Its *descriptor* names the author, the source and the *epoch*, its generation. A *catalog* is the log of a
 //! bucket.
 //!
-//! They are signed, so they cannot be rewritten in the current format. They are read in place as older epochs, and purged once
-//! a current log has superseded them. They are never served.
+//! They are signed, so they cannot be rewritten in the current format. They are read in place as older epochs, and
+//! purged once a current log has superseded them. They are never served.
 //!
 //! Callers see a format 1 log as a [`LogDescriptor`] with the same fields. Its id differs from the one in the log's
 //! subjects, so the store translates ids with `Format1Logs`.

@@ -23,7 +23,7 @@
 //! | `intents.<key>` | JSON: the uncommitted writes to an exclusive destination stream |
 //! | `reserve` | padding that is purged when storage is full, so that a source queue can drain |
 //! | `peaks.<key>` | JSON: the positions in an applied log after which the source's clock went back |
-//! | `original.<key>` | JSON: `true` if the original rhio has delivered an author's messages into a destination stream |
+//! | `original.<key>` | JSON: `true` if rhio's predecessor has written an author's messages to a destination stream |
 //! | `control.<key>` | JSON: whether a subscription is paused, and its pending resync |
 //! | `pins.<key>` | JSON: the prefixes that an on-demand subscription replicates |
 //! | `denied.<key>` | JSON: whether a bucket subscription was refused, and not admitted since |
@@ -32,17 +32,17 @@
 //! | `snapshot.<key>` | JSON: the last known state of the consumers at a subscription's source |
 //! | `slots.<key>` | JSON: the prefixes of the subscriptions that share a local bucket and local prefix |
 //! | `generation.<key>` | JSON: the generation of the bucket that a subscription's checkpoints or a publication's catalog describe |
-//! | `adopted.<name>` | JSON: an object that was adopted without being marked |
+//! | `adopted.<name>` | JSON: stands in for rhio's metadata on a destination object, such as one that already existed |
 //! | `verified.<shard>` | JSON: digests of verified object versions whose metadata does not name their ETag |
 //! | `inflight.<subscription>` | JSON: the object writes and deletes that the leader has in flight |
 //! | `suspects.<subscription>` | JSON: the keys on which an earlier leader's request may still take effect |
 //! | `receipt.<name>` | a subscriber's latest receipt for one log and subscription |
 //! | `coverage.<name>` | JSON: what a destination stream stores of a log, or keys that a bucket has lost |
 //! | `peers` | JSON: the joined peers and the hashes of invites |
-//! | `lease` | JSON: the replica that leads; only the last message counts |
+//! | `lease` | JSON: which of the node's processes is the leader; only the last message counts |
 //! | `server.<log>` | the id of the NATS server that acknowledged the end of an own log |
 //! | `seen.<log>` | how far an own log's source stream was checked for lost messages; only the last message counts |
-//! | `landed.<log>.<subscription>` | which entries of a bucket's log are settled; only the last message counts |
+//! | `landed.<log>.<subscription>` | which entries of a bucket's log are applied; only the last message counts |
 //! | `charter.<author>.<offer>` | the newest forwarding grant of a publication; only the last message counts |
 //! | `fork.<author>.<log>` | two operations of the log that contradict each other: see [`rhio_core::log::fork`] |
 //! | `address.<node>` | a peer's signed addresses; only the last message counts |
@@ -265,9 +265,7 @@ pub enum StatePattern {
         author: PublicKey,
         log: LogId,
     },
-    /// The descriptors of an author's logs.
     Descriptors(PublicKey),
-    /// The descriptors of an author's format 1 catalogs.
     Format1Catalogs(PublicKey),
     /// The filters of one incarnation of a destination stream.
     Filters {

@@ -119,7 +119,7 @@ impl PeerRecordTable {
         });
     }
 
-    /// A salt that is unpredictable and unique to the version.
+    /// The salt with which a record hashes the keys of its readers. It is unpredictable and unique to the version.
     fn salt(&self, version: u64) -> [u8; 16] {
         let text = [&self.key.as_bytes()[..], &version.to_be_bytes()].concat();
         let mut salt = [0; 16];

@@ -14,7 +14,7 @@ pub const REQUEST: u8 = 20;
 pub const ZSTD_CAPABILITY: &str = "content-zstd";
 /// Like [`REQUEST`], but the response comes in chunks that the provider may compress.
 pub const ZSTD_REQUEST: u8 = 31;
-/// The kind of the frames that precede the response to a user request.
+/// The kind of the frames that precede the response to a `Priority::User` request, a read that a user waits for.
 pub const STATUS: u8 = 21;
 /// The payload length of all these frames.
 pub const PAYLOAD_LEN: usize = 1;

@@ -19,7 +19,6 @@ pub const REQUEST: u8 = 34;
 pub const RESPONSE: u8 = 35;
 /// The most blocks in a request.
 pub const MAX_BLOCKS: u64 = 4096;
-/// The payload length of a request.
 pub const REQUEST_LEN: usize = 32 + 8 + 4 + content::PAYLOAD_LEN;
 /// The longest proof: one hash for each block, and at most two for each level of the tree.
 pub const MAX_RESPONSE_LEN: usize = 32 * (MAX_BLOCKS as usize + 2 * 64);
@@ -34,7 +33,7 @@ pub struct HashRequest {
     pub priority: Priority,
 }
 
-/// The payload of a [`RESPONSE`]: the block hashes, and the tree nodes that link them to the blob's hash. Not yet verified.
+/// The unverified payload of a [`RESPONSE`]: the block hashes, and the tree nodes that link them to the blob's hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proof(pub Bytes);
 

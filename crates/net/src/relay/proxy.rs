@@ -50,7 +50,6 @@ impl RelayProxy {
         Ok(Self { listener, address, relays: relays.iter().filter_map(authority).collect() })
     }
 
-    /// Serves connections until stopped.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let Self { listener, relays, .. } = self;
         let relays = Arc::new(relays);

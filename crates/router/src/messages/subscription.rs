@@ -1,5 +1,5 @@
-//! A *subscription* replicates one peer's (the *author's*) messages under a filter into a local destination stream. This
-//! is its settings, and the state that its worker shares with the status, commands and the forwarder.
+//! A *subscription* replicates one peer's (the *author's*) messages under a filter into a local destination stream.
+//! This is its settings, and the state that its worker shares with the status, commands and the forwarder.
 //!
 //! The author lists its messages in signed logs. The subscription keeps a replica of each, whose end is its checkpoint.
 
@@ -64,7 +64,6 @@ pub struct Subscription {
     pub subjects: SubjectMap,
     /// The part of `filter` that it writes itself. Overlapping subscriptions write the rest.
     pub scope: SubscriptionScope,
-    /// The destination stream.
     pub stream: String,
     pub author: PublicKey,
     pub start: Start,
@@ -74,7 +73,6 @@ pub struct Subscription {
     /// The last resync that ended: its id, and its outcome.
     pub resynced: watch::Sender<Option<(u64, Result<ResyncReport, Diagnostic>)>>,
     pub stop: CancellationToken,
-    /// Its replicas of the author's logs.
     pub replicas: LogReplicas,
     /// The subscribers that it forwards to.
     pub readership: Readership,
@@ -147,7 +145,6 @@ impl Subscription {
         shared.consumers.clone_from(&entry.consumers);
     }
 
-    /// Its configured name, or else its id.
     pub fn display_name(&self) -> String {
         self.status.label().unwrap_or_else(|| self.status.id().to_owned())
     }
@@ -208,7 +205,8 @@ impl Subscription {
         shared.unbatched = unbatched_reason.map(|reason| (reason, since.unwrap_or_else(SystemTime::now)));
     }
 
-    /// The notice that the order relies on `allow_batched`, which is not in use, and its time.
+    /// The notice that the order of writes relies on the stream's `allow_batched`, which is not in use, and its time.
+    /// With the setting `strict_order` or `exclusive`, the order does not rely on it.
     pub fn unbatched(&self) -> Option<(Diagnostic, SystemTime)> {
         let shared = self.shared.lock();
         let created = shared.create.as_ref().and_then(|create| create.overrides.get("allow_batched"));

@@ -45,6 +45,7 @@ pub async fn serve_catalog(
     server::serve(&cx.replication, incoming, request, &Forwarded { subscription, granted }).await
 }
 
+/// Supplies the catalog's copy and the grants, from which the generic log server derives a reader's access.
 impl Forwarder for Forwarded {
     fn parts(&self) -> ForwarderParts<'_> {
         let subscription = &*self.subscription;
@@ -75,7 +76,7 @@ impl ServedLog for Forwarded {
     }
 }
 
-/// A replica with this content, if its author's grant lets this node forward it to `reader`.
+/// A replicated object with this content, if its author's grant lets this node forward it to `reader`.
 pub async fn locate(cx: &Context, reader: &PublicKey, hash: &BlobHash) -> Option<Location> {
     for subscription in cx.registry.subscriptions() {
         if may_forward(cx, reader, &subscription)
@@ -114,7 +115,8 @@ async fn look_up(cx: &Context, subscription: &BucketSubscription, hash: &BlobHas
         subscription.losses.suspect(remote);
         return None;
     };
-    // An object that was in the bucket before replication may have its origin recorded outside the bucket.
+    // The origin is rhio's record of an object's hash and author. It is normally in the metadata, but is kept outside
+    // the bucket for some objects, such as one that was there before replication.
     adoption::resolve(cx, &*subscription.bucket, &key, &mut object).await.ok()?;
     // An application may have overwritten it.
     let origin = object.own_origin().filter(|origin| origin.hash == hash.to_string());

@@ -1,6 +1,6 @@
 //! Passes an operator's `rhio pause`, `resume` and `resync` to a subscription's worker. The requests are stored in
 //! rhio's JetStream state stream, so they survive a restart. The configuration's `paused` key pauses a subscription
-//! too.
+//! too. A resync restores what is missing from the destination.
 
 use std::time::Duration;
 
@@ -40,7 +40,6 @@ impl State {
     }
 }
 
-/// Connects commands with a subscription's worker.
 #[derive(Debug)]
 pub struct Control {
     record: SharedRecord<Requests>,
@@ -109,6 +108,7 @@ impl Control {
     pub async fn update(&self, state: &StateStore, change: impl FnOnce(&mut Requests)) -> Result<(), StateError> {
         let (mut record, stored) = self.record.lock(state).await?;
         let known = self.state.borrow().stored;
+        // The requests in memory take precedence, because the state stream may have lost them.
         let current = match known.or(stored) {
             Some(current) => current,
             None => state.inherited_record(self.record.subject()).await?.unwrap_or_default(),
@@ -132,13 +132,11 @@ impl Control {
         is_granted.then(|| Permit(self.state.clone()))
     }
 
-    /// Waits until the requests differ from `seen`.
     pub async fn changed(&self, seen: Requests) {
         // It cannot fail while `self` holds the sender.
         let _ = self.state.subscribe().wait_for(|state| state.requests() != seen).await;
     }
 
-    /// Waits until no permit is held.
     pub async fn drained(&self) {
         let _ = self.state.subscribe().wait_for(|state| state.writers == 0).await;
     }

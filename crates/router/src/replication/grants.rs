@@ -35,7 +35,7 @@ pub struct Grants {
     me: PublicKey,
     state: Arc<StateStore>,
     known: watch::Sender<KnownGrants>,
-    /// The known grant that lists each log. A log's id is a hash, which is too slow to compute for every grant in a lookup.
+    /// The known grant that lists each log. A log's id is a hash, too slow to compute for every grant in a lookup.
     by_log: Mutex<HashMap<LogId, Arc<SignedGrant>>>,
     loaded: watch::Sender<bool>,
     /// Own grants that a narrower one has replaced, oldest first. Replicas may still apply them.
@@ -225,7 +225,8 @@ impl Grants {
         self.known.subscribe()
     }
 
-    /// The valid grants that admit `reader` to this interest.
+    /// The valid grants that overlap this interest and admit `reader`, except those that a wider one covers. The grants
+    /// of an author that refuses this node count only if `reader` is this node.
     pub fn governing(&self, author: PublicKey, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
         let known = self.known.borrow();
         let of_author = || known.iter().filter(|((by, _), _)| *by == author).map(|(_, grant)| grant);

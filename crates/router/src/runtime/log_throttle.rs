@@ -7,11 +7,9 @@ use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::throttle::Throttle;
 
-/// The minimum time between equal log lines.
 const INTERVAL: Duration = Duration::from_secs(60);
 const MAX_ENTRIES: usize = 1_000;
 
-/// A throttle for each peer and request.
 #[derive(Debug, Default)]
 pub struct LogThrottle(Mutex<HashMap<(PublicKey, String), Throttle<Instant>>>);
 

@@ -1,5 +1,4 @@
-//! Concurrency limits for peers' requests, in total and per peer. A reserve keeps a few slow peers from starving the rest:
-//! see [`Pool`].
+//! Limits peers' concurrent requests in total and per peer. A reserve keeps a few slow peers from starving the rest.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,7 +19,7 @@ pub struct Pool {
     reserve: Arc<Semaphore>,
 }
 
-/// Permits from a pool, released on drop.
+/// Either open permits, or one permit of the caller's `reserve_limit` and the reserved ones. Released on drop.
 pub type PoolPermit = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 impl Pool {
@@ -43,7 +42,6 @@ impl Pool {
         }
     }
 
-    /// Takes `count` permits if they are free.
     pub fn try_acquire(&self, reserve_limit: &Arc<Semaphore>, count: u32) -> Option<PoolPermit> {
         if let Ok(open) = Arc::clone(&self.open).try_acquire_many_owned(count) {
             return Some((open, None));
@@ -56,7 +54,6 @@ impl Pool {
 /// One peer's permit, released on drop.
 pub type QuotaPermit = (OwnedSemaphorePermit, PoolPermit);
 
-/// A total limit and a limit for each peer.
 #[derive(Debug)]
 pub struct Quotas {
     total: Pool,
@@ -73,6 +70,7 @@ impl Quotas {
 
     fn semaphores(&self, peer: PublicKey) -> [Arc<Semaphore>; 2] {
         let mut peers = self.by_peer.lock();
+        // Forgets idle peers. Every permit and every waiter holds a reference to its peer's semaphore.
         peers.retain(|_, [own, _]| Arc::strong_count(own) > 1);
         let new =
             || [self.per_peer, self.per_peer / PEER_RESERVE_DIVISOR].map(|permits| Arc::new(Semaphore::new(permits)));
@@ -86,7 +84,6 @@ impl Quotas {
         Some((own, self.total.acquire(&reserve_limit, 1).await?))
     }
 
-    /// Takes a permit if one is free.
     pub fn try_acquire(&self, peer: PublicKey) -> Option<QuotaPermit> {
         let [own, reserve_limit] = self.semaphores(peer);
         let own = own.try_acquire_owned().ok()?;

@@ -98,7 +98,6 @@ impl WriteConflicts {
     }
 }
 
-/// The task of a publication or subscription.
 pub trait Worker: Send {
     /// What ends an attempt.
     type Failure: Display + Send;
@@ -115,7 +114,6 @@ pub trait Worker: Send {
     fn classify_error(&mut self, failure: &Self::Failure) -> RetryAction;
 }
 
-/// Runs a worker until its entry is stopped.
 pub async fn run(mut worker: impl Worker) {
     let status = worker.entry().status().clone();
     let stop = worker.entry().stop().clone();
@@ -143,7 +141,6 @@ pub async fn run(mut worker: impl Worker) {
     worker.suspend();
 }
 
-/// Computes the delay between attempts.
 struct RetryPolicy {
     backoff: Delays,
     /// How long the current transient failure has lasted.

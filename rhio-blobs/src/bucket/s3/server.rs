@@ -50,7 +50,7 @@ impl S3Server {
         Ok(self.0.credentials.get().await?.map(|(_, source)| source))
     }
 
-    /// Signs further requests with this login, for all of its buckets. Requests in flight and multipart uploads continue.
+    /// Signs further requests to all buckets with this login. Requests in flight and multipart uploads continue.
     pub fn set_login(&self, login: &S3Login) {
         self.0.credentials.set(login, self.0.config.ca_pem.as_deref());
         self.0.last_listed.lock().clear();

@@ -19,7 +19,6 @@ pub const FETCH_TIMEOUT: Duration = Duration::from_secs(7);
 /// The bytes of `max_payload` that are reserved for the stored record's headers.
 const HEADER_RESERVE: usize = 1024;
 
-/// Replaces the cached snapshot with a fresh one.
 pub async fn refresh(
     cx: &Context,
     subscription: &Subscription,
@@ -37,8 +36,9 @@ pub async fn refresh(
     Ok(())
 }
 
-/// Waits for the messages that the cached snapshot describes, and returns whether all are here. Under a steady lag they never
-/// are, so one earlier snapshot is kept until it is replicated.
+/// Waits for the messages that the cached snapshot describes, and returns whether all are here. Under a steady lag they
+/// never are, so one earlier snapshot is kept as `cache.awaited` until it is replicated. `cache.replicated` is the time
+/// of the last snapshot whose messages have all arrived.
 pub async fn track_replication(subscription: &Subscription, cache: &mut RoundCache, wait: Duration) -> bool {
     let Some(snapshot) = &cache.snapshot else { return false };
     if describe::wait_until_applied(subscription, &snapshot.description, Instant::now() + wait).await {
@@ -58,7 +58,7 @@ pub async fn track_replication(subscription: &Subscription, cache: &mut RoundCac
     false
 }
 
-/// Loads the stored snapshot if none is cached.
+/// Loads the stored snapshot if none is cached, even one that was stored under an earlier key of this node.
 pub async fn load(cx: &Context, subscription: &Subscription, cache: &mut RoundCache) -> Result<(), StateError> {
     if cache.snapshot.is_none() {
         cache.snapshot = cx.state.inherited_record::<Option<Snapshot>>(&subject(subscription)).await?.flatten();

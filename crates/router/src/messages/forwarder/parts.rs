@@ -1,8 +1,8 @@
-//! Reads the messages (*records*) of another author's log back from local destination streams, to forward them to a peer.
+//! Reads the messages (*records*) of another author's log back from local destination streams, to forward them.
 //!
-//! Several subscriptions may replicate one log, and each stores the [`Part`] that matches its filter. An *operation* is a
-//! signed log entry that lists record digests. An *omission* is the author's signed list of the records that it left out
-//! of an operation for a filter.
+//! Several subscriptions may replicate one log, and each stores the [`Part`] that matches its filter. An *operation* is
+//! a signed log entry that lists record digests. An *omission* is the author's signed list of the records that it left
+//! out of an operation for a filter.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,6 @@ use crate::replication::session_error::SessionError;
 /// How long to wait for an operation that another local subscription already has.
 const SIBLING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// One subscription's part of the log.
 pub(super) struct Part {
     pub(super) subscription: Arc<Subscription>,
     pub(super) replica: Arc<LogReplica>,
@@ -106,7 +105,8 @@ impl Part {
         Ok(records)
     }
 
-    /// The destination sequence after which an operation's records are stored.
+    /// The destination sequence after which an operation's records are stored. Operations are checkpointed in batches
+    /// (commits), so it is the last sequence that the previous commit wrote, or 0 if there is no such commit.
     async fn start_of(&self, state: &StateStore, seq: OpSeq) -> Result<LocalSeq, StateError> {
         let subject = &self.replica.subject;
         let Some(stored) = state.find(subject, seq).await? else { return Ok(LocalSeq(0)) };
@@ -118,7 +118,7 @@ impl Part {
     }
 }
 
-/// The records that no earlier part has supplied and the author has not omitted.
+/// The records that no earlier part has supplied (they are still `Gone`) and the author has not omitted.
 pub(super) fn still_missing(
     operation: &Operation,
     selected: &[Selected],

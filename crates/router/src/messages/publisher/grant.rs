@@ -1,7 +1,8 @@
 //! The task that keeps a stream publication's *forwarding grant* up to date.
 //!
-//! The grant is a signed statement for the nodes that forward the publication (*replicas*). Its *terms* are who may read
-//! it, until when it may be forwarded, which signed logs it has, and which of their messages the source still retains.
+//! The grant is a signed statement for the nodes that forward the publication (*replicas*). Its *terms* are who may
+//! read it, until when it may be forwarded, which signed logs it has, and which of their messages the source still
+//! retains. A publication appends to its *live* log, and its earlier logs are *closed*.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,7 +69,7 @@ async fn maintain(cx: &Context, publication: &Publication) {
         if let Some(grant) = grant {
             publication.set_grant(grant);
         }
-        // The session's polls show when the stream drops messages.
+        // The next update may wait for `max_delay`, unless the publisher's polls show that the stream dropped messages.
         let first = || logs.live.as_ref().and_then(|live| live.source.polled_first());
         let max_delay = if is_read { max_maintenance_delay(&cx.client) } else { Duration::ZERO };
         tokio::select! {
@@ -117,7 +118,7 @@ async fn terms(
     Ok(Terms { readers: publication.readership.allowed(), logs: all })
 }
 
-/// The last record of a closed log that the source has not lost in a rollback.
+/// The last record of a closed log that the source has not lost in a rollback. `Forgotten` reports such a loss.
 async fn retained_end(
     closed: &LogState,
     live: &LiveLog,

@@ -58,7 +58,8 @@ pub fn capabilities(bucket: &dyn Bucket) -> BucketCapabilities {
     }
 }
 
-/// The hash in the metadata. An application may have overwritten the content and kept the metadata.
+/// The hash in the object's origin, unless rhio recorded that for another key, as when an application has copied the
+/// object. An application may also have overwritten the content and kept the metadata.
 pub fn origin_hash(object: &Object) -> Option<BlobHash> {
     object.own_origin()?.hash.parse().ok()
 }

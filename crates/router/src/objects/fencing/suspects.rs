@@ -22,7 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a former leader tries to store its report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The journal and the suspects of one subscription. It exists only with high availability.
+/// The journal and the suspects of one subscription. It exists only with high availability, where several processes of
+/// one node compete for a lease, and only its holder, the leader, writes.
 pub struct Fence {
     pub journal: Arc<Journal>,
     store: Arc<StateStore>,
@@ -31,7 +32,7 @@ pub struct Fence {
     pub rechecks: Mutex<RecheckSchedule>,
 }
 
-/// The journal's version from before the catalog was loaded.
+/// The journal's version from before the catalog was loaded. The next write to it is a compare-and-set against that.
 pub struct JournalVersion {
     subscription: String,
     journal: RecordHandle,
@@ -42,7 +43,7 @@ impl Fence {
         Self { journal: Arc::default(), store, lease, local_prefix, rechecks: Mutex::default() }
     }
 
-    /// Turns what was in flight into suspects. It has to run before the catalog is loaded.
+    /// Turns what was in flight into suspects. It must run before the catalog is loaded, which calls `observe`.
     pub async fn open(&self, subscription: String, follows_deletes: bool) -> Result<JournalVersion, StateError> {
         let (journal, record) = self.store.record::<Record>(&StateSubject::InFlight(subscription.clone())).await?;
         let mut in_flight = self.journal.recorded();
@@ -63,8 +64,8 @@ impl Fence {
         }
     }
 
-    /// Runs beside a session. Returns when another process has written the journal or reported new suspects; the session
-    /// then has to start again.
+    /// Runs beside a session. Returns when another process has written the journal or reported new suspects; the
+    /// session then has to start again.
     pub async fn run(&self, opened: JournalVersion) -> Result<(), StateError> {
         let outcome = tokio::select! {
             failed = self.journal.run(&self.store, &self.lease, opened.journal) => failed.map(|never| match never {}),
@@ -89,8 +90,8 @@ impl Fence {
         }
     }
 
-    /// Reports the last mutations in the background. A process that was frozen may have sent them just now, long after its
-    /// successor stopped checking.
+    /// Reports the last mutations in the background. A process that was frozen may have sent them just now, long after
+    /// its successor stopped checking.
     pub fn hand_over(&self, subscription: String) {
         let store = Arc::clone(&self.store);
         let in_flight = self.journal.recorded();

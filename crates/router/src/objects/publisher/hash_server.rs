@@ -46,6 +46,8 @@ async fn respond(
     let _share = cx.store.serve_permit(peer, priority).await.ok_or(BlobError::Stopped)?;
     let (publication, location) = find(cx, &peer, &hash).await?;
     let publication = publication.as_deref();
+    // There is no publication if this node only forwards the object. A publisher at its limit of direct subscribers
+    // refuses a large object, so that the peer fetches it from another subscriber.
     if publication.is_some_and(|of| redirect::should_redirect(cx, of, peer, hash, location.size)) {
         return Err(BlobError::FanOutLimit);
     }

@@ -101,6 +101,7 @@ impl ReceiptTask<'_> {
         let posting = self.posting.lock().await;
         let subscription = self.subscription;
         let held = timeout(RECOVERY_GRACE, subscription.queries.stored_entries(Arc::clone(&subscription.losses))).await;
+        // If the destination is the author's own bucket, there is no separate copy, so the receipt lists nothing.
         let is_copy = !same_bucket::is_detected(subscription);
         let statement = |StoredEntries { log, head, entries }| Statement {
             log,
@@ -108,6 +109,7 @@ impl ReceiptTask<'_> {
             scope: ReceiptScope::Objects,
             numbers: entries.iter().filter(|_| is_copy).collect(),
         };
+        // A timeout withdraws the receipts. Signalling a change causes another post.
         if held.is_err() {
             subscription.queries.notify();
         }
@@ -129,6 +131,7 @@ impl ReceiptTask<'_> {
         }
     }
 
+    /// Checks the suspects, which are keys whose copies may be lost, and runs the requested audits of key prefixes.
     async fn serve_audits(&self, mut recorded: Vec<String>) {
         let cx = self.cx;
         let subscription = self.subscription;

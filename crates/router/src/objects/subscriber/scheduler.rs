@@ -50,7 +50,7 @@ const MAX_EXPEDITED: usize = 4;
 
 /// Whether the subscription writes. It follows the catalog in every state.
 enum State {
-    /// Transfers start as the plan releases them. A pause leads to `Draining`.
+    /// Transfers start as the plan releases them. A pause leads to `Draining`, and waits until the permit is dropped.
     Running(Permit),
     /// None starts. Those in flight are aborted at the deadline; once none is left, it is `Paused`.
     Draining { _permit: Permit, deadline: Instant },
@@ -121,7 +121,6 @@ impl<'a> Scheduler<'a> {
         !matches!(self.state, State::Running(_))
     }
 
-    /// Whether it is free to write, and has nothing to do.
     pub fn is_idle(&self) -> bool {
         !self.is_paused() && self.in_flight.is_empty()
     }
@@ -150,7 +149,7 @@ impl<'a> Scheduler<'a> {
                 Task::Remove { .. } => None,
             };
             let is_nested = put.is_some() && plan.is_nested(key);
-            // The bucket can detect a clash of nested keys only once the first is stored.
+            // Keys such as `d` and `d/e` are nested. A bucket can detect their clash only once the first is stored.
             if is_nested && self.in_flight.keys().any(|other| other.is_below(key) || key.is_below(other)) {
                 plan.postpone(key, entry, now_millis());
                 continue;
@@ -178,6 +177,7 @@ impl<'a> Scheduler<'a> {
                 deferral,
                 copy_from: put.and_then(|put| plan.copy_source(&put.hash).cloned()),
                 is_nested,
+                // A key is omitted if the author has rebuilt its catalog in a new epoch that lacks it.
                 omitted_since: plan.is_omitted(key).then_some(oldest_epoch),
                 is_marker: plan.is_marker(key),
                 rejection: put.and_then(|put| self.expected_rejection(plan, key, put.size)),
@@ -219,13 +219,15 @@ impl<'a> Scheduler<'a> {
         Some((task, Priority::Live))
     }
 
-    /// Starts the rechecks that are due after a failover.
+    /// Starts the due rechecks of the keys on which a former leader's request may have taken effect after a failover.
     pub fn recheck(&mut self, catalog: &LocalCatalog) {
         if !self.is_paused() && !self.destination.subscription.control.is_paused() {
             self.repairs.start(catalog, |key| self.in_flight.contains_key(key));
         }
     }
 
+    /// What the plan has yet to receive: `Entries` that the provider has announced (`listed`) or may still announce, or
+    /// `Changes` that the author has not logged yet (`pending`).
     fn backlog(&self, catalog: &LocalCatalog) -> Backlog {
         let subscription = &self.destination.subscription;
         let Some(listed) = catalog.listed() else { return Backlog::Entries };
@@ -251,8 +253,8 @@ impl<'a> Scheduler<'a> {
         }
     }
 
-    /// Why a download would be wasted: the bucket rejected this object in an earlier session, or had no space for a smaller
-    /// one. The plan retries one such object at a time.
+    /// Why a download would be wasted: the bucket rejected this object in an earlier session, or had no space for a
+    /// smaller one. The plan retries one such object at a time, as a trial.
     fn expected_rejection(&self, plan: &TransferPlan, key: &ObjectKey, size: u64) -> Option<Diagnostic> {
         if plan.failures(key) == 0
             && let Some(diagnostic) = self.destination.subscription.failures.get(key.as_str())
@@ -264,7 +266,8 @@ impl<'a> Scheduler<'a> {
         Some(Diagnostic::new(ErrorCode::BucketFull, format!("failed to replicate '{key}': {error}; retrying")))
     }
 
-    /// Stops the transfers that newer entries have replaced, except those that [continue](Attempt::continues).
+    /// Stops the transfers that newer entries have replaced, except those of small objects. One also continues if its
+    /// object keeps being replaced and the new version is not much smaller, or else no version might ever arrive.
     pub fn cancel_superseded(&self, plan: &TransferPlan) {
         for (key, transfer) in self.in_flight.iter().filter(|(key, transfer)| !plan.is_current(key, transfer.entry)) {
             transfer.superseded.cancel();
@@ -404,7 +407,7 @@ impl<'a> Scheduler<'a> {
     }
 }
 
-/// Aborts the bucket's multipart uploads of versions that the plan no longer wants.
+/// Aborts the multipart uploads of versions that the plan no longer wants. It leaves imports, such as backups, alone.
 pub async fn abort_obsolete_uploads(
     destination: &Destination,
     plan: &TransferPlan,

@@ -3,7 +3,8 @@
 //!
 //! The event loop stores received operations in the state stream (rhio's own JetStream stream), passes them to the plan
 //! of outstanding transfers, runs the [`Scheduler`], and checkpoints progress. An epoch is one generation of the
-//! catalog.
+//! catalog. `catalog.listed()` is what the provider last announced. Its `pending` counts the changes that the author
+//! has not signed yet, and is `None` while that is unknown.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -86,19 +87,20 @@ impl Feed {
 enum Durable {
     /// Operations were appended to the catalog's copy, at this sequence.
     Operations(u64),
-    /// The checkpoint, and the resync result that it makes durable.
+    /// The checkpoint. If it completes a `rhio resync`, also that request's id and the number of missing objects.
     Checkpoint(RecordHandle, Option<(u64, u64)>),
 }
 
 pub struct Session<'a> {
     cx: &'a Context,
+    /// With high availability, tracks the keys that a former leader's requests may still change.
     fence: Option<&'a Fence>,
     subscription: &'a BucketSubscription,
     provider: &'a Provider,
     catalog: LocalCatalog,
     feed: Feed,
     scheduler: Scheduler<'a>,
-    /// For `require: valid`.
+    /// For `require: valid`, which stores only the objects that validators have voted valid.
     verdicts: VerdictLookups<'a>,
     resync: ResyncListing<'a>,
     /// At most one of each kind.
@@ -149,7 +151,8 @@ impl<'a> Session<'a> {
             }
             self.verdicts.start(&mut self.catalog.plan);
             self.start_writes();
-            // The pinned prefixes have changed, which needs a new plan. It learns from the checkpoint what is stored.
+            // The plan is outdated if the pins, the key prefixes that an on-demand subscription stores, have changed.
+            // The next session builds a new plan from the checkpoint, so the writes in flight finish first.
             if is_outdated && self.writes.is_empty() {
                 return Err(SubscribeError::Reselected);
             }
@@ -187,6 +190,7 @@ impl<'a> Session<'a> {
                     self.drop_old_epochs().await?;
                 }
                 logs = watch.next() => {
+                    // The author may redirect this node to replicas.
                     subscription.sources.refer(watch.referred());
                     if self.on_announced(logs?).await? && matches!(self.feed, Feed::Closed) {
                         self.open_feed().await?;
@@ -227,7 +231,7 @@ impl<'a> Session<'a> {
             let announced = std::slice::from_ref(state);
             client::compare_heads(&self.cx.replication, status, provider, held, announced, &mut self.compared).await;
             if provider.is_replica() {
-                // A replica that is behind still has objects.
+                // Even a replica whose catalog is behind is a source for the objects that it has.
                 subscription.sources.join(provider.peer, &provider.connection, state);
             }
         }
@@ -293,7 +297,7 @@ impl<'a> Session<'a> {
     /// Applies the received operations, now that they are durable.
     async fn on_stored(&mut self, seq: u64) -> Result<(), SubscribeError> {
         failpoint::hit("catalog-copied");
-        // An epoch begins with the whole bucket, which is history.
+        // An epoch begins by listing the whole bucket. Only later entries are live, and may overtake that backlog.
         let is_live = self.catalog.plan.is_complete();
         let stored = self.catalog.stored(seq, now_millis());
         for operation in stored.iter().filter(|_| is_live) {
@@ -385,6 +389,7 @@ impl<'a> Session<'a> {
         self.update_lag();
         if let Some(listed) = self.catalog.listed().filter(|_| !self.catalog.lacks_operations()) {
             let is_complete = !provider.is_replica() && listed.pending == Some(0);
+            // Subscribers that divide the keys among themselves need the whole catalog to hand objects over.
             subscription.handover.set_caught_up(listed.descriptor.id(), is_complete);
             missing::check_prefix(subscription, &self.catalog.plan);
         }
@@ -399,7 +404,8 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Ends an idle session with a replica if another replica is further ahead. Otherwise reports that it has nothing new.
+    /// Ends an idle session with a replica if another replica is further ahead. Otherwise the subscription is active
+    /// only if it has every valid object, and the author's relayed heartbeat shows that it keeps up.
     fn check_idle_replica(&self) -> Result<(), SubscribeError> {
         let is_behind = self.catalog.copy().is_some_and(|copy| {
             let furthest = self.subscription.sources.furthest(copy.log());
@@ -432,7 +438,7 @@ impl<'a> Session<'a> {
         let (Some(mut lag), Some(listed)) = (self.catalog.lag(), self.catalog.listed()) else { return };
         // The lag is unknown until the author has listed its whole bucket.
         let Some(pending) = listed.pending else { return status.set_lag(Lag::default()) };
-        // An invalid object is not expected to arrive.
+        // An object that the validators have denied is not expected to arrive.
         let screened = self.catalog.plan.screened();
         lag.items -= screened.denied;
         lag.bytes = lag.bytes.saturating_sub(screened.denied_bytes);

@@ -12,11 +12,10 @@ use thiserror::Error;
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// A download fails after its connection has been idle for this long. A provider may need most of it to rebuild the hash tree
-/// of a large object; the rebuild continues, and the retry finds it.
+/// A download fails after its connection has been idle for this long. A provider may need most of it to rebuild the
+/// hash tree of a large object; the rebuild continues, and the retry finds it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// [`STALL_TIMEOUT`], unless a test overrides it.
 pub(crate) fn stall_timeout() -> Duration {
     failpoint::setting("RHIO_TEST_STALL_SECONDS").map_or(STALL_TIMEOUT, Duration::from_secs)
 }
@@ -105,7 +104,6 @@ impl TransferError {
         matches!(self, Self::Bucket(BucketError::NotKept(_)))
     }
 
-    /// The code with which the peer has reset the stream, if it has.
     fn reset_code(&self) -> Option<CloseCode> {
         let Self::Fetch(FetchError::Reset { code }) = self else { return None };
         Some(CloseCode::from_code(*code))
@@ -122,7 +120,7 @@ impl TransferError {
         self.reset_code() == Some(CloseCode::Refused)
     }
 
-    /// Whether the author already serves `max_direct` subscribers, so that this one has to use a replica.
+    /// Whether the author is at its limit of direct subscribers (`max_direct`), so that this one has to use a replica.
     pub fn is_fan_out_limit(&self) -> bool {
         self.reset_code() == Some(CloseCode::Crowded)
     }

@@ -98,7 +98,7 @@ impl Sources for BalancedSources {
             if !remaining.is_empty() && self.is_slow() {
                 self.current = None;
                 self.switches += 1;
-                // The faster source may be the author.
+                // The faster source may be the author, so replicas are no longer preferred to it.
                 self.remote.wanted.spares_author = false;
             }
             let Some((source, body)) = &mut self.current else { return Ok(Event::Failover) };
@@ -109,6 +109,7 @@ impl Sources for BalancedSources {
                 }
                 Ok(None) => return Ok(Event::End),
                 Ok(Some(Err(error))) => break error.into(),
+                // The peer sends more urgent content first, so this wait is not a stall.
                 Err(_) if source.connection.has_higher_priority_request(self.remote.priority) => {
                     idle.restart(Instant::now())
                 }
@@ -123,6 +124,7 @@ impl Sources for BalancedSources {
     }
 
     fn exhausted(&mut self, _: &Range<u64>) -> TransferError {
+        // Reports if the author is at its limit of direct subscribers, and no replica delivered what it advertised.
         if self.was_advertised && self.failure.as_ref().is_some_and(TransferError::is_fan_out_limit) {
             self.remote.subscription.sources.report_undelivered();
         }

@@ -8,8 +8,8 @@ use rhio_net::rpc;
 use crate::objects::transfer::content_stream::idle_timeout;
 use crate::objects::transfer::error::TransferError;
 
-/// `None` if the author refuses or its check is inconclusive. It must have [`exists::CAPABILITY`]. `epoch` is the
-/// oldest generation of the author's log that the local copy may stem from.
+/// Returns `None` if the author refuses or its check is inconclusive. The author must have [`exists::CAPABILITY`].
+/// `epoch` is the oldest generation of the author's log that the local copy may stem from.
 pub async fn exists(
     author: &Connection,
     bucket: &str,

@@ -25,7 +25,7 @@ pub struct LogReplica {
     pub log: LogId,
     /// Where its operations are stored.
     pub subject: LogSubject,
-    /// When a forwarding session's query to the author last timed out.
+    /// When a forwarding session last timed out asking the author about missing messages. Later queries back off.
     pub query_timed_out: Mutex<Option<Instant>>,
     end: watch::Sender<Tail>,
 }
@@ -108,7 +108,6 @@ impl LogReplicas {
         self.state_loss.notify_waiters();
     }
 
-    /// Waits for [`Self::report_state_loss`].
     pub async fn state_lost(&self) {
         self.state_loss.notified().await;
     }
@@ -123,7 +122,6 @@ impl LogReplicas {
         self.heartbeat.borrow().is_some_and(|at| at.elapsed() < HEARTBEAT_TTL)
     }
 
-    /// Waits for the next [heartbeat](Self::record_heartbeat).
     pub async fn next_heartbeat(&self) {
         // It cannot fail while `self` holds the sender.
         let _ = self.heartbeat.subscribe().changed().await;

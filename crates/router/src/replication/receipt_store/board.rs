@@ -71,7 +71,6 @@ impl Board {
         Posting { board: self.clone(), subscription, generation }
     }
 
-    /// Removes all subscriptions but those with these ids.
     pub fn retain<'a>(&self, ids: impl Iterator<Item = &'a str>) {
         let configured: BTreeSet<u64> = ids.map(number).collect();
         self.0.send_modify(|entries| entries.retain(|subscription, _| configured.contains(subscription)));
@@ -93,7 +92,6 @@ impl Board {
         providers
     }
 
-    /// Whether a subscription has a statement about this log.
     pub fn has(&self, log: LogId) -> bool {
         let entries = self.0.borrow();
         entries.values().filter_map(|entry| entry.statements.as_deref()).flatten().any(|of| of.log == log)
@@ -105,8 +103,8 @@ impl Board {
 }
 
 impl Posting {
-    /// Replaces the subscription's statements. Returns how long to wait before the next ones: a receipt is always sent whole,
-    /// so a large one is sent less often.
+    /// Replaces the subscription's statements. Returns how long to wait before the next ones: a receipt is always sent
+    /// whole, so a large one is sent less often.
     pub fn post(&self, statements: Vec<Statement>) -> Duration {
         let ranges: usize = statements.iter().map(|statement| statement.numbers.ranges().count()).sum();
         let statements = Some(Arc::from(statements));

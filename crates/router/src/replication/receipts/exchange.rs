@@ -213,7 +213,9 @@ fn is_expedited(cx: &Context) -> bool {
     cx.receipts.audited.lock().is_some_and(|at| at.elapsed() < EXPEDITE_FOR)
 }
 
-/// Signs the statements that differ from the latest known receipts, and withdraws the receipts without a statement.
+/// Signs the statements that differ from the latest known receipts. A receipt without a statement is withdrawn: it is
+/// replaced by an empty one without a head. A subscription that is still recovering has `None` in place of its
+/// statements, and keeps its receipts.
 pub(super) fn sign(cx: &Context, author: PublicKey) {
     let _signing = cx.receipts.signing.lock();
     let store = &cx.receipts;
@@ -283,7 +285,7 @@ pub async fn serve_downlink(
     let receiving = async {
         while let Some(receipt) = exchange.read(&mut reader).await? {
             let of = (receipt.signer(), receipt.claim().log);
-            // An update of a known receipt counts even while its publication is suspended.
+            // An update of a known receipt counts even while its publication is suspended between two attempts.
             if is_admitted(&of) || store.get(&receipt.key()).is_some() {
                 exchange.accept(receipt);
             } else if rejected().len() < MAX_REJECTED {
@@ -301,7 +303,7 @@ pub async fn serve_downlink(
         }
         Ok(())
     };
-    // Ends the stream once a dropped or rejected receipt is needed. The peer sends everything again on its next one.
+    // Ends the stream after an eviction, or once a rejected receipt is admissible. The peer then resends everything.
     let outdated = async {
         while store.evictions() == evictions && !rejected().iter().any(is_admitted) {
             sleep(RECHECK_INTERVAL).await;

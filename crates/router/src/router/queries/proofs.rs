@@ -40,7 +40,6 @@ pub struct ProofRequest {
     pub kind: Option<Kind>,
 }
 
-/// A log and where this node stores it.
 struct Log {
     descriptor: LogDescriptor,
     subject: LogSubject,
@@ -49,8 +48,8 @@ struct Log {
 impl Router {
     /// A proof for an item, with the receipts that this node has for it.
     ///
-    /// Fails with `NotFound` for an unknown or unpublished item, `Gone` for one that has left the log, and `Conflict` for
-    /// an ambiguous name or a message that is not signed yet.
+    /// Fails with `NotFound` for an unknown or unpublished item, `Gone` for one that has left the log, and `Conflict`
+    /// for an ambiguous name or a message that is not signed yet.
     pub async fn proof(&self, request: ProofRequest) -> Result<Proof, CommandError> {
         // Right after a start, the proof would lack signers.
         let loaded = tokio::time::timeout(LOAD_TIMEOUT, self.contexts.replication.receipts.loaded()).await;
@@ -169,6 +168,7 @@ impl Router {
         let newest = logs.first().ok_or_else(|| not_ready(stream))?.descriptor.clone();
         logs.retain(|log| log.descriptor.same_origin(&newest));
 
+        // A publication appends to its live log, and has none while it starts or recovers.
         let live: Vec<_> = publications.iter().filter_map(|of| of.logs().borrow().live.clone()).collect();
         let message = match live.first() {
             Some(live) => live.source.message(sequence).await.map_err(|e| CommandError::unavailable(e.to_string()))?,
@@ -219,6 +219,8 @@ impl Router {
         Err(CommandError::new(kind, format!("message {sequence} of stream '{stream}' {reason}")))
     }
 
+    /// Builds the proof. A receipt names the last operation that it covers (its `head`), so the proof includes the
+    /// operations that follow the item's, up to the furthest head that is within `MAX_CHAIN_LEN`.
     async fn assemble(
         &self,
         log: &Log,

@@ -1,8 +1,8 @@
 //! Prefetches the footers of a Parquet table that a client reads through the S3 gateway, while its files are only at
 //! peers.
 //!
-//! A query reads each file's footer before it can request a column. Once it reads one footer, those of the next files are
-//! fetched into the cache, which saves one of the two round trips per file.
+//! A query reads each file's footer before it can request a column. Once it reads one footer, those of the next files
+//! are fetched into the cache, which saves one of the two round trips per file.
 
 use std::collections::HashSet;
 use std::ops::Range;

@@ -35,8 +35,8 @@ pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, configured: &Des
     let Reconciler { contexts, settings, tasks, gate, .. } = reconciler;
     contexts.replication.links.set_directory(directory(desired, settings, contexts.replication.me));
     reconcile_messages(&contexts.messages, tasks, gate, desired);
-    // Before any publisher starts, and whether or not the author has joined, so that replicated objects are not mistaken for
-    // local ones.
+    // Before any publisher starts, and whether or not the author has joined, so that replicated objects are not
+    // mistaken for local ones.
     let destinations = configured.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::destination);
     contexts.objects.store.set_destinations(destinations.collect());
     let backups = configured.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::backups);
@@ -46,13 +46,13 @@ pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, configured: &Des
     tasks.spawn_cancellable(revoke_grants(contexts.clone()));
 }
 
-/// The peers to accept and to dial.
 fn directory(desired: &DesiredEntries, settings: &Settings, me: PublicKey) -> Directory {
     let DesiredEntries { nodes, publish, subscribe, .. } = desired;
     let subjects = publish.nats_subjects.iter().map(|entry| &entry.allow);
     let buckets = publish.s3_buckets.iter().map(|entry| &entry.allow);
     let authors = subscribe.nats_subjects.iter().map(|entry| &entry.author);
     let authors = authors.chain(subscribe.s3_buckets.iter().map(|entry| &entry.author));
+    // The other members of a shard, a group of subscribers that divide a bucket's keys, are dialled like authors.
     let members = subscribe.s3_buckets.iter().flat_map(|entry| entry.fetch.members());
     let members = members.filter(|member| **member != PeerRef::Key(me));
     Directory {
@@ -67,7 +67,8 @@ fn directory(desired: &DesiredEntries, settings: &Settings, me: PublicKey) -> Di
     }
 }
 
-/// Starts a publication's worker and grant issuer once the joined peers are loaded.
+/// Starts a publication's worker and grant issuer once the peers that joined by invite are loaded. Otherwise the grant
+/// would revoke their access.
 fn spawn_publisher(
     tasks: &Tasks,
     gate: &RosterGate,
@@ -99,7 +100,8 @@ fn readers(desired: &DesiredEntries, allow: Option<&[PeerRef]>) -> Readers {
     Readers::of(desired.is_open, &desired.nodes.iter().map(|node| node.public_key).collect(), allow.as_deref())
 }
 
-/// The message subscriptions in their configured order, each with its author and the subjects that it writes.
+/// The message subscriptions in their configured order, each with its author and its scope. Subscriptions with the same
+/// author and stream divide overlapping subjects among themselves, and a scope is the part that one of them writes.
 fn with_scopes(desired: &DesiredEntries) -> Vec<(&SubscribeSubject, PublicKey, SubscriptionScope)> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (index, entry) in desired.subscribe.nats_subjects.iter().enumerate() {
@@ -214,6 +216,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
         |entry| {
             let bucket = match entry.destination() {
                 Some((bucket, scope)) => cx.store.bucket_in(&bucket, &scope)?,
+                // Without a local bucket, it only lists the author's objects and reads them on demand.
                 None => Arc::new(NoBucket),
             };
             let author = entry.author.resolve(&desired.nodes)?;

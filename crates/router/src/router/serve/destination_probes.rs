@@ -3,7 +3,7 @@
 //!
 //! Each first describes its destination. If the descriptions match, one subscriber writes a temporary marker, and the
 //! other searches for it. The marker is an empty object in the bucket, or for a stream a message in rhio's JetStream
-//! state stream.
+//! state stream. A `Probe` names the marker to `find`; without one, it asks this node to write a marker.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
@@ -36,6 +36,7 @@ pub(super) async fn describe_stream(cx: &Contexts, subscription: &Subscription) 
     })
 }
 
+/// A folder can have many bucket names, so its name is left empty. `created` changes when a bucket is re-created.
 pub(super) async fn describe_bucket(cx: &Contexts, subscription: &BucketSubscription) -> Destination {
     let name = subscription.bucket.name();
     let is_folder = cx.objects.store.buckets().folder(name).is_some();
@@ -60,7 +61,7 @@ impl Requester {
         within(RESPONSE_TIMEOUT, rpc::send(&mut self.writer, response)).await
     }
 
-    /// Announces a marker, and waits until the author is done with it.
+    /// Announces a marker, and waits until the author is done with it and ends the request's stream.
     async fn hold(&mut self, marker: Marker) -> Result<ProbeResponse> {
         self.send(&ProbeResponse::Marked(marker)).await?;
         timeout(PROBE_TIMEOUT, self.reader.next_extension(AUDIT_REQUEST, 0)).await??;

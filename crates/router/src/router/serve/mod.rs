@@ -73,7 +73,6 @@ pub fn run(cx: Contexts, services: PeerRequests, mut incoming: mpsc::Receiver<In
     })
 }
 
-/// Refuses a stream that exceeds the limits.
 fn refuse(cx: &Contexts, mut incoming: Incoming) {
     let peer = incoming.peer;
     if cx.replication.log_throttle.should_log(peer, "streams") {
@@ -144,6 +143,8 @@ async fn serve_request(cx: &Contexts, mut incoming: Incoming, deadline: Instant)
     match request {
         Frame::Watch(Interest::Messages(filter)) => watch::serve(&cx.messages, incoming, filter).await,
         Frame::Watch(Interest::Bucket(bucket)) => bucket_watch::serve(&cx.objects, incoming, &bucket).await,
+        // A subscriber that this node has redirected to a replica sends `Seek` for this node's own logs. For messages,
+        // it monitors whether the replica keeps up. For a bucket, it reports that no replica serves it.
         Frame::Seek { author, interest: Interest::Messages(filter) } if author == cx.replication.me => {
             watch::serve_without_redirect(&cx.messages, incoming, filter).await
         }
@@ -195,6 +196,7 @@ async fn serve_pull(cx: &Contexts, mut incoming: Incoming, pull: Pull) -> Result
     };
     match &outcome {
         Ok(()) if barrier.is_some() => {
+            // The subscriptions stay paused until the author closes the stream, or a timeout expires.
             recovery::wait(&mut incoming, started).await;
             incoming.writer.finish().await;
         }

@@ -21,7 +21,6 @@ use crate::bucket::{BucketError, Content, Denied};
 /// Copies and completions may take this many idle timeouts: the server moves the data, and may send nothing meanwhile.
 const SLOW_FACTOR: u32 = 15;
 
-/// The content of an attempt.
 pub(super) enum Payload {
     None,
     Buffered(Content),

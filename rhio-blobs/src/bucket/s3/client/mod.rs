@@ -85,7 +85,6 @@ impl BucketClient {
         }
     }
 
-    /// Returns the body of a successful response as text.
     pub(crate) async fn send_for_text(&self, request: Request) -> Result<String, BucketError> {
         self.read_text(self.send_expecting_success(request).await?).await
     }
@@ -127,6 +126,7 @@ impl BucketClient {
             let (error, response) = match self.attempt(request, payload()).await {
                 Ok(ClassifiedResponse { response, transient: Some(error), .. }) => (error, Some(response)),
                 Ok(ClassifiedResponse { response, rejection, transient: None }) => {
+                    // A failed precondition or a missing upload may be the effect of this write's earlier attempt.
                     if let (Some(earlier), Some(rejection)) = (retries.last.as_ref(), rejection)
                         && operation.creates_object
                         && rejection.may_follow_own_write()

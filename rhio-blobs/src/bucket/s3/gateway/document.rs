@@ -26,7 +26,7 @@ impl Document {
         self.element(name, |document| text.chars().for_each(|c| document.escape(c)));
     }
 
-    /// XML 1.0 forbids most control characters even as references. A parser that rejects them is better than a wrong key.
+    /// Writes control characters as references, though XML 1.0 forbids most: a parse error is better than a wrong key.
     fn escape(&mut self, c: char) {
         match c {
             '&' => self.0.push_str("&amp;"),

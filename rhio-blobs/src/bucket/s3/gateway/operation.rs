@@ -115,6 +115,7 @@ pub fn parse(head: RequestHead<'_>) -> Result<Operation, S3Error> {
         (bucket, key) if is_head => Operation::HeadObject(object_request(bucket, key, &mut query)?),
         (bucket, key) => Operation::GetObject(object_request(bucket, key, &mut query)?),
     };
+    // Two kinds of parameter are ignored: `x-id`, which AWS SDKs add, and the `x-amz-*` ones of a presigned URL.
     match query.keys().find(|name| name.as_str() != "x-id" && !is_amz(name)) {
         Some(name) => Err(S3Error::new(Code::NotImplemented, format!("the gateway does not support '{name:.64}'"))),
         None => Ok(operation),

@@ -11,7 +11,6 @@ use crate::bucket::s3::protocol::xml::{ListPage, NameFidelity};
 /// The maximum number of consecutive empty pages. Some are normal after a mass delete.
 const MAX_EMPTY_PAGES: u32 = 10_000;
 
-/// The position of a listing.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Cursor {
     pages: u64,
@@ -61,11 +60,13 @@ impl Cursor {
         if self.pages.is_power_of_two() {
             self.mark = fingerprint;
         }
+        // A name that the server has altered, for example to make it valid XML, cannot serve as `start-after`.
         let last = page.entries.iter().rfind(|entry| entry.fidelity == NameFidelity::Exact && !entry.name.is_empty());
         if let Some(last) = last {
             self.last_key = Some(last.name.clone());
         }
         let is_usable = !repeats && page.token.is_some() && page.token != self.token;
+        // Once tokens are distrusted, one is followed only past a page that has no key for `start-after`.
         if is_usable && (!self.distrusts_tokens || last.is_none()) {
             return Ok(Some(Self { token: page.token.clone(), ..self }));
         }
@@ -90,8 +91,8 @@ mod tests {
     use super::*;
     use crate::bucket::s3::protocol::xml::ListEntry;
 
-    /// Lists to the end. `server` gets the request's number and parameter, and returns a key, if any, and a token. The key `end`
-    /// ends the listing.
+    /// Lists to the end. `server` gets the request's number and parameter, and returns a key, if any, and a token. The
+    /// key `end` ends the listing.
     fn list(
         max_pages: usize,
         end: usize,

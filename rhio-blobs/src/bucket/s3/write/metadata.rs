@@ -2,8 +2,8 @@
 //! rejects the request, they are left out group by group, so that the content is still replicated. The metadata that
 //! identifies rhio's own objects is always sent.
 //!
-//! An omitted attribute is lost for good, so an ambiguous rejection must occur twice. Each omitted group is logged
-//! once.
+//! An omitted attribute is lost for good, so an ambiguous rejection must occur twice. Examples are a generic code such
+//! as `InvalidArgument`, and a bare 400, which has no S3 error code. Each omitted group is logged once.
 
 use std::collections::BTreeMap;
 

@@ -43,8 +43,8 @@ impl Header {
         }
     }
 
-    /// Whether this header may have caused the rejection. Conditions and `Content-MD5` protect data, so a generic 400
-    /// is not enough to drop them.
+    /// Whether this header may have caused the rejection. Conditions and `Content-MD5` protect data, so a 400 with a
+    /// generic code, such as `InvalidArgument`, is not enough to drop them.
     fn may_cause(self, rejection: &ErrorResponse) -> bool {
         let is_generic = rejection.is_generic();
         let message = rejection.message.to_ascii_lowercase();
@@ -53,7 +53,7 @@ impl Header {
             || rejection.is_code("NotImplemented")
             || rejection.status == StatusCode::BAD_REQUEST
                 && match self {
-                    // Without it, a copy loses its tags.
+                    // Without it a copy loses its tags, so a 400 with no S3 error code, as from a proxy, is not enough.
                     Self::TaggingDirective if rejection.is_bare_400() => false,
                     Self::ChecksumAlgorithm | Self::TaggingDirective => is_generic || is_unsupported,
                     Self::Crc => is_generic || message.contains("checksum") || rejection.code.contains("Checksum"),

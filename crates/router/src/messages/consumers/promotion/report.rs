@@ -1,6 +1,8 @@
 //! Builds the report of `rhio promote`, which hands paused copies of the source site's consumers to local applications.
 //!
-//! For each consumer it gives the next sequence, the backlog, and how many messages may be replayed or skipped.
+//! For each consumer it gives the next sequence, the backlog, and how many messages may be replayed or skipped. The
+//! promotion activates a consumer, creates it at the end of the stream, or leaves it as it is (`Action`). A `proof` is
+//! the result of comparing a consumer's backlog at both sites.
 
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
 use rhio_core::messages::consumers::roles::SiteRelation;
@@ -64,7 +66,10 @@ impl Reporter<'_> {
         moved.pending = local.map(ConsumerSnapshot::backlog);
         moved.reason.clone_from(&outcome.reason);
         moved.age_seconds = outcome.cursor.as_ref().and(self.cache.snapshot.as_ref()).map(|it| age(it.time));
+        // A consumer has a `plan` if this subscription manages it and it exists at both sites.
         if action != Action::Leave || (self.force && check.plan().is_some()) {
+            // It `Leads` if the source's consumer is paused and follows this one. The whole backlog may be replayed,
+            // unless the source has just confirmed that relation, or an unforced promotion has compared the backlogs.
             let leads = outcome.relation() == Some(SiteRelation::Leads);
             let is_exact = (leads && self.source_replied) || (!self.force && !self.dry_run && proof.is_some());
             moved.replayed = if is_exact { Some(0) } else { moved.pending };

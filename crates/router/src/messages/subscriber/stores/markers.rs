@@ -1,7 +1,7 @@
 //! Reconstructs KV delete markers that the source has compacted away before they were fetched. No IO.
 //!
-//! The author's signed log still has each message's digest, and a marker is only a key and one of a few header blocks. So if
-//! a marker for one of the destination's keys has that digest, it is exactly what the author signed.
+//! The author's signed log still has each message's digest, and a marker is only a key and one of a few header blocks.
+//! So if a marker for one of the destination's keys has that digest, it is exactly what the author signed.
 
 use std::collections::HashMap;
 

@@ -73,7 +73,6 @@ impl Uploads {
         }
     }
 
-    /// An upload whose next probe is due.
     pub fn next_due(&mut self, now: Instant) -> Option<(String, LastChunk)> {
         self.next(now, |upload| upload.due <= now)
     }

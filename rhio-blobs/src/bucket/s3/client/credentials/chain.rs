@@ -46,7 +46,6 @@ pub(super) struct Resolved {
 pub(super) struct Chain {
     /// The unset variable, if only one of the access key ID and the secret access key is set.
     missing_variable: Option<&'static str>,
-    /// The value of `AWS_PROFILE`.
     profile: Option<String>,
     context: Context,
     web_identity: AssumeRoleWithWebIdentityCredentialProvider,
@@ -130,7 +129,6 @@ impl Chain {
     }
 }
 
-/// Awaits one provider, and labels its result with `source`.
 async fn query(
     source: &'static str,
     response: impl Future<Output = reqsign_core::Result<Option<Credential>>>,

@@ -40,7 +40,6 @@ impl S3Stats {
     pub const MAX_CONCURRENCY: usize = limiter::MAX;
 }
 
-/// An error that a retry may overcome.
 #[derive(Clone, Debug)]
 pub(super) struct TransientError {
     pub(super) kind: FailureKind,
