@@ -5,7 +5,8 @@ use common::buckets::{
     Kind, ask, cluster, content, delete, get, keys, lines_with, linked, put, wait_for_keys, wait_for_object,
 };
 use common::peer::Peer;
-use common::{SOON, finish, publish, start, wait_for_records};
+use common::s3_proxy::{Asked, Fate, S3Proxy};
+use common::{SOON, expect_nats_outage, expect_restarts, finish, publish, start, wait_for_records};
 use serde_json::Value;
 use testkit::{Cluster, Node, eventually};
 
@@ -91,6 +92,26 @@ async fn an_unavailable_blob_is_fetched_later_even_after_a_crash() {
     b.start().await;
     wait_for_object(&b, "landing", &hash, &bytes).await;
     wait_for(&b, &hash, "stored").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn an_event_is_retried_after_a_nats_outage() {
+    let (mut a, mut b) = pair(Kind::Folder, Kind::S3).await;
+    expect_restarts(&mut a);
+    expect_nats_outage(&mut b);
+    b.rhio.allow_event("blob_event_failed");
+    let proxy = S3Proxy::of(&mut b).await;
+    let is_lookup = |asked: &Asked| asked.method == "HEAD" && asked.path.starts_with("/landing/");
+    proxy.set(move |asked| if is_lookup(asked) { Fate::Hold } else { Fate::Pass });
+    start(&mut a, &mut b).await;
+    let hash = name(&a, b"in no bucket").await;
+    eventually!(SOON, "the first attempt", proxy.count(is_lookup) > 0);
+    b.nats.stop().await;
+    proxy.heal();
+    b.rhio.wait_for_event("blob_event_failed", SOON).await;
+    b.nats.restart().await;
+    wait_for(&b, &hash, "waiting").await;
     finish(a, b).await;
 }
 

@@ -34,6 +34,7 @@ const RETRY_TIMEOUT_MS: u64 = 24 * 3_600_000;
 const CONDITIONAL_ATTEMPTS: u32 = 2;
 /// The longest sleep without a due request.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+const EVENT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The event's payload. Fields may be added.
 #[derive(Debug, Serialize)]
@@ -110,7 +111,8 @@ async fn attempt(cx: &Context, import: &Import, request: BlobRequest) {
                 size = stored.size,
                 "stored a blob referenced by a message"
             );
-            publish_event(cx, &request, "stored", bucket, Ok(&stored)).await
+            publish_event(cx, &request, "stored", bucket, Ok(&stored)).await;
+            true
         }
         Err(diagnostic) => {
             let reason = diagnostic.to_string();
@@ -119,7 +121,6 @@ async fn attempt(cx: &Context, import: &Import, request: BlobRequest) {
             cx.blob_requests.record_failure(&hash, diagnostic);
             // Without a bucket, applications need not wait. The blob is still fetched if one is configured in time.
             let has_failed = if target.is_err() { is_first } else { is_expired };
-            let mut is_published = true;
             if has_failed {
                 warn!(
                     code = "blob_fetch_failed",
@@ -128,7 +129,7 @@ async fn attempt(cx: &Context, import: &Import, request: BlobRequest) {
                     error = %reason,
                     "failed to fetch a blob referenced by a message; fix the cause, then republish the message"
                 );
-                is_published = publish_event(cx, &request, "failed", bucket, Err(&reason)).await;
+                publish_event(cx, &request, "failed", bucket, Err(&reason)).await;
             } else if is_first {
                 info!(
                     code = "blob_fetch_retrying",
@@ -139,10 +140,10 @@ async fn attempt(cx: &Context, import: &Import, request: BlobRequest) {
                 );
                 publish_event(cx, &request, "waiting", bucket, Err(&reason)).await;
             }
-            if is_expired && is_published {
+            if is_expired {
                 cx.blob_requests.abandon();
             }
-            is_expired && is_published
+            is_expired
         }
     };
     if !is_finished {
@@ -215,14 +216,14 @@ async fn find_existing(
     Ok(Some(StoredBlob { key: key.clone(), size: object.size }))
 }
 
-/// Returns whether NATS has confirmed the event.
+/// Retries until NATS has confirmed the event, because no later attempt would repeat it.
 async fn publish_event(
     cx: &Context,
     request: &BlobRequest,
     outcome: &str,
     bucket: Option<&str>,
     result: Result<&StoredBlob, &str>,
-) -> bool {
+) {
     let stored = result.ok();
     let event = BlobEvent {
         hash: request.hash.to_string(),
@@ -236,15 +237,14 @@ async fn publish_event(
         time: events::now(),
     };
     // A repeat after a crash has the same id.
-    let published =
-        events::publish(cx, SUBJECT, &format!("{} {} {outcome}", request.hash, request.since), &event).await;
-    if let Err(error) = &published {
+    let id = format!("{} {} {outcome}", request.hash, request.since);
+    while let Err(error) = events::publish(cx, SUBJECT, &id, &event).await {
         warn!(
             code = "blob_event_failed",
             hash = %request.hash,
             %error,
             "failed to publish a blob event on rhio.events.blob; check the NATS connection"
         );
+        tokio::time::sleep(EVENT_RETRY_DELAY).await;
     }
-    published.is_ok()
 }
