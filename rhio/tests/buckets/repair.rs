@@ -94,15 +94,22 @@ async fn resync_restores_missing_objects(kind: Kind) {
     assert_eq!(get(&b, "inbox", "gone").await, None, "its author has it no more");
     let (done, text) = resync(&b, "out");
     assert!(!done && text.contains("no running subscription matches 'out'"), "{text}");
-    // An application requests the resync.
+    // An application requests the resync. "mine" counts as missing while its key is taken.
+    let wait_for_reply = async |wanted: &str| {
+        eventually!(SOON, format!("a resync to report that {wanted}"), {
+            let reply = ask(&b, "rhio.resync", "inbox").await.expect("it is done");
+            if reply.contains(wanted) { Ok(()) } else { Err(reply) }
+        });
+    };
+    wait_for_reply("1 object is missing").await;
+    delete(&b, "inbox", "a").await;
+    let reply = ask(&b, "rhio.resync", "inbox").await.expect("it is done");
+    assert!(reply.contains("2 objects are missing"), "{reply}");
+    wait_for_object(&b, "inbox", "a", b"a").await;
+    // A taken key is retried with backoff, so it may be restored before the next resync sees it.
     delete(&b, "inbox", "mine").await;
-    let answer = ask(&b, "rhio.resync", "inbox").await.expect("it is done");
-    assert!(answer.contains("1 object is missing"), "{answer}");
-    wait_for_object(&b, "inbox", "mine", b"mine").await;
-    eventually!(SOON, "nothing to be missing", {
-        let answer = ask(&b, "rhio.resync", "inbox").await.expect("it is done");
-        if answer.contains("is up to date") { Ok(()) } else { Err(answer) }
-    });
+    wait_for_reply("'inbox' is up to date").await;
+    assert_eq!(get(&b, "inbox", "mine").await.as_deref(), Some(&b"mine"[..]));
     finish(a, b).await;
 }
 
