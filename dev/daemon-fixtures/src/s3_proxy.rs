@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use testkit::{Bucket, Cluster, Headers};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::RwLock;
 use tokio::task::JoinSet;
 
 pub use archive::encrypted_archive;
@@ -212,6 +213,8 @@ struct State {
     rule: Mutex<Rule>,
     seen: Mutex<Vec<Asked>>,
     unanswered: AtomicUsize,
+    /// Each forwarded request shares it.
+    server: RwLock<()>,
     stuck: AtomicUsize,
 }
 
@@ -233,6 +236,7 @@ impl S3Proxy {
             rule: Mutex::new(Box::new(|_| Fate::Pass)),
             seen: Mutex::default(),
             unanswered: AtomicUsize::new(0),
+            server: RwLock::default(),
             stuck: AtomicUsize::new(0),
         });
         let (shared, mut tasks) = (Arc::clone(&state), JoinSet::new());
@@ -291,6 +295,12 @@ impl S3Proxy {
     /// How many requests the server has not answered yet.
     pub fn unanswered(&self) -> usize {
         self.state.unanswered.load(Ordering::SeqCst)
+    }
+
+    /// Runs `requests` while the proxy holds back new ones. `None` if it is forwarding a request.
+    pub async fn while_idle<T>(&self, requests: impl Future<Output = T>) -> Option<T> {
+        let _exclusive = self.state.server.try_write().ok()?;
+        Some(requests.await)
     }
 
     /// How many requests are [stuck](Fate::Stuck) or still storing their remains.
@@ -511,6 +521,7 @@ async fn answer(client: &mut TcpStream, status: &str, headers: &str, body: &str)
 
 /// Forwards a request and its response.
 async fn pass(state: &State, request: &mut Request, client: &mut TcpStream) -> std::io::Result<()> {
+    let _shared = state.server.read().await;
     let mut server = TcpStream::connect(&state.target).await?;
     server.write_all(&request.head()).await?;
     state.unanswered.fetch_add(1, Ordering::SeqCst);

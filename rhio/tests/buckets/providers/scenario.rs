@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use common::buckets::{Kind, cluster, content, get, put, wait_for_keys};
+use common::buckets::{Kind, cluster, content, get, put};
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, expect_departures, finish, start};
 use testkit::{Bucket, Cluster, eventually};
@@ -57,16 +57,25 @@ impl Site {
         Self { cluster, proxy, holds, has_tags }
     }
 
-    /// Waits for an object in `inbox`. It is read only after its write has ended, because rclone shows partial writes.
-    async fn wait_for(&self, key: &str, bytes: &[u8]) {
-        let inbox = self.bucket("inbox");
-        eventually!(SOON, format!("'{key}' at {}", self.cluster.rhio.name()), {
-            let has_size = inbox.head(key).await.is_some_and(|(_, size)| size == bytes.len() as u64);
-            match has_size && self.proxy.unanswered() == 0 && inbox.get(key).await.as_deref() == Some(bytes) {
-                true => Ok(()),
-                false => Err(self.cluster.rhio.get("/api/v1/subscriptions").await.body),
+    /// Waits until a condition on the buckets holds. Its requests never overlap rhio's, because rclone writes in place
+    /// and reads the file even for a HEAD or a listing.
+    async fn wait_until(&self, what: &str, condition: impl AsyncFn() -> bool) {
+        eventually!(SOON, format!("{what} at {}", self.cluster.rhio.name()), {
+            match self.proxy.while_idle(condition()).await {
+                Some(true) => Ok(()),
+                Some(false) | None => Err(self.cluster.rhio.get("/api/v1/subscriptions").await.body),
             }
         });
+    }
+
+    /// Waits for an object in `inbox`.
+    async fn wait_for(&self, key: &str, bytes: &[u8]) {
+        let inbox = self.bucket("inbox");
+        let has_arrived = async || {
+            let has_size = inbox.head(key).await.is_some_and(|(_, size)| size == bytes.len() as u64);
+            has_size && inbox.get(key).await.as_deref() == Some(bytes)
+        };
+        self.wait_until(&format!("'{key}'"), has_arrived).await;
     }
 
     fn bucket(&self, name: &str) -> Bucket {
@@ -159,9 +168,8 @@ async fn replicate(from: &Site, to: &Site) {
         }
     }
     assert!(to.proxy.count(|asked| asked.is_completion() && asked.path == "/inbox/large") > 0);
-    eventually!(SOON, "the seeded object to get the source's attributes", {
-        inbox.head("seeded").await.expect("it is there").0.contains_key("x-amz-meta-colour")
-    });
+    let is_adopted = async || inbox.head("seeded").await.expect("it is there").0.contains_key("x-amz-meta-colour");
+    to.wait_until("the source's attributes on the seeded object", is_adopted).await;
     to.wait_for("compressed", GZIP).await;
     assert_eq!(inbox.head("compressed").await.expect("it has arrived").0["content-encoding"], "gzip");
 
@@ -183,7 +191,7 @@ async fn replicate(from: &Site, to: &Site) {
     for key in ["taken", "raced-small", "raced-large", "small", "large", "seeded", "compressed"] {
         out.delete(key).await;
     }
-    wait_for_keys(&to.cluster, "inbox", &kept.iter().map(String::as_str).collect::<Vec<_>>()).await;
+    to.wait_until(&format!("only the keys {kept:?}"), async || inbox.keys().await == kept).await;
     assert_eq!(inbox.get("taken").await.as_deref(), Some(OWN));
     eventually!(SOON, "all multipart uploads to end", inbox.uploads().await.is_empty());
 }
