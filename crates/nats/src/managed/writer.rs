@@ -87,7 +87,7 @@ pub struct Writer {
 
 impl Writer {
     /// Connects, waits until NATS has read the previous writer's connection to its end, and then takes the claim on
-    /// `stream`. Fails if another connection still holds the claim `CLOSE_TIMEOUT` after it was flooded.
+    /// `stream` (the `true` below). Fails if another connection still holds it `CLOSE_TIMEOUT` after it was flooded.
     pub async fn open(client: &Client, lease: &Lease, stream: &ManagedStream) -> Result<Self, Error> {
         check(lease)?;
         let name = stream.name();

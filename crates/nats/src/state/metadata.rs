@@ -180,7 +180,7 @@ impl StateStore {
         self.stream.put(subject.of(self.node), fork.encode()).await
     }
 
-    /// The last payload of each subject that matches a pattern, in the order of the subjects.
+    /// Reads from stream sequence 1, and returns the last payload of each matching subject, in the subjects' order.
     async fn last_of_each(&self, pattern: &StatePattern) -> Result<Vec<Bytes>, StateError> {
         let mut messages = self.stream.messages(&pattern.of(self.node), 1).await?;
         let mut last = BTreeMap::new();

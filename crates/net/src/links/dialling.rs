@@ -1,6 +1,6 @@
 //! The task that keeps a connection with one peer, and redials with backoff. For some seconds after a connection is
 //! lost, it assumes a failover to another instance of the peer, and dials more often. A discovery peer is one that is
-//! dialled only to exchange addresses.
+//! dialled only to exchange addresses. A dial's urgency sets how often it also tries other source ports.
 
 use std::time::Duration;
 
@@ -112,7 +112,7 @@ impl Links {
         }
     }
 
-    /// Registers a new connection, or records and logs why the dial failed.
+    /// Registers a new connection as one that this node dialled (`true`), or records and logs why the dial failed.
     fn finish_dial(
         &self,
         peer: PublicKey,

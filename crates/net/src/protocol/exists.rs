@@ -1,5 +1,7 @@
 //! The request with which a subscriber asks a bucket's publisher (the author) whether an object still exists there. The
 //! author's catalog is its signed log of the bucket's objects, and an epoch is one generation of that log.
+//! A subscriber sends it before it deletes a copy that a new epoch no longer lists. It also asks for a probe object
+//! that it has written to its own bucket, to detect that both nodes use the same one.
 
 use bytes::Bytes;
 use rhio_core::codec::{DecodeError, Decoder, put_string16};
@@ -23,7 +25,8 @@ pub struct Request {
     pub bucket: String,
     /// The author's key for the object.
     pub key: ObjectKey,
-    /// The oldest catalog epoch that the sender's copy may stem from. Needs [`EPOCH_CAPABILITY`].
+    /// The oldest catalog epoch that the sender's copy may stem from. Needs [`EPOCH_CAPABILITY`]. If the bucket is a
+    /// directory, the author reports the object as absent only if it knows which drives were mounted in that epoch.
     pub epoch: Option<u64>,
 }
 

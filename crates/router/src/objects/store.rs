@@ -132,7 +132,8 @@ impl ObjectStore {
             .ok()
     }
 
-    /// A bucket that only the leader can change. Fails without an `s3` section, or if the name is invalid.
+    /// A bucket that only the leader can change. `fenced` gets no journal (`None`), so the next leader does not recheck
+    /// its writes in flight. Fails without an `s3` section, or if the name is invalid.
     pub fn find_bucket(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
         self.buckets.find(name).map(|bucket| fenced(bucket, &self.lease, None))
     }

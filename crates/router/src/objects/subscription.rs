@@ -72,7 +72,7 @@ pub struct BucketSubscription {
     /// New versions reuse the unchanged blocks of stored ones.
     pub delta: bool,
     pub commit_markers: Option<KeyPatterns>,
-    /// The operator has confirmed the held deletes.
+    /// Signalled when the operator confirms a mass delete, which the worker holds back until then.
     pub deletes_confirmed: Notify,
     /// The local copies of the author's catalogs.
     pub catalog_copies: LogReplicas,
@@ -105,7 +105,7 @@ pub struct BucketSubscription {
 /// The worker's state, as it last published it.
 #[derive(Debug, Default)]
 pub struct Snapshot {
-    /// The number under which its state is stored, among the subscriptions with its bucket and local prefix.
+    /// Its slot: the number under which its state is stored, among the subscriptions with its bucket and local prefix.
     pub slot: usize,
     stored: Count,
     screened: AdmissionCounts,

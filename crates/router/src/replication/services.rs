@@ -57,7 +57,7 @@ pub async fn send_on(
     })
 }
 
-/// Explains a failed [`request`] to an operator.
+/// Explains a failed [`request`] to an operator. `false` reports the peer as unreachable, not as refusing this node.
 pub fn diagnose(cx: &Context, peer: &PublicKey, service: &str, error: &PeerRequestError) -> Diagnostic {
     match error {
         PeerRequestError::NotConnected => cx.unreachable(peer, false),

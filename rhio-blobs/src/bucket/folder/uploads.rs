@@ -173,7 +173,7 @@ impl BucketDir {
         Ok((folder, info.sidecar.into()))
     }
 
-    /// Moves an assembled upload into place.
+    /// Moves an assembled upload into place. `false` records that rhio wrote the content, and not an application.
     pub(super) fn complete(
         &self,
         folder: &Path,

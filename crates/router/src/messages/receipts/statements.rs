@@ -182,6 +182,7 @@ impl Task<'_> {
             self.check(ends, reports.deltas).await?;
         }
         if self.logs.iter().all(|log| log.coverage.audit().is_none()) {
+            // The number counts a bucket's missing or changed objects. For a stream, the receipts show what is missing.
             respond(std::mem::take(&mut self.requesters), &Ok(0));
         }
         self.store().await;
@@ -302,6 +303,7 @@ impl Task<'_> {
         Ok(())
     }
 
+    /// Submits each log's coverage to be signed. `Posting::post` returns how long to wait before the next one.
     fn post(&mut self) {
         let statement = |log: &Log| Statement {
             log: log.replica.log,

@@ -1,5 +1,6 @@
 //! Records that a subscription has skipped messages while a forwarding node (a *replica*) served it, and later reports
-//! that to the publishing node (the *author*) if the source is a work-queue or interest stream.
+//! that to the publishing node (the *author*) if the source is a work-queue or interest stream. A message is skipped
+//! if the replica lacks it, or if it exceeds a limit of the destination.
 //!
 //! The author may have sent those payloads in an interrupted session, and would delete them on the subscriber's next
 //! acknowledgement. A replica does not report the source's retention, so skips are recorded for every stream.
@@ -30,7 +31,8 @@ pub async fn store(
     state.write_record(record, &StoredPosition::from(through)).await
 }
 
-/// Sends the last skipped position, if there is one. This must precede the first acknowledgement on `pull`.
+/// Sends the last skipped position, if there is one, so that the author keeps the skipped messages in its stream. This
+/// must precede the first acknowledgement on `pull`, the QUIC stream that requested the log.
 pub async fn notify(
     state: &StateStore,
     log: &LogDescriptor,

@@ -141,6 +141,7 @@ async fn attempt(cx: &Context, import: &Import, request: BlobRequest) {
                 publish_event(cx, &request, "waiting", bucket, Err(&reason)).await;
             }
             if is_expired {
+                // This only counts the loss for the health report. The request is removed below.
                 cx.blob_requests.abandon();
             }
             is_expired

@@ -40,6 +40,7 @@ async fn maintain(cx: &Context, publication: &BucketPublication) {
         let needs_issue = epoch.is_some() || before.as_ref().is_some_and(has_changed);
         let before = before.map(|grant| grant.statement().logs.clone());
         let before = before.filter(|logs| !logs.is_empty() && logs.iter().all(|log| may_forward(publication, log)));
+        // A bucket has no stream creation time (0), and its current log is open and has nothing trimmed.
         let now = |epoch| vec![LogTerms { epoch, created: 0, closed: None, trimmed: RetainedRange::default() }];
         if needs_issue {
             let logs = before.or_else(|| epoch.map(now)).unwrap_or_default();

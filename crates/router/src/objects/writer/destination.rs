@@ -38,16 +38,17 @@ pub struct Destination {
     pub cx: Arc<Context>,
     pub subscription: Arc<BucketSubscription>,
     bucket: Arc<dyn Bucket>,
-    /// The same bucket, for keys under `backup_prefix`. Its writes are not journaled: nothing could recheck a backup.
+    /// The same bucket, for keys under `backup_prefix`. Its writes bypass `fence`: nothing could recheck a backup.
     pub backups: Option<Arc<dyn Bucket>>,
-    /// Journals the writes in flight for a process that takes over. `None` without high availability (lease term 0).
+    /// Records each write before it is sent, so that a process that takes over can recheck the keys that were in
+    /// flight against the catalog. `None` without high availability (lease term 0).
     pub fence: Option<Fence>,
     pub freshness: Freshness,
     pub hashes: HashCache,
     /// The metadata objects of the original rhio, this project's predecessor.
     pub side_files: SideFiles,
     pub quota: Quota,
-    /// Held by the write that probes `If-None-Match`.
+    /// Held by the one write that is sent twice to test whether the server enforces `If-None-Match`.
     pub put_probe: tokio::sync::Mutex<()>,
     /// Permits for large and for small writes, in that order, for when others have taken the shared memory budget.
     pub reserved: [Arc<Semaphore>; 2],

@@ -76,6 +76,7 @@ impl<'a> Inspection<'a> {
         let bucket = destination.bucket();
         match check {
             ObjectCheck::IsListed => Ok(bucket.is_listed(key).await?),
+            // Some servers keep the old metadata after an overwrite, so the origin may describe other content.
             ObjectCheck::KeepsStaleMetadata => Ok(bucket.keeps_stale_metadata(key).await?),
             ObjectCheck::HasUploadCheckpoint => checkpoint::exists(&destination.cx, bucket, key).await,
             ObjectCheck::MatchesOrigin => {

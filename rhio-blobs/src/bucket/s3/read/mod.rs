@@ -53,7 +53,7 @@ impl<'a> Reader<'a> {
         Ok(self.is_stored_object(key, &object).await?.then_some(object))
     }
 
-    /// Like `head`, with the tags and without the CRC check. `Changed` means that the object was deleted meanwhile.
+    /// Like `head`, with the tags and without the CRC check. Also `None` if it is deleted before the tags are read.
     pub(crate) async fn describe(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
         let Some(response) = self.head_response(key).await? else { return Ok(None) };
         let tags = match self.tags_if_any(key, response.headers()).await {
