@@ -127,7 +127,7 @@ pub struct Requested {
 }
 
 impl Requested {
-    /// The second half of [`fetch`].
+    /// The second half of [`fetch`]. The request is already sent, so there is no send stream (`None`).
     pub fn read(self, recv: impl RecvStream + 'static) -> Fetch {
         let Self { hash, size, range } = self;
         run(Step::Request { recv, send: RequestStream::<iroh::endpoint::SendStream>(None), hash, size, range })
@@ -334,6 +334,7 @@ impl<R: RecvStream> Response<R> {
 }
 
 /// Classifies a read error. An early end is `UnexpectedEof`, or `InvalidData` from iroh in the middle of an exact read.
+/// `InvalidChunk` means that a compressed response cannot be decoded.
 fn read_error(error: io::Error, offset: u64) -> FetchError {
     match error.kind() {
         _ if error.get_ref().is_some_and(|error| error.is::<InvalidChunk>()) => FetchError::Violation { offset },

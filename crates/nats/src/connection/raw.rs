@@ -255,7 +255,7 @@ impl WriteHalf {
         Ok(self.enqueue(|out| out.subscribe(subject, group, sid)).await??)
     }
 
-    /// Lets other replicas [evict](super::eviction) this connection. Does nothing without high availability.
+    /// Lets standby processes [evict](super::eviction) this connection. `replica` is unset without high availability.
     pub(crate) async fn allow_eviction(&self) -> Result<(), WriteError> {
         let Some(replica) = self.shared.servers.replica.get() else { return Ok(()) };
         let (flood, slot) = replica.flood_filter();

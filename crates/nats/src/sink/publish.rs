@@ -29,7 +29,7 @@ enum ReplyTo<'a> {
 }
 
 impl Sink {
-    /// The headers that rhio adds to every record of an operation.
+    /// The headers for every record of an operation (a signed log entry). `incarnation` is the source stream's id.
     pub fn stamp(&self, incarnation: &str, operation: OpHash) -> Stamp {
         Stamp::new(self.destination.author, incarnation, operation)
     }
@@ -147,7 +147,7 @@ impl Sink {
         self.send(stamp, record, reply, last.map(Condition::LastOfSubject)).await
     }
 
-    /// Starts a new [tally](Self::tally), for `len` records with consecutive reply ids.
+    /// Starts a new [tally](Self::tally) of the replies to `len` records with consecutive reply ids, sent unbatched.
     pub fn begin_burst(&mut self, first_reply_id: u64, len: usize) {
         self.burst.begin(first_reply_id, len, None);
     }

@@ -83,7 +83,7 @@ impl Advertiser {
         Self { me: key.verifying_key().into(), key, logs, table: watch::Sender::default() }
     }
 
-    /// Advertises the local logs and removes expired advertisements, until stopped.
+    /// Advertises the local logs until stopped. Also removes expired advertisements, without notifying subscribers.
     pub async fn run(&self, stop: CancellationToken) {
         let mut advertised: BTreeMap<LogId, (OpSeq, Instant)> = BTreeMap::new();
         while !stop.is_cancelled() {

@@ -204,7 +204,8 @@ impl Watch {
         Ok(())
     }
 
-    /// Adds an event's key to `keys`, or its new folder to `new`. Returns whether a listing is needed.
+    /// Adds an event's key to `keys`, or its new folder to `new`. Returns whether to request a listing (`Change::Any`),
+    /// as for a removed file: `keys` reports only objects that may have been written.
     fn handle_event(
         &mut self,
         folder: i32,
@@ -253,7 +254,7 @@ impl Watch {
                 }
                 false
             }
-            // Not a valid key. A listing reports it as skipped.
+            // No valid key maps to this file name. A listing reports it as skipped.
             None => true,
         }
     }

@@ -93,7 +93,7 @@ pub enum ApplyError {
          at a lower rate"
     )]
     IngestOverflow,
-    /// The session must stop writing, usually because the author is recovering its log from this node.
+    /// This replication attempt must stop writing, usually because the author is recovering its log from this node.
     #[error("replication is paused while the author recovers lost log entries from this node")]
     Halted,
     /// The destination's configuration or leader has changed, which may change the write strategy.

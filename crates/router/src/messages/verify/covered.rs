@@ -42,6 +42,7 @@ pub async fn lacks_covered(
     Ok(false)
 }
 
+/// The source sequences of the destination's messages from `source`. It reads headers only (`true`).
 async fn stored_sequences(source: &Source<'_>, destination: &SourceStream) -> Result<MatchedSequences> {
     let mut stored = MatchedSequences::default();
     let mut walk = destination.read_range(&source.local_filter, (1, destination.extent().last), true);

@@ -20,7 +20,7 @@ use crate::objects::transfer::content_stream::{self, fetch_range, idle_timeout};
 use crate::objects::transfer::download::{Download, Event, Sources};
 use crate::objects::transfer::error::TransferError;
 
-/// How many pieces may wait for the upload.
+/// How many pieces may wait for the upload, which writes the blob into a local bucket.
 const QUEUE_LEN: usize = 16;
 
 pub(super) struct BlobSources<'a> {

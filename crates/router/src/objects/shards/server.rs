@@ -101,7 +101,8 @@ async fn from_state(
     Some((Verdict::of(&shard, &cx.me, key.as_str(), LocalCopyState { is_stored, is_deleting }), local))
 }
 
-/// Hashes the stored object. `verified` gives the verdict `Confirmed` if it matches, and `Lost` otherwise.
+/// Hashes the stored object. `verified` gives the verdict `Confirmed` if it matches, and `Lost` otherwise. `Started`
+/// means that this call has to read it, and `Busy` that it or too many other objects are being read.
 async fn read_back(cx: &Context, subscription: &Arc<BucketSubscription>, key: ObjectKey, hash: BlobHash) -> Verdict {
     let object = match subscription.bucket.head(&key).await {
         Ok(Some(object)) => object,

@@ -26,7 +26,7 @@ enum Backend {
 /// The part of a bucket that a publication or subscription needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BucketUse {
-    /// The policy may allow nothing outside it.
+    /// Checks list only this key prefix, because the S3 access policy may deny everything outside it.
     pub prefix: String,
     /// Objects are written there.
     pub is_written: bool,
@@ -56,7 +56,7 @@ impl Buckets {
         self.find_in(name, "")
     }
 
-    /// Like [`find`](Self::find), with listings, checks and probes limited to a prefix.
+    /// Like [`find`](Self::find), but listings, access checks and rhio's test writes stay within a key prefix.
     pub fn find_in(&self, name: &str, prefix: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
         let invalid = |error: &dyn std::error::Error| Diagnostic::new(ErrorCode::BucketName, error.to_string());
         Ok(match &self.0 {

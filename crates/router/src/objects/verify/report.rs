@@ -13,13 +13,13 @@ pub enum Finding {
     Different(DifferenceKind),
     /// The key changed after the verification started.
     InFlight,
-    /// A change from before its start has not arrived.
+    /// A change from before the verification started has not been replicated yet.
     Behind,
     /// The subscription is not responsible for the object.
     OutOfScope,
     /// A copy that `deletes: keep` retains.
     Kept,
-    /// The author cannot read the object.
+    /// The author, the node that publishes the bucket, cannot read the object.
     Unreadable,
     AbsentOnBothSides,
 }

@@ -64,7 +64,7 @@ pub trait Forwarder: Send + Sync {
     fn parts(&self) -> ForwarderParts<'_>;
 }
 
-/// A replica, and the state of the subscription that stores it.
+/// A replica, and the state of the subscription that stores it. `readership` tracks the peers that are reading it.
 pub struct ForwarderParts<'a> {
     pub granted: &'a GrantedLog,
     pub status: &'a EntryStatus,

@@ -40,8 +40,8 @@ pub struct Request {
     pub subjects: Vec<String>,
     /// Whether to describe the destinations, because the wait has other nodes.
     pub identify: bool,
-    /// Replaces the audit by a test of whether two nodes share a destination. Only a node that has described one gets
-    /// it.
+    /// If set, the subscriber skips the audit and writes or searches for a marker, to show whether two nodes share a
+    /// destination. It is only decoded here: the author sends it with another type that has the same frame kind.
     #[serde(skip_serializing)]
     pub probe: Option<Probe>,
 }
@@ -103,7 +103,8 @@ fn name(receipt: &Receipt) -> String {
 }
 
 impl AuditResult {
-    /// Runs at the subscriber after its audit: signs new receipts, and records their versions.
+    /// Runs at the subscriber after its audit: signs new receipts, and records their versions. `expedite` suspends the
+    /// rate limit for receipts on metered links, because the author is waiting for them.
     pub fn sign(
         cx: &Context,
         author: PublicKey,

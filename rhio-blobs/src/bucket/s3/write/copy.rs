@@ -1,7 +1,8 @@
 //! CopyObject, which also replaces an object's metadata by copying it onto itself.
 //!
 //! A [`Negotiation`] repeats a rejected request without the optional headers or metadata that the server may not
-//! support. [`Labels`] are the metadata and tags to store.
+//! support. [`Labels`] are the metadata and tags to store. rhio's metadata also records the ETag that the copy is
+//! expected to get, which is the source's if that is an MD5.
 
 use reqwest::{Method, StatusCode};
 use rhio_core::object::ObjectKey;
@@ -72,7 +73,7 @@ impl Writer<'_> {
         if failure.is_code("NoSuchKey") {
             return Err(BucketError::Changed);
         }
-        // The server may require a checksum, or not implement copies.
+        // The server may require a checksum, or not implement copies. The error then suggests a multipart upload.
         let error = match failure.status {
             StatusCode::BAD_REQUEST | StatusCode::NOT_IMPLEMENTED => failure.into_missing_checksum_error(condition),
             _ => failure.into_write_error(condition),

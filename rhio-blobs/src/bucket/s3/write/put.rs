@@ -1,8 +1,9 @@
 //! PutObject. Small objects are buffered, checksummed and retried; large ones are streamed in one attempt.
 //!
 //! A [`Negotiation`] repeats a rejected request without the optional headers that the server may not support.
-//! `labels.name` is the ETag that the object is expected to get, and `labels.likely_name` a guess at it.
-//! [`BucketError::NotAtOnce`] tells the caller to use a multipart upload instead.
+//! `labels.name` is the ETag that the object is expected to get, and `labels.likely_name` a guess at it. `with_labels`
+//! records the given checksums in the object's metadata. A write is `checked` if the returned ETag or CRC matches the
+//! content. [`BucketError::NotAtOnce`] tells the caller to use a multipart upload instead.
 
 use std::sync::atomic::Ordering;
 

@@ -19,7 +19,9 @@ pub struct SourceCheck {
     jetstream: Option<JetStream>,
     /// The source's `Created` time, in nanoseconds since the Unix epoch.
     source_created: u64,
+    /// The error to report. `other` names the suspect, and `position` is a record's source sequence and timestamp.
     suspect: Overlap,
+    /// The suspect's last sequence before the write, if known. A stream that ends before `position` is not the source.
     last_seq: Option<u64>,
 }
 

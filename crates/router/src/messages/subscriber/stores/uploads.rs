@@ -1,8 +1,9 @@
 //! Tracks the chunks in a destination object store that no metadata names yet, so that abandoned ones can be purged.
 //!
-//! They belong to an upload in progress, or to one whose metadata never comes: it was aborted, or the object was overwritten
-//! before its metadata was read. Only the publishing node (the *author*) can distinguish them, so a *probe* requests the last
-//! chunk from it again. An *operation* is an entry of the author's signed log, and lists a batch of messages.
+//! They belong to an upload in progress, or to one whose metadata never comes: it was aborted, or the object was
+//! overwritten before its metadata was read. Only the publishing node (the *author*) can distinguish them, so a *probe*
+//! requests the last chunk from it again. An *operation* is an entry of the author's signed log, and lists a batch of
+//! messages. A *session* is one attempt to replicate that log.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,7 +31,7 @@ pub const MAX_UPLOADS: usize = 10_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LastChunk {
     pub position: Position,
-    /// `None` for a chunk from an earlier session.
+    /// The operation that lists the chunk; `None` for a chunk from an earlier session.
     pub operation: Option<OpSeq>,
 }
 
@@ -115,7 +116,7 @@ impl Prober {
             None => self.operation_of(position).await?,
         };
         let filter = Filter::parse(std::str::from_utf8(&self.subjects.to_source(subject.as_bytes())?).ok()?).ok()?;
-        // `floors` keeps the chunks up to this position from being sent too.
+        // `floors` keeps the earlier chunks from being sent too. `held: None` skips the check for a diverged log.
         let through = Position { seq: SourceSeq(position.seq.0.saturating_sub(1)), time: position.time };
         let want = Want::Messages { floors: vec![Floor { filter: filter.clone(), through }], filter };
         let (mut writer, mut reader) = stream::open(&connection).await.ok()?;

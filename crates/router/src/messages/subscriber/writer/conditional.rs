@@ -60,7 +60,7 @@ impl StreamWriter<'_> {
         KeyPolicy { is_contested, is_from_queue: self.is_from_queue, is_every_subject: false }
     }
 
-    /// The policy for old records: none may replace a newer value.
+    /// The policy for old records: none may replace a newer value, so all keys count as contested (`true`).
     pub fn backfill_policy(&self) -> KeyPolicy {
         KeyPolicy { is_every_subject: self.state.config().replaces_by_subject, ..self.key_policy(true) }
     }
@@ -107,7 +107,7 @@ impl StreamWriter<'_> {
         records: &[Outgoing],
         keys: KeyPolicy,
     ) -> Result<Option<LocalSeq>, ApplyError> {
-        // The writers of an `exclusive` stream hold a lock for each write.
+        // An `exclusive` stream has no writer but rhio, and each write holds its lock. These need no write-ahead entry.
         let _turn = match self.exclusive() {
             Some(_) => Some(Box::pin(untracked_turn(&mut self.destination)).await?),
             None => None,
@@ -195,7 +195,8 @@ impl StreamWriter<'_> {
         }
     }
 
-    /// Sends records, each with the expected last sequence of its subject, and waits for their outcomes.
+    /// Sends records, each with the expected last sequence of its subject, and waits for their outcomes. `reserve`
+    /// assigns their marks and counts them as unacknowledged, and `release` stops waiting for the missing acks.
     async fn send_conditional(&mut self, records: &[(&Outgoing, LocalSeq)]) -> Result<Vec<Outcome>, ApplyError> {
         let mut outcomes = vec![Outcome::Unknown; records.len()];
         if records.is_empty() {
