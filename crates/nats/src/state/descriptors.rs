@@ -44,7 +44,7 @@ impl StateStore {
         Ok(logs)
     }
 
-    /// Like [`Self::descriptors`], with the [`format1`] message logs.
+    /// Like [`Self::descriptors`], with the [`format1`] message logs. It reads the state stream from sequence 1.
     pub async fn descriptors_with_format1(&self, author: PublicKey) -> Result<Vec<LogDescriptor>, StateError> {
         let mut messages = self.stream.messages(&StatePattern::Descriptors(author).of(self.node), 1).await?;
         let mut logs = Vec::new();

@@ -10,7 +10,7 @@ use super::Links;
 use super::discovered::Origin;
 
 impl Links {
-    /// Whether the peer is in the directory, or the limit for guests is not reached.
+    /// Whether the peer is in the directory, or the other guests together have fewer than `MAX_GUESTS` connections.
     pub(super) fn has_capacity_for(&self, peer: &PublicKey) -> bool {
         let directory = self.inner.directory.read().clone();
         let live = self.inner.live.lock();

@@ -45,8 +45,9 @@ pub async fn wait(incoming: &mut Incoming, requested: Instant) {
     failpoint::hit("recall-over");
 }
 
-/// Sends one replica from `next` on, and returns the next number. Rolled-back commits count, because their operations
-/// were signed and seen. They leave duplicates out of order, so the whole replica is read.
+/// Sends one replica from `next` on, and returns the next number. A subscription rolls its replica back when its
+/// destination has lost messages. The undone operations count, because they were signed and seen. A rollback leaves
+/// duplicates out of order, so the whole replica is read, from sequence 1 of the JetStream stream that stores it.
 async fn serve_replica(
     cx: &Context,
     incoming: &mut Incoming,
@@ -77,7 +78,7 @@ pub async fn request_proof(cx: &Context, connection: &Connection, log: LogId, se
     signer::shown(cx.me, log, seq, &mut reader).await
 }
 
-/// Requests the first operation of an own log. `None` when the subscriber does not return it.
+/// Requests an own log's first operation, which has no predecessor (`held`). `None` if the subscriber returns none.
 pub async fn first_operation(cx: &Context, connection: Connection, log: LogId) -> Option<Operation> {
     let mut reader = RecoverySource::new(connection);
     if !reader.ask(Pull { log, next: OpSeq(0), held: None, want: Want::Settle }).await {

@@ -132,7 +132,8 @@ impl BucketDir {
             etag: etag(&file),
             attributes,
             origin,
-            // A sidecar applies only to the key and the content for which rhio wrote it.
+            // A sidecar applies only to the key and the content for which rhio wrote it. So an origin is never
+            // that of another key (`is_elsewhere`), and the content is what rhio wrote (`is_as_written`).
             is_elsewhere: false,
             is_as_written: Some(true),
         }))

@@ -156,7 +156,7 @@ impl WriteBuffer {
         self.put(b"\r\n");
     }
 
-    /// A control line without effect that has `len` bytes after its verb: `UNSUB` of the unused id 0.
+    /// Tests `max_control_line` with a no-op that has `len` bytes after its verb: `UNSUB` of the unused id 0.
     pub fn noop_line(&mut self, len: usize) {
         self.put(b"UNSUB ");
         self.put(&b"0".repeat(len));

@@ -74,7 +74,7 @@ impl LoopGuard {
             return Ok(());
         }
         // The trace is inconclusive, so send a probe, a message that every stream which captures the subject rejects.
-        // Count the rejections under the other stream's name.
+        // Count the rejections under the other stream's name. The destination adds one if it has that name too.
         let expected = 1 + usize::from(earlier.other.name == destination.name());
         let subject = destination.publish_subject(&earlier.subject).into_owned();
         let mut pooled = destination.client.pool.checkout().await?;
@@ -111,6 +111,7 @@ impl LoopGuard {
         for record in records {
             let subject = &*record.parts.subject;
             let is_long = subject.len() > SHORT_SUBJECT_LEN;
+            // Skip a subject that may exceed the server's `max_control_line`, or that the user may not publish to.
             if is_long || traced.contains(&subject) || destination.violation(subject).is_some() {
                 continue;
             }
@@ -150,6 +151,7 @@ impl LoopGuard {
             };
             // The suspect ended at `seq - 1` before this write. If that is before the record, it cannot be the source.
             let check = SourceCheck::new(destination, source, suspect, Some(seq.saturating_sub(1)));
+            // If the check fails, it reports the subject of the message at `seq`, which is known to reach the suspect.
             self.verifying = Some(tokio::spawn(check.run(Some(seq))));
         }
     }
@@ -195,6 +197,7 @@ impl LoopGuard {
     ) -> Result<Option<Trace>, SinkError> {
         let publish_subject = destination.publish_subject(subject);
         let mut pooled = destination.client.pool.checkout().await?;
+        // The closure never ends the trace early, so it runs until it is complete or times out.
         let trace = match Probe::on_idle(&mut pooled, &publish_subject, REQUEST_TIMEOUT).trace(|_| false).await {
             Ok(Some(trace)) => trace,
             // The write will report what is wrong with the subject.

@@ -12,7 +12,7 @@ use super::{destination_pass, source, source_pass};
 use crate::messages::{Context, Subscription};
 use crate::runtime::progress::Progress;
 
-/// Compares what the source holds when the call starts. Writes nothing.
+/// Compares what the source holds when the call starts. Writes nothing. Without `deep`, payloads are compared by size.
 pub async fn run(cx: &Context, subscription: &Subscription, deep: bool, progress: &Progress) -> Verification {
     let mut report = Verification::new(subscription.display_name(), deep);
     let outcome = Box::pin(compare(cx, subscription, &mut report, progress)).await;

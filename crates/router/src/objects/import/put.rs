@@ -64,7 +64,8 @@ pub async fn put(
     let busy = || CommandError::unavailable("too many uploads are in progress; retry later");
     let permit = tokio::time::timeout(QUEUE_TIMEOUT, cx.store.upload_permit(request.size)).await;
     let permit = permit.ok().flatten().ok_or_else(busy)?;
-    // Some servers would store the key `a//b` as `a/b`, or list only one of the objects `d` and `d/e`.
+    // Some servers would store the key `a//b` as `a/b`, or list only one of the objects `d` and `d/e`. A key that
+    // ends in `/` is checked only if the object has content, so an unknown size counts as large.
     target.bucket.check_key(&key, request.size.unwrap_or(u64::MAX)).await.map_err(write_error)?;
     target.bucket.check_nested(&key).await.map_err(write_error)?;
 
@@ -72,6 +73,7 @@ pub async fn put(
     let _cancel_on_drop = cancel.clone().drop_guard();
     let wrong_size = CommandError::invalid("the content does not have the announced size; nothing was stored");
     let source = Source { body: cancellable(body, cancel), size: request.size, hash: request.hash, wrong_size };
+    // An upload has no mtime to keep as an attribute, and no peer to show in its progress, so both are `None`.
     let labels = Labels { attributes: attributes(&key, request.content_type, None), ..Labels::default() };
     let cx = Arc::clone(cx);
     let size = request.size.unwrap_or(0);

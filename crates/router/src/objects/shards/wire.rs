@@ -17,12 +17,12 @@ pub struct Request {
     pub author: PublicKey,
     /// The bucket's name at the author.
     pub bucket: String,
-    /// Whether to read the content back. Without it, no object is confirmed.
+    /// Whether the owner reads its copies back to confirm them. If not, it only reports whether it stores them.
     pub verify: bool,
     pub objects: Vec<Version>,
 }
 
-/// One version of an object, under the author's key.
+/// One version of an object. `key` is its key in the author's bucket, without any local prefix.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Version {
     pub key: String,

@@ -35,6 +35,7 @@ pub async fn delete(
         return Ok(adoption::forget(&destination.cx, bucket, key).await?);
     };
     let is_adopted = adoption::resolve(&destination.cx, bucket, key, &mut object).await?;
+    // No new version replaces the object, so the inspection and the backup get `None` as the one to compare with.
     let mut inspection = Inspection::new(destination, key, &object, None);
     if inspection.decide(stop, |existing, evidence| existing.on_delete(key, evidence)).await? {
         let needs_backup = reason == DeleteReason::Author && destination.subscription.keys.backup_prefix.is_some();

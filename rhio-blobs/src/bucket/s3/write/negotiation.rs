@@ -70,7 +70,7 @@ impl<'a> Negotiation<'a> {
         self
     }
 
-    /// Adds one of rhio's metadata flags.
+    /// Adds a metadata entry with this name and the value `1`. Unlike user metadata, it is never dropped.
     pub(super) fn with_flag(mut self, flag: Option<&'static str>) -> Self {
         if let (Some(metadata), Some(flag)) = (&mut self.metadata, flag) {
             metadata.set_flag(flag);

@@ -37,6 +37,7 @@ const MAX_STRANDED_READS: usize = 64;
 
 impl Session {
     /// Starts a poll. It returns the stream's bounds, and a queue's consumer counters and stranded messages.
+    /// `redeliver` is set if the last poll found that deliveries or their acks were lost.
     pub(super) fn poll(
         &mut self,
         consumer: Option<QueueConsumer>,
@@ -51,6 +52,7 @@ impl Session {
         let passed = self.ingest.ledger.take_passed(now);
         let interval = failpoint::setting("RHIO_TEST_PRUNE_SECONDS").map_or(PRUNE_INTERVAL, Duration::from_secs);
         // The reserve is padding in the state stream, which is purged when storage is full so that a queue can drain.
+        // `rejected_append` is set while storage is too full for the log's next operation.
         let refills = live.source.is_queue() && self.rejected_append.is_none() && self.ingest.signer.is_idle();
         let prunes = self.rejected_append.is_some() || self.pruned_at.elapsed() >= timer.maintenance_interval(interval);
         if prunes {
@@ -112,9 +114,9 @@ impl Session {
             && !(is_estimating && self.live.source.info().has_short_retention())
     }
 
-    /// Reports the losses and the stall that a poll reveals.
+    /// Reports the losses and the stall that a poll reveals. `unsealed` counts messages that may have left unsigned.
     pub(super) fn polled(&mut self, follower: &mut Follower, bounds: &SourceBounds) {
-        // Pending messages that have left the stream will not be delivered.
+        // Pending messages that have left the stream will not be delivered, so none is unread or being signed.
         if bounds.first > bounds.last && self.ingest.signer.is_idle() {
             self.live.set_pending(0, false);
         }

@@ -24,7 +24,7 @@ fn scanned(key: &ObjectKey, object: Object) -> ScannedObject {
     ScannedObject { key: key.clone(), size: object.size, modified: object.modified, etag: object.etag.0 }
 }
 
-/// The result for a replicated object. Its author is recorded for the publication's subscribers.
+/// The result for a replicated object. Its author is recorded, to tell subscribers whose objects are not published.
 fn foreign(object: Object, publication: &BucketPublication) -> ScanResult {
     if let Some(origin) = object.own_origin() {
         publication.foreign_authors.record(origin.author.as_bytes());
@@ -46,7 +46,7 @@ pub(super) async fn run(
         return describe(cx, publication, key, tagged).await;
     }
     let read = matches!(request, ScanRequest::Read { .. });
-    // Most objects of a subscription's bucket are foreign: a HEAD saves the GET.
+    // If a subscription writes to this bucket, under any prefix, most objects are foreign, and a HEAD saves the GET.
     if cx.store.has_destination(bucket.name(), |_| true) || !read {
         let found = match bucket.head(key).await {
             // The error may concern only this object. Any listed object shows that the bucket is not empty.
@@ -74,6 +74,7 @@ pub(super) async fn run(
     };
     // It is read first, so that a failure does not waste the hashing.
     let side_file = side_files.read(key).await?;
+    // With `Some(cx)`, it checks who wrote the version that it reads, and does not hash a foreign one.
     match hashing::hash_object(&cx.store, bucket, key, size, wanted, Some(cx)).await {
         Ok(HashOutcome::Foreign(object)) => Ok(foreign(object, publication)),
         Ok(HashOutcome::Put(put)) if side_file.is_some_and(|file| was_fetched_by_original_rhio(&file, &put, cx.me)) => {

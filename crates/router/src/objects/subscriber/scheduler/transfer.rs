@@ -42,7 +42,7 @@ struct Arrival<'a> {
     time: String,
 }
 
-/// A write or a delete, with what the plan knew when it was scheduled.
+/// A write or a delete, with what the plan knew when it was scheduled. `wanted` identifies its catalog entry.
 pub struct Transfer {
     pub destination: Arc<Destination>,
     pub task: Task,
@@ -152,6 +152,7 @@ impl Transfer {
             stop.run_until_cancelled(release).await.and_then(Result::ok).ok_or(TransferError::Superseded)?;
         }
         let writer = ObjectWriter::new(content, copy_from.as_ref(), self.rejection.as_ref(), self.is_marker);
+        // `before` says whether the key is known to have a copy already, and whether that has the same content.
         let stored = writer.store(*before).await;
         match &stored {
             Ok(Stored::Written(_)) => destination.subscription.status.count_write(true),
@@ -163,8 +164,8 @@ impl Transfer {
             Stored::Unchanged => return Ok(Outcome::Done),
             Stored::Written(etag) => etag,
         };
-        // Cache the hash, so that a later check for an application's overwrite need not read the object. For an object
-        // that is written from memory (up to `held` bytes), the ETag alone shows an overwrite.
+        // Cache the hash as a match (`true`), so that a later check for an application's overwrite need not read the
+        // object. For an object that is written from memory (up to `held` bytes), the ETag alone shows an overwrite.
         if put.size > bucket.limits().held {
             destination.hashes.insert(&put.key, &etag, &put.hash, true);
         }
