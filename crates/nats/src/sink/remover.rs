@@ -50,6 +50,7 @@ impl Remover {
         jetstream.purge(&self.stream, Some(filter.as_str()), keep_from).await.map(drop).map_err(SinkError::from_raw)
     }
 
+    /// Deletes one message. `true` makes the server also erase its data.
     pub(super) async fn delete(&self, local: LocalSeq) -> Result<(), SinkError> {
         let mut pooled = self.checkout().await?;
         let mut jetstream = self.client.jetstream.over(&mut pooled, REQUEST_TIMEOUT);

@@ -1,5 +1,6 @@
 //! A subscriber's notice to a bucket's publisher that it stores only some of the objects. The payload is the bucket's
-//! name. The notice has no response, and applies until the subscriber ends the QUIC stream.
+//! name. The notice has no response, and applies until the subscriber ends the QUIC stream. While it applies, a busy
+//! publisher does not redirect the bucket's other subscribers to this one.
 
 /// The feature name that a node announces after the handshake if it accepts [`NOTICE`].
 pub const CAPABILITY: &str = "partial-replica";

@@ -1,4 +1,4 @@
-//! Holds back a prune that would delete most keys of a KV bucket, until an operator confirms it. No IO.
+//! Holds back a prune of over 10 keys and over a fifth of the replicated KV keys until an operator confirms it. No IO.
 //!
 //! A confirmation covers exactly the revisions that were held, so it cannot authorize a later mass delete. It is lost
 //! on restart.

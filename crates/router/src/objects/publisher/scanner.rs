@@ -68,6 +68,7 @@ pub struct Scanner<'a> {
     lanes: Lanes,
     /// Requests in flight, each with its start time.
     requests: JoinSet<(ScanRequest, Result<ScanResult, HashError>, u64)>,
+    /// Checks a few objects after each listing for changes of tags and metadata, which no listing shows.
     rescan: MetadataRescan,
     side_files: Arc<SideFiles>,
     skipped: Skipped,
@@ -106,6 +107,8 @@ impl<'a> Scanner<'a> {
         self.scheduler.pending().map(|pending| pending + self.unreplicable)
     }
 
+    /// Schedules a `Glance` at keys that may have changed. It skips rhio's probe objects and backups, and running
+    /// *imports*: files, uploads or blobs that rhio itself is writing to the bucket.
     pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
         for key in keys.into_iter().filter(|key| !is_probe(key)) {
             let is_published = self.publication.filter.admits(key.as_str());

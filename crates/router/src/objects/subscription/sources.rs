@@ -35,7 +35,7 @@ struct State {
     connections: BTreeMap<PublicKey, Connection>,
     /// Each replica's catalog head.
     heads: BTreeMap<PublicKey, (LogId, OpSeq)>,
-    /// The peer that serves the catalog.
+    /// The author or replica from which this node receives the catalog, the signed log of the bucket's changes.
     provider: Option<PublicKey>,
 }
 
@@ -115,7 +115,7 @@ impl Sources {
     }
 
     /// Whether to request that the author serve this node directly, because no referred replica can. True once per
-    /// referral.
+    /// referral. A replica in `dialled` counts as usable until its connection attempt times out.
     pub fn falls_back(&self, dialled: &BTreeSet<PublicKey>) -> bool {
         let shared = &mut *self.state.lock();
         shared.referral.falls_back(&shared.availability, dialled, monotonic_millis())

@@ -1,6 +1,6 @@
 //! The router's read-only operations: the status, lists of objects and their content, and proofs that an author signed
 //! an item. [`receipts`] reports what subscribers have confirmed as stored, and [`waits`] waits until they have.
-//! [`validation`] supplies the nodes' votes on objects, and `nodes` resolves peers' names.
+//! [`validation`] supplies the nodes' votes on whether an object's content is valid, and `nodes` resolves peers' names.
 
 pub mod catalog;
 mod nodes;

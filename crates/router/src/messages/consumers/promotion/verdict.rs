@@ -2,7 +2,8 @@
 //!
 //! A paused local consumer *follows* if rhio moves it along with the source site's consumer. A [`BacklogDifference`] counts the
 //! messages that a promotion would skip or replay. A *drill* is a forced promotion while the source is still active.
-//! Each promotion starts a new numbered *term*, which shows whose position is newer.
+//! Each promotion starts a new numbered *term*, which shows whose position is newer. `is_source_current` means that the
+//! source has just replied. A consumer with deliver policy `new` (`starts_at_end`) cannot follow, but can be created.
 
 use rhio_api::model::ConsumerRole;
 use rhio_core::messages::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionPlan};
@@ -36,7 +37,7 @@ pub struct ConsumerCheck<'a> {
     pub is_source_idle: bool,
     /// The comparison of the two backlogs. It `holds` if no message would be skipped or replayed.
     pub proof: Option<BacklogDifference>,
-    /// The missing part of its backlog may still be found before its position.
+    /// `proof` is provisional: a scan is still looking before the local position for the messages it counts as skipped.
     pub is_searching: bool,
 }
 
@@ -147,13 +148,15 @@ impl ConsumerCheck<'_> {
                 "{problem}, so it would skip {backlog} pending messages; let the application finish its backlog at the \
                  source, or use --force"
             ))),
+            // A dry run also warns of what a forced promotion would lose later, so an empty backlog does not pass it.
             0 if dry_run => Some(refuse(format!("{problem}; a forced move would skip its backlog"))),
             0 => None,
             stale => Some(refuse(format!("{problem}, and would replay {stale} messages here; delete it here"))),
         }
     }
 
-    /// The blocker of a following consumer that exists at only one site.
+    /// The blocker of a following consumer that exists at only one site. `is_copy` means that its position came from
+    /// the source, and not from a local application.
     fn unpaired(&self, dry_run: bool) -> Option<Blocker> {
         let Some(local) = self.local else { return Some(wait(format!("is not ready ({}); try again", self.reason()))) };
         (dry_run || (self.outcome.is_copy && local.backlog() > 0)).then(|| {

@@ -40,6 +40,7 @@ pub struct Target<'a> {
     /// The source is a work-queue or interest stream, which no longer has what was checkpointed.
     pub is_from_queue: bool,
     pub connection: &'a Connection,
+    /// The destination stream's id, which is the first `Created` time under which rhio saw it.
     pub destination: u64,
     /// The source positions up to which the subscription wants no messages.
     pub floors: Vec<Floor>,
@@ -113,6 +114,7 @@ impl OriginalDeliveries {
     }
 
     /// Reports the outcome and frees the window, once the log has caught up or is committed past the last copy.
+    /// `committed` is the source timestamp of the checkpoint, in nanoseconds.
     pub fn finish(&mut self, subscription: &Subscription, committed: u64, has_caught_up: bool) {
         let Some((_, Some(extent))) = self.scanned else { return };
         let Some(matching) = self.matching.take_if(|_| has_caught_up || !extent.horizon.includes(committed)) else {

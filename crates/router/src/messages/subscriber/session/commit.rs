@@ -1,7 +1,8 @@
 //! Checkpoints replication, and then updates the counters, metrics and receipts (signed statements of what is stored).
 //!
 //! Once the destination stream has acknowledged all messages of a signed log entry (an *operation*), the entry is appended
-//! to rhio's state stream in a *commit*. Only then is its *head*, its number and hash, acknowledged to the sending peer.
+//! to rhio's state stream in a *commit*. Only then does the sending peer (*provider*) get an ack of its *head*,
+//! its number and hash.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -87,6 +88,7 @@ impl Session<'_> {
         if let Some(delta) = self.tracker.committed(&after) {
             self.subscription.journal.committed(&self.subject, delta);
         }
+        // The acks and write-ahead entries that were kept for recovery are dropped, now that a checkpoint covers them.
         self.writer.retry.committed(self.log, after.through);
         if let Some(exclusive) = self.writer.exclusive() {
             exclusive.committed(after.through.seq);

@@ -85,7 +85,7 @@ pub(super) async fn fence(opening: Opening<'_>, mut sink: Sink) -> Result<Fenced
     let is_interrupted = tokio::select! {
         waited = outlive_writers(opening, &earlier, &mut sink) => waited?,
         () = halt.cancelled() => return Err(ApplyError::Halted),
-        // The worker has stopped, or lost its provider.
+        // The channel closes when the subscription's worker stops, or loses the peer that sends the log.
         () = async { while logs.changed().await.is_ok() {} } => return Err(StreamError::Closed(CloseCode::Done).into()),
     };
     let resolving = Box::pin(Exclusive::open(cx, subscription, descriptor, destination, &mut sink));
