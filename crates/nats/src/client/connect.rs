@@ -17,6 +17,7 @@ use crate::jetstream::JetStream;
 ///
 /// Fails if a configured file is unusable or, without `retry_on_initial_connect`, if no server accepts the connection.
 pub async fn connect(config: &Nats, purpose: &str, settings: ConnectSettings) -> Result<Client, ConnectError> {
+    // Reads the file only to fail early if it is unusable. `None` means that there is no server nonce to sign yet.
     if let Some(file @ Credentials::CredsFile(_)) = &config.credentials {
         auth::login(Some(file), None).await?;
     }

@@ -56,7 +56,7 @@ impl DomainServer {
             state.server.clone()
         };
         let Ok(mut exchange) = pool.checkout().await else { return };
-        // Every server of a cluster may respond, in any order. The previous id wins, or else the lowest.
+        // Every server of a cluster may respond, in any order. The previous id ends the wait, or else the lowest wins.
         let mut chosen: Option<String> = None;
         let on_response = |payload: &[u8]| {
             let Some(id) = id_in(payload, domain) else { return false };

@@ -41,6 +41,7 @@ pub(super) struct QueueReader {
 
 impl QueueReader {
     /// Starts at sequence `from`. Messages that the consumer has delivered already are read from the stream first.
+    /// The connection is `evictable`: if this process freezes, a standby can make NATS close it, which ends its pulls.
     pub async fn open(mut consumer: QueueConsumer, from: u64) -> Result<Self, SourceError> {
         let info = consumer.info().await?;
         consumer.limit = info.config.max_ack_pending;
@@ -93,7 +94,7 @@ async fn fetch(consumer: QueueConsumer, from: u64, window: u64) -> Result<Vec<Sc
     if found.first().is_none_or(|first| first.subject.is_ok()) {
         return Ok(found.into_iter().take_while(|single| single.subject.is_ok()).map(ScannedMessage::from).collect());
     }
-    // Only a consumer delivers a subject that is not UTF-8.
+    // Only a consumer delivers a subject that is not UTF-8, so a new one reads it, with `headers_only` set to `false`.
     if source.is_work_queue() {
         // A work queue allows no second consumer. A new one delivers all remaining messages in order.
         source.delete_consumer(&consumer.name).await?;
@@ -105,7 +106,7 @@ async fn fetch(consumer: QueueConsumer, from: u64, window: u64) -> Result<Vec<Sc
 }
 
 /// Whether the consumer may have omitted the payload, because an operator has set `headers_only`. A message that a
-/// server has republished without its payload looks the same.
+/// server has republished without its payload looks the same. The sequencer fetches either from the stream instead.
 fn lacks_payload(message: &ScannedMessage) -> bool {
     let len = headers::get(&message.headers, "Nats-Msg-Size");
     message.payload.is_empty() && len.is_some_and(|len| len != b"0")

@@ -19,8 +19,8 @@ use crate::udp::{self, HOLD_OFF, VersionProbe};
 const PORTS_PER_ROUND: usize = 4;
 /// Addresses of a peer that are probed.
 const MAX_ADDRESSES: usize = 8;
-/// How long a probe waits for its response. A standby ignores a new source for [`HOLD_OFF`], so it forwards a second
-/// probe from the same port to the active instance.
+/// How long a probe waits for its response. A standby ignores a new source for [`HOLD_OFF`], and then forwards its
+/// packets to the active instance. This is longer, so that a second probe from the same port gets through.
 const RESPONSE_TIMEOUT: Duration = HOLD_OFF.saturating_add(Duration::from_millis(100));
 
 /// How much effort a dial spends on other source ports.

@@ -94,8 +94,8 @@ pub async fn connect(servers: &Arc<Servers>, purpose: &str) -> Result<(WriteHalf
 pub(crate) struct Requirements {
     /// The `max_payload` to look for, in bytes. If no server has it, the one with the largest is used.
     pub max_payload: u64,
-    /// With high availability, keep the socket buffers small, so that a standby can fill them and make the server close
-    /// the connection if this process freezes. Not for reading in bulk.
+    /// With high availability (`servers.replica` is set), keep the socket buffers small, so that a standby can fill
+    /// them and make the server close the connection if this process freezes. Not for reading in bulk.
     pub small_buffers: bool,
 }
 

@@ -26,7 +26,7 @@ pub async fn check_record(destination: &Destination, stamp: &Stamp, record: &Out
     Err(destination.refused(ServerFault::Full(limit), format!("the next message would exceed its {name}")))
 }
 
-/// The limit that a record would exceed, with the name of its setting.
+/// The limit that a record would exceed, with the name of its setting. Its size includes a `Nats-Msg-Id` (`Unique`).
 async fn exceeded_limit(
     destination: &Destination,
     stamp: &Stamp,

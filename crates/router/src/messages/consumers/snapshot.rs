@@ -19,6 +19,7 @@ pub const FETCH_TIMEOUT: Duration = Duration::from_secs(7);
 /// The bytes of `max_payload` that are reserved for the stored record's headers.
 const HEADER_RESERVE: usize = 1024;
 
+/// Caches a new snapshot from the author, with its consumers (`true`). One that has changed has to be stored again.
 pub async fn refresh(
     cx: &Context,
     subscription: &Subscription,

@@ -4,6 +4,7 @@
 //! promoted. Its *shortfall* is the number of the source's pending messages that it lacks, and it is *pinned* by a
 //! message that it cannot pass, because the source does not have it or has not located it yet. A `candidate` pairs a
 //! local consumer with the source's, and `has_other_owner` means that another subscription manages the consumer.
+//! A `cursor` is the scan that moved a copy. It is `completed` once it has passed all that the source has acknowledged.
 
 use rhio_api::model::{ActiveSite, ConsumerRole, FollowedConsumer};
 use rhio_core::messages::consumers::cursor::StopReason;
@@ -127,7 +128,7 @@ impl Round<'_> {
         let is_here = self.destination.site(&outcome.name).is_some_and(|site| site.role == Role::Active);
         let source = outcome.source.as_ref().filter(|source| self.source_replied && source.site.role == Role::Active);
         match source {
-            // Without a subscription of its own, the source can only be paused by hand.
+            // A source without a subscription of its own can only be paused by hand, which leaves its role `Active`.
             Some(source) if is_here && config::paused_until(&source.consumer).is_none() => ActiveSite::Both,
             _ if is_here => ActiveSite::Here,
             Some(_) => ActiveSite::Source,

@@ -139,11 +139,12 @@ impl SentStore {
         }))
     }
 
+    /// Records that a pull starts at `next`. With `is_only_subscriber`, unrecorded earlier operations count as sent.
     pub async fn resume(&self, next: OpSeq) -> Result<(), StateError> {
         self.update(|sent| sent.resume(next, &self.wanted, self.is_only_subscriber)).await
     }
 
-    /// Records consecutive batches. None may be sent before this succeeds.
+    /// Records consecutive batches. None may be sent before this succeeds. The queue holds nothing before `first`.
     pub async fn add(&self, group: &[PreparedBatch]) -> Result<(), StateError> {
         let first = self.source.polled_first().unwrap_or(SourceSeq(0));
         let mut batches = Vec::new();

@@ -50,7 +50,7 @@ impl CopiedHeaderDetector {
             return Ok(subscriptions.iter().any(|known| known.author.to_string().as_bytes() == stamped.author));
         }
         let Some(earlier) = self.remember(stamped.position, message.seq) else { return Ok(false) };
-        // rhio writes a message again when it was out of order, but with the same content.
+        // rhio writes a message again when it was out of order, but with the same content. `false` is `headers_only`.
         let earlier = source.read_range(&publication.filter, (earlier, earlier), false).next().await;
         let earlier = earlier.map_err(SourceError::from)?;
         Ok(earlier.is_some_and(|earlier| earlier.subject != message.subject || earlier.payload != message.payload))

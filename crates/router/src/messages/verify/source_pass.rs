@@ -76,6 +76,7 @@ async fn build_index(source: &Source<'_>, destination: &SourceStream, progress: 
     progress.phase("indexing the destination", None);
     let mut index = DestinationIndex::default();
     let author = source.subscription.author.to_string();
+    // The last argument of `read_range` is `headers_only`. Only a `deep` comparison reads payloads.
     let mut walk = destination.read_range(&source.local_filter, (1, destination.extent().last), true);
     while let Some(message) = walk.next().await? {
         ensure!(

@@ -1,5 +1,6 @@
 //! Streams an imported file or a client's upload into an object, with one PUT or a multipart upload, and verifies what
-//! the bucket has stored. A failed upload leaves the key unchanged, and a corrupt one is deleted.
+//! the bucket has stored. A failed upload leaves the key unchanged, and a corrupt one is deleted. A multipart
+//! upload is recorded in NATS (`CheckpointedUpload`) only so that it can be aborted after a crash; it never resumes.
 
 use std::fmt::Display;
 use std::sync::Arc;

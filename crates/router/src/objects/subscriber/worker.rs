@@ -47,6 +47,7 @@ use crate::status::diagnostic::Diagnostic;
 const DENIAL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTask {
+    // If several nodes divide the bucket's keys (a shard), copies that another now owns are handed over from this time.
     let handover_start = shards::worker::start_time(&cx, &subscription);
     Box::pin(async move {
         let replication = Arc::clone(&cx.replication);
@@ -59,6 +60,7 @@ pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTask
             never = lost_pins::run(&destination) => match never {},
             never = shards::worker::run(&destination, handover_start) => match never {},
         }
+        // This process has lost the leader lease. Its writes in flight are reported, for the new leader to recheck.
         if let Some(fence) = destination.fence.as_ref().filter(|_| !destination.cx.lease.is_held()) {
             fence.hand_over(destination.subscription.id());
         }
@@ -82,7 +84,8 @@ async fn deleted(cx: &Context, bucket: &dyn Bucket, generation: Option<String>) 
     }
 }
 
-/// With high availability, journals the writes in flight until another process takes over or the journal fails.
+/// With high availability, records the writes in flight in a *journal* in NATS, for the next leader to recheck.
+/// `opened` is the journal's version at recovery. Ends when another process takes over or the journal fails.
 async fn fence(destination: &Destination, opened: Option<JournalVersion>) -> SubscribeError {
     let Some((fence, opened)) = destination.fence.as_ref().zip(opened) else { return pending().await };
     fence.run(opened).await.map_or_else(SubscribeError::State, |()| SubscribeError::Reload)
@@ -216,6 +219,7 @@ impl LogConsumer for BucketSubscriber {
             true => None,
             false => partial_readers::notify(&provider.connection, &subscription.remote).await?,
         };
+        // Makes this peer the only source of content, until `replicas::run` finds other subscribers that have it.
         subscription.sources.begin(provider.peer, provider.connection.clone(), !provider.is_replica());
         // Any stored object serves to check that the destination is not the author's own bucket.
         let sample = same_bucket::find_stored(&catalog.plan).filter(|_| !provider.is_replica());

@@ -33,7 +33,7 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// A read has found this copy missing or changed.
+    /// Queues a copy that a read has found missing or changed. A background check decides whether it is lost.
     pub fn suspect(&self, key: ObjectKey) {
         let mut keys = self.keys.lock();
         if keys.suspects.len() < MAX_SUSPECTS && !keys.lost.contains_key(&key) {

@@ -35,7 +35,7 @@ pub fn subscribed(contexts: &Contexts) -> Vec<(PublicKey, Scope)> {
     streams.chain(buckets).collect()
 }
 
-/// Updates the store, which wakes the streams if anything has changed.
+/// Runs every second, and when a peer requests notices. A change wakes the QUIC streams that send them to subscribers.
 pub fn refresh(contexts: &Contexts) {
     let mut published = Vec::new();
     let mut add = |status: &EntryStatus, readership: &Readership, mut notices: Notices| {

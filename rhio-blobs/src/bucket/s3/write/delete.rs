@@ -15,7 +15,7 @@ pub(crate) async fn delete(client: &BucketClient, key: &ObjectKey) -> Result<(),
     send_delete(client, key, &Condition::None).await
 }
 
-/// Sends a DELETE without a conditional header. `condition` only guards its retries.
+/// Sends a DELETE without a conditional header. Before each retry, a HEAD checks that `condition` still holds.
 async fn send_delete(client: &BucketClient, key: &ObjectKey, condition: &Condition) -> Result<(), BucketError> {
     let response = client.send(Request::new(Method::DELETE).key(key).recheck_before_retry(condition)).await?;
     if response.status().is_success() {
@@ -43,7 +43,7 @@ pub(crate) async fn delete_if_match(client: &BucketClient, key: &ObjectKey, vers
             return Err(client.read_error(response).await.into_error());
         }
     }
-    // The server may reject `If-Match` or evaluate it wrongly, so check with a HEAD.
+    // The server may reject or misjudge `If-Match`, so check with a HEAD. Another version is kept, without an error.
     match Reader::new(client).stat(key).await? {
         Some(current) if current.etag == *version => send_delete(client, key, &condition).await,
         _ => Ok(()),

@@ -80,7 +80,8 @@ impl StreamWriter<'_> {
                     self.write_recovered(record, keys, &purger).await?
                 }
                 ([record], Some(store)) if is_single(record) && is_metadata(&record.parts.subject) => {
-                    // The condition header shows recovery that chunks missing before this record were purged.
+                    // This write stores an expected-sequence header. Recovery after a crash concludes from it that
+                    // chunks missing before this record were purged, and need not be written again.
                     let stored = self.write_if_newer(part, keys).await?;
                     failpoint::hit("metadata-stored");
                     let later = records.get(done..).unwrap_or_default();
@@ -107,7 +108,7 @@ impl StreamWriter<'_> {
     }
 
     /// Writes a recovered delete marker, unless its key has a newer value. The source removes a key's messages oldest first,
-    /// so the history before the marker is gone there too.
+    /// so the history before the marker is gone there too. `judge` gets `false` because this is no expiry marker.
     async fn write_recovered(
         &mut self,
         marker: &Outgoing,
