@@ -113,7 +113,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Sets how many publications and subscriptions poll their streams through this client.
+    /// Sets how many publications and subscriptions poll through this client, and drops stale cached stream info.
     pub fn set_pollers(&self, count: usize) {
         self.pool.servers.pollers.store(count, Ordering::Relaxed);
         self.polls.prune();
@@ -200,6 +200,7 @@ impl Client {
     }
 
     /// Waits until exactly one server responds as the stream's leader on a connection. During a partition, two may.
+    /// The result is `Elected` if there were none or two in between, `TimedOut` if there still are, else `Unchanged`.
     pub(crate) async fn await_leader(
         &self,
         mut connection: impl Connection,
@@ -271,7 +272,7 @@ impl Client {
         self.reconnecting.client.flush().await.map_err(ClientError::of)
     }
 
-    /// Subscribes to a subject filter. Fails if it is invalid.
+    /// Subscribes without a queue group, and waits for the server to confirm, up to a timeout. Fails on a bad filter.
     pub async fn subscribe(&self, subject: impl Into<String>) -> Result<Subscription, ClientError> {
         let subject = subject.into();
         Filter::parse(&subject).map_err(ClientError::of)?;

@@ -69,7 +69,7 @@ impl Format1Logs {
         Ok(logs)
     }
 
-    /// The format 1 message logs, among those read so far, whose messages `log` covers.
+    /// The format 1 logs, among those read so far, that `log` supersedes: same author and stream, and a covered filter.
     pub fn covered_by(&self, log: &LogDescriptor) -> Vec<LogDescriptor> {
         let is_covered = |old: &LogDescriptor| {
             old.same_origin(log) && log.filter().zip(old.filter()).is_some_and(|(new, old)| new.covers(old))

@@ -192,6 +192,7 @@ impl Gossip {
         mut reader: FrameReader,
     ) -> Result<(), StreamError> {
         writer.set_priority(PRIORITY);
+        // When the last of a peer's sessions drops this guard, the peer's introduction is discarded.
         let _session = self.introducer().map(|introducer| introducer.open_session(peer));
         let mut seen_at = connection.remote_address();
         send(&mut writer, Frame::Hello { seen_at }).await?;

@@ -32,8 +32,9 @@ pub fn source_position(message: &ScannedMessage) -> Position {
     source_header(message).map_or_else(|| message.position(), |(_, position)| position)
 }
 
-/// Looks up a source position in a stream's index, and loads the blocks that the lookup needs. `read` reads an
-/// inclusive range of the stream, and `tag` computes the value that an entry keeps as its `origin`.
+/// Finds the local message with a source position. The index keeps only a timestamp range for each block of messages
+/// until a lookup needs that block, which is then loaded. `read` reads an inclusive range of the stream. `tag` computes
+/// an entry's `origin`, a value that the caller can use to check the match, such as a hash of the subject.
 pub async fn find_by_position(
     index: &mut DestinationIndex,
     position: Position,

@@ -222,13 +222,15 @@ impl Router {
             }
         });
         tasks.spawn(|stop| async move {
-            // Joined peers would be refused before they are loaded.
+            // Accept connections only after the first attempt to load the joined peers, so as not to refuse them.
             stop.run_until_cancelled(gate.attempted()).await;
             links.run(connections).await;
         });
         tasks.spawn_cancellable(async move { grants.persist().await });
+        // Load the proofs that an author has signed conflicting operations, and watch for peers that share one key.
         tasks.spawn_cancellable(async move { cx.forks.load().await });
         tasks.spawn_cancellable(duplicate_keys::run(Arc::clone(replication)));
+        // The uplink sends receipts, which are subscribers' signed statements of what they store, towards the authors.
         tasks.spawn_cancellable(exchange::run_uplink(Arc::clone(replication)));
         tasks.spawn_cancellable(notices::run(self.contexts.clone()));
         let cx = self.contexts.clone();

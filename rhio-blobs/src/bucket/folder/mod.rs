@@ -309,6 +309,7 @@ impl Bucket for FolderBucket {
         self.run_blocking(move |dir| dir.open(&key, &version, range)).await
     }
 
+    /// Writes a temporary file, and moves it into place. With `false`, `install` does not mark it as adopted.
     async fn put(
         &self,
         key: &ObjectKey,
@@ -323,7 +324,7 @@ impl Bucket for FolderBucket {
         self.run_blocking(move |dir| dir.install(file.path(), &key, &labels, &condition, false).map(verified)).await
     }
 
-    /// Copies the `source` key and version to `key` in the same bucket, with new labels.
+    /// Copies the `source` key and version to `key` in the same bucket, with new labels and not marked as adopted.
     async fn copy(
         &self,
         source: (&ObjectKey, &Etag),
@@ -341,7 +342,7 @@ impl Bucket for FolderBucket {
         self.run_blocking(move |dir| dir.install(file.path(), &key, &labels, &condition, false).map(verified)).await
     }
 
-    /// Takes over an application's file that equals the replicated object, by replacing it with a flagged copy.
+    /// Takes over an application's file that equals the replicated object, replacing it with a copy marked as adopted.
     async fn adopt(&self, key: &ObjectKey, version: &Etag, labels: &Labels) -> Result<Written<Etag>, BucketError> {
         let from = key.clone();
         let source = version.clone();

@@ -56,7 +56,7 @@ impl S3Server {
         self.0.last_listed.lock().clear();
     }
 
-    /// When this bucket was last listed. `None` after a failure that may affect the whole bucket.
+    /// When this bucket was last listed. `None` after a new login, or a failure that may affect the whole bucket.
     pub fn last_listed(&self, bucket: &str) -> Option<Instant> {
         self.0.last_listed.lock().get(bucket).copied()
     }

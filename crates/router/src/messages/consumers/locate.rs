@@ -127,7 +127,7 @@ fn admit(cx: &Context, peer: &PublicKey, body: &[u8]) -> Option<(Arc<Publication
     (is_live && shares_consumers && publication.readership.admits(peer)).then_some((publication, request))
 }
 
-/// Fills in `locations`. It may be cancelled anywhere, and the next request continues the indexing.
+/// Fills in `locations` from headers only (`true`). It may be cancelled anywhere: the next request resumes indexing.
 async fn locate(cx: &Context, publication: &Publication, request: &Request, locations: &mut [Location]) -> Result<()> {
     let mut indexes = cx.consumers.indexes.lock().await;
     // Read before the stream's end, so that the index includes every covered message that still exists.
@@ -228,7 +228,8 @@ async fn coverage(cx: &Context, stream: &str) -> Result<Vec<Coverage>> {
     Ok(coverage)
 }
 
-/// `Dropped` if retention explains why a covered message is gone. Only `published` subjects are looked up.
+/// `Dropped` if retention explains why a covered message is gone: the stream was trimmed past it, or `replaces` old
+/// messages and has only newer ones on its subject. Otherwise `Absent`. Only `published` subjects are looked up.
 async fn explain_absence(stream: &SourceStream, published: &Filter, query: &Query) -> Result<Location> {
     if stream.range().0 > stream.configured_first_seq() && stream.oldest().is_none_or(|oldest| query.time < oldest) {
         return Ok(Location::Dropped);

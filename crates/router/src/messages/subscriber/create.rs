@@ -44,7 +44,7 @@ pub(super) async fn open_destination(cx: &Context, subscription: &Subscription) 
 }
 
 async fn create(cx: &Context, subscription: &Subscription, settings: &CreateStream) -> Result<(), Diagnostic> {
-    // After a timeout, `fetch` reports why there is no connection.
+    // After a timeout, `fetch` reports why there is no connection. With `false`, it requests no JetStream consumers.
     let _ = timeout(CONNECT_TIMEOUT, cx.replication.links.wait(&subscription.author)).await;
     let description = describe::fetch(cx, subscription, false).await?;
     let [source] = description.streams.as_slice() else {

@@ -24,8 +24,8 @@ use crate::replication::control::DRAIN_TIMEOUT;
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// The timeout of a delete, including the bucket client's retries. With high availability a delete is journaled first,
-/// and would wait forever if the connection to the catalog's provider ended before that.
+/// The timeout of a delete, including the bucket client's retries. With high availability, a delete first waits until
+/// it is recorded for failover. That needs a connection to a peer that serves the bucket, and may never happen.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(180);
 /// The most copies that [`forget_absent`] checks.
 const MAX_CHECKED: usize = 10_000;
@@ -105,9 +105,9 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Handove
     let stop = &subscription.stop;
     let Some(object) = fetched_copy(destination, &local).await? else { return Ok(false) };
     let Some(hash) = origin_hash(&object) else { return Ok(false) };
+    // `None` means that no new version replaces it. `on_delete` returns `false` if an application has overwritten it.
     let mut inspection = Inspection::new(destination, &local, &object, None);
     if !inspection.decide(stop, |existing, evidence| existing.on_delete(&local, evidence)).await? {
-        // An application has overwritten it.
         forget(subscription, key, hash).await;
         return Ok(false);
     }
@@ -122,7 +122,9 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Handove
         timeout(DELETE_TIMEOUT, delete::delete(destination, &local, delete::DeleteReason::Handover, stop)).await;
     let deleted = deleted.map_err(|_| TransferError::Retry("timeout"))?;
     deleting.may_apply = matches!(deleted, Err(TransferError::Bucket(BucketError::Unavailable { .. })));
-    // A copy that is still there has to stay available to its owners. A new configuration may have found it in between.
+    // A reload may have replaced this subscription with one that has found the copy. After a failed DELETE, the copy is
+    // not forgotten, so that its owners can still fetch it. The exception is a subscription that now replicates the
+    // key: the DELETE may have taken effect, so it forgets the copy, which makes it fetch the object again.
     for current in cx.registry.subscriptions() {
         let is_same = current.bucket.name() == subscription.bucket.name()
             && current.keys.remote(local.as_str()).as_ref() == Some(key);
@@ -133,7 +135,7 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Handove
     deleted.map(|()| true)
 }
 
-/// Records in the subscription's plan that the copy is gone. After a timeout, [`forget_absent`] catches up.
+/// Removes the copy from the subscription's plan, its table of objects. After a timeout, [`forget_absent`] catches up.
 async fn forget(subscription: &BucketSubscription, key: &ObjectKey, hash: BlobHash) {
     let _ = timeout(RESPONSE_TIMEOUT, subscription.queries.evicted(key.clone(), hash)).await;
 }

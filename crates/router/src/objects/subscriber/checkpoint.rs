@@ -145,9 +145,11 @@ async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
 }
 
 /// Recovers the catalog and its checkpoint, and advertises the catalog to peers. With high availability, it also
-/// returns the prior version of the journal of in-flight writes. Pins name what an on-demand subscription stores.
+/// schedules rechecks of the writes that were recorded as in flight, and returns the version of that record, which the
+/// caller replaces by compare-and-set to fence a former leader. Pins name what an on-demand subscription stores.
 pub async fn load(destination: &Destination) -> Result<(LocalCatalog, Option<JournalVersion>), SubscribeError> {
     let Destination { cx, subscription, fence, .. } = destination;
+    // `freshness` detects a second writer by state stream sequences, which a re-created state stream would reuse.
     destination.freshness.reset().await;
     if subscription.takes_pins() {
         subscription.pins.load(&cx.state).await?;

@@ -44,8 +44,8 @@ pub async fn keep(
     if is_folder_marker(key, object.size) {
         return Ok(());
     }
-    // An object that the original rhio (this project's predecessor) fetched has no origin metadata, so it was hashed
-    // before.
+    // An object that the original rhio (this project's predecessor) fetched has no origin metadata, so the inspection
+    // has hashed it. `hashes` caches that result, and may have dropped it since.
     let hash = origin_hash(object).or_else(|| hashes.content(key, &object.etag));
     let hash = hash.ok_or(TransferError::Retry("the replica has to be hashed again for its backup"))?;
     if successor == Some(hash) {
@@ -278,7 +278,7 @@ impl Copier<'_> {
         Ok(Written { what, checked: false })
     }
 
-    /// An interrupted upload is not resumed. It is aborted by the retry or at the next start.
+    /// `import` begins an upload that never resumes. If interrupted, it is aborted by the retry or at the next start.
     async fn multipart(&self, condition: &Condition) -> Result<Etag, TransferError> {
         let cx = &self.destination.cx;
         let mut upload = CheckpointedUpload::import(cx, self.bucket, self.to, self.object.size, &self.labels).await?;
@@ -292,6 +292,7 @@ impl Copier<'_> {
         upload: &CheckpointedUpload<'_>,
         condition: &Condition,
     ) -> Result<Etag, TransferError> {
+        // One part is in flight at a time, and there are no parts from an earlier attempt.
         let mut uploads = PartUploads::new(1, Vec::new());
         for (number, range) in layout(self.object.size, upload.record.part) {
             uploads.ready().await?;
@@ -306,7 +307,7 @@ impl Copier<'_> {
         Ok(self.bucket.complete(&upload.id, &parts, condition).await?.what)
     }
 
-    /// Opens a range, with the memory that writing it takes.
+    /// Opens a range, and reserves the memory that writing it takes. A write buffers at most `held` bytes.
     async fn read(&self, range: Range<u64>) -> Result<(Content, PoolPermit), TransferError> {
         let Destination { cx, reserved, .. } = self.destination;
         let cost = (range.end - range.start).min(self.bucket.limits().held);
