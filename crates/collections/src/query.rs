@@ -106,14 +106,14 @@ impl Collection {
             while let Some(batch) = history.next(page.wanted()).await? {
                 for (seq, delta) in batch {
                     if !page.push(self.describe(delta)) {
-                        return Ok(DeltaPage { deltas: page.into_items(), next: Some(seq.to_string()) });
+                        return Ok(DeltaPage { deltas: page.items, next: Some(seq.to_string()) });
                     }
                 }
                 if page.is_late() {
                     break;
                 }
             }
-            Ok(DeltaPage { deltas: page.into_items(), next: history.remaining().map(|seq| seq.to_string()) })
+            Ok(DeltaPage { deltas: page.items, next: history.remaining().map(|seq| seq.to_string()) })
         })
         .await
     }
@@ -169,7 +169,7 @@ impl Collection {
                     found => found,
                 };
                 if found.is_some_and(|found| !page.push(found)) {
-                    return Ok((page.into_items(), walk.cursor()));
+                    return Ok((page.items, walk.cursor()));
                 }
                 walk.advance();
             }
@@ -177,7 +177,7 @@ impl Collection {
                 break;
             }
         }
-        Ok((page.into_items(), walk.cursor()))
+        Ok((page.items, walk.cursor()))
     }
 
     fn delta_filter<'a>(&self, query: &'a DeltaQuery) -> Result<(Filter, Option<&'a str>), Error> {
@@ -253,9 +253,5 @@ impl<T: Serialize> Page<T> {
 
     fn is_late(&self) -> bool {
         Instant::now() >= self.deadline
-    }
-
-    fn into_items(self) -> Vec<T> {
-        self.items
     }
 }

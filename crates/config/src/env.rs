@@ -128,11 +128,8 @@ fn unknown(notes: &Notes, name: &str, key: &str) {
             let inside = known.iter().filter(|known| known.split('.').next() == Some(section)).count() > 1;
             let shown = known.iter().filter(|known| !inside || known.split('.').next() == Some(section));
             let names: Vec<String> = shown.map(|key| variable(key)).collect();
-            notes.problem(
-                &origin,
-                key,
-                format!("sets no key in the configuration, expected one of {}", names.join(", ")),
-            );
+            let message = format!("sets no key in the configuration, expected one of {}", names.join(", "));
+            notes.problem(&origin, key, message);
         }
         None => notes.warning(&origin, key, "sets no key in the configuration and is ignored".into()),
     }
@@ -142,8 +139,7 @@ fn unknown(notes: &Notes, name: &str, key: &str) {
 /// the reader to complain about.
 fn insert(root: &mut Node, path: &str, node: Node, origin: &Origin) {
     let mut place = root;
-    let mut keys = path.split('.').peekable();
-    while let Some(key) = keys.next() {
+    for key in path.split('.') {
         if matches!(place.value, Value::Null) {
             *place = Node::new(origin.clone(), Value::Map(Vec::new()));
         }
@@ -154,11 +150,8 @@ fn insert(root: &mut Node, path: &str, node: Node, origin: &Origin) {
             entries.len() - 1
         });
         place = &mut entries[index].1;
-        if keys.peek().is_none() {
-            *place = node;
-            return;
-        }
     }
+    *place = node;
 }
 
 fn remove(root: &mut Node, path: &str) {

@@ -90,12 +90,9 @@ impl LogFilter {
     /// The defaults, but for targets that `chosen` has an opinion on.
     fn with(chosen: Vec<(String, String)>) -> Self {
         let defaults = OTHERS.iter().chain(&[("rhio", "info")]);
-        let silent = |target: &str| {
-            chosen
-                .iter()
-                .any(|(chosen, _)| if chosen.is_empty() { target.is_empty() } else { target.starts_with(chosen) })
-        };
-        let kept = defaults.filter(|(target, _)| !silent(target));
+        let covers =
+            |prefix: &str, target: &str| if prefix.is_empty() { target.is_empty() } else { target.starts_with(prefix) };
+        let kept = defaults.filter(|(target, _)| !chosen.iter().any(|(prefix, _)| covers(prefix, target)));
         let kept = kept.map(|(target, level)| ((*target).to_owned(), (*level).to_owned())).collect::<Vec<_>>();
         Self { directives: kept.into_iter().chain(chosen).collect() }
     }

@@ -4,7 +4,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::path::PathBuf;
 
 use rhio_key::home::expand_with;
@@ -64,13 +64,13 @@ pub(super) struct At {
 /// Items with the places they were read from.
 pub(super) type Located<T> = Vec<(At, T)>;
 
-impl At {
-    /// How another message refers to this place.
-    pub fn describe(&self) -> String {
+/// How another message refers to this place.
+impl Display for At {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.origin {
-            Origin::File(line) => format!("{} in line {line}", self.key),
-            Origin::Env(name) => format!("{} from {name}", self.key),
-            Origin::Flag(name) => format!("{} from {name}", self.key),
+            Origin::File(line) => write!(f, "{} in line {line}", self.key),
+            Origin::Env(name) => write!(f, "{} from {name}", self.key),
+            Origin::Flag(name) => write!(f, "{} from {name}", self.key),
         }
     }
 }
@@ -107,11 +107,8 @@ impl<'a> Table<'a> {
             Value::Map(entries) => Some(Self { notes, at, entries, asked: RefCell::default() }),
             Value::Null => Some(Self { notes, at, entries: &[], asked: RefCell::default() }),
             other => {
-                let message = format!(
-                    "found {}, expected YAML with \"key: value\" lines, as in config.example.yaml",
-                    other.kind()
-                );
-                notes.problem(&node.origin, "", message);
+                let expected = "YAML with \"key: value\" lines, as in config.example.yaml";
+                notes.problem(&node.origin, "", format!("found {}, expected {expected}", other.kind()));
                 None
             }
         }
@@ -214,11 +211,8 @@ impl<'a> Table<'a> {
             };
             let is_ours = self.asked.borrow().contains(&key.name.as_str());
             let name = if is_ours { &key.name } else { self.name(key, node, false) };
-            self.notes.problem(
-                &key.origin,
-                &self.path(name),
-                format!("is set a second time{before}, expected it once"),
-            );
+            let message = format!("is set a second time{before}, expected it once");
+            self.notes.problem(&key.origin, &self.path(name), message);
         }
     }
 
@@ -247,6 +241,12 @@ impl<'a> Item<'a> {
 
     pub fn problem(&self, message: String) {
         self.notes.problem(&self.at.origin, &self.at.key, message);
+    }
+
+    /// Reports a problem that leaves no usable value.
+    pub fn reject<T>(&self, message: String) -> Option<T> {
+        self.problem(message);
+        None
     }
 
     pub fn warning(&self, message: &str) {
@@ -286,12 +286,8 @@ impl<'a> Item<'a> {
     }
 
     pub fn table(&self, expected: &str) -> Option<Table<'a>> {
-        match &self.node.value {
-            Value::Map(entries) => {
-                Some(Table { notes: self.notes, at: self.at.clone(), entries, asked: RefCell::default() })
-            }
-            _ => self.unexpected(expected),
-        }
+        let Value::Map(entries) = &self.node.value else { return self.unexpected(expected) };
+        Some(Table { notes: self.notes, at: self.at.clone(), entries, asked: RefCell::default() })
     }
 
     /// The keys and values of a section whose keys the user chooses.
@@ -305,9 +301,8 @@ impl<'a> Item<'a> {
 
     pub fn list(&self, expected: &str) -> Vec<Item<'a>> {
         let Value::List(nodes) = &self.node.value else {
-            return self
-                .unexpected(&format!("{expected}, written as [a, b] or one \"- \" line each"))
-                .unwrap_or_default();
+            let expected = format!("{expected}, written as [a, b] or one \"- \" line each");
+            return self.unexpected(&expected).unwrap_or_default();
         };
         let item = |(i, node): (usize, &'a Node)| {
             let at = At { origin: node.origin.clone(), key: format!("{}[{i}]", self.at.key) };
@@ -321,8 +316,7 @@ impl<'a> Item<'a> {
         if let Value::Text { text, .. } = &self.node.value
             && let Err(why) = redact::check_path(text.as_ref())
         {
-            self.problem(format!("the value {why}, expected {expected}"));
-            return None;
+            return self.reject(format!("the value {why}, expected {expected}"));
         }
         self.parse(expected, |text| match text.trim().is_empty() {
             true => Err("is empty"),
@@ -338,10 +332,8 @@ impl<'a> Item<'a> {
     fn text(&self, expected: &str) -> Option<&'a str> {
         let Value::Text { text, plain } = &self.node.value else { return self.unexpected(expected) };
         if *plain && matches!(self.at.origin, Origin::File(_)) && mistakes::has_typographic_quotes(text) {
-            self.problem(
-                "is in typographic quotes, which YAML reads as part of the value; use straight quotes (\")".into(),
-            );
-            return None;
+            let message = "is in typographic quotes, which YAML reads as part of the value; use straight quotes (\")";
+            return self.reject(message.into());
         }
         Some(if self.verbatim { text.as_str() } else { text.trim_end_matches(['\n', '\r']) })
     }
@@ -350,8 +342,7 @@ impl<'a> Item<'a> {
     pub fn parse<T, E: Display>(&self, expected: &str, parse: impl Fn(&str) -> Result<T, E>) -> Option<T> {
         let text = self.text(expected)?;
         if text.len() > MAX_PARSED {
-            self.problem(format!("is longer than {MAX_PARSED} bytes, expected {expected}"));
-            return None;
+            return self.reject(format!("is longer than {MAX_PARSED} bytes, expected {expected}"));
         }
         let read = |text: &str| parse(text).inspect(|_| self.warn_if_odd(text));
         let trimmed = mistakes::trim(text);
@@ -359,8 +350,7 @@ impl<'a> Item<'a> {
             Ok(value) => Some(value),
             Err(why) => {
                 let cause = mistakes::in_value(trimmed).map(|cause| format!(" (it {cause})")).unwrap_or_default();
-                self.problem(format!("{} {why}{cause}, expected {expected}", self.shown(text)));
-                None
+                self.reject(format!("{} {why}{cause}, expected {expected}", self.shown(text)))
             }
         }
     }
@@ -372,8 +362,7 @@ impl<'a> Item<'a> {
 
     /// Never quotes the value: what stands in place of a list or a section may be a secret.
     fn unexpected<T>(&self, expected: &str) -> Option<T> {
-        self.problem(format!("found {}, expected {expected}", self.node.value.kind()));
-        None
+        self.reject(format!("found {}, expected {expected}", self.node.value.kind()))
     }
 
     fn shown(&self, text: &str) -> String {

@@ -88,8 +88,7 @@ impl Given<'_> {
                 Err(why) => (item, format!("the file's content {why}")),
             },
         };
-        item.problem(format!("{why}, expected {expected}"));
-        None
+        item.reject(format!("{why}, expected {expected}"))
     }
 }
 
@@ -107,8 +106,7 @@ fn from_file(item: Item) -> Option<Given> {
             Some(Given::File(item, text, path))
         }
         Err(error) => {
-            item.problem(format!("cannot read {}: {error}; check the path and its permissions", shown(&written)));
-            None
+            item.reject(format!("cannot read {}: {error}; check the path and its permissions", shown(&written)))
         }
     }
 }

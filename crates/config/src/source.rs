@@ -101,17 +101,16 @@ pub fn load_text(
     config.key_beside_config = file.as_deref().and_then(|file| key_beside(file, &config.private_key_path, folder));
     original::warn_of_ignored(&notes, overrides, environment);
     let problems = notes.problems.into_inner().into_vec();
-    if problems.is_empty() {
-        let mut warnings = notes.warnings.into_inner().into_vec();
-        if file.is_none() {
-            warnings.extend(misnamed(environment, folder));
-        }
-        let warnings = warnings.iter().map(ToString::to_string).collect();
-        let secret_files = notes.secret_files.into_inner().into_iter().collect();
-        Ok(Loaded { config, file, digest: None, secret_files, warnings })
-    } else {
-        Err(explain(file.as_ref(), text, problems))
+    if !problems.is_empty() {
+        return Err(explain(file.as_ref(), text, problems));
     }
+    let mut warnings = notes.warnings.into_inner().into_vec();
+    if file.is_none() {
+        warnings.extend(misnamed(environment, folder));
+    }
+    let warnings = warnings.iter().map(ToString::to_string).collect();
+    let secret_files = notes.secret_files.into_inner().into_iter().collect();
+    Ok(Loaded { config, file, digest: None, secret_files, warnings })
 }
 
 /// The file that `key` names from the folder of the configuration `file`, unless it names the same one from `folder`.
@@ -178,10 +177,8 @@ fn read(path: &Path) -> Result<(String, blake3::Hash), Problem> {
         Problem::about_file(path, format!("cannot be read: {error}; check the path (--config) and its permissions"))
     })?;
     if bytes.len() as u64 > MAX_FILE {
-        return Err(Problem::about_file(
-            path,
-            format!("is larger than {MAX_FILE} bytes, expected a YAML configuration"),
-        ));
+        let message = format!("is larger than {MAX_FILE} bytes, expected a YAML configuration");
+        return Err(Problem::about_file(path, message));
     }
     let text = encoding::decode(&bytes).map_err(|line| {
         let message = "is not UTF-8 or UTF-16 text; save the file as UTF-8".to_owned();

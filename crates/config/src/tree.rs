@@ -289,10 +289,8 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
                 }
                 (Event::Scalar(name, ..), span) => (name.into_owned(), span),
                 (_, span) => {
-                    return Err(at(
-                        &span,
-                        "a key is a list or a section, expected plain text; render {{ templates }}, and quote values that start with {",
-                    ));
+                    let fix = "render {{ templates }}, and quote values that start with {";
+                    return Err(at(&span, format!("a key is a list or a section, expected plain text; {fix}")));
                 }
             };
             let origin = (self.origin)(span.start.line());

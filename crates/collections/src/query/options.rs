@@ -63,10 +63,6 @@ impl Filter {
         Ok(Self { author: author.map(key).transpose()?, at: at.map(parse_time).transpose()? })
     }
 
-    pub fn is_set(&self) -> bool {
-        self.author.is_some() || self.at.is_some()
-    }
-
     pub fn matches(&self, delta: &Delta) -> bool {
         self.author.is_none_or(|author| author == delta.id.author) && self.at.is_none_or(|at| delta.time <= at)
     }

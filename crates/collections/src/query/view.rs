@@ -47,7 +47,7 @@ impl View {
     }
 
     pub fn is_filtered(&self) -> bool {
-        self.filter.is_set()
+        self.filter.author.is_some() || self.filter.at.is_some()
     }
 
     /// The fold of each entity's matching deltas.

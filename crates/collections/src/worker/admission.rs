@@ -27,13 +27,8 @@ impl Rejected {
         let rule = invalid.map(|invalid| format!(", {invalid}")).unwrap_or_default();
         let detail = format!("; entity {:?}{rule}", delta.entity);
         let detail = detail.chars().filter(|c| !c.is_control()).take(MAX_DETAIL_CHARS).collect();
-        Self {
-            id,
-            reason: format!("delta of {}: {kind}", delta.id.author.short()),
-            detail,
-            delta: None,
-            breaks_schema: false,
-        }
+        let reason = format!("delta of {}: {kind}", delta.id.author.short());
+        Self { id, reason, detail, delta: None, breaks_schema: false }
     }
 
     fn undecodable(error: &DecodeError) -> Self {

@@ -149,10 +149,8 @@ impl Session {
             |write: &Pending| write.queued.write.key(&author.public_key(), self.cache.state(write.id()).epoch());
         let keys: Vec<_> = batch.iter().copied().map(key_of).collect();
         let last_seq = self.progress.anchor.seq;
-        let queries = batch
-            .iter()
-            .zip(&keys)
-            .filter_map(|(write, key)| Some(KeyQuery { entity: write.id(), key: (*key)?, last_seq }));
+        let writes = batch.iter().zip(&keys);
+        let queries = writes.filter_map(|(write, key)| Some(KeyQuery { entity: write.id(), key: (*key)?, last_seq }));
         let mut lookups = self.find_keys(&queries.collect::<Vec<_>>()).await?.into_iter();
         Ok(keys.into_iter().map(|key| Some((key?, lookups.next()?))).collect())
     }

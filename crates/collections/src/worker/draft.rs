@@ -19,10 +19,8 @@ pub(super) struct Author {
 
 impl Author {
     pub(super) fn new(key: SigningKey) -> Self {
-        Self {
-            next: DeltaId { author: key.verifying_key().into(), session: fastrand::u64(..), n: 1 },
-            key: Arc::new(key),
-        }
+        let next = DeltaId { author: key.verifying_key().into(), session: fastrand::u64(..), n: 1 };
+        Self { key: Arc::new(key), next }
     }
 
     pub(super) fn public_key(&self) -> PublicKey {
@@ -94,15 +92,12 @@ impl<'a> Draft<'a> {
     ) -> Plan {
         let write = &queued.write;
         let definition = self.definition;
-        let written = |state: &EntityState, created, delta| match queued.is_brief {
-            true => Written { created, delta, ..Written::default() },
-            false => Written {
-                entity: state.resolved(definition),
-                version: state.etag(definition),
-                created,
-                delta,
-                dropped_values: false,
-            },
+        let written = |state: &EntityState, created, delta| {
+            let brief = Written { created, delta, ..Written::default() };
+            match queued.is_brief {
+                true => brief,
+                false => Written { entity: state.resolved(definition), version: state.etag(definition), ..brief },
+            }
         };
         match key {
             Some((_, KeyLookup::Same(delta))) => {
@@ -136,11 +131,8 @@ impl<'a> Draft<'a> {
             let written = Written { dropped_values, ..written(state, created, Some(delta.id)) };
             return Plan::Append(Box::new(delta), written);
         }
-        let entity = self.entities.entry(write.id.clone()).or_insert_with(|| Speculative {
-            state: EntityState::clone(&applied),
-            has_counter: false,
-            keys: HashSet::new(),
-        });
+        let new = || Speculative { state: EntityState::clone(&applied), has_counter: false, keys: HashSet::new() };
+        let entity = self.entities.entry(write.id.clone()).or_insert_with(new);
         entity.state.apply(&delta, false);
         entity.has_counter |= delta.has_counter();
         entity.keys.extend(delta.key.map(|key| key.token));

@@ -131,9 +131,8 @@ impl Session {
             }
         }
         let found = queries.iter().zip(self.find_keys(&queries).await?);
-        twins.extend(
-            found.filter(|(_, lookup)| matches!(lookup, KeyLookup::Same(_))).map(|(query, _)| query.last_seq + 1),
-        );
+        let repeated = found.filter(|(_, lookup)| matches!(lookup, KeyLookup::Same(_)));
+        twins.extend(repeated.map(|(query, _)| query.last_seq + 1));
         Ok(twins)
     }
 

@@ -285,10 +285,8 @@ impl Worker {
         lacking.retain_authors(|author| session.definition.members.contains(author));
         let members = self.spec.borrow().other_keys();
         let caught_up = self.collection.status().caught_up;
-        advance(
-            stage,
-            &Evidence { members: &members, caught_up: &caught_up, has_known: lacking.is_empty(), is_stalled },
-        )
+        let evidence = Evidence { members: &members, caught_up: &caught_up, has_known: lacking.is_empty(), is_stalled };
+        advance(stage, &evidence)
     }
 
     async fn enter_stage(&mut self, session: &mut Session, stage: Option<Recovery>) -> Result<(), Fault> {

@@ -82,11 +82,8 @@ impl Carryover {
             self.has_loss = true;
             stored.into_iter().chain(&self.progress).for_each(|fold| self.known.merge(&fold.seen));
         }
-        Ok(if self.has_loss {
-            Some(Recovery::Holding)
-        } else {
-            self.progress.as_ref().or(stored).and_then(|fold| fold.recovery)
-        })
+        let earlier = self.progress.as_ref().or(stored).and_then(|fold| fold.recovery);
+        Ok(if self.has_loss { Some(Recovery::Holding) } else { earlier })
     }
 }
 

@@ -82,11 +82,8 @@ pub(super) fn nodes(notes: &Notes, entries: Located<Node>) -> Vec<Node> {
             }
             Entry::Occupied(place) => {
                 let known = &mut nodes[*place.get()];
-                notes.warning(
-                    &at.origin,
-                    &at.key,
-                    format!("{} is listed twice; the endpoints of both entries are used", node.public_key),
-                );
+                let message = format!("{} is listed twice; the endpoints of both entries are used", node.public_key);
+                notes.warning(&at.origin, &at.key, message);
                 match (&known.name, node.name) {
                     (Some(first), Some(second)) if *first != second => {
                         let message =
@@ -123,52 +120,39 @@ fn entry_of(at: &At) -> At {
 }
 
 fn name_taken(notes: &Notes, entry: &At, name: &str, before: &At) {
-    let message = format!("\"{name}\" is already the name of {}, expected a unique name", before.describe());
+    let message = format!("\"{name}\" is already the name of {before}, expected a unique name");
     notes.problem(&entry.origin, &format!("{}.name", entry.key), message);
 }
 
 pub(super) fn published_buckets(notes: &Notes, entries: Located<PublishBucket>) -> Vec<PublishBucket> {
-    each_pair(
-        notes,
-        &entries,
-        |entry| (String::new(), entry.bucket.as_str()),
-        |entry, other, before| {
-            let same = entry.bucket == other.bucket;
-            same.then(|| {
-                format!("\"{}\" is already published by {}, expected it once", entry.bucket, before.describe())
-            })
-        },
-    );
+    let clash = |entry: &PublishBucket, other: &PublishBucket, before: &At| {
+        let same = entry.bucket == other.bucket;
+        same.then(|| format!("\"{}\" is already published by {before}, expected it once", entry.bucket))
+    };
+    each_pair(notes, &entries, |entry| (String::new(), entry.bucket.as_str()), clash);
     values(entries)
 }
 
 /// Nested filters are fine: two logs, each complete. With a partial overlap, a message's log would be ambiguous.
 pub(super) fn published_subjects(notes: &Notes, entries: Located<PublishSubject>) -> Vec<PublishSubject> {
-    each_pair(
-        notes,
-        &entries,
-        |entry| (entry.stream.clone(), entry.subject.as_str()),
-        |entry, other, before| {
-            let a = &entry.subject;
-            let b = &other.subject;
-            if entry.stream != other.stream || !a.overlaps(b) {
-                return None;
-            }
-            let stream = &entry.stream;
-            let before = before.describe();
-            if a == b {
-                return Some(format!(
-                    "\"{a}\" of stream \"{stream}\" is already published by {before}, expected it once"
-                ));
-            }
-            (!a.covers(b) && !b.covers(a)).then(|| {
-                format!(
-                    "\"{a}\" partly overlaps \"{b}\" of the same stream \"{stream}\" ({before}), \
+    let clash = |entry: &PublishSubject, other: &PublishSubject, before: &At| {
+        let a = &entry.subject;
+        let b = &other.subject;
+        if entry.stream != other.stream || !a.overlaps(b) {
+            return None;
+        }
+        let stream = &entry.stream;
+        if a == b {
+            return Some(format!("\"{a}\" of stream \"{stream}\" is already published by {before}, expected it once"));
+        }
+        (!a.covers(b) && !b.covers(a)).then(|| {
+            format!(
+                "\"{a}\" partly overlaps \"{b}\" of the same stream \"{stream}\" ({before}), \
                  expected disjoint or nested subject filters"
-                )
-            })
-        },
-    );
+            )
+        })
+    };
+    each_pair(notes, &entries, |entry| (entry.stream.clone(), entry.subject.as_str()), clash);
     values(entries)
 }
 
@@ -186,7 +170,6 @@ pub(super) fn subscribed_buckets(notes: &Notes, entries: Located<SubscribeBucket
             let overlaps = entry.local_bucket == other.local_bucket && (a.starts_with(&b) || b.starts_with(&a));
             overlaps.then(|| {
                 let remote = &entry.remote_bucket;
-                let before = before.describe();
                 let Some(bucket) = &entry.local_bucket else {
                     return format!("the catalog of \"{remote}\" is already followed by {before}, expected it once");
                 };
@@ -209,10 +192,9 @@ pub(super) fn backup_prefixes(notes: &Notes, entries: &Located<SubscribeBucket>)
             *name == bucket && (scope.starts_with(&prefix) || (other.key != at.key && prefix.starts_with(scope)))
         });
         if let Some((other, _)) = overlap {
-            let message = format!(
-                "\"{prefix}\" overlaps the destination of {}, expected a folder that only backups use",
-                entry_of(other).describe()
-            );
+            let other = entry_of(other);
+            let message =
+                format!("\"{prefix}\" overlaps the destination of {other}, expected a folder that only backups use");
             notes.problem(&at.origin, &format!("{}.backup_prefix", entry_of(at).key), message);
         }
     }
@@ -229,7 +211,7 @@ pub(super) fn exclusive_streams(notes: &Notes, entries: &Located<SubscribeSubjec
             let message = format!(
                 "is {exclusive}, but {expected} for another subscription into the stream \"{stream}\" ({}), \
                  expected the same value for all of them",
-                entry_of(before).describe()
+                entry_of(before)
             );
             notes.problem(&at.origin, &format!("{}.exclusive", entry_of(at).key), message);
         }
@@ -247,7 +229,7 @@ pub(super) fn created_streams(notes: &Notes, entries: &Located<SubscribeSubject>
                 "differs from that of another subscription into the stream \"{}\" ({}), expected the same settings, or \
                  \"create\" on only one of them",
                 entry.stream,
-                entry_of(before).describe()
+                entry_of(before)
             );
             notes.problem(&at.origin, &format!("{}.create", entry_of(at).key), message);
         }
@@ -264,30 +246,24 @@ pub(super) fn subscribed_subjects(
         PeerRef::Name(name) if keys.contains_key(name.as_str()) => format!("{} {}", keys[name.as_str()], entry.stream),
         author => format!("{author} {}", entry.stream),
     };
-    each_pair(
-        notes,
-        &entries,
-        |entry| (group(entry), entry.subject.as_str()),
-        |entry, other, before| {
-            let ours = &entry.subject;
-            let theirs = &other.subject;
-            let stream = &entry.stream;
-            match entry.conflict(other)? {
-                Conflict::Identical => Some(format!(
-                    "\"{ours}\" is already subscribed from the same author into the same stream \"{stream}\" ({}), \
-                     expected it once",
-                    before.describe()
-                )),
-                Conflict::Start => Some(format!(
-                    "\"{ours}\" overlaps with \"{theirs}\" from the same author into the same stream \"{stream}\" ({}) \
-                     and has another start, expected the same start for both, or \"all\" for one",
-                    before.describe()
-                )),
-                // Found below, where entries are sorted by their local subjects.
-                Conflict::LocalSubject => None,
-            }
-        },
-    );
+    let clash = |entry: &SubscribeSubject, other: &SubscribeSubject, before: &At| {
+        let ours = &entry.subject;
+        let theirs = &other.subject;
+        let stream = &entry.stream;
+        match entry.conflict(other)? {
+            Conflict::Identical => Some(format!(
+                "\"{ours}\" is already subscribed from the same author into the same stream \"{stream}\" ({before}), \
+                 expected it once"
+            )),
+            Conflict::Start => Some(format!(
+                "\"{ours}\" overlaps with \"{theirs}\" from the same author into the same stream \"{stream}\" ({before}) \
+                 and has another start, expected the same start for both, or \"all\" for one"
+            )),
+            // Found below, where entries are sorted by their local subjects.
+            Conflict::LocalSubject => None,
+        }
+    };
+    each_pair(notes, &entries, |entry| (group(entry), entry.subject.as_str()), clash);
     if entries.iter().any(|(_, entry)| !entry.subjects.is_identity()) {
         let local = entries.iter().map(|(at, entry)| (entry_of(at), (entry, entry.local_subject()))).collect();
         each_pair(
@@ -298,9 +274,8 @@ pub(super) fn subscribed_subjects(
                 (entry.conflict(other) == Some(Conflict::LocalSubject)).then(|| {
                     format!(
                         "its local_subject \"{local}\" overlaps with \"{other_local}\" from the same author in the same \
-                         stream \"{}\" ({}), expected disjoint local subjects or the same prefix mapping, or recovery could not tell their messages apart",
-                        entry.stream,
-                        before.describe()
+                         stream \"{}\" ({before}), expected disjoint local subjects or the same prefix mapping, or recovery could not tell their messages apart",
+                        entry.stream
                     )
                 })
             },

@@ -80,8 +80,7 @@ fn patterns(list: &Item, expected: &str) -> Option<KeyPatterns> {
 fn consumer_patterns(item: &Item, expected: &str) -> Option<ConsumerPatterns> {
     let items = item.list(expected);
     if items.len() > ConsumerPatterns::MAX {
-        item.problem(format!("has {} patterns, expected at most {}", items.len(), ConsumerPatterns::MAX));
-        return None;
+        return item.reject(format!("has {} patterns, expected at most {}", items.len(), ConsumerPatterns::MAX));
     }
     Some(ConsumerPatterns(items.iter().filter_map(|item| CONSUMER_PATTERN.parse_item(item)).collect()))
 }

@@ -133,8 +133,7 @@ fn credentials(table: Table) -> Option<Credentials> {
         methods.push("nkey");
         // What is not used is not checked either: example files have placeholders there.
         if chosen.is_none() {
-            let seed = |text: &str| nkey_seed(text).map(|()| Secret::new(text));
-            chosen = nkey.parse("an nkey user seed, which starts with SU", seed).map(Credentials::Nkey);
+            chosen = nkey.parse("an nkey user seed, which starts with SU", nkey_seed).map(Credentials::Nkey);
         }
     }
     if let Some(path) = creds_file {
@@ -213,9 +212,9 @@ fn servers(item: &Item, expected: &str) -> Option<Servers> {
     Some(servers)
 }
 
-fn nkey_seed(text: &str) -> Result<(), &'static str> {
+fn nkey_seed(text: &str) -> Result<Secret, &'static str> {
     match nkeys::KeyPair::from_seed(text).map(|key| key.key_pair_type()) {
-        Ok(nkeys::KeyPairType::User) => Ok(()),
+        Ok(nkeys::KeyPairType::User) => Ok(Secret::new(text)),
         Ok(_) => Err("is an nkey seed of another type"),
         Err(_) => Err("is not an nkey seed"),
     }
@@ -230,9 +229,5 @@ fn subject_prefix(text: &str) -> Result<String, &'static str> {
 }
 
 fn domain(text: &str) -> Result<String, &'static str> {
-    if text.contains('.') {
-        Err("is not a valid domain")
-    } else {
-        subject_prefix(text).map_err(|_| "is not a valid domain")
-    }
+    subject_prefix(text).ok().filter(|name| !name.contains('.')).ok_or("is not a valid domain")
 }

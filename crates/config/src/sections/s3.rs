@@ -108,11 +108,8 @@ fn credentials(table: Table) -> Option<S3Credentials> {
         table.problem("has only one of \"access_key\" and \"secret_key\", expected both".into());
     }
     table.done();
-    Some(S3Credentials {
-        access_key: access_key?,
-        secret_key: secret_key?,
-        session_token: session_token.or(security_token),
-    })
+    let session_token = session_token.or(security_token);
+    Some(S3Credentials { access_key: access_key?, secret_key: secret_key?, session_token })
 }
 
 fn poll_interval(table: &Table) -> Option<Duration> {

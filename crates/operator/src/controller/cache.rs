@@ -74,9 +74,8 @@ impl Cache {
     pub fn replace_resources(&self, kind: Kind, resources: Vec<Resource>) {
         let mut state = self.state.lock();
         state.resources.retain(|(other, _), _| *other != kind);
-        state
-            .resources
-            .extend(resources.into_iter().map(|resource| ((kind, resource.name.clone()), Arc::new(resource))));
+        let entries = resources.into_iter().map(|resource| ((kind, resource.name.clone()), Arc::new(resource)));
+        state.resources.extend(entries);
         self.changed.notify_one();
     }
 

@@ -49,14 +49,8 @@ impl Worker {
         default_image: Option<String>,
     ) -> Self {
         let objects = Objects::new(cluster.clone(), name.clone(), cache.clone());
-        let shared = Shared {
-            cache,
-            objects,
-            statuses: Statuses::new(cluster.clone()),
-            default_image,
-            keys: HashMap::new(),
-            unassigned: Vec::new(),
-        };
+        let statuses = Statuses::new(cluster.clone());
+        let shared = Shared { cache, objects, statuses, default_image, keys: HashMap::new(), unassigned: Vec::new() };
         Self { name, cluster, daemons, shared, annotations: Annotations::default(), services: HashMap::new() }
     }
 

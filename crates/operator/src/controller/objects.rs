@@ -216,13 +216,8 @@ impl Objects {
                 return Err(Problem::new("NameConflict", message).into());
             }
             if self.take_over(key, &existing, manifest).await.map_err(failed)? {
-                info!(
-                    code = "operator_took_over",
-                    namespace = self.namespace,
-                    ?kind,
-                    name,
-                    "took over an existing object"
-                );
+                let namespace = &self.namespace;
+                info!(code = "operator_took_over", namespace, ?kind, name, "took over an existing object");
             }
         }
         let params = PatchParams::apply(MANAGER).force();

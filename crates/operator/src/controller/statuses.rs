@@ -70,12 +70,8 @@ impl Statuses {
         let Some(interval) = history::write_interval(&status, &previous) else { return };
         if last.is_none_or(|last| last.time.elapsed() >= if last.has_failed { RETRY } else { interval }) {
             let notice = history::notice(status.summary(), previous.summary());
-            self.queue.push(Write {
-                resource: resource.clone(),
-                status: json!(status),
-                is_urgent: interval.is_zero(),
-                notice,
-            });
+            let is_urgent = interval.is_zero();
+            self.queue.push(Write { resource: resource.clone(), status: json!(status), is_urgent, notice });
         }
     }
 
@@ -84,9 +80,8 @@ impl Statuses {
         let uids: HashSet<_> = resources.iter().map(|resource| &resource.uid).collect();
         self.attempts.retain(|uid, _| uids.contains(uid));
         let mut writes = std::mem::take(&mut self.queue);
-        writes.sort_by_key(|write| {
-            (!write.is_urgent, self.attempts.get(&write.resource.uid).map(|attempt| attempt.time))
-        });
+        let last_attempt = |write: &Write| self.attempts.get(&write.resource.uid).map(|attempt| attempt.time);
+        writes.sort_by_key(|write| (!write.is_urgent, last_attempt(write)));
         let has_more = writes.get(MAX_WRITES).is_some_and(|write| write.is_urgent);
         writes.truncate(MAX_WRITES);
         let mut results = stream::iter(writes).map(|it| write(&self.cluster, it)).buffer_unordered(MAX_IN_FLIGHT);

@@ -115,9 +115,7 @@ impl Caches {
             }
             Event::InitDone => {
                 let listed = self.listed_resources.remove(&kind).unwrap_or_default();
-                self.replace(Source::Resource(kind), listed, |cache, resources| {
-                    cache.replace_resources(kind, resources)
-                });
+                self.replace(Source::Resource(kind), listed, |cache, all| cache.replace_resources(kind, all));
             }
         }
     }

@@ -246,11 +246,8 @@ fn explain(problem: &rhio_config::Problem, members: &[&Member]) -> Refusal {
                 names = Some(resource.to_string());
             }
             if let Some(field) = problem.key().strip_prefix(&key) {
-                place = format!(
-                    "spec.{}[{index}]{}",
-                    list.field,
-                    entry_field(field, &entry.extra_keys).replacen('.', ", ", 1)
-                );
+                let field = entry_field(field, &entry.extra_keys).replacen('.', ", ", 1);
+                place = format!("spec.{}[{index}]{field}", list.field);
             }
             if let Some((before, after)) = message.split_once(&key) {
                 let field = |letter: char| letter == '.' || letter == '_' || letter.is_ascii_lowercase();

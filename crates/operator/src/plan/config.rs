@@ -113,9 +113,8 @@ pub(super) fn check_size(config: &Value) -> Result<(), Problem> {
     if format!("{config:#}").len() <= MAX_CONFIG {
         return Ok(());
     }
-    Err(Problem::invalid(format!(
-        "the service's configuration would exceed {MAX_CONFIG} bytes; use a second RhioService"
-    )))
+    let message = format!("the service's configuration would exceed {MAX_CONFIG} bytes; use a second RhioService");
+    Err(Problem::invalid(message))
 }
 
 /// Where the user has set a key. `node_keys` are those in the nodes' `extraConfig`.
@@ -227,11 +226,10 @@ pub(super) fn set(config: &mut Value, path: &str, value: Value) {
 /// Removes the members of objects that are `null`, at any depth.
 pub(super) fn without_nulls(value: Value) -> Value {
     match value {
-        Value::Object(table) => table
-            .into_iter()
-            .filter(|(_, value)| !value.is_null())
-            .map(|(key, value)| (key, without_nulls(value)))
-            .collect(),
+        Value::Object(table) => {
+            let kept = table.into_iter().filter(|(_, value)| !value.is_null());
+            kept.map(|(key, value)| (key, without_nulls(value))).collect()
+        }
         Value::Array(items) => items.into_iter().map(without_nulls).collect(),
         other => other,
     }

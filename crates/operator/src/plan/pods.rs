@@ -92,11 +92,10 @@ impl Rollout {
     pub fn new(object: &DynamicObject) -> Self {
         let number = |path| object.data.pointer(path).and_then(Value::as_i64);
         let template = object.data.pointer("/status/updateRevision").and_then(Value::as_str);
+        let is_observed = number("/status/observedGeneration") == object.metadata.generation;
         Self {
             replicas: number("/spec/replicas").and_then(|replicas| replicas.try_into().ok()).unwrap_or_default(),
-            template: template
-                .filter(|_| number("/status/observedGeneration") == object.metadata.generation)
-                .map(Into::into),
+            template: template.filter(|_| is_observed).map(Into::into),
         }
     }
 

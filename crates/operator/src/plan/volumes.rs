@@ -163,9 +163,8 @@ impl Volumes {
     pub fn file(&self, key: &str, path: &str, sources: &Sources) -> Result<Vec<u8>, Problem> {
         let field = format!("{}.{key}", extra::FIELD);
         let Some((Volume { config_map: Some(config_map), .. }, mount, rest)) = self.locate(Path::new(path)) else {
-            return Err(Problem::invalid(format!(
-                "{field}: expected a path in a ConfigMap volume, or {{secretName: NAME}}"
-            )));
+            let message = format!("{field}: expected a path in a ConfigMap volume, or {{secretName: NAME}}");
+            return Err(Problem::invalid(message));
         };
         let inner: PathBuf = mount.sub_path.iter().flat_map(|it| it.components()).chain(rest.components()).collect();
         let name = match config_map.items() {

@@ -162,15 +162,13 @@ fn shard(item: &Item, members: &Key, copies: &Key, context: &Context) -> Option<
     let members = members?;
     let items = members.list(MEMBERS.expected);
     if !(1..=MAX_SHARD_MEMBERS).contains(&items.len()) {
-        members.problem(format!("has {} members, expected 1 to {MAX_SHARD_MEMBERS}", items.len()));
-        return None;
+        return members.reject(format!("has {} members, expected 1 to {MAX_SHARD_MEMBERS}", items.len()));
     }
     let mut among = Vec::new();
     for item in &items {
         let member = context.peer(item)?;
         if among.iter().any(|other| context.is_same(other, &member)) {
-            item.problem(format!("\"{member}\" is already a member, expected each node once"));
-            return None;
+            return item.reject(format!("\"{member}\" is already a member, expected each node once"));
         }
         among.push(member);
     }

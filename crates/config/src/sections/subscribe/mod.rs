@@ -45,10 +45,7 @@ fn author(table: &Table, node: &Key, public_key: &Key, context: &Context) -> Opt
             let expected = format!("{}; a name belongs under \"node\"", values::PUBLIC_KEY.expected);
             key.parse(&expected, values::PUBLIC_KEY.parse).map(PeerRef::Key)
         }
-        (Some(node), Some(_)) => {
-            node.problem("is set together with \"public_key\", expected only one of them".into());
-            None
-        }
+        (Some(node), Some(_)) => node.reject("is set together with \"public_key\", expected only one of them".into()),
         (None, None) => {
             table.problem(format!("has no \"public_key\" and no \"node\", expected {}", values::PEER.expected));
             None

@@ -122,8 +122,7 @@ fn subject_map(item: &Item, source: Option<&Filter>) -> Option<SubjectMap> {
         }
         (Err(error), _) => format!("is not a mapping of \"{source}\": it {error}"),
     };
-    item.problem(format!("\"{local}\" {why}"));
-    None
+    item.reject(format!("\"{local}\" {why}"))
 }
 
 const ENTRIES: Raw = Raw { expected: "a list of subjects", schema: |entry| array_of(with_author(entry)) };
@@ -145,9 +144,8 @@ fn start(text: &str) -> Result<Start, &'static str> {
     } else if text.eq_ignore_ascii_case("new") {
         Ok(Start::New)
     } else if let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) {
-        u64::try_from(time.unix_timestamp_nanos())
-            .map(Start::Time)
-            .map_err(|_| "is not between the years 1970 and 2554")
+        let nanos = u64::try_from(time.unix_timestamp_nanos()).map_err(|_| "is not between the years 1970 and 2554")?;
+        Ok(Start::Time(nanos))
     } else {
         integer(text, 1, u64::MAX).map(Start::Sequence).map_err(|_| "is not a start position")
     }
