@@ -146,9 +146,8 @@ fn ignored(config: &Config, used: &NodeKey) -> Vec<String> {
     let original = Path::new(ORIGINAL_KEY_FILE);
     let has_original = config.private_key_path == Path::new(DEFAULT_PRIVATE_KEY_PATH) && original.is_file();
     for path in has_original.then_some(original).into_iter().chain(config.key_beside_config.as_deref()) {
-        others.extend(
-            rhio_key::load(path).ok().map(|identity| (path.display().to_string(), Some(identity.public_key()))),
-        );
+        let identity = rhio_key::load(path).ok();
+        others.extend(identity.map(|identity| (path.display().to_string(), Some(identity.public_key()))));
     }
     let warning = |(name, key): (String, Option<PublicKey>)| {
         let content = key.map_or_else(|| "no valid key".to_owned(), |key| format!("another identity, {key}"));

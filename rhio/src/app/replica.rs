@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use futures_util::future::OptionFuture;
 use rhio_api::model::Role;
 use rhio_config::Config;
 use rhio_nats::lease::{Election, ElectionRole, Lease, Record};
@@ -164,11 +165,7 @@ impl Replica {
         let election = self.election.take();
         let upstreams = self.port.drain();
         let grace = if upstreams.is_empty() { Duration::ZERO } else { FORWARD_GRACE };
-        let leave = async {
-            if let Some(election) = election {
-                election.leave(drained, upstreams).await;
-            }
-        };
+        let leave = OptionFuture::from(election.map(|election| election.leave(drained, upstreams)));
         let close = async {
             tokio::time::sleep(grace).await;
             self.port.close().await;

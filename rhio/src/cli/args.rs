@@ -176,11 +176,8 @@ pub fn name(text: &str) -> Result<String, String> {
 
 pub fn kubernetes_name(text: &str) -> Result<String, &'static str> {
     let allowed = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
-    if allowed && text.len() <= 253 && !text.trim_matches('.').is_empty() {
-        Ok(text.to_owned())
-    } else {
-        Err("expected up to 253 letters, digits, '-', '.' and '_'")
-    }
+    let is_valid = allowed && text.len() <= 253 && !text.trim_matches('.').is_empty();
+    is_valid.then(|| text.to_owned()).ok_or("expected up to 253 letters, digits, '-', '.' and '_'")
 }
 
 fn seconds(text: &str) -> Result<Duration, String> {

@@ -10,7 +10,7 @@ use rhio_router::Command;
 use serde_json::{Value, json};
 
 use super::client::NodeClient;
-use super::output::{self, CommandResult, print, print_json};
+use super::output::{self, CommandResult, print, print_json, print_result};
 use super::render::{self, View};
 use crate::server::request::{MAX_REQUEST_LEN, Request};
 use crate::terminal;
@@ -58,22 +58,14 @@ pub async fn join(node: NodeClient, mut token: String, name: String, json: bool)
 pub async fn list_peers(node: NodeClient, json: bool) -> CommandResult {
     let status = node.status().await?;
     let view = View { width: output::size().0, colour: output::colour(), before: None };
-    if json {
-        print_json(&status.peers)
-    } else {
-        print(&render::peers(&status, &view))
-    };
+    print_result(&status.peers, &render::peers(&status, &view), json);
     Ok(ExitCode::SUCCESS)
 }
 
 pub async fn export_peers(node: NodeClient, json: bool) -> CommandResult {
     let listed = node.node_config().map(|config| config.nodes.as_slice()).unwrap_or_default();
     let nodes = nodes(&node.status().await?.peers, listed);
-    if json {
-        print_json(&json!({ "nodes": nodes }))
-    } else {
-        print(&yaml(&nodes))
-    };
+    print_result(&json!({ "nodes": nodes }), &yaml(&nodes), json);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -101,9 +93,6 @@ fn yaml(nodes: &[Value]) -> String {
         let fields: Vec<_> = ["name", "public_key", "endpoints", "max_rate"].into_iter().filter_map(field).collect();
         format!("\n  - {}", fields.join("\n    "))
     };
-    if nodes.is_empty() {
-        "nodes: []".to_owned()
-    } else {
-        format!("nodes:{}", nodes.iter().map(entry).collect::<String>())
-    }
+    let entries: String = nodes.iter().map(entry).collect();
+    if nodes.is_empty() { "nodes: []".to_owned() } else { format!("nodes:{entries}") }
 }

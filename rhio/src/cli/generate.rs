@@ -7,18 +7,14 @@ use clap::Command;
 use clap_complete::Shell;
 use serde_json::json;
 
-use crate::cli::output::{failed, print, print_json};
+use crate::cli::output::{failed, print_json, print_result};
 
 pub fn completions(mut definition: Command, shell: Shell, json: bool) -> ExitCode {
     // Buffered, because clap_complete panics if standard output is closed.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut definition, "rhio", &mut script);
     let script = String::from_utf8_lossy(&script);
-    if json {
-        print_json(&json!({ "script": script }));
-    } else {
-        print(script.trim_end());
-    }
+    print_result(&json!({ "script": script }), script.trim_end(), json);
     ExitCode::SUCCESS
 }
 

@@ -6,13 +6,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use rhio_config::{Config, DEFAULT_BIND_PORT, Overrides};
+use rhio_config::{Config, DEFAULT_BIND_PORT, DEFAULT_BLOBS_DIR, Overrides};
 use rhio_core::settings::router::check_name;
 use rhio_core::shell::quoted;
 use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::{Value, json};
 
-use crate::cli::output::{print, print_error, print_json};
+use crate::cli::output::{print_error, print_result};
 use crate::node_key::{self, NodeKey, Source};
 use crate::terminal;
 
@@ -73,20 +73,16 @@ pub fn run(overrides: &Overrides, name: Option<String>, secure: bool, json: bool
         }
     };
     identity.warnings().for_each(|warning| terminal::report("warning", warning));
-    if json {
-        let result = json!({
-            "config": file.to_string_lossy(),
-            "name": name,
-            "private_key_path": identity.source.path(),
-            "private_key_source": identity.source.kind(),
-            "key_generated": identity.generated,
-            "public_key": identity.public_key().to_string(),
-            "token_file": token_file,
-        });
-        print_json(&result);
-    } else {
-        print(&summary(&file, &identity, token_file.as_deref(), overrides.config.is_some()));
-    }
+    let result = json!({
+        "config": file.to_string_lossy(),
+        "name": name,
+        "private_key_path": identity.source.path(),
+        "private_key_source": identity.source.kind(),
+        "key_generated": identity.generated,
+        "public_key": identity.public_key().to_string(),
+        "token_file": token_file,
+    });
+    print_result(&result, &summary(&file, &identity, token_file.as_deref(), overrides.config.is_some()), json);
     ExitCode::SUCCESS
 }
 
@@ -172,16 +168,12 @@ fn text(name: Option<&str>, key: &Path, token_file: Option<&Path>, overrides: &O
         value => format!("\n# {comment}\n{key}: {value}\n"),
     };
     let Overrides { config: _, private_key_path: _, bind_port, http_bind_port, blobs_dir, log_level } = overrides;
+    let key = key.to_string_lossy();
     let blobs_dir = blobs_dir.as_deref().map(Path::to_string_lossy);
     [
         "# rhio's configuration. config.example.yaml shows every key; `rhio check` tests this file.\n".to_owned(),
         setting("This node's name in its own status and dashboard.", "name", json!(name), json!("berlin")),
-        setting(
-            "The node's identity. Back it up and keep it secret.",
-            "private_key_path",
-            json!(key.to_string_lossy()),
-            json!(""),
-        ),
+        setting("The node's identity. Back it up and keep it secret.", "private_key_path", json!(key), json!("")),
         setting("UDP port for peers.", "bind_port", json!(bind_port), json!(DEFAULT_BIND_PORT)),
         setting(
             "Port of the dashboard, status and metrics.",
@@ -189,12 +181,7 @@ fn text(name: Option<&str>, key: &Path, token_file: Option<&Path>, overrides: &O
             json!(http_bind_port),
             json!(Config::default().http_bind_port),
         ),
-        setting(
-            "Cache for the hash trees of large objects.",
-            "blobs_dir",
-            json!(blobs_dir),
-            json!(rhio_config::DEFAULT_BLOBS_DIR),
-        ),
+        setting("Cache for the hash trees of large objects.", "blobs_dir", json!(blobs_dir), json!(DEFAULT_BLOBS_DIR)),
         setting("ERROR, WARN, INFO, DEBUG or TRACE.", "log_level", json!(log_level), json!("INFO")),
         token_file.map(api_section).unwrap_or_default(),
         EXAMPLES.to_owned(),

@@ -27,10 +27,7 @@ pub fn print(identity: Result<NodeKey, KeyError>, json: bool) -> ExitCode {
     let key = identity.public_key().to_string();
     let path = identity.source.path();
     let source = identity.source.kind();
-    if json {
-        output::print_json(&json!({ "public_key": key, "private_key_path": path, "private_key_source": source }));
-    } else {
-        output::print(&key);
-    }
+    let result = json!({ "public_key": key, "private_key_path": path, "private_key_source": source });
+    output::print_result(&result, &key, json);
     ExitCode::SUCCESS
 }

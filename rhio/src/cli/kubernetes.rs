@@ -39,11 +39,8 @@ pub async fn keygen(name: String, key: String, json: bool) -> ExitCode {
         Ok(created) => created,
         Err(error) => return output::failed(&format!("Secret {name}: {error:#}"), json),
     };
-    if json {
-        output::print_json(&json!({ "secret": name, "created": created }));
-    } else {
-        output::print(&format!("{} the private key in Secret {name}", if created { "created" } else { "kept" }));
-    }
+    let text = format!("{} the private key in Secret {name}", if created { "created" } else { "kept" });
+    output::print_result(&json!({ "secret": name, "created": created }), &text, json);
     ExitCode::SUCCESS
 }
 

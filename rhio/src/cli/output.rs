@@ -29,6 +29,11 @@ pub fn print(text: &str) {
     let _ = writeln!(io::stdout(), "{text}");
 }
 
+/// Prints a command's result: `value` with `--json`, and otherwise `text`, which is escaped already.
+pub fn print_result(value: &impl serde::Serialize, text: &str, json: bool) {
+    if json { print_json(value) } else { print(text) }
+}
+
 /// With `--json`, prints `{"error": …}` on standard output.
 pub fn print_error(error: &dyn Display, json: bool) {
     if json {

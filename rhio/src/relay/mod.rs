@@ -47,15 +47,13 @@ pub async fn run(loaded: Loaded, overrides: Overrides, mut signals: Signals) -> 
     }
     info!(code = "relay_running", nodes = config.nodes.len(), "the relay is running");
     let mut file = FileWatcher::since(file, digest, CONFIG_POLL_INTERVAL);
-    loop {
+    let signal = loop {
         match file.next_event(&mut signals).await {
-            ControlEvent::Stop(name) => {
-                info!(code = "stopping", signal = name, "shutting down");
-                break;
-            }
+            ControlEvent::Stop(signal) => break signal,
             ControlEvent::Reload(_) => reload(&mut config, &overrides, &state),
         }
-    }
+    };
+    info!(code = "stopping", signal, "shutting down");
     stop.cancel();
     tasks.close();
     if tokio::time::timeout(SHUTDOWN_TIMEOUT, tasks.wait()).await.is_err() {

@@ -87,11 +87,8 @@ impl Checks {
     pub fn expect(&self, streams: BTreeSet<String>, buckets: BTreeMap<String, Vec<BucketUse>>) {
         let mut probes = self.probes.write();
         let streams = streams.into_iter().map(Subject::Stream);
-        let wanted: BTreeSet<Subject> = [Subject::Nats, Subject::State, Subject::Network]
-            .into_iter()
-            .chain(streams)
-            .chain(buckets.keys().cloned().map(Subject::Bucket))
-            .collect();
+        let named = streams.chain(buckets.keys().cloned().map(Subject::Bucket));
+        let wanted: BTreeSet<Subject> = named.chain([Subject::Nats, Subject::State, Subject::Network]).collect();
         probes.retain(|subject, _| wanted.contains(subject));
         for subject in wanted {
             probes.entry(subject).or_default();
@@ -215,11 +212,9 @@ fn timeout_error(dependencies: &Dependencies, subject: &Subject) -> Diagnostic {
         Subject::Bucket(_) => ErrorCode::BucketUnavailable,
         Subject::Network => ErrorCode::NoSocket,
     };
-    let retry = dependencies
-        .buckets
-        .stats()
-        .and_then(|stats| stats.last_retry)
-        .filter(|(at, _)| matches!(subject, Subject::Bucket(_)) && at.elapsed().is_ok_and(|age| age <= TIMEOUT));
+    let retry = dependencies.buckets.stats().and_then(|stats| stats.last_retry);
+    let is_bucket = matches!(subject, Subject::Bucket(_));
+    let retry = retry.filter(|(at, _)| is_bucket && at.elapsed().is_ok_and(|age| age <= TIMEOUT));
     let retry = retry.map(|(_, error)| format!("; last error: {error}")).unwrap_or_default();
     Diagnostic::new(cause, format!("health check timed out after {} s{retry}", TIMEOUT.as_secs()))
 }

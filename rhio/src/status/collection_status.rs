@@ -17,10 +17,8 @@ pub fn describe(status: rhio_collections::CollectionStatus) -> CollectionStatus 
     let recovery = recovery.map(|message| (ErrorCode::CollectionRecovering, message.to_owned()));
     let full = status.full.map(|cause| (ErrorCode::CollectionFull, format!("writes are refused: {cause}")));
     let stale_reads = status.has_stale_reads.then(|| {
-        (
-            ErrorCode::CollectionStaleReads,
-            format!("KV gets may be stale, because KV_rhio_{} has allow_direct", status.name),
-        )
+        let message = format!("KV gets may be stale, because KV_rhio_{} has allow_direct", status.name);
+        (ErrorCode::CollectionStaleReads, message)
     });
     let purge =
         status.purge_failure.map(|cause| (ErrorCode::CollectionPurgeFailed, format!("erased deltas remain: {cause}")));

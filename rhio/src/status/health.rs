@@ -172,20 +172,18 @@ fn not_connected(peer: &Peer) -> Problem {
 }
 
 fn forked(fork: &Fork, peers: &[Peer]) -> Problem {
-    let key = fork.first().author().to_string();
-    let name = peers.iter().find(|peer| peer.public_key == key).and_then(|peer| peer.name.as_deref());
     let first = fork.first();
     let second = fork.second();
+    let key = first.author().to_string();
+    let name = peers.iter().find(|peer| peer.public_key == key).and_then(|peer| peer.name.as_deref());
     let problem = match fork.contradiction() {
-        Contradiction::SameNumber => {
-            format!(
-                "forked log: the author signed two operations with number {} of log {}: {} and {}",
-                first.seq().0,
-                first.log().short(),
-                first.hash(),
-                second.hash()
-            )
-        }
+        Contradiction::SameNumber => format!(
+            "forked log: the author signed two operations with number {} of log {}: {} and {}",
+            first.seq().0,
+            first.log().short(),
+            first.hash(),
+            second.hash()
+        ),
         Contradiction::BrokenChain => format!(
             "forked log: the author signed operation {} of log {}, {}, which does not follow operation {}, {}",
             second.seq().0,

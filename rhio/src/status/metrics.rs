@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use prometheus::core::Collector;
-use prometheus::{CounterVec, GaugeVec, IntCounterVec, Opts, Registry, TextEncoder};
+use prometheus::{CounterVec, GaugeVec, IntCounterVec, Opts, Registry, Result, TextEncoder};
 use rhio_api::model::{
-    self, ActiveSite, CheckState, CollectionState, ConsumerRole, Direction, EntryState, Kind, Role, Verdict,
+    self, ActiveSite, CheckState, CollectionState, ConsumerRole, Direction, EntryState, Kind, Peer, Publication, Role,
+    Subscription, Verdict,
 };
 use rhio_api::times::{epoch_millis, epoch_seconds};
 use rhio_router::{ErrorCode, Rejection, Status};
@@ -32,32 +33,32 @@ struct Page {
 }
 
 impl Page {
-    fn add<C: Collector + Clone + 'static>(&self, collector: prometheus::Result<C>) -> prometheus::Result<C> {
+    fn add<C: Collector + Clone + 'static>(&self, collector: Result<C>) -> Result<C> {
         let collector = collector?;
         self.registry.register(Box::new(collector.clone()))?;
         Ok(collector)
     }
 
-    fn gauge(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<GaugeVec> {
+    fn gauge(&self, name: &str, help: &str, labels: &[&str]) -> Result<GaugeVec> {
         self.add(GaugeVec::new(Opts::new(name, help), labels))
     }
 
-    fn counter(&self, name: &str, help: &str, labels: &[&str]) -> prometheus::Result<IntCounterVec> {
+    fn counter(&self, name: &str, help: &str, labels: &[&str]) -> Result<IntCounterVec> {
         self.add(IntCounterVec::new(Opts::new(name, help), labels))
     }
 
     /// A gauge without labels.
-    fn single(&self, name: &str, help: &str, value: f64) -> prometheus::Result<()> {
+    fn single(&self, name: &str, help: &str, value: f64) -> Result<()> {
         self.gauge(name, help, &[]).map(|gauge| gauge.with_label_values::<&str>(&[]).set(value))
     }
 
     /// A counter without labels.
-    fn total(&self, name: &str, help: &str, count: u64) -> prometheus::Result<()> {
+    fn total(&self, name: &str, help: &str, count: u64) -> Result<()> {
         self.counter(name, help, &[]).map(|counter| counter.with_label_values::<&str>(&[]).inc_by(count))
     }
 }
 
-pub fn render(overview: &Overview) -> prometheus::Result<String> {
+pub fn render(overview: &Overview) -> Result<String> {
     let page = Page { registry: Registry::new() };
     let status = overview.snapshot();
     let state = overview.role.get();
@@ -94,7 +95,7 @@ pub fn render(overview: &Overview) -> prometheus::Result<String> {
     TextEncoder::new().encode_to_string(&families)
 }
 
-fn node(page: &Page, overview: &Overview, health: &model::Health) -> prometheus::Result<()> {
+fn node(page: &Page, overview: &Overview, health: &model::Health) -> Result<()> {
     let build = page.gauge("rhio_build_info", "Always 1, labelled with the rhio version", &["version"])?;
     build.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1.0);
     let info = page.gauge("rhio_node_info", "Always 1, labelled with the node's name", &["peer", "node_name"])?;
@@ -115,19 +116,16 @@ fn node(page: &Page, overview: &Overview, health: &model::Health) -> prometheus:
     for (subject, check) in overview.checks.list() {
         checks.with_label_values(&[subject.kind(), &check.name]).set(flag(check.state == CheckState::Ok));
     }
-    let nats = overview.nats().map(|client| (client.is_connected(), client.connects()));
-    let connected = nats.is_some_and(|(connected, _)| connected);
+    let nats = overview.nats();
+    let connected = nats.as_ref().is_some_and(|client| client.is_connected());
+    let connects = nats.map_or(0, |client| client.connects());
     page.single("rhio_nats_connected", "1 while connected to NATS", flag(connected))?;
-    page.total(
-        "rhio_nats_connects_total",
-        "Connections established to NATS",
-        nats.map_or(0, |(_, connects)| connects),
-    )?;
+    page.total("rhio_nats_connects_total", "Connections established to NATS", connects)?;
     let started = epoch_seconds(overview.started);
     page.single("rhio_start_time_seconds", "Process start time, in Unix seconds", started)
 }
 
-fn role(page: &Page, state: &RoleState) -> prometheus::Result<()> {
+fn role(page: &Page, state: &RoleState) -> Result<()> {
     let is_active = flag(state.role == Role::Active);
     page.single("rhio_ha_leader", "1 on the leader and without ha.enabled, 0 on a standby", is_active)?;
     page.single("rhio_ha_term", "Latest known term; each new leader increments it", state.term as f64)?;
@@ -135,7 +133,7 @@ fn role(page: &Page, state: &RoleState) -> prometheus::Result<()> {
 }
 
 /// Process metrics from `/proc`. Those that cannot be read are absent.
-fn process(page: &Page) -> prometheus::Result<()> {
+fn process(page: &Page) -> Result<()> {
     page.add(logging::dropped_lines_metric())?;
     let Ok(me) = procfs::process::Process::myself() else { return Ok(()) };
     if let Ok(stat) = me.stat() {
@@ -168,12 +166,9 @@ fn error_counts(errors: &BTreeMap<String, u64>) -> impl Iterator<Item = (&str, u
     [(ErrorCode::Internal.code(), 0)].into_iter().chain(counts)
 }
 
-fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Result<()> {
-    let states = page.gauge(
-        "rhio_publication_state",
-        "1 for the current state of a publication, 0 for the others",
-        &with(PUBLICATION, "state"),
-    )?;
+fn published(page: &Page, publications: &[Publication]) -> Result<()> {
+    let help = "1 for the current state of a publication, 0 for the others";
+    let states = page.gauge("rhio_publication_state", help, &with(PUBLICATION, "state"))?;
     let signed = page.counter("rhio_sealed_messages_total", "Messages or catalog entries signed", PUBLICATION)?;
     let signed_bytes = page.counter("rhio_sealed_bytes_total", "Bytes signed", PUBLICATION)?;
     let operations = page.counter("rhio_sealed_operations_total", "Operations signed and stored", PUBLICATION)?;
@@ -184,11 +179,8 @@ fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Re
     let readers = page.gauge("rhio_publication_readers", "Connected subscribers", PUBLICATION)?;
     let errors =
         page.counter("rhio_publication_troubles_total", "Errors, by error code", &with(PUBLICATION, "code"))?;
-    let progress = page.gauge(
-        "rhio_publication_last_progress_timestamp_seconds",
-        "Time of the last signed operation, in Unix seconds",
-        PUBLICATION,
-    )?;
+    let help = "Time of the last signed operation, in Unix seconds";
+    let progress = page.gauge("rhio_publication_last_progress_timestamp_seconds", help, PUBLICATION)?;
     for publication in publications {
         let labels = publication_labels(publication);
         for (state, name) in STATES {
@@ -213,11 +205,7 @@ fn published(page: &Page, publications: &[model::Publication]) -> prometheus::Re
 }
 
 /// Lost messages. A reason with an unknown count is absent; the upper bound is always exported.
-fn lost(
-    page: &Page,
-    publications: &[model::Publication],
-    subscriptions: &[model::Subscription],
-) -> prometheus::Result<()> {
+fn lost(page: &Page, publications: &[Publication], subscriptions: &[Subscription]) -> Result<()> {
     let by_reason = "Messages lost, by reason";
     let at_most = "Upper bound on messages lost for any reason";
     let split = |name: &str, labels: &[&str]| page.counter(name, by_reason, labels);
@@ -252,13 +240,13 @@ fn reasons(losses: model::Losses) -> impl Iterator<Item = (&'static str, u64)> {
 }
 
 /// A publication's labels: its kind, name, and local stream or bucket.
-fn publication_labels(publication: &model::Publication) -> [&str; 3] {
+fn publication_labels(publication: &Publication) -> [&str; 3] {
     let local = publication.stream.as_ref().or(publication.bucket.as_ref()).map_or("", String::as_str);
     [kind(publication.kind), publication.name.as_str(), local]
 }
 
 /// A subscription's labels: its kind, name, local stream or bucket, and author.
-fn labels(subscription: &model::Subscription) -> [&str; 4] {
+fn labels(subscription: &Subscription) -> [&str; 4] {
     let local = subscription.stream.as_ref().or(subscription.bucket.as_ref()).map_or("", String::as_str);
     // An author that has not joined has no key yet, and its name keeps the series apart.
     let author = subscription.author.get(..10).unwrap_or_else(|| subscription.author_title());
@@ -269,34 +257,22 @@ fn with<'a>(labels: &[&'a str], last: &'a str) -> Vec<&'a str> {
     [labels, &[last]].concat()
 }
 
-fn subscription_states(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
-    let states = page.gauge(
-        "rhio_subscription_state",
-        "1 for the current state of a subscription, 0 for the others",
-        &with(SUBSCRIPTION, "state"),
-    )?;
+fn subscription_states(page: &Page, subscriptions: &[Subscription]) -> Result<()> {
+    let help = "1 for the current state of a subscription, 0 for the others";
+    let states = page.gauge("rhio_subscription_state", help, &with(SUBSCRIPTION, "state"))?;
     let paused = page.gauge("rhio_subscription_paused", "1 while an operator has paused it", SUBSCRIPTION)?;
     let known = page.gauge("rhio_subscription_lag_known", "1 if the lag is known", SUBSCRIPTION)?;
     let messages = page.gauge("rhio_subscription_lag_messages", "Messages not yet replicated", SUBSCRIPTION)?;
     let objects = page.gauge("rhio_subscription_lag_objects", "Object changes not yet replicated", SUBSCRIPTION)?;
     let bytes = page.gauge("rhio_subscription_lag_bytes", "Bytes not yet replicated", SUBSCRIPTION)?;
-    let seconds = page.gauge(
-        "rhio_subscription_lag_seconds",
-        "Upper bound on the age of the oldest unreplicated item",
-        SUBSCRIPTION,
-    )?;
+    let help = "Upper bound on the age of the oldest unreplicated item";
+    let seconds = page.gauge("rhio_subscription_lag_seconds", help, SUBSCRIPTION)?;
     let held =
         page.gauge("rhio_subscription_held_deletes", "1 while a mass delete waits to be confirmed", SUBSCRIPTION)?;
-    let held_back = page.gauge(
-        "rhio_subscription_held_back_objects",
-        "Objects that are held back for lack of a valid verdict",
-        &with(SUBSCRIPTION, "verdict"),
-    )?;
-    let progress = page.gauge(
-        "rhio_subscription_last_progress_timestamp_seconds",
-        "Time of the last write, in Unix seconds",
-        SUBSCRIPTION,
-    )?;
+    let help = "Objects that are held back for lack of a valid verdict";
+    let held_back = page.gauge("rhio_subscription_held_back_objects", help, &with(SUBSCRIPTION, "verdict"))?;
+    let help = "Time of the last write, in Unix seconds";
+    let progress = page.gauge("rhio_subscription_last_progress_timestamp_seconds", help, SUBSCRIPTION)?;
     for subscription in subscriptions {
         let labels = labels(subscription);
         for (state, name) in STATES.into_iter().chain([(EntryState::Paused, "paused")]) {
@@ -320,7 +296,7 @@ fn subscription_states(page: &Page, subscriptions: &[model::Subscription]) -> pr
     Ok(())
 }
 
-fn subscription_counters(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
+fn subscription_counters(page: &Page, subscriptions: &[Subscription]) -> Result<()> {
     let counter = |name: &str, help: &str| page.counter(name, help, SUBSCRIPTION);
     let verified = counter("rhio_verified_messages_total", "Messages or catalog entries verified")?;
     let verified_bytes = counter("rhio_verified_bytes_total", "Bytes verified")?;
@@ -353,19 +329,13 @@ fn subscription_counters(page: &Page, subscriptions: &[model::Subscription]) -> 
 }
 
 /// Peers choose the names of consumers, so those are not labels.
-fn consumers(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
+fn consumers(page: &Page, subscriptions: &[Subscription]) -> Result<()> {
     let roles = page.gauge("rhio_consumers", "Selected durable consumers, by role", &with(SUBSCRIPTION, "role"))?;
-    let active = page.gauge(
-        "rhio_consumers_active",
-        "Selected durable consumers, by the site at which they deliver messages",
-        &with(SUBSCRIPTION, "site"),
-    )?;
+    let help = "Selected durable consumers, by the site at which they deliver messages";
+    let active = page.gauge("rhio_consumers_active", help, &with(SUBSCRIPTION, "site"))?;
     let ready = page.gauge("rhio_subscription_standby_ready", "1 if the standby could take over", SUBSCRIPTION)?;
-    let age = page.gauge(
-        "rhio_consumer_position_age_seconds",
-        "Age of the oldest position of a following consumer",
-        SUBSCRIPTION,
-    )?;
+    let help = "Age of the oldest position of a following consumer";
+    let age = page.gauge("rhio_consumer_position_age_seconds", help, SUBSCRIPTION)?;
     // A selection that matches nothing has no consumers, and is not ready.
     for subscription in subscriptions.iter().filter(|it| !it.consumers.is_empty() || it.standby_ready.is_some()) {
         let labels = labels(subscription);
@@ -384,7 +354,7 @@ fn consumers(page: &Page, subscriptions: &[model::Subscription]) -> prometheus::
     Ok(())
 }
 
-fn peers(page: &Page, peers: &[model::Peer], subscriptions: &[model::Subscription]) -> prometheus::Result<()> {
+fn peers(page: &Page, peers: &[Peer], subscriptions: &[Subscription]) -> Result<()> {
     let known = peers.iter().filter(|peer| peer.configured);
     page.single("rhio_peers_known", "Configured peers", known.count() as f64)?;
     let connected = peers.iter().filter(|peer| peer.connected).count() as f64;
@@ -422,12 +392,7 @@ fn peers(page: &Page, peers: &[model::Peer], subscriptions: &[model::Subscriptio
 }
 
 /// Info metrics, which add names to the other series by a join. A missing name is empty.
-fn names(
-    page: &Page,
-    publications: &[model::Publication],
-    subscriptions: &[model::Subscription],
-    peers: &[model::Peer],
-) -> prometheus::Result<()> {
+fn names(page: &Page, publications: &[Publication], subscriptions: &[Subscription], peers: &[Peer]) -> Result<()> {
     let info = |name: &str, labels: &[&str], names: &[&str]| {
         page.gauge(name, "Always 1, labelled with the configured names", &[labels, names].concat())
     };
@@ -448,7 +413,7 @@ fn names(
     Ok(())
 }
 
-fn objects(page: &Page, status: &Status) -> prometheus::Result<()> {
+fn objects(page: &Page, status: &Status) -> Result<()> {
     let objects = page.gauge("rhio_bucket_objects", "Objects of a published bucket with a known hash", &["local"])?;
     let bytes = page.gauge("rhio_bucket_bytes", "Total size of a published bucket's hashed objects", &["local"])?;
     let running = page.gauge("rhio_transfers_running", "Object transfers in progress", &["direction"])?;
@@ -466,7 +431,7 @@ fn objects(page: &Page, status: &Status) -> prometheus::Result<()> {
 }
 
 /// Absent without an S3 server.
-fn s3(page: &Page, overview: &Overview) -> prometheus::Result<()> {
+fn s3(page: &Page, overview: &Overview) -> Result<()> {
     let Some(stats) = overview.running().and_then(|running| running.router.s3_stats()) else { return Ok(()) };
     let requests = page.counter("rhio_s3_requests_total", "S3 requests sent, retries included", &["operation"])?;
     for (operation, count) in &stats.requests {
@@ -479,7 +444,7 @@ fn s3(page: &Page, overview: &Overview) -> prometheus::Result<()> {
 }
 
 /// Absent without the gateway. Each replica counts its own clients, and only the leader has a cache.
-fn s3_gateway(page: &Page, overview: &Overview) -> prometheus::Result<()> {
+fn s3_gateway(page: &Page, overview: &Overview) -> Result<()> {
     if overview.s3_gateway().is_none() {
         return Ok(());
     }
@@ -500,15 +465,12 @@ fn s3_gateway(page: &Page, overview: &Overview) -> prometheus::Result<()> {
     page.single("rhio_s3_gateway_cache_bytes", "Size of the block cache", cache.bytes as f64)
 }
 
-fn collections(page: &Page, collections: &[model::CollectionStatus]) -> prometheus::Result<()> {
+fn collections(page: &Page, collections: &[model::CollectionStatus]) -> Result<()> {
     let gauge = |name: &str, help: &str| page.gauge(name, help, &["collection"]);
     let counter = |name: &str, help: &str| page.counter(name, help, &["collection"]);
     let per_member = |name: &str, help: &str| page.gauge(name, help, &["collection", "peer"]);
-    let states = page.gauge(
-        "rhio_collection_state",
-        "1 for the current state of a collection, 0 for the others",
-        &["collection", "state"],
-    )?;
+    let help = "1 for the current state of a collection, 0 for the others";
+    let states = page.gauge("rhio_collection_state", help, &["collection", "state"])?;
     let entities = gauge("rhio_collection_entities", "Entities that exist")?;
     let hidden = gauge("rhio_collection_hidden_entities", "Entities whose writes all break the schema")?;
     let history_bytes = gauge("rhio_collection_history_bytes", "Size of the delta stream")?;
@@ -544,7 +506,7 @@ fn collections(page: &Page, collections: &[model::CollectionStatus]) -> promethe
     Ok(())
 }
 
-fn validation(page: &Page, status: &model::ValidationStatus) -> prometheus::Result<()> {
+fn validation(page: &Page, status: &model::ValidationStatus) -> Result<()> {
     page.total("rhio_validation_votes_total", "Validator replies recorded as votes", status.recorded)?;
     page.total("rhio_validation_failures_total", "Validator requests that gave no vote", status.failures)?;
     page.single("rhio_validation_pending_objects", "Objects that wait for the validator", status.pending as f64)

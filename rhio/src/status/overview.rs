@@ -241,11 +241,8 @@ impl Overview {
 
     /// The collections; empty until they have started, and on a standby.
     pub fn collections(&self) -> Vec<model::CollectionStatus> {
-        self.leading()
-            .iter()
-            .flat_map(|running| running.collections.status())
-            .map(collection_status::describe)
-            .collect()
+        let Some(running) = self.leading() else { return Vec::new() };
+        running.collections.status().into_iter().map(collection_status::describe).collect()
     }
 
     /// The voters and the validator; `None` without a `validation` section, and on a standby.
@@ -334,10 +331,8 @@ impl Overview {
         {
             return model::OperationCount { count };
         }
-        let count = match self.running() {
-            Some(running) => tokio::time::timeout(STATE_TIMEOUT, running.state.count_operations()).await,
-            None => return model::OperationCount { count: None },
-        };
+        let Some(running) = self.running() else { return model::OperationCount { count: None } };
+        let count = tokio::time::timeout(STATE_TIMEOUT, running.state.count_operations()).await;
         let count = count.ok().and_then(Result::ok);
         *cached_count = Some((Instant::now(), count));
         model::OperationCount { count }
@@ -372,11 +367,7 @@ impl Overview {
 pub async fn record(overview: Arc<Overview>, stop: CancellationToken) {
     let mut tick = tokio::time::interval(INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-    loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            _ = tick.tick() => {}
-        }
+    while stop.run_until_cancelled(tick.tick()).await.is_some() {
         let sample = |done: model::Totals, lag: model::Lag, backlog| Sample {
             messages: done.messages,
             bytes: done.bytes,

@@ -21,10 +21,8 @@ impl Progress {
     /// `None` while the lag is unknown. `buckets` and `transfers` come from the same status as `entry`.
     pub fn of(entry: &Subscription, buckets: &BTreeMap<String, BucketStats>, transfers: &[Transfer]) -> Option<Self> {
         if entry.kind == Kind::Subject {
-            return Some(Self {
-                done: entry.position.as_ref().map_or(0, |at| at.messages),
-                backlog: entry.lag.messages?,
-            });
+            let done = entry.position.as_ref().map_or(0, |at| at.messages);
+            return Some(Self { done, backlog: entry.lag.messages? });
         }
         let objects = entry.lag.objects?;
         let bytes = entry.lag.bytes?;

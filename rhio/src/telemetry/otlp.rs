@@ -110,14 +110,9 @@ impl Exporter {
             builder = builder.tls_certs_only([]);
         }
         let client = builder.build().map_err(|error| error_message(&error))?;
-        let resource = Resource {
-            attributes: vec![
-                text("service.name", "rhio"),
-                text("service.version", env!("CARGO_PKG_VERSION")),
-                text("service.instance.id", me),
-            ],
-            ..Resource::default()
-        };
+        let version = text("service.version", env!("CARGO_PKG_VERSION"));
+        let attributes = vec![text("service.name", "rhio"), version, text("service.instance.id", me)];
+        let resource = Resource { attributes, ..Resource::default() };
         let drop_log = Throttle::new(DROP_LOG_INTERVAL);
         Ok(Self { client, url, headers, resource, metrics, is_failing: false, logged_drops: 0, drop_log })
     }
@@ -151,11 +146,7 @@ impl Exporter {
     async fn deliver(&mut self, batch: Vec<Span>, stop: &CancellationToken) -> Option<(Bytes, u64)> {
         let (body, count) = self.encode(batch);
         let mut backoff = BACKOFF.start();
-        loop {
-            let outcome = tokio::select! {
-                () = stop.cancelled() => return Some((body, count)),
-                outcome = self.send(body.clone()) => outcome,
-            };
+        while let Some(outcome) = stop.run_until_cancelled(self.send(body.clone())).await {
             match outcome {
                 Ok(rejected) => {
                     self.metrics.spans.with_label_values(&["exported"]).inc_by(count.saturating_sub(rejected));
@@ -171,11 +162,11 @@ impl Exporter {
                     }
                 }
             }
-            tokio::select! {
-                () = stop.cancelled() => return Some((body, count)),
-                () = tokio::time::sleep(backoff.next_delay()) => {}
+            if stop.run_until_cancelled(tokio::time::sleep(backoff.next_delay())).await.is_none() {
+                break;
             }
         }
+        Some((body, count))
     }
 
     fn encode(&self, spans: Vec<Span>) -> (Bytes, u64) {
@@ -251,10 +242,7 @@ impl Exporter {
 
 /// The next batch, once it is full or [`LINGER`] has passed. `None` if stopped while waiting for the first span.
 async fn next_batch(spans: &mut mpsc::Receiver<Span>, stop: &CancellationToken) -> Option<Vec<Span>> {
-    let first = tokio::select! {
-        () = stop.cancelled() => return None,
-        first = spans.recv() => first?,
-    };
+    let first = stop.run_until_cancelled(spans.recv()).await.flatten()?;
     let mut batch = vec![first];
     let until = tokio::time::sleep(LINGER);
     tokio::pin!(until);

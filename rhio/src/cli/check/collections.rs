@@ -72,10 +72,8 @@ async fn stream(inspector: &AccountInspector, name: String, prefix: String) -> R
             "give the collection another name, or delete that stream if nothing uses it",
         )),
         Err(StreamError::Missing) => {
-            let (other, forbidden) = tokio::join!(
-                inspector.captured_by(subject.clone(), LOOKUP_TIMEOUT),
-                forbidden(inspector, "CREATE", &name)
-            );
+            let captured = inspector.captured_by(subject.clone(), LOOKUP_TIMEOUT);
+            let (other, forbidden) = tokio::join!(captured, forbidden(inspector, "CREATE", &name));
             let taken = other.map(|other| {
                 CheckResult::fail(
                     format!("stream '{name}' cannot be created: stream '{other}' already captures {subject}"),

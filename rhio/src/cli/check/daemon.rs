@@ -47,11 +47,9 @@ pub(super) fn blocked_entries(status: &NodeStatus) -> Vec<(Item, CheckResult)> {
     let notices = status.subscriptions.iter().flat_map(|entry| {
         let item = || Item::named("subscription", "subscription", entry.label.as_ref().unwrap_or(&entry.name));
         entry.notices.iter().map(move |notice| {
-            let result = match ErrorCode::find(&notice.code) {
-                Some(ErrorCode::SameBucket) => CheckResult::fail(&notice.problem, &notice.remedy),
-                _ => CheckResult::warn(&notice.problem, &notice.remedy),
-            };
-            (item(), result)
+            let is_failure = ErrorCode::find(&notice.code) == Some(ErrorCode::SameBucket);
+            let report = if is_failure { CheckResult::fail } else { CheckResult::warn };
+            (item(), report(&notice.problem, &notice.remedy))
         })
     });
     publications.chain(subscriptions).chain(notices).collect()
@@ -75,12 +73,8 @@ fn blocked(kind: &'static str, name: &str, blocker: &Blocker) -> Option<(Item, C
 pub(super) fn problems(status: &NodeStatus) -> Vec<(Item, CheckResult)> {
     let finding = |problem: &Problem| {
         let detail = format!("{}: {}", problem.what, problem.problem);
-        let result = if stops_replication(status, problem) {
-            CheckResult::fail(detail, &problem.remedy)
-        } else {
-            CheckResult::warn(detail, &problem.remedy)
-        };
-        (Item::single("daemon", "daemon", &problem.what), result)
+        let report = if stops_replication(status, problem) { CheckResult::fail } else { CheckResult::warn };
+        (Item::single("daemon", "daemon", &problem.what), report(detail, &problem.remedy))
     };
     status.health.problems.iter().filter(|problem| !has_own_check(status, problem)).map(finding).collect()
 }

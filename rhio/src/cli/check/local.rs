@@ -126,15 +126,11 @@ fn check_creatable(path: &Path) -> Result<(), String> {
     // Without a trailing slash, which would make a dangling link look absent.
     let normalized: PathBuf = path.components().collect();
     let nearest = normalized.ancestors().find(|ancestor| ancestor.symlink_metadata().is_ok()).unwrap_or(Path::new("."));
-    let reason = if nearest.is_symlink() && !nearest.exists() {
-        "the link's target does not exist".to_owned()
-    } else {
-        match check_writable(nearest) {
-            Ok(()) => return Ok(()),
-            Err(error) => error.to_string(),
-        }
-    };
-    Err(format!("cannot create {}: {}: {reason}", path.display(), nearest.display()))
+    let failed = |reason: &str| format!("cannot create {}: {}: {reason}", path.display(), nearest.display());
+    if nearest.is_symlink() && !nearest.exists() {
+        return Err(failed("the link's target does not exist"));
+    }
+    check_writable(nearest).map_err(|error| failed(&error.to_string()))
 }
 
 /// `access` accounts for the owner, ACLs and read-only mounts. Only the mode shows root that `/proc` and `/sys` are read-only.

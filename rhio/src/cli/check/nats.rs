@@ -153,12 +153,10 @@ fn redundancy(env: &Environment, client: &Client, replicas: u64, result: CheckRe
     if !(env.config.ha_enabled && client.is_clustered() && replicas <= 1 && result.outcome == Outcome::Ok) {
         return result;
     }
+    let edit = stream_edit(&env.config.nats.state.stream, "--replicas 3", env.config.nats.domain.as_deref());
     CheckResult::warn(
         format!("{}; it holds the lease, so no replica can lead while that one NATS server is down", result.detail),
-        format!(
-            "set nats.state.replicas to 3; for an existing stream, also run {}",
-            stream_edit(&env.config.nats.state.stream, "--replicas 3", env.config.nats.domain.as_deref())
-        ),
+        format!("set nats.state.replicas to 3; for an existing stream, also run {edit}"),
     )
 }
 
@@ -236,12 +234,10 @@ fn existing(found: &StreamFacts, own: Option<&str>) -> CheckResult {
         || found.max_age.is_some()
         || found.retention != Retention::Limits;
     if limited {
+        let name = operand(&found.name);
         return CheckResult::warn(
             "exists, but its limits or retention policy can discard rhio's checkpoints and logs",
-            format!(
-                "remove the limits with nats stream edit {}; the retention policy must be 'limits'",
-                operand(&found.name)
-            ),
+            format!("remove the limits with nats stream edit {name}; the retention policy must be 'limits'"),
         );
     }
     match own.map(captured) {

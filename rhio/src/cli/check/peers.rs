@@ -167,10 +167,8 @@ async fn check(env: &Environment, known: &Known) -> CheckResult {
         addresses.push("a relay".to_owned());
     }
     if addresses.is_empty() {
-        return CheckResult::fail(
-            format!("cannot resolve any of its endpoints: {}", unresolved.join("; ")),
-            "check 'endpoints' and DNS",
-        );
+        let detail = format!("cannot resolve any of its endpoints: {}", unresolved.join("; "));
+        return CheckResult::fail(detail, "check 'endpoints' and DNS");
     }
     let addresses = addresses.join(", ");
     if env.me().is_none() {
@@ -233,22 +231,17 @@ fn reported(env: &Environment, status: &NodeStatus, peer: &Peer, author: bool) -
 
 fn connection(env: &Environment, status: &NodeStatus, peer: &Peer, author: bool) -> CheckResult {
     if peer.connected {
-        let way = match peer.direction {
-            Some(Side::In) => "inbound",
-            _ => "outbound",
-        };
+        let way = if peer.direction == Some(Side::In) { "inbound" } else { "outbound" };
         let address = peer.remote_address.as_deref().unwrap_or("an unknown address");
         let trip = peer.round_trip_seconds.map(|s| format!(", RTT {}", round_trip(s))).unwrap_or_default();
         return CheckResult::ok(format!("the daemon is connected to {address} ({way}){trip}"));
     }
     let reason = peer.last_error.as_deref().unwrap_or("reason unknown");
     if peer.wanted && !peer.addresses.is_empty() {
+        let me = &status.public_key;
         let remedy = match peer.code.as_deref().and_then(ErrorCode::find) {
-            Some(cause @ ErrorCode::PeerRefusesConnection) => format!("{}: {}", cause.remedy(), status.public_key),
-            _ => format!(
-                "check that the peer is running, its UDP port is open, and its 'nodes' lists {}",
-                status.public_key
-            ),
+            Some(cause @ ErrorCode::PeerRefusesConnection) => format!("{}: {me}", cause.remedy()),
+            _ => format!("check that the peer is running, its UDP port is open, and its 'nodes' lists {me}"),
         };
         return CheckResult::fail(format!("the daemon is not connected: {reason}"), remedy);
     }
@@ -309,10 +302,8 @@ async fn connected(env: &Environment, connection: &Connection, addresses: &str, 
     let closed = timeout(REFUSAL_WINDOW.max(took * 3).min(DIAL_TIMEOUT), connection.closed()).await;
     let Ok(reason) = closed else {
         close(connection, CloseCode::Done);
-        return CheckResult::ok(format!(
-            "reachable at {addresses} and accepts this node (connected in {})",
-            round_trip(took.as_secs_f64())
-        ));
+        let took = round_trip(took.as_secs_f64());
+        return CheckResult::ok(format!("reachable at {addresses} and accepts this node (connected in {took})"));
     };
     let CloseReason::ByPeer(code) = reason else {
         return CheckResult::fail(format!("at {addresses}: connection lost: {reason}"), "try again");

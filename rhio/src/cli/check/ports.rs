@@ -13,7 +13,7 @@ use super::{CheckResult, Item, Plan};
 use crate::certificate;
 use crate::cli::client::reply::StatusError;
 use crate::cli::render::numbers::bytes;
-use crate::server::http::bind;
+use crate::server::http::{BindError, bind};
 
 pub(super) fn plan(plan: &mut Plan, env: &Environment) {
     let config = &env.config;
@@ -57,10 +57,8 @@ fn buffers() -> CheckResult {
     let (receive, send) = match granted_buffer_sizes() {
         Ok(granted) => granted,
         Err(error) => {
-            return CheckResult::warn(
-                format!("cannot read the buffer limits: {error}"),
-                "check sysctl net.core.rmem_max",
-            );
+            let detail = format!("cannot read the buffer limits: {error}");
+            return CheckResult::warn(detail, "check sysctl net.core.rmem_max");
         }
     };
     let detail = format!("receive buffer {}, send buffer {}", bytes(receive as u64), bytes(send as u64));
@@ -75,9 +73,8 @@ async fn http(env: &Environment) -> CheckResult {
     if port == 0 {
         return CheckResult::ok("HTTP is disabled (http_bind_port is 0); `rhio status` uses NATS");
     }
-    let reason = match bind(env.config.http_bind_address, port) {
-        Ok(_) => return CheckResult::ok(format!("{port} is free")),
-        Err(error) => error.reason,
+    let Err(BindError { reason, .. }) = bind(env.config.http_bind_address, port) else {
+        return CheckResult::ok(format!("{port} is free"));
     };
     let other = "change http_bind_port (0 disables HTTP)";
     if reason.kind() != io::ErrorKind::AddrInUse {

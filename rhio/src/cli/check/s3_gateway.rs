@@ -10,8 +10,8 @@ use tokio::time::timeout;
 use super::environment::Environment;
 use super::{CheckResult, Item, Plan};
 use crate::cli::client::http::Http;
-use crate::server::http::bind;
 use crate::server::http::s3::{HOST_ID, host_id};
+use crate::server::http::{BindError, bind};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -27,9 +27,8 @@ pub(super) fn plan(plan: &mut Plan, env: &Environment) {
 }
 
 async fn port(env: &Environment, port: u16) -> CheckResult {
-    let reason = match bind(env.config.http_bind_address, port) {
-        Ok(_) => return CheckResult::ok(format!("{port} is free")),
-        Err(error) => error.reason,
+    let Err(BindError { reason, .. }) = bind(env.config.http_bind_address, port) else {
+        return CheckResult::ok(format!("{port} is free"));
     };
     if reason.kind() != io::ErrorKind::AddrInUse {
         return CheckResult::fail(format!("cannot bind port {port}: {reason}"), "change s3_gateway.bind_port");

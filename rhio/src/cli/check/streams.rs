@@ -240,13 +240,13 @@ fn sink_remarks(
     config: &StreamFacts,
     overlapping: Option<&PublishSubject>,
 ) -> CheckResult {
+    let name = quoted(&config.name);
     let subjects = config.subjects.join(", ");
     let covered = config.subjects.iter().filter_map(|s| Filter::parse(s).ok()).any(|s| s.covers(&entry.subject));
     if !covered && config.subjects.len() < 2 {
         // A stream's subjects must not overlap, so a narrower one is replaced by the filter that covers it.
         let replaceable = config.subjects.iter().all(|s| Filter::parse(s).is_ok_and(|s| entry.subject.covers(&s)));
         let remedy = if replaceable {
-            let name = quoted(&config.name);
             let subject = quoted(entry.subject.as_str());
             format!("nats stream edit {name} --subjects {subject}, or narrow the subscription")
         } else {
@@ -286,7 +286,7 @@ fn sink_remarks(
                  or block the subscription if the source is a queue",
                 bytes(most)
             ),
-            format!("nats stream edit {} --max-msg-size -1", quoted(&config.name)),
+            format!("nats stream edit {name} --max-msg-size -1"),
         );
     }
     let refuses = config.discards_new
@@ -295,17 +295,14 @@ fn sink_remarks(
         return CheckResult::warn(
             format!("{about}: captured, but it rejects new messages when full (discard: new)"),
             format!(
-                "make sure it never fills, or, unless the source is a queue, run nats stream edit {} --discard old",
-                quoted(&config.name)
+                "make sure it never fills, or, unless the source is a queue, run nats stream edit {name} --discard old"
             ),
         );
     }
     let partly = if covered { "" } else { " by several subjects" };
     let memory = if config.in_memory { ", in memory" } else { "" };
-    CheckResult::ok(format!(
-        "{about}: captured{partly}, {}{memory} (write not tested)",
-        counted(config.messages, "message")
-    ))
+    let messages = counted(config.messages, "message");
+    CheckResult::ok(format!("{about}: captured{partly}, {messages}{memory} (write not tested)"))
 }
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ const IS_IT_RUNNING: &str = "check that the daemon is running with this configur
 pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<StatusReply, StatusError> {
     let subject = shared_subject(NatsOp::Status.name());
     let from = "rhio.status on NATS";
-    let no_response = |reason: String| StatusError::NoResponse { from: from.to_owned(), reason };
+    let no_response = |reason: &str| StatusError::NoResponse { from: from.to_owned(), reason: reason.to_owned() };
     let end = Instant::now() + STATUS_TIMEOUT;
     let mut found: Option<StatusReply> = None;
     for _ in 0..ATTEMPTS {
@@ -46,13 +46,9 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
             Ok(Ok(reply)) => reply,
             // Another node's status is better than none.
             _ if found.is_some() => break,
-            Ok(Err(RequestError::NoResponders)) => return Err(no_response("no responders".to_owned())),
-            Ok(Err(error @ RequestError::Failed(_))) => return Err(no_response(error.to_string())),
-            _ => {
-                return Err(no_response(
-                    "request timed out; check that this NATS user may publish to rhio.status".to_owned(),
-                ));
-            }
+            Ok(Err(RequestError::NoResponders)) => return Err(no_response("no responders")),
+            Ok(Err(error @ RequestError::Failed(_))) => return Err(no_response(&error.to_string())),
+            _ => return Err(no_response("request timed out; check that this NATS user may publish to rhio.status")),
         };
         if let Some(error) = reply.error {
             return Err(StatusError::Unexpected { from: from.to_owned(), reason: error });
@@ -73,9 +69,7 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
         }
         found = Some(reply);
     }
-    found.ok_or_else(|| {
-        no_response("the nodes that reply have api.require_token, but this configuration does not".into())
-    })
+    found.ok_or_else(|| no_response("the nodes that reply have api.require_token, but this configuration does not"))
 }
 
 /// Like [`status`]. With `ha.enabled`, it retries during a handover, when no replica serves the subject.

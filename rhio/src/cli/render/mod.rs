@@ -92,6 +92,7 @@ fn problem_lines(problem: &Problem, view: &View<'_>) -> Vec<String> {
 fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     let listens = if status.listens.is_empty() { "nothing".to_owned() } else { status.listens.join(", ") };
     let operations = status.operations.count.map_or_else(|| "unknown".to_owned(), count);
+    let objects = counted(status.blobs.count, "object");
     let facts = [
         ("name", status.name.clone().unwrap_or_default()),
         ("node", status.public_key.clone()),
@@ -99,14 +100,7 @@ fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         ("network", format!("{}, listening on {listens} (UDP)", status.network_id)),
         ("rhio", format!("{}, up {}", status.version, duration(status.uptime_seconds))),
         ("checks", checks_summary(&status.health)),
-        (
-            "state",
-            format!(
-                "{operations} signed operations; {} ({})",
-                counted(status.blobs.count, "object"),
-                bytes(status.blobs.bytes)
-            ),
-        ),
+        ("state", format!("{operations} signed operations; {objects} ({})", bytes(status.blobs.bytes))),
         ("votes", status.validation.as_ref().map(collections::validation).unwrap_or_default()),
         ("commands", denied(&status.denied_subjects)),
     ];

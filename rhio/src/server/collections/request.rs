@@ -81,11 +81,8 @@ pub fn invalid_field(name: &str, message: impl Into<String>) -> Error {
 impl Request {
     /// Checks the fields' names and types. A null field counts as absent.
     pub fn decode(operation: CollectionOp, fields: Fields) -> Result<Self, Error> {
-        check_names(
-            "field",
-            &fields,
-            &[operation.spec().content, operation.conditions(), operation.spec().parameters],
-        )?;
+        let spec = operation.spec();
+        check_names("field", &fields, &[spec.content, operation.conditions(), spec.parameters])?;
         let mut fields = Reader(fields);
         Ok(match operation {
             CollectionOp::Create => Self::decode_write(Op::Create, fields)?,
@@ -202,10 +199,8 @@ impl Reader {
     fn write(&mut self, op: Op) -> Result<Write, Error> {
         let merge = self.flag("merge")?;
         if merge && self.0.get("properties").is_some_and(Value::is_null) {
-            return Err(invalid_field(
-                "properties",
-                "'properties' must be an object; a PUT of {} removes all properties",
-            ));
+            let reason = "'properties' must be an object; a PUT of {} removes all properties";
+            return Err(invalid_field("properties", reason));
         }
         let properties = self.object("properties")?;
         if op == Op::Put && properties.is_none() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::body::HttpBody;
 use axum::extract::{FromRequestParts, Path, Query, Request as HttpRequest, State};
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header, request::Parts};
+use axum::http::{HeaderName, Method, StatusCode, header, request::Parts};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, MethodRouter, on};
 use rhio_api::operations::{CollectionOp, HttpOp, encoded};
@@ -152,9 +152,6 @@ fn success(parts: &Parts, collection: &str, output: &Output) -> Result<Response,
 
 fn failure(error: &Error) -> Response {
     let status = StatusCode::from_u16(error.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let mut response = (status, Json(ErrorBody::from(error))).into_response();
-    if status == StatusCode::SERVICE_UNAVAILABLE {
-        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
-    }
-    response
+    let retry_after = (status == StatusCode::SERVICE_UNAVAILABLE).then_some([(header::RETRY_AFTER, "1")]);
+    (status, retry_after, Json(ErrorBody::from(error))).into_response()
 }

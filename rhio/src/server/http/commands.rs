@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Body;
-use axum::extract::rejection::PathRejection;
 use axum::extract::{FromRequestParts, Path, Query, Request as HttpRequest, State};
 use axum::http::Uri;
 use axum::response::IntoResponse;
@@ -13,8 +12,9 @@ use rhio_api::operations::Verb;
 use rhio_api::{CommandError, model};
 use serde_json::{Map, Value};
 
-use super::error::{ErrorResponse, refusal};
+use super::error::{HttpResult, TryPath, refusal};
 use super::limits::read_body;
+use super::status::Shared;
 use crate::server::options::Options;
 use crate::server::request::Request;
 use crate::server::{command, votes};
@@ -22,7 +22,7 @@ use crate::status::overview::Overview;
 
 /// `name` is the command's argument on a route whose path has it as a static segment.
 pub fn handler(method: MethodFilter, verb: Verb, name: Option<&'static str>) -> MethodRouter<Arc<Overview>> {
-    let serve = move |State(overview): State<Arc<Overview>>, request: HttpRequest| async move {
+    let serve = move |State(overview): Shared, request: HttpRequest| async move {
         let outcome = async {
             let request = match name {
                 Some(name) => Request::named(verb, name),
@@ -70,17 +70,10 @@ fn with_options(verb: Verb, name: String, uri: &Uri, body: &[u8]) -> Result<Requ
     Ok(Request::json(verb, &options))
 }
 
-pub async fn read_votes(
-    State(overview): State<Arc<Overview>>,
-    hash: Result<Path<String>, PathRejection>,
-) -> Result<Json<model::Votes>, ErrorResponse> {
+pub async fn read_votes(State(overview): Shared, hash: TryPath<String>) -> HttpResult<Json<model::Votes>> {
     Ok(Json(votes::get(&overview, &hash?.0).await?))
 }
 
-pub async fn cast_vote(
-    State(overview): State<Arc<Overview>>,
-    hash: Result<Path<String>, PathRejection>,
-    body: Body,
-) -> Result<Json<model::Votes>, ErrorResponse> {
+pub async fn cast_vote(State(overview): Shared, hash: TryPath<String>, body: Body) -> HttpResult<Json<model::Votes>> {
     Ok(Json(votes::put(&overview, &hash?.0, &read_body(body).await?).await?))
 }

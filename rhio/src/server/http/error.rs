@@ -1,11 +1,17 @@
 //! Error responses.
 
 use axum::Json;
-use axum::extract::Request;
 use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, Request};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use rhio_api::{CommandError, model};
+
+/// What a handler returns.
+pub type HttpResult<T = Response> = Result<T, ErrorResponse>;
+/// Extractors that leave their rejection to the handler, where `?` makes it an [`ErrorResponse`].
+pub type TryPath<T> = Result<Path<T>, PathRejection>;
+pub type TryQuery<T> = Result<Query<T>, QueryRejection>;
 
 /// A status with a `Failure` body.
 pub struct ErrorResponse(pub StatusCode, pub String);

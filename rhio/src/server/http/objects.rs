@@ -1,12 +1,10 @@
 //! The handlers that list, download and upload objects.
 
 use std::io;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use axum::Json;
 use axum::body::{Body, HttpBody};
-use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -20,17 +18,15 @@ use rhio_router::{CatalogObject, CatalogQuery, ObjectRef, PutRequest};
 use serde::Deserialize;
 use tracing::debug;
 
-use super::error::{ErrorResponse, refusal};
+use super::error::{HttpResult, TryPath, TryQuery, refusal};
 use super::preconditions::{self, Selection};
-use super::status::limit;
+use super::status::{Shared, limit};
 use crate::error_chain::root_cause;
 use crate::server::{command, votes};
 use crate::status::overview::Overview;
 
 /// The header with an upload's expected hash.
 pub const HASH_HEADER: HeaderName = HeaderName::from_static("x-rhio-hash");
-
-type Shared = State<Arc<Overview>>;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -45,10 +41,7 @@ pub struct Listing {
     limit: Option<usize>,
 }
 
-pub async fn catalog(
-    State(overview): Shared,
-    query: Result<Query<Listing>, QueryRejection>,
-) -> Result<Json<model::CatalogPage>, ErrorResponse> {
+pub async fn catalog(State(overview): Shared, query: TryQuery<Listing>) -> HttpResult<Json<model::CatalogPage>> {
     let Query(query) = query?;
     let Listing { node, bucket, prefix, glob, delimiter, cursor, .. } = query;
     let query = CatalogQuery { node, bucket, prefix, glob, delimiter, cursor, limit: limit(query.limit)? };
@@ -82,20 +75,20 @@ fn parse_hash(text: &str, error: &str) -> Result<BlobHash, CommandError> {
 
 pub async fn content_by_hash(
     State(overview): Shared,
-    path: Result<Path<String>, PathRejection>,
+    path: TryPath<String>,
     method: Method,
     headers: HeaderMap,
-) -> Result<Response, ErrorResponse> {
+) -> HttpResult {
     let hash = parse_hash(&path?.0, "expected a hash of 64 hex digits, or NODE/BUCKET/KEY")?;
     Ok(content(&overview, ObjectRef::Hash(hash), &method, &headers).await?)
 }
 
 pub async fn content_by_path(
     State(overview): Shared,
-    path: Result<Path<(String, String, String)>, PathRejection>,
+    path: TryPath<(String, String, String)>,
     method: Method,
     headers: HeaderMap,
-) -> Result<Response, ErrorResponse> {
+) -> HttpResult {
     let Path((node, bucket, key)) = path?;
     Ok(content(&overview, ObjectRef::Path { node, bucket, key }, &method, &headers).await?)
 }
@@ -179,19 +172,19 @@ pub struct Destination {
 
 pub async fn upload_by_path(
     State(overview): Shared,
-    path: Result<Path<Destination>, PathRejection>,
+    path: TryPath<Destination>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<model::StoredObject>, ErrorResponse> {
+) -> HttpResult<Json<model::StoredObject>> {
     Ok(Json(upload(&overview, path?.0, &headers, body).await?))
 }
 
 pub async fn upload_by_query(
     State(overview): Shared,
-    query: Result<Query<Destination>, QueryRejection>,
+    query: TryQuery<Destination>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<model::StoredObject>, ErrorResponse> {
+) -> HttpResult<Json<model::StoredObject>> {
     Ok(Json(upload(&overview, query?.0, &headers, body).await?))
 }
 

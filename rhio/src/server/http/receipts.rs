@@ -1,28 +1,26 @@
 //! The HTTP handlers of receipts, which are subscribers' signed statements of what they store: listing them, waiting for
 //! them with a long poll, and exporting the proof that one object or message was published and received.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::header;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use rhio_api::model::{Kind, ReaderReceipt, Wait};
 use rhio_router::{ProofRequest, WaitRequest};
 use serde::Deserialize;
 
-use super::error::ErrorResponse;
+use super::error::{ErrorResponse, HttpResult, TryQuery};
+use super::status::Shared;
 use crate::server::command;
-use crate::status::overview::Overview;
 
 /// The longest poll, in seconds.
 const MAX_POLL: f64 = 30.0;
 /// The poll without the `wait` parameter.
 const DEFAULT_POLL: f64 = 1.0;
 
-pub async fn receipts(State(overview): State<Arc<Overview>>) -> Result<Json<Vec<ReaderReceipt>>, ErrorResponse> {
+pub async fn receipts(State(overview): Shared) -> HttpResult<Json<Vec<ReaderReceipt>>> {
     Ok(Json(command::router(&overview)?.receipts().await))
 }
 
@@ -37,10 +35,7 @@ pub struct WaitQuery {
     wait: Option<f64>,
 }
 
-pub async fn wait(
-    State(overview): State<Arc<Overview>>,
-    query: Result<Query<WaitQuery>, QueryRejection>,
-) -> Result<Json<Wait>, ErrorResponse> {
+pub async fn wait(State(overview): Shared, query: TryQuery<WaitQuery>) -> HttpResult<Json<Wait>> {
     let Query(WaitQuery { target, nodes, copies, token, wait }) = query?;
     let seconds = Some(wait.unwrap_or(DEFAULT_POLL)).filter(|seconds| (0.0..=MAX_POLL).contains(seconds));
     let seconds = seconds.ok_or_else(|| ErrorResponse::invalid(format!("wait must be 0 to {MAX_POLL} seconds")))?;
@@ -63,10 +58,7 @@ enum ItemKind {
     Message,
 }
 
-pub async fn proof(
-    State(overview): State<Arc<Overview>>,
-    query: Result<Query<ProofQuery>, QueryRejection>,
-) -> Result<Response, ErrorResponse> {
+pub async fn proof(State(overview): Shared, query: TryQuery<ProofQuery>) -> HttpResult {
     let Query(ProofQuery { item, node, kind }) = query?;
     let kind = kind.map(|kind| match kind {
         ItemKind::Object => Kind::Bucket,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -15,11 +14,11 @@ use rhio_core::id::{LogId, OpSeq};
 use rhio_router::{ObjectPage, is_object_cursor};
 use serde::{Deserialize, Serialize};
 
-use super::error::ErrorResponse;
+use super::error::{ErrorResponse, HttpResult, TryQuery};
 use crate::status::overview::Overview;
 use crate::status::{health, metrics, operations, original};
 
-type Shared = State<Arc<Overview>>;
+pub type Shared = State<Arc<Overview>>;
 
 pub async fn livez() -> &'static str {
     "ok\n"
@@ -39,12 +38,12 @@ struct HealthQuery {
 }
 
 /// The format that a request for `/health` asks for, else the configured one.
-pub fn health_format(overview: &Overview, uri: &Uri) -> Result<HealthFormat, ErrorResponse> {
+pub fn health_format(overview: &Overview, uri: &Uri) -> HttpResult<HealthFormat> {
     let Query(HealthQuery { format }) = Query::try_from_uri(uri)?;
     Ok(format.unwrap_or_else(|| overview.health_format()))
 }
 
-pub async fn health(State(overview): Shared, uri: Uri) -> Result<Response, ErrorResponse> {
+pub async fn health(State(overview): Shared, uri: Uri) -> HttpResult {
     let format = health_format(&overview, &uri)?;
     let status = overview.snapshot();
     let health = overview.health_of(&status);
@@ -56,7 +55,7 @@ pub async fn health(State(overview): Shared, uri: Uri) -> Result<Response, Error
     })
 }
 
-pub async fn metrics(State(overview): Shared) -> Result<Response, ErrorResponse> {
+pub async fn metrics(State(overview): Shared) -> HttpResult {
     let page = metrics::render(&overview);
     let page = page.map_err(|error| ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     Ok(([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], page).into_response())
@@ -110,10 +109,7 @@ pub struct OperationQuery {
 }
 
 /// A log's operations; without a log the first ones of every log.
-pub async fn operations(
-    State(overview): Shared,
-    query: Result<Query<OperationQuery>, QueryRejection>,
-) -> Result<Response, ErrorResponse> {
+pub async fn operations(State(overview): Shared, query: TryQuery<OperationQuery>) -> HttpResult {
     let Query(query) = query?;
     let limit = limit(query.limit)?;
     let unavailable = || ErrorResponse::unavailable("the state stream is unavailable; see /health");
@@ -139,10 +135,7 @@ pub struct BlobQuery {
     limit: Option<usize>,
 }
 
-pub async fn blobs(
-    State(overview): Shared,
-    query: Result<Query<BlobQuery>, QueryRejection>,
-) -> Result<Response, ErrorResponse> {
+pub async fn blobs(State(overview): Shared, query: TryQuery<BlobQuery>) -> HttpResult {
     let Query(query) = query?;
     let limit = limit(query.limit)?;
     if !query.cursor.as_deref().is_none_or(is_object_cursor) {
@@ -168,10 +161,7 @@ pub struct ObstacleQuery {
 }
 
 /// The objects of a bucket that fail to replicate, each with its reason.
-pub async fn obstacles(
-    State(overview): Shared,
-    query: Result<Query<ObstacleQuery>, QueryRejection>,
-) -> Result<Response, ErrorResponse> {
+pub async fn obstacles(State(overview): Shared, query: TryQuery<ObstacleQuery>) -> HttpResult {
     let Query(query) = query?;
     let limit = limit(query.limit)?;
     let id =
@@ -186,7 +176,7 @@ pub async fn obstacles(
     Ok(paged(found, link))
 }
 
-pub fn limit(wanted: Option<usize>) -> Result<usize, ErrorResponse> {
+pub fn limit(wanted: Option<usize>) -> HttpResult<usize> {
     match wanted {
         None => Ok(DEFAULT_PAGE_LEN),
         Some(limit) if (1..=MAX_PAGE_LEN).contains(&limit) => Ok(limit),
@@ -196,10 +186,6 @@ pub fn limit(wanted: Option<usize>) -> Result<usize, ErrorResponse> {
 
 /// One page, with the address of the next one as a `Link` header.
 fn paged<T: Serialize>(page: Vec<T>, next: Option<String>) -> Response {
-    let mut response = Json(page).into_response();
     let link = next.and_then(|next| HeaderValue::from_str(&format!("<{next}>; rel=\"next\"")).ok());
-    if let Some(link) = link {
-        response.headers_mut().insert(header::LINK, link);
-    }
-    response
+    (link.map(|link| [(header::LINK, link)]), Json(page)).into_response()
 }

@@ -44,12 +44,10 @@ fn decode(payload: &Bytes) -> Result<FileImport, CommandError> {
     }
     let text = std::str::from_utf8(payload).map_err(|_| CommandError::invalid("the request is not UTF-8"))?.trim();
     if text.starts_with('{') {
-        let request: ImportRequest = serde_json::from_str(text).map_err(|error| {
-            CommandError::invalid(format!(
-                "invalid import request, expected {{\"path\": …, \"bucket\": …, \"key\": …}}: {error}"
-            ))
-        })?;
-        return Ok(FileImport { path: request.path, bucket: request.bucket, key: request.key });
+        let expected = r#"{"path": …, "bucket": …, "key": …}"#;
+        let invalid = |error| CommandError::invalid(format!("invalid import request, expected {expected}: {error}"));
+        let ImportRequest { path, bucket, key } = serde_json::from_str(text).map_err(invalid)?;
+        return Ok(FileImport { path, bucket, key });
     }
     Ok(FileImport { path: text.to_owned(), bucket: None, key: None })
 }

@@ -205,13 +205,8 @@ async fn reply_status(request: &Request, overview: &Overview) {
 }
 
 async fn reply_json(request: &Request, value: &(impl serde::Serialize + Sync)) -> bool {
-    let json = match serde_json::to_vec(value) {
-        Ok(json) => json,
-        Err(error) => {
-            debug!(%error, "failed to serialize a reply");
-            return false;
-        }
-    };
+    let json = serde_json::to_vec(value).inspect_err(|error| debug!(%error, "failed to serialize a reply"));
+    let Ok(json) = json else { return false };
     let replied = request.respond("application/json", Bytes::from(json)).await;
     replied.inspect_err(|error| debug!(%error, "failed to reply to a NATS request")).is_ok()
 }
