@@ -45,6 +45,7 @@ const MAX_PORT_PICKS: usize = 8;
 pub struct Network {
     inner: iroh::Endpoint,
     alpns: Alpns,
+    /// What all connections share: the memory for flow control windows, the rate limit and the compression setting.
     pub(crate) windows: WindowBudget,
     relays: Vec<RelayUrl>,
     shared: Arc<Shared>,
@@ -56,7 +57,7 @@ struct Shared {
     ports: PortSearch,
     /// Limits the endpoints on ephemeral ports.
     ephemeral: Arc<Semaphore>,
-    /// Limits the dials that repeat their DNS lookups during a failover.
+    /// Limits the dials that repeat their DNS lookups, because a peer's failover may change its addresses.
     resolving: Semaphore,
     accepted: mpsc::WeakSender<Connection>,
     /// Ends dials and accepting, and starts to close the connections.
@@ -109,6 +110,7 @@ impl Network {
     ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
         let windows = WindowBudget::new(transport.compression);
         let relays = relay_urls(transport)?;
+        // iroh connects to relays through a local HTTP proxy. Without it, a relay that is down would block the others.
         let proxy = match &relays[..] {
             [] => None,
             relays => Some(RelayProxy::bind(relays).await.map_err(NetworkError::library)?),

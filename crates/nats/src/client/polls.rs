@@ -52,12 +52,12 @@ impl Polls {
         self.with(name, |polls| polls.deletes += 1);
     }
 
-    /// How many of a stream's messages this client has requested to delete.
+    /// How many of a stream's messages this client has requested to delete, so that they are not mistaken for a purge.
     pub fn deletes(&self, name: &str) -> u64 {
         self.0.lock().get(name).map_or(0, |polls| polls.deletes)
     }
 
-    /// Forgets the streams that have left the configuration.
+    /// Forgets the streams with no waiting caller and no recent successful poll, such as those no longer configured.
     pub fn prune(&self) {
         let is_recent = |at: Instant| at.elapsed() < 2 * MAX_IDLE_INTERVAL;
         self.0.lock().retain(|_, polls| !polls.waiting.is_empty() || polls.found_at.is_some_and(is_recent));

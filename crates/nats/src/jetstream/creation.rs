@@ -42,8 +42,8 @@ pub(crate) fn preferred(configured: usize, of_state: Option<usize>) -> usize {
 impl JetStream {
     /// Opens a stream, and creates it if it is missing. `on_limit` gets the `max_bytes` that an account forced on it.
     ///
-    /// It gets the replicas of the state stream named `like`, or three if `wanted` has 0. Without capacity for those, it gets
-    /// the replicas of `wanted`, or one.
+    /// It gets the replicas of `wanted` or of the state stream named `like`, whichever are more, or three if neither
+    /// gives a number. Without capacity for those, it gets the replicas of `wanted`, or one.
     pub async fn ensure_stream(
         &self,
         wanted: &StreamConfig,

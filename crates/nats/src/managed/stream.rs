@@ -242,6 +242,7 @@ impl ManagedStream {
         reader.map_err(|error| Error::from(error).on(self.name()))
     }
 
+    /// Removes every message: the request has no subject filter and no sequence to keep from.
     pub async fn purge(&self) -> Result<(), Error> {
         let purging = async {
             let purged = self.checkout().await?.requests(REQUEST_TIMEOUT).purge(self.name(), None, None).await;
@@ -277,6 +278,7 @@ impl ManagedStream {
         }
     }
 
+    /// Sends one `STREAM.INFO` request. With a filter, it lists only the first page of subjects (offset 0).
     async fn request_info(&self, filter: Option<&str>) -> Result<StreamSummary, Error> {
         let mut connection = self.checkout().await?;
         let mut requests = connection.requests(REQUEST_TIMEOUT);

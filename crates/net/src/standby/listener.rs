@@ -1,5 +1,5 @@
-//! The UDP socket on which a standby instance receives the packets that it forwards. It responds from the local address
-//! to which the peer sent, even if it is bound to a wildcard.
+//! The UDP socket on which a standby, an instance that waits to take over, receives the packets that it forwards to its
+//! node's leader. It responds from the local address to which the peer sent, even if it is bound to a wildcard.
 
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

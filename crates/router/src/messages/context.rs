@@ -58,7 +58,7 @@ pub struct Context {
     /// A read-write lock per destination stream. A subscription takes it exclusively while it writes messages that
     /// another author's subscription could write too.
     pub writers: Barrier<String>,
-    /// The write-ahead records of destination streams with `exclusive`.
+    /// The write-ahead records of the destination streams to which only rhio writes (the setting `exclusive`).
     pub intent_logs: IntentLogs,
     pub consumers: ConsumerState,
     pub blob_requests: Arc<dyn BlobQueue>,

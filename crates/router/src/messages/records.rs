@@ -109,7 +109,7 @@ pub(crate) fn early(log: &LogDescriptor, subscription: &str) -> StateSubject {
     StateSubject::Early(key(&format!("{} {filter} {subscription}", log.incarnation())))
 }
 
-/// The write-ahead records of a destination stream with `exclusive`, which assign its next sequences to messages.
+/// The write-ahead records that assign the next sequences of a destination stream that only rhio writes (`exclusive`).
 pub(crate) fn intents(stream: &str, id: u64) -> StateSubject {
     StateSubject::Intents(key(&format!("{stream} {id}")))
 }

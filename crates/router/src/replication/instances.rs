@@ -1,8 +1,8 @@
 //! Decides whether several running nodes use one peer's key. No IO.
 //!
-//! Each start of a node has a random instance id. After a restart, a failover or a restore, a new id responds and the
-//! old one never does again, except once when a frozen leader resumes. Ids that keep alternating belong to nodes that
-//! run concurrently.
+//! Each start of a node has a random instance id. It is requested on every connection, and again whenever another id
+//! has responded. After a restart, a failover or a restore, a new id responds and the old one never does again, except
+//! once when a frozen leader resumes. Ids that keep alternating belong to nodes that run concurrently.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -87,7 +87,8 @@ pub fn target(config: &Config) -> Option<&str> {
     config.get("deliver_subject")?.as_str()
 }
 
-/// Whether it is durable and starts at the end of the stream. It cannot follow, but can be created during a move.
+/// Whether it is durable and starts at the end of the stream. NATS cannot reset such a consumer to the source's ack
+/// floor, so it has no standby copy, but it can be created during a move.
 pub fn starts_at_end(config: &Config) -> bool {
     config.contains_key("durable_name") && config.get("deliver_policy").is_some_and(|policy| policy == "new")
 }

@@ -208,6 +208,7 @@ impl<'a> Promotion<'a> {
         let mut destination = Box::pin(Destination::lock(self.cx, self.subscription, &record)).await?;
         let budget = if is_drained || force { self.remaining() } else { SCAN_BUDGET };
         let promotion = (!dry_run).then_some(Promoting { consumer: only, force });
+        // Makes the round check again whether a local stream captures a push consumer's delivery subject.
         cache.targets.clear();
         let options = Options { source_replied, is_replicated: is_drained, promotion, budget };
         let mut outcomes = Box::pin(round::run(&mut destination, &mut cache, options)).await?;
@@ -259,6 +260,7 @@ impl<'a> Promotion<'a> {
         Ok(blockers)
     }
 
+    /// The time until the deadline, but at least `SCAN_BUDGET`, for which a routine round scans the stream.
     fn remaining(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now()).max(SCAN_BUDGET)
     }
@@ -309,7 +311,8 @@ impl<'a> Promotion<'a> {
         source_replied: bool,
     ) -> Result<()> {
         let PromoteOptions { ref consumer, dry_run, force, .. } = *self.options;
-        // The snapshot's counts are exact only for an idle source, which a planned move of all consumers waits for.
+        // `Reported` uses the snapshot's counts. They are exact only for an idle source, which a planned move of all
+        // consumers waits for. `Counted` asks the source to count, and `PreferCounted` may fall back to the snapshot.
         let backlog = match consumer {
             _ if !source_replied => BacklogSource::Reported,
             _ if dry_run || force => BacklogSource::PreferCounted,

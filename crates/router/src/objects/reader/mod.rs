@@ -80,6 +80,7 @@ impl Reads {
             return self.start(download, range, Caching::Off).await;
         }
         let caching = if len <= MAX_CACHED_READ { Caching::Fill } else { Caching::ReadOnly };
+        // `record` counts the hit and missed bytes, and returns whether the whole range is cached.
         if self.cache.lock().record(key, &range) {
             let hit = Hit { reads: self.clone(), download, key, left: range, caching };
             return Ok(stream::try_unfold(Some(hit), Hit::step).try_flatten().fuse().boxed());
@@ -172,7 +173,7 @@ struct Hit {
 }
 
 impl Hit {
-    /// Yields the next piece or, if that was evicted, a read of all the rest.
+    /// Yields the next piece, joined from the cache's 16 KiB `groups`, or, if it was evicted, a read of all the rest.
     async fn step(hit: Option<Self>) -> Result<Option<(Pieces, Option<Self>)>, CommandError> {
         let Some(mut hit) = hit.filter(|hit| !hit.left.is_empty()) else { return Ok(None) };
         let next = hit.left.start..hit.left.end.min(hit.left.start.saturating_add(HIT_PIECE));

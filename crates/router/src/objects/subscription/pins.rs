@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, watch};
 /// The most pins of one subscription, and their total length. Every checkpoint repeats them.
 pub const MAX_PINS: usize = 256;
 pub const MAX_PINS_LEN: usize = 32 * 1024;
-/// The name of the notice about lost pins.
+/// The name of the status notice that the pins were lost with the state stream while rhio was not running.
 pub const NOTICE: &str = "pins";
 
 #[derive(Debug)]

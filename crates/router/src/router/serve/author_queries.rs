@@ -68,7 +68,8 @@ async fn relay(cx: &Contexts, peer: PublicKey, query: Query) -> Option<Bytes> {
     upstream.send(replication, &query).await
 }
 
-/// The route to a log's author that does not lead back to `peer`.
+/// The route to a log's author. A query goes to the author if it is connected, or else to the `provider`, the node from
+/// which a subscription pulls the log. That is never `peer`, so the query does not go back to its sender.
 fn route(cx: &Contexts, log: LogId, peer: PublicKey) -> Option<Upstream> {
     let streams = cx.messages.registry.replicas_of(log).into_iter().map(|(of, _)| (of.author, of.provider()));
     let bucket = cx.objects.registry.replica_of(log).map(|(of, _)| (of.author, of.provider()));

@@ -18,7 +18,7 @@ struct Record {
     last: StoredPosition,
 }
 
-/// Replaces the subscription's record. The new range includes what is still uncommitted of the old one.
+/// Replaces the record before the missing messages are written. `early` already spans the old range's uncommitted part.
 pub async fn store(
     state: &StateStore,
     log: &LogDescriptor,
