@@ -169,7 +169,7 @@ impl Connection {
     }
 
     /// Waits for a permit to open a stream for object content; hold it as long as the stream. However many objects are
-    /// requested, this leaves streams for other replication.
+    /// requested, this leaves streams for other replication. Never `None`, because its semaphores are never closed.
     pub async fn content_permit(&self, priority: Priority) -> Option<StreamPermit> {
         self.content_streams.acquire(priority).await
     }

@@ -26,9 +26,9 @@ const MAX_SEGMENT: u32 = 1460;
 pub(crate) struct ReplicaSubjects {
     /// Has a member of [`GROUP`] for each evictable connection.
     pub presence: String,
-    /// Reaches every evictable connection.
+    /// Reaches every evictable connection, with enough filler to block a direct one.
     pub small_flood: String,
-    /// Reaches at most [`LARGE_SLOTS`] of them.
+    /// Reaches at most [`LARGE_SLOTS`] of them, with enough filler to fill the buffers of most proxies too.
     pub large_flood: String,
     /// The standby that floods holds a lock on this subject, so that no other one floods too.
     pub evictor: String,

@@ -179,6 +179,7 @@ impl Sink {
         if is_all_found || destination.capabilities.is_queue || destination.config().sources.is_some() {
             return Ok(transformed);
         }
+        // Scans all subjects. `true` reads only the headers.
         let mut scan = match Scan::new(&destination.client, &destination.stream, ">", after.0 + 1, true).await {
             Err(error) if error.is_consumer_limit() => return Ok(transformed),
             scan => scan?,

@@ -16,7 +16,7 @@ pub fn kind(header: [u8; HEADER_LEN]) -> Option<u8> {
     Header::unchecked(header, Version::V2).ok().map(|header| header.kind).filter(|kind| *kind >= FIRST_KIND)
 }
 
-/// The longest frame that carries a payload of at most `max_len` bytes.
+/// The longest frame with a payload of at most `max_len` bytes. Optional fields, which `decode` skips, may precede it.
 pub const fn max_frame_len(max_len: usize) -> usize {
     HEADER_LEN + MAX_FIELDS_OVERHEAD + max_len
 }

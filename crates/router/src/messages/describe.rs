@@ -202,6 +202,7 @@ async fn add_roles(cx: &Context, stream: &mut DescribedStream) -> anyhow::Result
     let terms = stream.terms.insert(BTreeMap::new());
     for consumer in &mut stream.consumers {
         match ownership.role(&consumer.name, consumer.is_standby) {
+            // An interrupted promotion can leave an active consumer paused. It is reported as resumed already.
             Role::Active => consumer.is_standby = false,
             Role::Demoted => stream.demoted.push(consumer.name.clone()),
             Role::Copy => {}

@@ -66,7 +66,7 @@ impl ObjectFailures {
     /// The failures that degrade health, one for each error code. The excepted codes are normal operation: a special
     /// file, such as a pipe; an object that is being rewritten; a commit marker (`_SUCCESS`) that waits for its data,
     /// which has its own entry if it fails; a prefix without objects; an object that was deleted before it arrived; and
-    /// one that `require: valid` holds back.
+    /// one that the setting `require: valid` holds back until a majority of the voting nodes finds it valid.
     pub fn conditions(&self) -> Vec<Diagnostic> {
         let degrades = |diagnostic: &&Diagnostic| {
             !matches!(

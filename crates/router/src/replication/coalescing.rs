@@ -1,7 +1,7 @@
 //! Delays two kinds of progress report on links that are metered by the byte, where each costs as much as a small
 //! message: a subscriber's acknowledgements, and the lists in which its provider reports how far each log has grown.
 //!
-//! A log is a chain of signed operations, each a batch of messages. Its head is the last one.
+//! A log is a chain of signed operations, each a batch of messages. Its head is the last one. Its provider serves it.
 
 use std::future::pending;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// The first commit after this long is acknowledged at once, so that QUIC's acknowledgement of the batch shares the packet.
 const ACK_INTERVAL: Duration = Duration::from_secs(3);
-/// The longest delay of an acknowledgement. A failing provider waits 5 s for one.
+/// The longest delay of an acknowledgement. A provider whose session fails waits 5 s for one before it closes.
 const MAX_ACK_DELAY: Duration = Duration::from_secs(4);
 /// Unacknowledged operations and record bytes that end the delay. Both stay far below the provider's window.
 const MAX_UNACKED_OPERATIONS: u64 = 256;

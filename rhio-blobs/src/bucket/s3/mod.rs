@@ -120,7 +120,7 @@ impl S3Bucket {
     }
 
     async fn create_upload(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
-        // Size 1 stands for any object that is not empty. Only an empty one can be a folder marker.
+        // Fails if the server would rewrite the key. Size 1 means not empty: an empty `d/` is a valid folder marker.
         self.prober().reject_normalized(key, 1).await?;
         self.uploader().create(key, labels, part_size).await
     }

@@ -1,4 +1,5 @@
-//! The read task of a raw connection: parses the socket's bytes, handles keepalives, and forwards events in batches.
+//! The read task of one socket of rhio's own NATS client: parses its bytes, handles keepalives, and forwards events in
+//! batches to the connection's owner. It pauses while the owner has `MAX_READ_AHEAD` bytes of them unconsumed.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The bytes that an event counts for besides its content.
 const OVERHEAD: usize = 128;
 
-/// Reads until the connection closes, and records the reason.
+/// Reads until the connection closes, and records why. `broken` signals a failed write, and `lost` a recorded close.
 pub(super) async fn run<S: AsyncRead + Unpin>(
     mut socket: S,
     mut buffer: BytesMut,
@@ -101,7 +102,7 @@ async fn fill<S: AsyncRead + Unpin>(socket: &mut S, buffer: &mut BytesMut, share
 
 fn handle(op: ServerOp, batcher: &mut Batcher, shared: &Shared) -> Result<(), Lost> {
     match op {
-        // A standby process sends these to test whether this one still reads.
+        // Probes and filler from a standby process. If this one were frozen, they would make the server disconnect it.
         ServerOp::Message(message) if matches!(message.sid(), PRESENCE_SID | FLOOD_SID) => {}
         ServerOp::Message(message) => {
             let len = message.wire_len();

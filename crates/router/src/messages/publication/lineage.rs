@@ -30,8 +30,8 @@ pub struct Returned {
 }
 
 impl Returned {
-    /// The stream id for a log about these messages when the real one is unknown or in use. Real ids are Unix
-    /// nanoseconds. Dropping 8 of the incarnation's 64 bits gives a time before 1973, earlier than any real id.
+    /// The stream id for a log of these messages if the earlier stream's id is unknown or equals the present one's. Ids
+    /// are Unix nanoseconds. Dropping 8 of the incarnation's 64 bits gives a time before 1973, which no real id has.
     pub fn substitute_id(&self) -> u64 {
         u64::from_str_radix(&self.incarnation, 16).unwrap_or_default() >> 8
     }

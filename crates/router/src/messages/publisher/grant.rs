@@ -69,7 +69,7 @@ async fn maintain(cx: &Context, publication: &Publication) {
         if let Some(grant) = grant {
             publication.set_grant(grant);
         }
-        // The next update may wait for `max_delay`, unless the publisher's polls show that the stream dropped messages.
+        // The next update may wait for `max_delay`, unless the stream's first sequence, as last polled, changes.
         let first = || logs.live.as_ref().and_then(|live| live.source.polled_first());
         let max_delay = if is_read { max_maintenance_delay(&cx.client) } else { Duration::ZERO };
         tokio::select! {
@@ -147,6 +147,7 @@ async fn log_terms(
     to: SourceSeq,
 ) -> Result<LogTerms, PublishError> {
     let created = descriptor.source().map_or(0, |source| source.created);
+    // The oldest operation of the log that rhio's state stream still stores, searched from that stream's sequence 1.
     let oldest = cx.state.first(&cx.state.own_subject(descriptor.id()), 1).await?;
     let oldest = oldest.map(|stored| stored.operations(&cx.state)).transpose()?;
     let first = oldest.and_then(|operations| operations.first().map(Operation::seq)).unwrap_or_default();

@@ -1,6 +1,7 @@
 //! Audits a subscription's destination bucket: checks that the objects which its [`TransferPlan`] counts as stored are
-//! still there and intact. It runs when the author requests it, and after a read of a copy has failed. Lost objects are
-//! recorded, so that receipts (signed statements of what this node stores) leave them out. It changes no object.
+//! still there and intact. It runs when the publishing node (the *author*) requests it, after a read of a copy has
+//! failed, and at startup if losses are on record. Lost objects are recorded, so that receipts (signed statements of
+//! what this node stores) leave them out. It changes no object.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -59,9 +60,9 @@ pub async fn prefix(cx: &Context, subscription: &BucketSubscription, prefix: &st
             break;
         }
     }
-    // Fails if the destination is the author's own bucket. An object that is `identical` to the source's hints at it.
+    // Fails if the destination is the author's own bucket. `identical` has the source's size, time and ETag: a hint.
     same_bucket::check(cx, subscription, identical).await?;
-    // A listing may be outdated, so it neither proves a loss nor clears one.
+    // A listing may be outdated, so each object that it did not match, and each suspect, is checked individually.
     let losses = Arc::clone(&subscription.losses);
     let wanted = prefix.to_owned();
     let unmatched = move |plan: &TransferPlan| {

@@ -107,6 +107,7 @@ impl RosterStore {
                 // configured peers are still served.
                 self.reconciler.set_roster(self.reconciler.with_roster(Roster::clone));
             } else {
+                // Until the first roster is loaded, the tasks that wait for it show this error in their status.
                 self.reconciler.set_load_failure(failure.clone());
             }
         }

@@ -52,7 +52,8 @@ impl<'a> Primaries<'a> {
         (!filters.is_empty()).then(|| Self { cx, subscription, log: log.id(), filters })
     }
 
-    /// Watches the checkpoint of the primary with this filter. `None` until it is running and has opened the log.
+    /// Watches the checkpoint of the primary with this filter, which is the end of its local copy of the log (in
+    /// `replicas`). `None` until it is running and has opened the log.
     fn checkpoint(&self, filter: &Filter) -> Option<watch::Receiver<Tail>> {
         let all = self.cx.registry.subscriptions();
         let ours = self.subscription;

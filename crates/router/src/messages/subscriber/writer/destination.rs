@@ -199,6 +199,7 @@ impl Destination for NatsDestination<'_> {
 
     /// Scans the stream after `after` for these records. Returns the source position and local sequence of each found.
     async fn find(&mut self, records: &[Outgoing], after: LocalSeq) -> Result<Vec<(Position, LocalSeq)>, ApplyError> {
+        // Reads the subscription's subjects and keeps this log's, except those that an overlapping subscription writes.
         let filters = (&self.subscription.local_filter, &self.local_filter);
         let (found, _) =
             self.sink.find_records(filters, &self.incarnation, after, &self.subscription.local_watermarks(&[])).await?;
@@ -216,7 +217,7 @@ impl IntentStore for NatsDestination<'_> {
 
     /// Locks out this node's other writers of the stream, resolves an open intent, and returns the last sequence.
     async fn take_turn(&mut self) -> Result<(ExclusiveTurn, LocalSeq), ApplyError> {
-        // Only exclusive subscriptions take turns. Any other would restart.
+        // Only exclusive subscriptions call this, so the error is not expected. It would restart the session.
         let exclusive = self.exclusive.clone().ok_or(ApplyError::DestinationChanged)?;
         let (state, end) = exclusive.turn(&mut self.sink).await?;
         Ok((ExclusiveTurn { exclusive, state }, end))

@@ -69,7 +69,7 @@ impl<'a> ResyncListing<'a> {
             Event::Page(Ok(page)) => {
                 for object in &page.objects {
                     if let Some(key) = subscription.keys.remote(object.key.as_str()) {
-                        // `key` is the author's key. `end_check` requeues the objects that were not seen or differ.
+                        // `key` is its key at the source. `end_check` requeues the objects not seen here, or changed.
                         catalog.plan.see(&key, object.size, &object.etag.0);
                     }
                 }
@@ -95,7 +95,7 @@ impl<'a> ResyncListing<'a> {
             missing,
             "resync has listed the destination bucket; fetching any missing objects"
         );
-        // The message id of an arrival event includes this time, so a restored object's event is not deduplicated.
+        // This time is in the id of the NATS message that announces a stored object, so a restored one is no duplicate.
         self.destination.missing_at.store(now_millis(), Ordering::Relaxed);
         catalog.mark_dirty();
         if missing > 0 {

@@ -17,9 +17,11 @@ use crate::status::{Diagnostic, ErrorCode, LogEnd, api};
 pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
     let Publication { status, readership, .. } = publication;
     builder.degrade(status, status.conditions());
+    // Messages that were replicated from other nodes are not published again. Warns of subscribers that lack them.
     let skipped = builder.notices.of_publication(status.id(), readership);
     let notices = builder.add_skip_warnings(status, &skipped);
     let live = publication.logs().borrow().live.clone();
+    // The `consumers` setting (consumer failover) is an error on a work queue or a stream with interest retention.
     builder.degrade(status, live.as_ref().and_then(|live| publication.consumers_conflict(&live.source)));
 
     let progress = live.map(|live| (live.log, *live.progress().borrow()));
