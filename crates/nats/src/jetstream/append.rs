@@ -20,7 +20,7 @@ pub(crate) struct Appender {
 }
 
 impl Appender {
-    /// Each appender has a task, so keep it.
+    /// Each call starts a background task in async-nats, so reuse the appender instead of creating one per message.
     pub fn new(jetstream: JetStream) -> Self {
         // The domain only affects API requests, which this context never sends.
         Self { context: async_nats::jetstream::new(jetstream.connection.client.clone()), jetstream }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::facts::{Retention, StreamFacts};
 
-/// The most that rhio's headers add to a message's stored size, in bytes, apart from escaped headers.
+/// The most bytes that rhio's headers add to a stored message, not counting the prefix it puts on JetStream's headers.
 pub const MESSAGE_OVERHEAD: u64 = 300;
 /// The JetStream API level of NATS 2.12, which checks limits before it records a `Nats-Msg-Id`.
 const LIMITS_BEFORE_IDS_LEVEL: u32 = 2;

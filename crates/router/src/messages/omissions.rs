@@ -80,6 +80,7 @@ async fn find_absent(
     };
     loop {
         let from = next;
+        // `true` requests only the headers, without payloads.
         let mut scan = Box::pin(Scan::named(&cx.client, stream, filter.as_str(), from, true)).await?;
         while next <= last
             && let Some(message) = scan.next().await?

@@ -1,5 +1,5 @@
-//! The router's Prometheus counters and histograms. The daemon derives per-entry metrics from the status.
-//! `docs/reference/metrics.md` lists all of them.
+//! The router's Prometheus counters and histograms. The daemon derives the metrics of each publication and subscription
+//! from the status. `docs/reference/metrics.md` lists all of them. An `import` transfer reads content to hash it.
 
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry, exponential_buckets,

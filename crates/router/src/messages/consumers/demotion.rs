@@ -58,6 +58,7 @@ async fn pause_all(cx: &Context, subscription: &Subscription, only: Option<&str>
     for moved in &mut report.consumers {
         if moved.role == ConsumerRole::Following {
             destination.apply(&moved.name, Change::Pause).await?;
+            // Disables `inactive_threshold` and heartbeats, which NATS applies even to a paused consumer.
             Box::pin(destination.suspend(&moved.name)).await?;
             view::show_moved(&destination, &moved.name, moved.role);
         }
@@ -70,7 +71,7 @@ async fn pause_all(cx: &Context, subscription: &Subscription, only: Option<&str>
             "consumer '{name}' has no leader and was not paused (if it is ephemeral, name the others with --consumer)"
         );
     }
-    // Still under the lock, so that the periodic update replaces no position before it is reported.
+    // Still under the lock, so that the periodic update replaces no unreported position. `true` includes the consumers.
     let source = timeout(COMPARE_TIMEOUT, Box::pin(describe::fetch(cx, subscription, true))).await;
     let source = source.ok().and_then(Result::ok);
     report.notes.extend(consumers.iter().filter_map(|consumer| note(&destination, source.as_ref(), &consumer.name)));
@@ -104,6 +105,7 @@ fn note(destination: &Destination<'_>, source: Option<&Description>, name: &str)
     let position = destination.consumers.get(name)?.position();
     let mut streams = source.into_iter().flat_map(|description| &description.streams);
     let site = streams.find_map(|stream| stream.consumer(name).map(|consumer| stream.site(consumer)));
+    // Pairs the two sites' consumers. `true` says that the other site's state is a fresh reply, not a cached one.
     let candidate = site.and_then(|site| destination.candidate(name, site, true));
     let gives_up = format!("consumer '{name}' gives up its position at sequence {position}");
     Some(match candidate.map(|candidate| (candidate.relation(), candidate.yields(false))) {

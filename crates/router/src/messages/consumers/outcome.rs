@@ -15,7 +15,7 @@ use crate::messages::description::DescribedStream;
 
 #[derive(Clone)]
 pub struct SourceConsumer {
-    /// Its stream's index in the snapshot.
+    /// Its stream's index in the snapshot: the source's description of its streams and consumers at one time.
     pub stream: usize,
     pub consumer: ConsumerSnapshot,
     pub site: ConsumerAtSite,

@@ -1,4 +1,4 @@
-//! Reads the content of an upload, hashes it on the way, and checks it against its announced size and BLAKE3 hash.
+//! Reads a file, upload or downloaded blob on its way into a bucket, and checks its announced size and BLAKE3 hash.
 //! Hashing also builds the outboard: the hash tree with which peers verify ranges of the content.
 
 use std::io;

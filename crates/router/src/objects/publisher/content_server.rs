@@ -211,8 +211,8 @@ async fn respond(
     };
     progress.add(sent.content);
     progress.done();
-    // Subscribers beyond `max_direct` fetch from replicas. Caching the content for them would delay the hashing of
-    // later objects.
+    // The cache drops the content once `readers` subscribers have all of it. Those beyond `max_direct` fetch from
+    // replicas, and caching the content for them would delay the hashing of later objects.
     let readers = publication.map_or(1, |it| it.readership.list().len().min(it.max_direct() as usize));
     if !is_user {
         cx.store.content_cache.sent(&request.hash, sent.content, readers);
@@ -290,6 +290,7 @@ pub async fn handle_read_error(
         let _ = cx.store.outboards.remove(*hash);
     }
     let Some(publication) = publication else {
+        // `suspect` queues a background check of this replica, which decides whether it is lost.
         if is_damaged(&error) || matches!(error, BlobError::Hash(HashError::Bucket(BucketError::Changed))) {
             for subscription in cx.registry.subscriptions() {
                 if subscription.bucket.name() == location.bucket.name()

@@ -1,5 +1,5 @@
 //! Applies a publication's `prefix` and `exclude` to listing pages. It also leaves out rhio's probe objects, and side
-//! files: the metadata objects of the original rhio, this project's predecessor.
+//! files: the metadata objects of the original rhio, this project's predecessor. `KeyFilter::admits` rejects those.
 //!
 //! A page's `hidden` names are links and unreadable folders, below which absent keys must not count as deleted.
 

@@ -23,7 +23,8 @@ pub(super) enum Ownership {
     /// Fetched with this content hash, but its ETag has changed. An application may have overwritten it and kept the
     /// metadata.
     ForeignIf(String),
-    /// Fetched with this content hash, and its metadata does not name its ETag. It stays foreign if it is archived.
+    /// Fetched with this content hash, but its metadata names no ETag, so it must be hashed to rule out an overwrite.
+    /// If an archive storage class prevents that read, the caller treats it as foreign.
     Unverified(BlobHash),
 }
 

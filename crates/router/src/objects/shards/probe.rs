@@ -13,7 +13,7 @@ use tracing::debug;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::destination::Destination;
 
-/// A fixed key, so that a probe which could not be deleted is overwritten by the next.
+/// A fixed key under the subscription's local prefix (`scope`), so that the next probe overwrites one left behind.
 pub fn key(subscription: &BucketSubscription, writer: &PublicKey) -> Result<ObjectKey, BucketError> {
     let scope = subscription.keys.scope();
     let separator = if scope.is_empty() || scope.ends_with('/') { "" } else { "/" };
@@ -21,7 +21,7 @@ pub fn key(subscription: &BucketSubscription, writer: &PublicKey) -> Result<Obje
         .map_err(|error| BucketError::Unsuitable(error.to_string()))
 }
 
-/// A full bucket gets no probe, because the handover may be what frees space in it.
+/// Succeeds without a probe if the bucket is full, because the handover may be what frees space in it.
 pub async fn write(destination: &Destination) -> Result<(), BucketError> {
     let Destination { cx, subscription, .. } = destination;
     // Origin metadata marks it as replicated, which keeps it out of a publication of this bucket.

@@ -104,7 +104,7 @@ pub fn author_backlog(subscription: &BucketSubscription) -> Option<Diagnostic> {
     subscription.failures.get(AT_AUTHOR)
 }
 
-/// Keeps a notice while the prefix selects nothing. The plan must have the provider's whole catalog.
+/// Keeps a notice while the prefix selects nothing. The plan must have caught up with the peer that serves the catalog.
 pub fn check_prefix(subscription: &BucketSubscription, plan: &TransferPlan) {
     const NAME: &str = "prefix";
     let BucketSubscription { keys, remote, notices, .. } = subscription;
@@ -139,6 +139,7 @@ pub fn report_outcome(subscription: &BucketSubscription, task: &Task, outcome: O
         return report(subscription, key, &Diagnostic::new(ErrorCode::ObjectKeyInUse, message));
     }
     subscription.failures.clear(key.as_str());
+    // If this key's copy had been lost from the destination, it no longer counts as lost.
     subscription.losses.replicated(key);
     report_progress(subscription, task);
 }

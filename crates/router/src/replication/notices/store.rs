@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::format::Notices;
 use crate::runtime::quotas::Quotas;
 
-/// Notice streams that are served in total, and for one peer: its own, one of a dead connection, and those of `verify`.
+/// Notice streams served in total, and per peer: its current one, one of a dead connection, and those of `rhio verify`.
 const MAX_STREAMS: (usize, usize) = (2048, 8);
 /// A bound is needed because any application can write the header or metadata that names an author.
 const MAX_AUTHORS: usize = 1024;

@@ -1,13 +1,13 @@
 //! Both ends of a QUIC stream of receipts: subscribers' signed statements of what they store of one author's logs. A
 //! receipt's key is the signer, the log and the subscription, and one with a higher rank replaces the earlier one of
-//! its key.
+//! its key. Its `numbers` are the stored source sequences or catalog entries, up to the log operation `head`.
 //!
 //! The *uplink* is a background task. Subscriptions post their unsigned statements in a table, the board, and it signs
 //! and sends them: to the author if it is connected, and otherwise to the providers, the peers that forward its logs to
 //! this node. It passes on the receipts of this node's own readers in the same way.
 //!
 //! The *downlink* runs at the author or a provider, and keeps the receipts of signers that may read the log. It first
-//! sends the peer its own latest receipts, so that the peer can correct them after a loss of its state.
+//! sends back the latest receipts that the peer has signed, so that the peer can correct them after losing its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -303,7 +303,7 @@ pub async fn serve_downlink(
         }
         Ok(())
     };
-    // Ends the stream after an eviction, or once a rejected receipt is admissible. The peer then resends everything.
+    // Ends the stream once the store evicts a receipt, or a rejected one is admissible. The peer then resends them all.
     let outdated = async {
         while store.evictions() == evictions && !rejected().iter().any(is_admitted) {
             sleep(RECHECK_INTERVAL).await;

@@ -51,6 +51,7 @@ impl Uploader<'_> {
         let is_supported = self.client.detected.behavior().verifies_part_crc != Some(false);
         let uses_crc = is_supported && part_size <= MAX_BUFFERED && self.crcs.has_capacity();
         let optional: &[Header] = if uses_crc { &[Header::ChecksumAlgorithm] } else { &[] };
+        // The metadata records the object's expected ETag. That is unknown yet, so `MULTIPART` is its placeholder.
         let mut negotiation = Negotiation::new(self.writer, Operation::CreateUpload, key, &Condition::None, optional)
             .with_labels(labels, Some(headers::MULTIPART));
         let text = loop {
@@ -268,6 +269,7 @@ impl Uploader<'_> {
         if is_checksum_mismatch(&rejection) {
             return BucketError::NotKept(rejection.reason());
         }
+        // Some servers, such as Scaleway, accept only `REDUCED_MAX_PARTS` (1,000) parts instead of 10,000.
         if number > REDUCED_MAX_PARTS
             && matches!(&*rejection.code, "InvalidArgument" | "InvalidPart" | "InvalidPartNumber")
         {

@@ -48,7 +48,8 @@ pub(super) struct Resumption {
     pub loss_bounds: Option<LossBounds>,
 }
 
-/// `state` is the log as the provider lists it now, and `filter` has its subjects.
+/// `state` is the log as the provider lists it now, and `filter` has its subjects. `recheck` is how the previous
+/// attempt asked this one to compare the log with the destination, for example by scanning the whole stream.
 pub(super) async fn recover(
     opening: Opening<'_>,
     fenced: &Fenced,
@@ -90,10 +91,12 @@ pub(super) async fn recover(
 
     cx.state.put_descriptor(descriptor).await?;
     failpoint::hit("descriptor-stored");
+    // A stream that only rhio writes has a write-ahead log (intents), which can now forget what the checkpoint covers.
     if let Some(exclusive) = exclusive {
         exclusive.committed(checkpoint.through.seq);
     }
-    // Reordering deletes messages and writes them again. Permissions or a duplicate check could refuse that write.
+    // `found` holds the stored messages that no checkpoint covers. If they are out of order, the applier deletes them
+    // and writes them again, unless permissions or a duplicate check could refuse that write.
     let may_reorder = sink.capabilities().deletes && !retry.is_denied() && !subscription.writes.is_idempotent();
     let found = if may_reorder { found } else { found.without_deletes() };
     let mut applier =

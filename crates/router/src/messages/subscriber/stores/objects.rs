@@ -230,6 +230,7 @@ impl CleanupState {
         later: &[Outgoing],
     ) -> Result<(), SinkError> {
         let mut stored = Vec::new();
+        // Reads all the metadata stored under this name, from stream sequence 1 on.
         self.purger.walk(subject, 1, |message| self.push(&mut stored, &message)).await?;
         let Some(newest) = stored.last().cloned() else { return Ok(()) };
         let uses = stored.iter().filter(|one| one.metadata.chunks == metadata.chunks).count();
