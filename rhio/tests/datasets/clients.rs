@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::http::{Method, Request};
@@ -174,6 +174,28 @@ async fn put_does_not_delete_another_clients_version() {
     let output = ended(spawn(&a, home.path(), &["put", "contested", "out/contested"])).await;
     assert_eq!(buckets::get(&a, "out", "contested").await.as_deref(), Some(&b"theirs"[..]));
     assert!(!output.status.success() && text(&output.stderr).contains("another client"), "{output:?}");
+    common::finish(a, b).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn put_fails_if_another_client_overwrites_it_with_the_same_size() {
+    let (mut a, mut b) = buckets::pair_of(Kind::S3, Kind::Folder, None).await;
+    let proxy = S3Proxy::of(&mut a).await;
+    common::start(&mut a, &mut b).await;
+    let is_written = AtomicBool::new(false);
+    proxy.set(move |asked| match asked.path.ends_with("/contested") {
+        true if is_written.fetch_or(asked.is_write(), Ordering::SeqCst) => Fate::Hold,
+        _ => Fate::Pass,
+    });
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("contested"), "first").unwrap();
+    let putting = spawn(&a, home.path(), &["put", "contested", "out/contested"]);
+    buckets::wait_for_object(&a, "out", "contested", b"first").await;
+    buckets::put(&a, "out", "contested", "other").await;
+    proxy.heal();
+    let output = ended(putting).await;
+    assert!(!output.status.success() && text(&output.stderr).contains("another client"), "{output:?}");
+    buckets::wait_for_object(&b, "inbox", "contested", b"other").await;
     common::finish(a, b).await;
 }
 

@@ -73,16 +73,12 @@ pub(crate) async fn store(
             format!("another import to key '{key}' in bucket '{name}' is in progress; retry when it has finished");
         return Err(CommandError::conflict(message));
     }
-    let Hashed { hash, size, sink: hash_tree } =
+    let (object, Hashed { hash, size, sink: hash_tree }) =
         upload::store(cx, bucket, key, source, labels, condition, progress).await?;
     progress.done();
     if catalog.is_some() {
         hash_tree.keep(hash, size).map_err(cache_error)?;
     }
-    let object = bucket.head(key).await.map_err(|error| CommandError::unavailable(error.to_string()))?;
-    let object = object.filter(|object| object.size == size);
-    let object = object
-        .ok_or_else(|| CommandError::conflict("another client overwrote or deleted the object during the import"))?;
     if target.publication.is_some() && labels.origin.is_some() && object.own_origin().is_none() {
         // The bucket has dropped the origin metadata, so the next listing would publish the object as this node's own.
         bucket.delete_version(key, &object.etag).await.map_err(|error| CommandError::unavailable(error.to_string()))?;

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream;
 use rhio_api::{CommandError, ErrorKind};
-use rhio_blobs::bucket::{BodyError, Bucket, BucketError, Condition, Content, Etag, Labels, Part, Upload, Written};
+use rhio_blobs::bucket::{
+    BodyError, Bucket, BucketError, Condition, Content, Etag, Labels, Object, Part, Upload, Written,
+};
 use rhio_blobs::hashing::Hashed;
 use rhio_blobs::outboard::OutboardDraft;
 use rhio_core::object::ObjectKey;
@@ -30,7 +32,8 @@ const QUEUE_LEN: usize = 4;
 /// Content of unknown size gets the part size of an object of this size. Some servers require parts of equal size.
 const NOMINAL_SIZE: u64 = 8 << 30;
 
-/// Writes the object with these metadata and tags (`labels`). Returns its hash, size and hash tree (`OutboardDraft`).
+/// Writes the object with these metadata and tags (`labels`). Returns it as the bucket has it, and its content's hash,
+/// size and hash tree (`OutboardDraft`).
 pub async fn store(
     cx: &Context,
     bucket: &Arc<dyn Bucket>,
@@ -39,7 +42,7 @@ pub async fn store(
     labels: &Labels,
     condition: &Condition,
     progress: &TransferMeter,
-) -> Result<Hashed<OutboardDraft>, CommandError> {
+) -> Result<(Object, Hashed<OutboardDraft>), CommandError> {
     let size = source.size;
     let capabilities = bucket::capabilities(&**bucket);
     let part_size = capabilities.buffered_part_size(size.unwrap_or(NOMINAL_SIZE));
@@ -51,9 +54,9 @@ pub async fn store(
             let hashed = reader.finish()?;
             let written =
                 bucket.put(key, Content::from_bytes(content), labels, condition).await.map_err(write_error)?;
-            verify(&**bucket, key, &written, &hashed).await?;
+            let object = verify(&**bucket, key, &written, &hashed).await?;
             progress.add(hashed.size);
-            return Ok(hashed);
+            return Ok((object, hashed));
         }
         first = Some(content);
     }
@@ -90,8 +93,7 @@ pub async fn store(
         let stored = uploads.finish().await?;
         let mut written = bucket.complete(&upload.id, &stored.what, condition).await.map_err(write_error)?;
         written.checked &= stored.checked;
-        verify(&**bucket, key, &written, &hashed).await?;
-        Ok(hashed)
+        Ok((verify(&**bucket, key, &written, &hashed).await?, hashed))
     }
     .await;
     if let Err(error) = upload.end(outcome.is_ok()).await {
@@ -112,21 +114,27 @@ pub fn write_error(error: BucketError) -> CommandError {
     CommandError::new(kind, format!("failed to write the object: {error}"))
 }
 
-/// Reads the object back unless the server has confirmed its checksum.
+/// Returns the key's object if it has the uploaded content. It is read back unless it is the written version, and the
+/// server has confirmed that version's checksum.
 async fn verify(
     bucket: &dyn Bucket,
     key: &ObjectKey,
     written: &Written<Etag>,
     hashed: &Hashed<OutboardDraft>,
-) -> Result<(), CommandError> {
-    if written.checked {
-        return Ok(());
-    }
+) -> Result<Object, CommandError> {
     let failed = |error: &dyn Display| CommandError::unavailable(format!("failed to verify the object: {error}"));
-    if let Some(object) = bucket.head(key).await.map_err(|error| failed(&error))? {
-        if has_content(bucket, key, &object, &hashed.hash, hashed.size).await.map_err(|error| failed(&error))? {
-            return Ok(());
-        }
+    let object = bucket.head(key).await.map_err(|error| failed(&error))?;
+    let exists = object.is_some();
+    if let Some(object) = object
+        && (written.checked && object.etag == written.what && object.size == hashed.size
+            || has_content(bucket, key, &object, &hashed.hash, hashed.size).await.map_err(|error| failed(&error))?)
+    {
+        return Ok(object);
+    }
+    if written.checked {
+        return Err(CommandError::conflict("another client overwrote or deleted the object during the import"));
+    }
+    if exists {
         // Another client may also have replaced it during the read.
         let current = bucket.head(key).await.map_err(|error| failed(&error))?;
         if current.is_none_or(|current| current.etag != written.what) {
