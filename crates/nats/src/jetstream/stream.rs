@@ -159,8 +159,8 @@ impl Stream {
 impl StreamDetails {
     /// The subjects of [`Detail::Subjects`], with their message counts. Further pages are requested as they are needed.
     pub fn into_subjects(self) -> BoxStream<'static, Result<(String, u64), Error>> {
-        let Self { stream, filter, subjects, .. } = self;
-        let offset = Some(subjects.len()).filter(|len| *len > 0);
+        let Self { stream, filter, subjects, total, .. } = self;
+        let offset = Some(subjects.len()).filter(|len| (1..total).contains(len));
         let pages = stream::try_unfold(offset, move |offset| {
             let stream = stream.clone();
             let filter = filter.clone();
