@@ -242,7 +242,9 @@ async fn a_buffered_put_recomputes_a_wrong_expected_md5() {
 
 #[test]
 fn invalid_endpoints_names_and_certificates_are_rejected() {
-    for endpoint in ["", "localhost:9000", "ftp://host", "http://", "http://user:pw@host", "http://host/?a=b"] {
+    for endpoint in
+        ["", "localhost:9000", "ftp://host", "http://", "http://user@host", "http://:pw@host", "http://host/?a=b"]
+    {
         let server = S3Server::connect(S3Config::new(endpoint, "r"));
         assert!(matches!(server, Err(S3Error::Endpoint)), "{endpoint}");
     }

@@ -35,7 +35,8 @@ impl S3Server {
     /// Validates the configuration and builds the HTTP client. Sends no request.
     pub fn connect(config: S3Config) -> Result<Self, S3Error> {
         let endpoint = Url::parse(config.endpoint.trim_end_matches('/')).map_err(|_| S3Error::Endpoint)?;
-        let has_extras = endpoint.query().is_some() || endpoint.fragment().is_some() || !endpoint.username().is_empty();
+        let has_credentials = !endpoint.username().is_empty() || endpoint.password().is_some();
+        let has_extras = endpoint.query().is_some() || endpoint.fragment().is_some() || has_credentials;
         if !matches!(endpoint.scheme(), "http" | "https") || !endpoint.has_host() || has_extras {
             return Err(S3Error::Endpoint);
         }
