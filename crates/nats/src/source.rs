@@ -208,7 +208,7 @@ impl SourceStream {
     }
 
     /// Follows the stream from sequence `from`. `node` names the consumer. `former` are the filters of earlier
-    /// publications of this stream that have ended.
+    /// publications of this stream that have ended. On a queue, their consumers are deleted if this one replaces them.
     pub async fn follow(&self, node: PublicKey, from: SourceSeq, former: &[Filter]) -> Result<Follower, SourceError> {
         let filter = &self.filter;
         let gaps_are_losses = gaps_mean_loss(&self.stream.cached_info().config, filter);
@@ -446,7 +446,7 @@ impl History {
                 self.ahead = scan.next().await?;
             }
             if self.ahead.is_none() {
-                // The scan has ended, but the stream may have grown since it was opened.
+                // The scan has ended, but the stream may have grown. Open one more, with payloads (`false`).
                 if is_reopened {
                     return Ok(None);
                 }

@@ -237,11 +237,11 @@ pub struct Origin {
 pub struct Labels {
     /// The replicated content headers, user metadata and tags.
     pub attributes: Attributes,
-    /// `None` for a local import.
+    /// `None` if the object is not a replica, as when a user adds it to this node's own bucket with `rhio put`.
     pub origin: Option<Origin>,
     /// The modification time at the source, in milliseconds since the Unix epoch. Used if the attributes have none.
     pub modified: Option<u64>,
-    /// The expected ETag on a server whose ETags are MD5s, if it is known.
+    /// The expected ETag on a server whose ETags are MD5s, if it is known. A streamed PUT sends it as `Content-MD5`.
     pub name: Option<Etag>,
     /// A guess at that ETag. It is not sent, but the write counts as verified if the server returns it.
     pub likely_name: Option<Etag>,

@@ -380,8 +380,9 @@ impl ServedLog for ServedMessages {
         Some(self.live.as_ref()?.recent(seq)?.operation.hash())
     }
 
-    /// Operation `next` from the ring buffer, if a session that began at `connected` may send it from there. The ring
-    /// holds the bytes that were hashed, so they need no verification.
+    /// Operation `next` from the ring buffer, if it was just signed and not before the session began (`connected`), or
+    /// if it has left a queue. Any other is read from the stream again, where its messages may have been erased. The
+    /// ring holds the bytes that were hashed, so they need no verification.
     fn cached(&self, next: OpSeq, connected: Instant) -> Option<PreparedBatch> {
         let live = self.live.as_ref()?;
         live.record_sent(next);

@@ -71,7 +71,8 @@ async fn run(
         let mut ended = cx.replication.grants.revocations(&Interest::Messages(filter.clone()), &peer);
         ended.retain(|grant| !grants.contains(grant));
         grants.append(&mut ended);
-        // While NATS is unreachable, the stored grant still admits a removed subscriber.
+        // While NATS is unreachable, the stored grant still admits a removed subscriber, so `revocations` misses it.
+        // Before it is refused, such a peer gets the publication's grant in memory, which is amended to exclude it.
         let was_subscriber = |grant: &Arc<SignedGrant>| {
             let stored = cx.replication.grants.get(cx.me, grant.statement().offer.name());
             stored.is_some_and(|stored| stored.statement().admission.admits(&peer))

@@ -53,7 +53,8 @@ pub async fn run(
     });
     let is_pruned =
         |at: &Position| pruned_end.is_some_and(|(seq, time)| at.seq.0 < seq && at.time <= time && at.time > since);
-    // This scan notes only the range of source timestamps in each block of messages. Lookups load blocks as needed.
+    // This scan reads only headers (`true`), and notes only the range of source timestamps in each block of messages.
+    // Lookups load blocks as needed. They match by position alone, so all messages get the same tag (`|_| 0`).
     let mut index = DestinationIndex::default();
     let position_of = position_reader(replica);
     let mut previous = LocalSeq(0);

@@ -88,7 +88,8 @@ pub async fn resolve(
     Ok(true)
 }
 
-/// Deletes the record of a key in an archive, unless it is of the version that was just verified.
+/// Runs after a write to an archive has returned `etag`. Deletes the key's record if it is of another version than the
+/// written one. The record also stays if a HEAD shows that the written object has since been replaced or deleted.
 pub async fn forget_other(
     cx: &Context,
     bucket: &dyn Bucket,

@@ -28,7 +28,8 @@ struct Request {
     author: PublicKey,
     bucket: String,
     key: String,
-    /// The oldest epoch that may have listed the object.
+    /// The oldest epoch that may have listed the object. An author whose bucket is a directory confirms the delete
+    /// only if it knows which drives were mounted in that epoch.
     epoch: u64,
     /// How many more replicas may relay it.
     hops: u8,

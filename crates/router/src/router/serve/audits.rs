@@ -20,7 +20,7 @@ use crate::runtime::timeouts::{RESPONSE_TIMEOUT, within};
 
 pub(super) async fn serve(cx: &Contexts, incoming: Incoming) -> Result<(), SessionError> {
     let Incoming { peer, mut reader, mut writer, .. } = incoming;
-    // The board lists the authors that this node subscribes to. Only they may request an audit.
+    // The board lists the authors that this node subscribes to. Only they may request an audit, within a quota.
     let is_author = cx.replication.receipts.board.providers().contains_key(&peer);
     let Some(_permit) = cx.replication.receipts.audits.try_acquire(peer) else {
         writer.reset(CloseCode::Unavailable);
@@ -35,7 +35,7 @@ pub(super) async fn serve(cx: &Contexts, incoming: Incoming) -> Result<(), Sessi
             outcome = timeout(AUDIT_TIMEOUT, audit(cx, peer, &request)) => {
                 outcome.unwrap_or_else(|_| Err("timed out".to_owned())).map_or_else(Response::Failed, Response::Audited)
             }
-            // The author cancels the audit by ending the stream.
+            // The author cancels the audit by ending the stream. No more frames are expected, so the size limit is 0.
             _ = reader.next_extension(AUDIT_REQUEST, 0) => return Ok(()),
         }
     } else {

@@ -150,6 +150,7 @@ impl Session {
                     // ledger does not hold.
                     redeliver = follower.poll_missed(counts.deliveries, self.ingest.signer.is_idle());
                     redeliver |= self.ingest.ledger.poll_orphans(counts);
+                    // The poll interval grows while nothing changes. `touch` ends that backoff.
                     if last_poll.replace((bounds, counts)) != Some((bounds, counts)) || !self.may_back_off(&bounds, counts) {
                         tick.touch();
                     }
@@ -218,7 +219,7 @@ impl Session {
         let expected = self.state_seq;
         let is_retry = self.rejected_append.is_some();
         self.append = Some(Box::pin(async move {
-            // As late as possible, because producers compete for the freed storage.
+            // Purge the state stream's reserved padding as late as possible: producers compete for the freed storage.
             if is_retry {
                 state.release_reserve().await;
             }

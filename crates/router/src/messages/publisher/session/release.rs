@@ -64,6 +64,7 @@ impl Handover {
         publication: &Publication,
         source: &SourceStream,
     ) -> Result<bool, PublishError> {
+        // `true` reads only the headers, because a job's position is enough to look it up.
         let mut queued = source.read_range(&publication.filter, (1, self.signed.0), true);
         while let Some(message) = queued.next().await.map_err(SourceError::from)? {
             for log in &self.logs {

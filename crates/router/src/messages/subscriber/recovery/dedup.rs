@@ -106,6 +106,7 @@ pub async fn compare(
     let scanned_from = (after > LocalSeq(0)).then_some(reached);
     let mut guard =
         DedupGuard { descriptor: descriptor.clone(), recheck, compared: cursor.next(), horizon, scanned_from };
+    // Nothing is compared if no twin is possible, or if a partial scan found no candidate later than `reached`.
     let Some(horizon) = horizon.filter(|horizon| *horizon > reached || scanned_from.is_none()) else {
         return Ok(Some(DedupGuard { horizon: None, ..guard }));
     };
@@ -189,7 +190,8 @@ impl DedupGuard {
     fn copied_before(&self, cx: &Context, subscription: &Subscription) -> Option<u64> {
         let source = self.descriptor.source()?;
         let rivals = rivals(cx, subscription);
-        // Some NATS versions keep the Created time in a restore.
+        // Copies predate the source's Created time, but some NATS versions keep that in a restore. So if a rival has an
+        // earlier log with the same time (the original), they are only known to predate the start of this log.
         let is_original = |log: &LogDescriptor| {
             log.epoch < self.descriptor.epoch && log.source().is_some_and(|other| other.created == source.created)
         };

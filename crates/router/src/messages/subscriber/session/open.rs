@@ -83,6 +83,7 @@ pub async fn run(
         skips_missing: loss_bounds.is_some_and(|bounds| bounds.trimmed == RetainedRange::ALL),
         transformed,
         guard,
+        // Used to skip the messages that the original rhio, which this one replaces, delivered before a migration.
         original: original::Target {
             cx,
             subscription,
@@ -103,6 +104,7 @@ pub async fn run(
         is_commit_refused: false,
         pause: None,
     };
+    // Each batch waits for the `Primaries`: overlapping subscriptions that write some of this one's messages for it.
     session.complete(reader, logs, Primaries::of(cx, subscription, descriptor), halt).await?;
     Ok(session.applier.durable())
 }

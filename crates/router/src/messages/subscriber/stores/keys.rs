@@ -15,7 +15,7 @@ pub struct KeyPolicy {
     pub is_contested: bool,
     /// The source is a work-queue or interest stream, so its messages are jobs, and none marks an expiry.
     pub is_from_queue: bool,
-    /// Every subject counts as a key.
+    /// Every subject counts as a key. Set to backfill old records into a stream that replaces messages by subject.
     pub is_every_subject: bool,
 }
 
@@ -30,7 +30,8 @@ impl KeyPolicy {
     }
 
     /// Whether to write a record, given its subject's last message. `judge` lets the newer one win. But uncontested
-    /// object metadata is compared only for the sake of recovery, and always replaces another writer's (`Others`).
+    /// object metadata always replaces another writer's (`Others`). It is written conditionally only for the
+    /// expected-sequence header, from which crash recovery concludes that missing chunks before it were purged.
     pub fn decide(self, last: LastValue, author: PublicKey, record: &Outgoing) -> LastWriteDecision {
         match last {
             LastValue::Others(_) if !self.is_conditional(record) && is_metadata(&record.parts.subject) => {
