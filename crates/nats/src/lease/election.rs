@@ -58,7 +58,7 @@ pub enum ElectionRole {
 pub struct Election {
     /// Changes with the role, the leader and its addresses.
     pub role: watch::Receiver<ElectionRole>,
-    /// The forwarding addresses of each standby that is shutting down.
+    /// Standbys forward peers' packets to the leader. This yields the source addresses of each that is shutting down.
     pub departures: mpsc::Receiver<Vec<SocketAddr>>,
     /// Takes the addresses under which standbys reach this process while it leads.
     pub addresses: watch::Sender<Vec<SocketAddr>>,

@@ -129,6 +129,7 @@ impl StrandedCheck {
         logs.push((&live.descriptor, head));
         for (log, head) in logs {
             let is_admitted = |receipt: &Receipt| publication.readership.admits(&receipt.signer());
+            // A receipt must match the log. One beyond its `head` counts only for a closed log: any but `live`.
             let receipts = ChainCheck::default()
                 .receipts(&cx.replication, log.id(), head, log.id() != live.log, is_admitted)
                 .await?;

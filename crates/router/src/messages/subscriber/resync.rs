@@ -97,6 +97,7 @@ pub async fn run(
     if sink.capabilities().is_queue {
         return Ok(report);
     }
+    // Waits until this log's other writers are gone and NATS has stored their writes, so that the index is complete.
     session::claim(cx, &mut sink, &replica.subject).await?;
     let exclusive =
         Box::pin(Exclusive::open(cx, subscription, &log.descriptor, target.destination.id, &mut sink)).await?;
@@ -204,7 +205,7 @@ impl Resync<'_> {
         Ok(None)
     }
 
-    /// The indexes of the operation's records that the destination lacks, in order.
+    /// The indexes of the operation's records that the destination lacks, in order. The lookup's tag (0) is unused.
     async fn missing(&mut self, operation: &Operation) -> Result<Vec<usize>, SinkError> {
         let mut missing = Vec::new();
         let sink = self.writer.sink();
@@ -296,6 +297,7 @@ impl Resync<'_> {
         Box::pin(self.skip_superseded(&mut write, keys)).await?;
         self.writer.prepare(&write, &self.cx.state).await?;
         let wanted = write.records.len();
+        // `true` skips an oversized record at once, without a grace period in which to raise the limit.
         self.writer.skip_oversized(&mut write, keys, |_| true);
         self.report.over_limit += wanted.saturating_sub(write.records.len()) as u64;
         let mut count = Count::default();

@@ -166,7 +166,7 @@ impl BalancedSources {
         let error = match error {
             _ if is_gone => TransferError::Retry("the author has deleted or replaced this version"),
             error if is_author => error,
-            // A replica's lost connection does not end the session.
+            // Losing a replica's connection ends the session only if it is the `provider`, which sends the log.
             error if error.is_connection() && subscription.provider() != Some(peer) => TransferError::NoSource,
             error if error.is_unavailable() => TransferError::NoSource,
             error => error,

@@ -211,8 +211,8 @@ async fn complete(
     condition: &Condition,
 ) -> Result<Written<Etag>, TransferError> {
     let id = &upload.id;
-    // Some versioned buckets always reject `If-None-Match: *` for a deleted key. After repeated rejections for a key
-    // that a HEAD finds absent, `requires_absent` turns false and the condition is dropped.
+    // Some versioned buckets always reject `If-None-Match: *` for a deleted key. `rejected(true)` counts such a
+    // spurious rejection, for a key that a HEAD finds absent. After several, `requires_absent` drops the condition.
     let mut attempts = WriteAttempts::new(true);
     let completed = loop {
         let condition = if attempts.requires_absent() { condition } else { &Condition::None };

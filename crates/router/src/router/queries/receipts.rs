@@ -149,6 +149,7 @@ pub(super) async fn report(cx: &Contexts) -> Vec<ReaderReceipt> {
         let readers = readers(cx, &publication.readership, &log_ids(&publication));
         let nodes: Vec<_> = readers.keys().copied().collect();
         let lacking = timeout_at(deadline, async {
+            // A new snapshot of the stream (`None`). The node count, 0, matters only to `rhio wait`.
             let mut wait = StreamWait::begin(&cx.messages, &publication.stream, 0, None).await?;
             wait.lacking(&cx.messages, &publication, &nodes).await
         });

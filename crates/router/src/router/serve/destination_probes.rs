@@ -64,6 +64,7 @@ impl Requester {
     /// Announces a marker, and waits until the author is done with it and ends the request's stream.
     async fn hold(&mut self, marker: Marker) -> Result<ProbeResponse> {
         self.send(&ProbeResponse::Marked(marker)).await?;
+        // The author sends no further frame, so this read, with a payload limit of 0, only waits for that end.
         timeout(PROBE_TIMEOUT, self.reader.next_extension(AUDIT_REQUEST, 0)).await??;
         Ok(ProbeResponse::Released)
     }
@@ -100,6 +101,7 @@ async fn respond(cx: &Contexts, author: PublicKey, probe: Probe, requester: &mut
     }
 }
 
+/// A marker's subject. It only borrows the prefix of the `Coverage` records, which list what a subscriber stores.
 fn record_subject(token: u64) -> StateSubject {
     StateSubject::Coverage(format!("{token:032x}"))
 }

@@ -28,8 +28,8 @@ impl Activity {
     fn of(cache: &RoundCache, only: Option<&str>) -> Self {
         let mut activity = Self::default();
         for stream in cache.streams() {
-            // When only one consumer moves, producers may keep running. But rhio 0.4, which sends no `terms`, cannot
-            // count a growing backlog.
+            // If `only` names a single consumer to move, producers may keep running. But a source with rhio 0.4, which
+            // sends no `terms` (each consumer's last promotion), cannot count a growing backlog.
             if only.is_none() || stream.terms.is_none() {
                 activity.published.push(stream.last_published);
             }
@@ -78,6 +78,7 @@ pub async fn unreplicated(
         if other.author != subscription.author || other.stream != subscription.stream {
             continue;
         }
+        // The author's description says where its streams end. `false` requests it without the consumers.
         let description = match &cache.snapshot {
             Some(snapshot) if other.status.id() == subscription.status.id() => snapshot.description.clone(),
             _ => Box::pin(describe::fetch(cx, &other, false)).await.map_err(|error| anyhow!("{error}"))?,

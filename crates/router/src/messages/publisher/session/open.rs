@@ -45,6 +45,7 @@ impl Session {
         if publication.status.is_state_full() {
             pruning::free_storage(cx, publication, &stream).await?;
         }
+        // Records what a queue's logs in the old storage format have sent, then gets lost logs back from subscribers.
         Box::pin(sent::inherit_format1(cx, publication, &stream)).await?;
         Box::pin(lost_logs::find(cx, publication, &stream)).await?;
         let logs = identity::own_logs(cx, &publication.stream).await?;
@@ -90,10 +91,12 @@ impl Session {
             process_started: cx.started,
         };
         let signer = Signer::new(cx.key.clone(), descriptor.clone(), tail, after);
+        // Tracks a queue's unacknowledged messages, from its first sequence. The 0 is now, on the session's clock.
         let ledger = AckLedger::new(follower.consumer().map_or(usize::MAX, QueueConsumer::limit), stream.range().0, 0);
         let mut ingest = Ingest::new(signer, ledger, &closed, source, losses);
         if after.seq == SourceSeq(0) {
             // Subscribers count messages that expired unsigned as a loss, unless the log's first entry reports them.
+            // `polled` counts them from the stream's bounds; `false` says that the reader has no backlog.
             let unsealed = ingest.polled(&stream.bounds().await?, false, now_nanos());
             publication.status.count_possibly_lost(Lost { unsealed, ..Lost::default() });
         }

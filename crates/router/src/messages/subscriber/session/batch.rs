@@ -46,6 +46,7 @@ impl Session<'_> {
         {
             self.guard = None;
         }
+        // Fails if a work-queue or interest source feeds an interest stream without consumers, which drops messages.
         self.writer.require_interest().await?;
         let lacks_records = batch.slots.contains(&Slot::Gone);
         let expected = self.pending.back().map_or(self.applier.durable().next(), |pending| pending.seq.next());
@@ -87,12 +88,13 @@ impl Session<'_> {
         let mut stored: Vec<_> = transformed.map(|record| record.position.seq).collect();
         self.subscription.map_records(&mut write.records);
         let keys = self.writer.key_policy(self.is_contested());
+        // Checks that the subjects lead to the stream, finds deletes among the missing records, and probes limits.
         self.writer.prepare(write, &self.cx.state).await?;
 
         // 2. Delivered by the earlier rhio implementation, before a migration.
         self.writer.skip_delivered(write, &self.original).await?;
 
-        // 3. Over a limit of the destination.
+        // 3. Over a size limit. The write may be retried first, unless later records are stored (`is_passed`).
         let wanted = write.records.len();
         self.writer.skip_oversized(write, keys, |position| self.applier.is_passed(position));
         // What is skipped while a replica forwards the log is recorded, so that a work queue at the author keeps it.

@@ -64,7 +64,7 @@ pub struct Listings {
     cost: Duration,
     /// The pages of the last or running listing.
     pages: u32,
-    /// A notification has arrived since the last listing started.
+    /// `list_now` was called, as for a bucket notification, since the last listing started.
     is_notified: bool,
     /// A change since the last listing started needs another one.
     is_expedited: bool,
@@ -153,7 +153,7 @@ impl Listings {
         self.state = State::Requesting(list(token), Instant::now());
     }
 
-    /// Cancel-safe. No listing becomes due without capacity.
+    /// Cancel-safe. No listing becomes due without capacity, which is room in the scanner's queues of HEADs and reads.
     pub async fn next_event(&mut self, has_capacity: bool) -> Event {
         let progress = async {
             match &mut self.state {
