@@ -60,6 +60,7 @@ impl Destination {
         filter: &Filter,
         author: PublicKey,
     ) -> Result<Self, SinkError> {
+        // If the stream is in another domain, this updates the server id by which a restart there is detected.
         client.refresh_domain_server().await;
         let mut stream =
             client.jetstream.get_stream(name).await.map_err(|error| SinkError::from_lookup(name, error))?;
@@ -159,6 +160,7 @@ impl Destination {
         Box::pin(leader::info(&self.stream)).await.map_err(|error| self.failed(error))
     }
 
+    /// Reads a stored message. A subject that is not UTF-8 does not fail the read, but is an `Err` in the message.
     pub async fn message(&self, seq: LocalSeq) -> Result<Option<StoredMessage>, ReadError> {
         get_lossy(&self.client, self.name(), GetRequest { seq: seq.0, filter: None }).await
     }
@@ -224,7 +226,8 @@ fn capabilities(client: &Client, info: &StreamInfo) -> StreamCapabilities {
         deletes: !config.deny_delete,
         is_queue: config.retention != RetentionPolicy::Limits,
         is_short_lived: config.max_messages_per_subject > 0 || StreamFacts::from(info).has_short_retention(),
-        // Even a stream with one replica can be scaled or moved at any time.
+        // In a cluster or behind a leaf node, one message may be dropped silently while the next is stored. Even a
+        // stream with one replica can be scaled or moved at any time.
         may_drop: cluster.is_some_and(|name| !name.is_empty()) || client.is_remote_domain(),
         may_reject: config.discard != DiscardPolicy::Old || config.max_message_size > 0,
     }

@@ -83,7 +83,7 @@ impl StoredCommit {
 }
 
 impl StateStore {
-    /// The subject of one of this node's own logs.
+    /// The subject of one of this node's own logs. `stored_id` differs from `log` only in an older storage format.
     pub fn own_subject(&self, log: LogId) -> LogSubject {
         let log = self.stored_id(log);
         LogSubject(StateSubject::Operations { author: self.node, log, subscription: None }.of(self.node))

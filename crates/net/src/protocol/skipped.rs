@@ -1,6 +1,7 @@
 //! A subscriber's notice to the publisher of a work queue that it has skipped the messages up to a position. It is sent
-//! after the `Pull` frame that starts replication, and before any `Applied` frame, which reports progress. The payload
-//! is the stream sequence u64 and the timestamp u64.
+//! after the `Pull` frame that starts replication, and before any `Applied` frame, which reports progress. The
+//! publisher then keeps those messages in the queue, although that progress would otherwise make it acknowledge them.
+//! The payload is the stream sequence u64 and the timestamp u64.
 
 use bytes::Bytes;
 use rhio_core::codec::{DecodeError, Decoder};

@@ -97,7 +97,7 @@ pub trait LogAccess: Send + Sync {
         reader: &PublicKey,
     ) -> impl Future<Output = Result<(), CloseCode>> + Send;
 
-    /// The state stream has lost an operation that was durable.
+    /// The state stream has lost a durable operation. A catalog's author starts a new log, and a forwarder refetches.
     fn state_lost(&self) {}
 }
 

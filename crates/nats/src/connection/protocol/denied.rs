@@ -1,4 +1,4 @@
-//! Parses permissions violations, the only `-ERR` after which the server keeps the connection open.
+//! Parses permissions violations, a kind of `-ERR` after which the server keeps the connection open.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {

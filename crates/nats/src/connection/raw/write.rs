@@ -31,6 +31,7 @@ async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Result
     loop {
         shared.take(&mut buffer);
         if !buffer.is_empty() {
+            // `take` has moved the whole queue into `buffer`, so this wakes the senders that wait for queue space.
             shared.written.notify_waiters();
             write_all(socket, &buffer).await?;
             buffer.clear();

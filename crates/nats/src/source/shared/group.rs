@@ -99,7 +99,7 @@ pub(super) struct Group {
     names: Vec<String>,
     budget: Arc<Budget>,
     backpressure: Arc<Backpressure>,
-    /// The consumer and its memory, while there are members.
+    /// The consumer and its share of the memory budget, while there are members. `part` returns that share in bytes.
     shared: Option<(StreamReader, Allotment)>,
     members: Vec<Member>,
     routes: Routes,
@@ -151,7 +151,7 @@ impl Group {
             tokio::select! {
                 biased;
                 request = requests.recv() => match request {
-                    // One sender is the registry's.
+                    // Each started publication holds a sender, and the node's map of groups holds one more.
                     Some(Request::Join(offer)) => self.gather(*offer, requests.sender_strong_count().saturating_sub(1)),
                     Some(Request::Leave) => self.remove_closed(),
                     None => return,
@@ -448,7 +448,7 @@ fn next_seq(reader: &StreamReader) -> u64 {
     }
 }
 
-/// A delivery that holds none of the connection's buffers.
+/// A delivery that holds none of the connection's buffers. It has no ack subject, and the mailbox sets its `pending`.
 fn detached(message: &ScannedMessage) -> Delivered {
     let mut delivered = delivered(message, 0, None);
     if let Some(stamped) = &mut delivered.stamped {

@@ -92,7 +92,7 @@ async fn apply(
     options: Options<'_>,
     permits: &Semaphore,
 ) -> Result<()> {
-    // If the source has not responded since the start, the round uses the last stored snapshot.
+    // If the source has not responded since the start, the round uses the last stored snapshot. A new one is stored.
     snapshot::load(cx, subscription, cache).await?;
     snapshot::store(cx, subscription, cache).await?;
     let record = cx.consumers.record(&subscription.stream);

@@ -11,8 +11,8 @@ use super::recovery::own_end;
 use crate::messages::records::Alias;
 use crate::messages::{Context, Publication, records};
 
-/// Prunes the publication's logs before anything is written. A full state stream rejects writes, so the session that
-/// prunes periodically could never start.
+/// Purges the reserve, which is padding in the state stream, and prunes the publication's logs before anything is
+/// written. A full state stream rejects writes, so the session that prunes periodically could never start.
 pub(super) async fn free_storage(
     cx: &Context,
     publication: &Publication,
@@ -51,7 +51,7 @@ pub(super) async fn prune_log(
     if last >= first_retained {
         return Ok(());
     }
-    // Invariant: everything at or before `low` is prunable, `high` is kept.
+    // A binary search for the first operation to keep. Everything at or before `low` is prunable, and `high` is kept.
     let mut low = first.0;
     let mut high = head.0;
     let mut keep = None;

@@ -66,7 +66,8 @@ async fn respond(cx: &Context, peer: PublicKey, request: &Request) -> Result<Res
         Query::Check(sequences) => reader.check(sequences).await?,
         Query::Keys(subjects) => reader.keys(subjects).await?,
     };
-    // The publisher may not have noticed yet that the stream was replaced, and an empty one would have every key pruned.
+    // The publisher may not have noticed yet that the stream was replaced. A response from an empty one would make the
+    // subscriber's `rhio resync --prune` delete every KV key.
     let current = SourceStream::open(&cx.client, stream, &publication.filter).await?;
     ensure!(current.created() == live.source.created(), "the stream has a new creation time");
     Ok(response)
@@ -148,6 +149,7 @@ impl Reader<'_> {
         Ok(Some(self.read(sequences, (first, last)).await?))
     }
 
+    /// Finds the `sequences` by reading all of `range`. The last argument of `read_range` asks for headers only.
     async fn read(
         &self,
         sequences: &[u64],
@@ -172,7 +174,7 @@ impl Reader<'_> {
         Some((PublishedMessage { time, is_tombstone, subject }, HeaderFlags::of(&message.headers)))
     }
 
-    /// Whether the publication's policy on applications' signatures lets a message through.
+    /// Whether the publication's policy on applications' signatures lets a message through. A signed one is verified.
     async fn is_admitted(&self, seq: u64, flags: HeaderFlags) -> Result<bool> {
         if flags.came_through_rhio || self.signatures == Signatures::Ignore {
             return Ok(true);

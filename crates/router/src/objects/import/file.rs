@@ -50,6 +50,7 @@ pub async fn import(cx: &Context, config: &Import, request: FileImport) -> Resul
     let not_utf8 = || CommandError::invalid("the file name is not valid UTF-8; set \"key\" in the request");
     let key = request.key.or(relative).ok_or_else(not_utf8)?;
     let key = ObjectKey::new(key).map_err(|error| CommandError::invalid(error.to_string()))?;
+    // The first `None` has the content type guessed from the key. The second says that the transfer involves no peer.
     let labels = Labels { attributes: attributes(&key, None, time), ..Labels::default() };
     let bucket = target.bucket.name();
     let progress = cx.store.transfers.begin(Direction::Import, bucket, &key, size, None);

@@ -1,6 +1,6 @@
 //! Signs a bucket's changes into its catalog, a log in the state stream (rhio's own JetStream stream). Each signed
 //! operation holds a batch of entries. It is appended by compare-and-set, and leaves the node only once that is
-//! acknowledged.
+//! acknowledged. The scheduler queues the entries, by comparing the bucket with the inventory of announced objects.
 //!
 //! If the log's end is in doubt, because NATS restarted or a subscriber has more, or if the key filter has changed, a
 //! new epoch (generation) of the log announces every object again. It reuses the old hashes for unchanged objects.
@@ -78,7 +78,7 @@ pub struct CatalogWriter<'a> {
     source: Source,
     /// Entries taken from the scheduler.
     taken: u64,
-    /// Imports that are acknowledged when this many of the scheduler's entries are durable.
+    /// The `done` senders of `announce`. Each is signalled when this many of the scheduler's entries are durable.
     waiters: VecDeque<(u64, oneshot::Sender<()>)>,
 }
 
@@ -140,7 +140,8 @@ impl<'a> CatalogWriter<'a> {
         if is_same { Ok(()) } else { Err(PublishError::LogUncertain("the NATS server restarted")) }
     }
 
-    /// Adds an imported object. `done` is signalled once its entry is durable, or dropped if the filter excludes it.
+    /// Adds an object that this node wrote into the bucket itself. `done` is signalled once its entry is durable, or
+    /// dropped if the filter excludes it. The scheduler returns the length of its queue, which ends with that entry.
     pub fn announce(&mut self, scheduler: &mut ScanScheduler, put: Put, done: oneshot::Sender<()>) {
         if self.publication.filter.admits(put.key.as_str()) {
             self.waiters.push_back((self.taken + scheduler.announce(put) as u64, done));
@@ -235,6 +236,7 @@ impl<'a> CatalogWriter<'a> {
         }
         if is_complete {
             for descriptor in std::mem::take(&mut self.old_epochs) {
+                // `None`: there is no progress record to purge along with the log.
                 self.cx.state.delete_log(&descriptor, &self.cx.state.own_subject(descriptor.id()), None).await?;
             }
             publication.set_complete();

@@ -155,7 +155,7 @@ impl Buffer {
         Some((ReaderId(id, self.serial), Arc::clone(&content.download)))
     }
 
-    /// Removes a reader, and cancels what no other reader needs.
+    /// Removes a reader, and cancels what no other reader needs. If it read everything, the download counts as done.
     pub fn leave(&mut self, reader: &ReaderId) {
         let ReaderId(id, reader) = reader;
         let Some(Content { segments, readers, download, .. }) = self.contents.get_mut(id) else { return };

@@ -15,7 +15,7 @@ pub struct HandoverStatus {
     pub pending: Option<u64>,
     /// Why, with the number of copies for each reason.
     pub reasons: Vec<(Diagnostic, u64)>,
-    /// None has been handed over for a minute.
+    /// No copy has been handed over for a minute.
     pub is_stalled: bool,
 }
 

@@ -130,7 +130,8 @@ async fn search<E: PeerError + Send>(
     let author = query.author;
     let mut timeout = if query.was_on_replica { Duration::ZERO } else { AUTHOR_TIMEOUT };
     loop {
-        // Replicas will refuse this node too once they have the new grant.
+        // A node that the author refuses stops forwarding the author's logs (`set_refused`). It tries no replicas: they
+        // will refuse it too once they have the author's new grant, the signed statement of who may read.
         let refused = cx.links.is_refused_by(&author);
         if refused && cx.links.get(&author).is_none() {
             cx.grants.set_refused(author, true);
@@ -138,7 +139,7 @@ async fn search<E: PeerError + Send>(
         let mut replicas = if !refused { possible_replicas(cx, author) } else { BTreeSet::new() };
         let is_redirected = is_redirected(cx, author, providers);
         if is_redirected {
-            // The author can serve too, so only peers that advertise its logs are worth trying.
+            // The author can serve too, so only advertisers of its logs are tried: those it has introduced, if any.
             replicas = redirect_targets(&replicas & &advertisers(cx, author), &introduced(cx, author));
         }
         let has_none = replicas.is_empty() || (is_redirected && !reaches_any(cx, &replicas).await);

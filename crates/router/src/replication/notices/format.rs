@@ -178,7 +178,8 @@ impl Message for NoticeRequest {
     }
 }
 
-/// Each further frame of the subscriber: the skipped items that it does not get from their own author.
+/// Each further frame of the subscriber: the skipped items that it does not get from their own author. It is sent after
+/// each `Notices` and when the subscriptions change. The publishing node shows it as a warning on the publication.
 pub struct NoticeReport(pub Vec<Skipped>);
 
 impl Message for NoticeReport {

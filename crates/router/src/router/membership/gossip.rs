@@ -60,7 +60,7 @@ pub fn start(
         let persisted = Arc::clone(&discovery);
         tasks.spawn_cancellable(async move {
             // The task drops the stored addresses of unknown nodes, so the peers that joined by invite must be loaded
-            // first.
+            // first. With `None`, a failure to load them is not shown in any entry's status.
             gate.loaded(None).await;
             peer_records::persist(&state, &persisted).await;
         });
