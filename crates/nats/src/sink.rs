@@ -93,6 +93,7 @@ impl Sink {
     /// Connects and opens the stream, which must be writable and capture subjects under `filter` unchanged.
     pub async fn open(client: &Client, name: &str, filter: &Filter, author: PublicKey) -> Result<Self, SinkError> {
         let purpose = format!("writes {name}");
+        // With high availability, small socket buffers let a flood fill them, so that NATS closes a frozen connection.
         let needs = Requirements { max_payload: client.pool.required_max_payload(), small_buffers: true };
         let connecting = timeout(CONNECT_TIMEOUT, Exchange::open_with(&client.pool.servers, &purpose, needs));
         let mut exchange = connecting.await.map_err(|_| AskError::TimedOut(CONNECT_TIMEOUT))??;
@@ -110,7 +111,7 @@ impl Sink {
             exchange,
             claim: None,
             evicted_by: None,
-            // Without acks, the first record's sequence is unknown, so it cannot be read back.
+            // The first record is read back to detect subject mappings. Without acks, its sequence is unknown.
             mapping: if capabilities.acks { MappingCheck::Pending } else { MappingCheck::Done },
             control_lines: ControlLines::default(),
             loops: LoopGuard::default(),

@@ -54,6 +54,7 @@ pub struct OutboardStore(Arc<CacheDir>);
 struct CacheDir {
     dir: PathBuf,
     drafts: AtomicU64,
+    /// The size limit. Eviction starts when `charge` takes the usage over it, or `on_write_error` finds the disk full.
     quota: Quota,
 }
 

@@ -27,6 +27,7 @@ pub struct Pool {
     /// The size of the largest message that exceeded a server's `max_payload`, in bytes.
     max_oversized: AtomicU64,
     permissions_failed_at: Mutex<Option<Instant>>,
+    /// The `max_bytes` of pull requests. It shrinks if a server seems to close connections at its `max_pending`.
     pub pull_size: PullSize,
 }
 

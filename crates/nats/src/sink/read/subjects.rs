@@ -40,7 +40,7 @@ impl Client {
         Ok(last_over(&mut pooled, self.jetstream.api(), stream, subject).await?.map(ScannedMessage::from))
     }
 
-    /// The first message under a filter, at or after sequence `from`.
+    /// The first message under a filter, at or after sequence `from`. A subject that is not UTF-8 is returned empty.
     pub async fn next_stored(
         &self,
         stream: &str,

@@ -95,9 +95,9 @@ impl StreamWait {
     }
 
     /// What `nodes` lack of the whole stream. `audits` excludes receipts that predate a requested check of the
-    /// destination. A message that no log lists is read to find out why: it was replicated from another node
-    /// (`Foreign`; it has that node's header, and no application has merely copied that), is not signed yet (`Own`), or
-    /// matches no publication.
+    /// destination. If no log lists a message, only its headers are read (`true`) to find out why: it was replicated
+    /// from another node (`Foreign`; it has that node's header, and no application has merely copied that), is not
+    /// signed yet (`Own`), or matches no publication.
     pub async fn evaluate(&mut self, cx: &Context, nodes: &[PublicKey], audits: &Audits) -> Result<MissingItems> {
         let mut publications = cx.registry.publications();
         publications.retain(|publication| publication.stream == self.stream);
@@ -129,6 +129,7 @@ impl StreamWait {
         }
         let mut tally = self.barrier.evaluate(&listed, &signed, source.extent().first);
         if self.vanished > 0 {
+            // The first `None` counts them as missing on every node, and the closure names no example of them.
             tally.add(None, Reason::Deleted, self.vanished, || None);
         }
         Ok(tally)

@@ -60,7 +60,7 @@ use watchdog::{PollFailures, Watchdog};
 
 /// How long the author's advertised head counts for the lag while a replica serves.
 const ADVERTISEMENT_TTL: Duration = Duration::from_secs(90);
-/// How long to collect a replica's batches after an incomplete operation.
+/// How long to collect a replica's batches after an *incomplete* operation, one of which it lacks some records.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an interrupted session may take to finish a write, and then to commit. Both fit the worker's stop timeout.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(800);
@@ -206,6 +206,7 @@ impl Session<'_> {
             Ok(()) => self.finish_original(true),
             Err(error) => self.failed(error),
         }
+        // Store the range of any rejected write, and pass the parts of incomplete operations to the next session.
         Box::pin(self.writer.retry.rejections.flush(&self.cx.state)).await;
         self.writer.retry.partial_batches = Some((self.log, self.applier.take_pieces()));
         self.subscription.set_lag(self.log, None);

@@ -183,6 +183,7 @@ impl<'a> Scheduler<'a> {
                 rejection: put.and_then(|put| self.expected_rejection(plan, key, put.size)),
                 is_volatile: attempt.is_some_and(VersionAttempt::needs_single_request),
                 release,
+                // A running recheck of this key is stopped, and the transfer waits until it has ended.
                 after: self.repairs.supersede(key),
                 superseded,
                 stop,
@@ -367,6 +368,7 @@ impl<'a> Scheduler<'a> {
                     self.concurrency.on_stored(self.connection.min_rtt(), self.started.elapsed());
                 }
                 if let (Task::Land { put, .. }, Outcome::Done) = (&task, outcome) {
+                    // Offer the object as stored (`true`) to content validation, in which nodes vote on its validity.
                     self.destination.cx.validation.report(std::iter::once_with(|| subscription.candidate(put, true)));
                 }
                 catalog.settle(&task, outcome, now_millis());
@@ -407,7 +409,7 @@ impl<'a> Scheduler<'a> {
     }
 }
 
-/// Aborts the multipart uploads of versions that the plan no longer wants. It leaves imports, such as backups, alone.
+/// Aborts the multipart uploads of versions that the plan no longer wants. Local uploads and backups (*imports*) stay.
 pub async fn abort_obsolete_uploads(
     destination: &Destination,
     plan: &TransferPlan,

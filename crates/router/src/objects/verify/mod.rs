@@ -66,7 +66,7 @@ async fn compare(
             Some(stuck) => report.inconclusive(stuck.to_string()),
             None => report.verification.notes.push(format!("changes that the author has yet to publish: {unsigned}")),
         },
-        // The last known catalog still shows damage.
+        // Continue all the same, because a comparison with the last known catalog can still reveal damaged copies.
         Err(error) => report.inconclusive(format!("{error:#}")),
     }
     let log = subscription.catalog();

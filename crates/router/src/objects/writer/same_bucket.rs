@@ -134,6 +134,7 @@ impl Probe<'_> {
         let diagnostic = Diagnostic::new(ErrorCode::SameBucket, message);
         if subscription.notices.record(NOTICE, &diagnostic) {
             subscription.status.report_error(&diagnostic);
+            // Wake the task that posts this node's receipt, so that it stops confirming any copy to the author.
             subscription.queries.notify();
         }
         Err(TransferError::NotAttempted(diagnostic))
@@ -160,6 +161,7 @@ impl Probe<'_> {
         let remote = key(self.remote)?;
         let bucket = &subscription.bucket;
         bucket.put(&local, Content::from_bytes(Bytes::new()), &Labels::default(), &Condition::None).await?;
+        // The probe object comes from no catalog, so the query names no catalog epoch (`None`).
         let response = source_query::exists(&author, &subscription.remote, &remote, None).await;
         if let Err(error) = bucket.delete(&local).await {
             debug!(parent: subscription.status.span(), key = %local, %error, "failed to delete a probe object");

@@ -271,6 +271,7 @@ pub async fn take_over(
         if durable.is_some_and(is_passed) {
             if !listed.iter().any(|log| log.descriptor == replica.descriptor) {
                 subscription.replicas.remove(replica.log);
+                // Delete its *peaks* too: the stored positions after which the source's clock went back.
                 let (peaks, _) = cx.state.record::<Vec<StoredPosition>>(&records::peaks(replica.log, id)).await?;
                 cx.state.delete_log(&replica.descriptor, &replica.subject, Some(&peaks)).await?;
             }
@@ -296,6 +297,7 @@ pub async fn load(recovery: &Recovery<'_>, is_interrupted: bool) -> Result<Resum
     let is_interrupted = is_interrupted || recovery.sink.last_seq().await? > recovery.sink.last_seq_at_open();
     let earlier = recovery.earlier_subscriptions();
     let point = resume::load(recovery, &earlier, recovery, recovery.descriptor, is_interrupted).await?;
+    // Delete the checkpoints in the first release's format, once a durable commit has reached their position.
     format1::purge_superseded(&recovery.cx.state, recovery.descriptor, recovery.id, is_durable).await?;
     if !point.found.is_empty() {
         info!(

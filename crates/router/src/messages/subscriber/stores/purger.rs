@@ -80,6 +80,7 @@ impl Purger {
     }
 
     fn range(&self, filter: &str, from: u64) -> Option<Range> {
+        // `Empty`: a message that is read singly, and whose subject is not UTF-8, is visited with an empty subject.
         Some(Range::new(self.within(filter)?.as_str(), from..=u64::MAX, BinarySubjects::Empty))
     }
 }
