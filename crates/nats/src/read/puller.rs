@@ -58,6 +58,7 @@ pub(crate) struct Puller {
     /// The limits of one request, reduced when the consumer rejects them.
     batch: u32,
     bytes: usize,
+    /// This reader's equal share of a budget for the bytes that all readers of the pool request at once.
     memory: Allotment,
     /// The `max_bytes` of the last request: less than `bytes` when many readers share the budget.
     request_bytes: usize,

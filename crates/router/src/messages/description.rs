@@ -1,5 +1,6 @@
 //! The response to a `stream-describe` request: a publishing node's source streams, the signed logs that list their
 //! messages, and the consumers that a standby site may copy. It is JSON, and unknown fields are ignored.
+//! A subscriber requests it to create or verify a destination stream, and to copy or fail over consumers.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,7 @@ pub struct DescribedStream {
     pub average_size: Option<u64>,
     pub first_seq: u64,
     pub last_seq: u64,
-    /// The last sequence that is both published and subscribed, by any writer. It can exceed `last_seq` on a busy stream.
+    /// The last sequence whose subject is both published and subscribed. It can exceed `last_seq` on a busy stream.
     pub last_published: u64,
     pub logs: Vec<DescribedLog>,
     /// The number of messages up to `last_seq` that no log in `logs` lists yet; `None` if unknown.

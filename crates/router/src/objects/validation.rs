@@ -9,7 +9,7 @@ use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use tokio::sync::{broadcast, watch};
 
-/// How many candidates a slow listener may fall behind before it has to scan.
+/// How many candidates a slow listener may fall behind before it has to scan, that is, list all candidates itself.
 const QUEUE_LEN: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ impl Validation {
         }
     }
 
-    /// Sends `None`, which makes listeners scan. The objects of a newly loaded catalog are not reported one by one.
+    /// Sends `None`, so that listeners scan. The objects of a newly loaded bucket log are not reported one by one.
     pub fn catalog_loaded(&self) {
         let _ = self.candidates.send(None);
     }

@@ -69,6 +69,7 @@ async fn monitor(cx: Arc<Context>, peer: PublicKey, connection: Connection) {
 async fn request(peer: PublicKey, connection: &Connection) -> Option<InstanceId> {
     let mut retries = backoff();
     loop {
+        // `INSTANCE` names both the capability that the peer must have and the request, whose body is empty.
         match services::send_on(connection, INSTANCE, INSTANCE, &[]).await {
             Ok(body) => return InstanceId::try_from(&*body).ok(),
             Err(PeerRequestError::Unsupported) => return None,

@@ -24,8 +24,8 @@ use super::report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};
 const MAX_LOGGED_ERRORS: u64 = 10;
 /// At most this many changes to waiting are logged per [`LOG_INTERVAL`]. A flapping entry is reported once.
 const MAX_CHANGES: u64 = 5;
-/// How long an altered message degrades health after a subscriber last requested it. Subscribers retry every few
-/// seconds.
+/// How long an altered message, one that the source stream now stores differently from how it was signed, degrades
+/// health after a subscriber last requested it. Subscribers retry every few seconds.
 const ALTERED_WINDOW: Duration = Duration::from_secs(15);
 
 fn not_started() -> Diagnostic {
@@ -278,7 +278,7 @@ impl EntryStatus {
         self.denied.send_if_modified(|denied| denied.replace(is_denied) != Some(is_denied));
     }
 
-    /// Applies a stored value, unless a peer has responded since the start.
+    /// Restores the refusal that a bucket subscription stored before a restart, unless a peer has responded since.
     pub(crate) fn restore_denied(&self, is_denied: bool) {
         self.denied.send_modify(|denied| _ = denied.get_or_insert(is_denied));
     }

@@ -1,6 +1,6 @@
 //! Writes and deletes objects in a directory tree that serves as a bucket. A file is written to rhio's state directory,
 //! synced, and then moved into the bucket atomically. Its metadata ([`Labels`]) goes into a sidecar file in the state
-//! directory first.
+//! directory first. A key has one sidecar per version of its file, and those of other versions are then pruned.
 
 use std::fs::{self, File, FileTimes, Metadata};
 use std::io;
@@ -119,7 +119,8 @@ impl BucketDir {
         Ok(temporary)
     }
 
-    /// Moves a file into the bucket, if the condition holds. `is_adopted` records that an application wrote its content.
+    /// Moves a file into the bucket if the condition holds, and fails if the bucket is missing. `is_adopted` records in
+    /// the sidecar that rhio did not fetch the object, but took over an application's file with the same content.
     pub(super) fn install(
         &self,
         file: &Path,

@@ -215,8 +215,8 @@ fn normalized(key: &str) -> String {
 async fn is_preserved(prober: &Prober<'_>, shape: KeyShape, folder: String) -> Result<bool, BucketError> {
     let probe = key_of(shape.probe(&folder))?;
     let normalized = key_of(normalized(probe.as_str()))?;
-    // rhio's origin metadata keeps the probe from being replicated, and a unique hash distinguishes it from another
-    // node's probe.
+    // rhio's origin metadata, a content hash and an author's key (all zeros here), keeps the probe from being
+    // replicated. A unique hash distinguishes it from another node's probe.
     let seed = format!("{:?}", (std::process::id(), SystemTime::now()));
     let hash = blake3::hash(seed.as_bytes()).to_hex().to_string();
     let labels = Labels::of_author(Attributes::default(), hash, "0".repeat(64));

@@ -91,6 +91,7 @@ async fn respond(cx: &Context, peer: &PublicKey, request: &Request) -> Result<Re
         [only] => only.clone(),
         _ => Filter::parse(">")?,
     };
+    // `true` reads only the headers. With several filters, all subjects are read, and `is_selected` matches them here.
     let mut walk = stream.read_range(&read_filter, (request.after.saturating_add(1), request.through), true);
     let mut count = 0;
     while let Some(message) = walk.next().await? {

@@ -50,6 +50,7 @@ pub async fn find_log(
     let origin = if is_rolled_back { Origin::Begun(RolloverReason::SourceForgot) } else { found.origin };
     match origin {
         Origin::Continued => {}
+        // An empty log that an earlier attempt started is reused.
         Origin::Spare => debug!(parent: status.span(), log = %log.short(), "resuming log"),
         Origin::Begun(RolloverReason::First) => info!(
             parent: status.span(),
@@ -162,7 +163,7 @@ pub(super) async fn own_end(cx: &Context, log: &LogDescriptor) -> Result<Option<
     Ok(last.operations(&cx.state)?.last().map(|operation| (Tail::after(operation), last.seq)))
 }
 
-/// Whether a subscriber may have lost access since the last grant.
+/// Whether a subscriber may have lost access since this node last signed a grant, which states who may read the log.
 async fn has_revoked_access(cx: &Context, publication: &Publication) -> bool {
     let stream = publication.stream.clone();
     let filter = publication.filter.clone();

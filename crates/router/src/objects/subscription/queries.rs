@@ -133,7 +133,8 @@ impl QueryHandle {
         self.query_replica(query).await?
     }
 
-    /// The object with this content leaves the bucket. If its key is selected, it is fetched again.
+    /// Tells the plan that the local bucket no longer has this content under `key`, and requests a checkpoint. If the
+    /// subscription replicates that key, the object is fetched again.
     pub async fn evicted(&self, key: ObjectKey, hash: BlobHash) {
         let evict = move |catalog: &mut CatalogReplica<RecordHandle>| {
             catalog.plan.evict(&key, &hash);

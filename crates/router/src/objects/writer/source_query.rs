@@ -1,4 +1,5 @@
-//! The client of the `object-exists` request, which checks whether the author's bucket still has an object.
+//! The client of the `object-exists` request, which checks whether the author's bucket still has an object. A
+//! subscriber sends it before it deletes a copy that a new log omits, and to detect that it shares the author's bucket.
 
 use rhio_core::object::ObjectKey;
 use rhio_net::connection::Connection;
@@ -9,7 +10,8 @@ use crate::objects::transfer::content_stream::idle_timeout;
 use crate::objects::transfer::error::TransferError;
 
 /// Returns `None` if the author refuses or its check is inconclusive. The author must have [`exists::CAPABILITY`].
-/// `epoch` is the oldest generation of the author's log that the local copy may stem from.
+/// `epoch` is the oldest generation of the author's log that the local copy may stem from. If the bucket is a
+/// directory, the author reports the object as absent only if it knows which drives were mounted in that generation.
 pub async fn exists(
     author: &Connection,
     bucket: &str,

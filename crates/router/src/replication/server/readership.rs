@@ -1,5 +1,5 @@
 //! Who may read a publication or a forwarded subscription, and which peers are reading it now. Each open QUIC stream of
-//! one of its logs is a session. Sessions are kept in memory only, for the status and for redirects.
+//! one of its logs is a session. Sessions are kept in memory only, for the status and to redirect readers to others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

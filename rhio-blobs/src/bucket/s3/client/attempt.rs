@@ -1,5 +1,5 @@
 //! One attempt of an S3 request: waits for the concurrency limit, signs, sends under an idle timeout, and classifies
-//! the response. The caller decides whether to retry.
+//! the response. A throttling response halves the concurrency limit. The caller decides whether to retry.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

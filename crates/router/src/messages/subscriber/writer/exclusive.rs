@@ -42,7 +42,8 @@ pub struct Exclusive {
 }
 
 impl Exclusive {
-    /// Recovers the stream's uncommitted writes. `None` unless the subscription is exclusive.
+    /// Recovers the stream's uncommitted writes. Unless the subscription is exclusive, it deletes any stored intents
+    /// and returns `None`. `destination` is the stream's id, which changes when the stream is re-created.
     pub async fn open(
         cx: &Context,
         subscription: &Subscription,
@@ -71,7 +72,8 @@ impl Exclusive {
         Ok(Some(Arc::new(this)))
     }
 
-    /// Waits for the turn to write, and returns it with the stream's last sequence.
+    /// Waits for the turn to write, and returns it with the stream's last sequence. `turn.end` caches that sequence. It
+    /// is cleared until the write's outcome is known, so that the next turn recovers a write that was interrupted.
     pub async fn turn(&self, sink: &mut Sink) -> Result<(OwnedMutexGuard<Turn>, LocalSeq), ApplyError> {
         let mut turn = lock(&self.log).await?;
         let end = match turn.end {
@@ -82,7 +84,7 @@ impl Exclusive {
         Ok((turn, end))
     }
 
-    /// Durably assigns the sequences after `base` to these messages.
+    /// Durably assigns the sequences after `base` to these messages. On failure, closes the intent with none stored.
     pub async fn begin(
         &self,
         turn: &mut Turn,

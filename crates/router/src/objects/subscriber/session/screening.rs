@@ -108,6 +108,7 @@ impl<'a> VerdictLookups<'a> {
                 Verdict::Undecided => Admission::Pending,
             };
             if plan.set_admission(&key, &hash, admission) && verdict == Verdict::Undecided {
+                // `false` says that the local bucket does not store the object.
                 self.validation.report(plan.wanted(&key).iter().map(|put| self.subscription.candidate(put, false)));
             }
         }
