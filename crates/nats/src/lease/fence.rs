@@ -47,8 +47,9 @@ pub async fn evict(client: &Client, replica_id: &str) {
     debug!(replica_id, is_gone, "eviction of the leader's NATS connections ended");
 }
 
-/// Floods until no connection subscribes to `presence`. Only the standby that holds the `evictor` lock floods. The
-/// small flood reaches all connections, and the large one only a few, which bounds the server's memory.
+/// Floods until the subject `presence`, to which each of the replica's connections subscribes, has no subscriber. Only
+/// the standby that holds the lock on the subject `evictor` floods. All connections subscribe to the small flood, but
+/// only a few at a time to the large one, which bounds the server's memory.
 async fn attempt(client: &Client, subjects: &ReplicaSubjects, flooded: &mut Option<Instant>) -> Result<(), AskError> {
     let exchange = &mut client.pool.checkout().await?;
     while !claim::is_vacant(exchange, &subjects.presence).await? {

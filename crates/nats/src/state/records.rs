@@ -92,6 +92,7 @@ impl StateStore {
     /// other error, the new version may be stored.
     pub async fn update_raw_record(&self, handle: &mut RecordHandle, payload: Bytes) -> Result<(), StateError> {
         self.stream.await_leader().await?;
+        // The write has no extra header (`None`), and no fail point to run once it is sent (the empty closure).
         handle.seq = self.stream.compare_and_set(&handle.subject, handle.seq, None, payload, || {}).await?;
         handle.writes += 1;
         if handle.writes % PURGE_EVERY == 1 {

@@ -81,6 +81,7 @@ impl SharedListener {
         self.task.get_or_init(|| {
             let (commands, receiver) = mpsc::unbounded_channel();
             let (current, writer) = watch::channel(None);
+            // `true` makes it the daemon's service connection, which a standby can evict if this process freezes.
             let listener = Listener::new(Arc::clone(&self.servers), true);
             tokio::spawn(Worker { listener, commands: receiver, current, queues: BTreeMap::new() }.run());
             Task { commands, writer }

@@ -49,7 +49,7 @@ pub struct ObjectWriter<'a> {
     rejection: Option<&'a Diagnostic>,
     /// It is a commit marker, such as `_SUCCESS`, so a new version is written even if its content is the same.
     is_marker: bool,
-    /// The object that it is about to replace has an [adoption] record.
+    /// The object that it is about to replace has an [adoption] record, which holds its origin in JetStream.
     replaces_adopted: AtomicBool,
 }
 
@@ -80,7 +80,8 @@ impl<'a> ObjectWriter<'a> {
         let Stored::Written(etag) = &stored else { return Ok(stored) };
         self.content.keep_outboard().await;
         self.record_etag(etag).await;
-        // A replaced object's adoption record is deleted. In an archive, the new version may have a record too.
+        // A replaced object's adoption record is deleted. In an archive, a bucket whose storage class makes objects
+        // unreadable, a multipart upload gets such a record too, so the new version's record must stay.
         if adoption::is_archive(destination.bucket()) {
             Box::pin(adoption::forget_other(&destination.cx, destination.bucket(), &put.key, etag)).await?;
         } else if self.replaces_adopted.load(Ordering::Relaxed) {
@@ -124,7 +125,8 @@ impl<'a> ObjectWriter<'a> {
                 Ok(etag) => {
                     failpoint::hit("object-landed");
                     destination.quota.accepted(put.size);
-                    // A server that is wrong about what exists may be wrong about what it has stored.
+                    // A server that is wrong about what exists may be wrong about what it has stored. `write` has
+                    // verified the content (`checked`), so a HEAD with the same ETag and size suffices.
                     if condition == Condition::None {
                         verify::by_head(destination, put, Written { what: etag.clone(), checked: true }).await?;
                     }
@@ -139,6 +141,7 @@ impl<'a> ObjectWriter<'a> {
             found = self.head(before).await?;
             attempts.rejected(found.is_none() && condition == Condition::Absent);
         }
+        // The attempts are used up, but the object may be right by now. `Other` checks that without trusting `before`.
         let object = found.ok_or(TransferError::CONCURRENT)?;
         self.reconcile(object, PriorState::Other).await?.break_value().ok_or(TransferError::CONCURRENT)
     }
@@ -234,7 +237,7 @@ impl<'a> ObjectWriter<'a> {
         let bucket = destination.bucket();
         let marked = match bucket.can_relabel(&put.key).await {
             // The members of a shard divide the keys, and each deletes the copies that it fetched but no longer owns.
-            // After a downgrade, an adopted object with origin metadata would pass for such a copy.
+            // An older release ignores the metadata's adopted flag (`true` below), so it would delete this object too.
             Ok(_) if destination.subscription.shard().is_some() => None,
             Ok(true) => copy::in_place(destination, put, &self.labels, &object.etag, true).await?,
             Ok(false) => None,

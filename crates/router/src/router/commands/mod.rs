@@ -38,9 +38,10 @@ pub enum Command {
     Resume(String),
     /// Re-fetches what their destination lacks.
     Resync(String),
-    /// Starts a job, or joins an identical one that is running.
+    /// Starts a job, or joins an identical one that is running. A job runs in the background. It verifies or prunes a
+    /// destination, or it resumes (promotes) or pauses (demotes) the standby copies of the source's consumers.
     StartJob {
-        /// The subscriptions, as for `Pause`. To promote or demote, `*` means all that have `consumers`.
+        /// The subscriptions, as for `Pause`. To promote or demote, `*` means all with the `consumers` setting.
         name: String,
         kind: JobKind,
         /// How long to wait for its end.

@@ -94,6 +94,9 @@ async fn serve_stream(cx: &Contexts, services: &PeerRequests, mut incoming: Inco
     let peer = incoming.peer;
     let connection = incoming.connection.clone();
     let deadline = Instant::now() + FIRST_FRAME_TIMEOUT;
+    // `delta` asks for an object's block hashes, `exists` whether the source still has an object, and `shard` whether
+    // this node stores its share of a bucket. With `partial`, a subscriber says that it stores only some objects.
+    // `notices` report a publication's problems, and `receipts` are signed statements of what a subscriber stores.
     let outcome = match timeout_at(deadline, incoming.extension_kind()).await {
         Ok(Ok(Some(join::REQUEST))) => cx.replication.links.serve_join(incoming).await.map_err(Into::into),
         Ok(Ok(Some(kind @ (content::REQUEST | content::ZSTD_REQUEST)))) => {

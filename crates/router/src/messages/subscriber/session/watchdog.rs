@@ -129,7 +129,8 @@ pub fn lag(
     applied: Total,
 ) -> Lag {
     let end = if provider.is_replica() {
-        // A replica may be behind itself, so only the author's advertisement counts.
+        // A replica may be behind itself, so only the author's advertisement counts. That does not include the
+        // messages that the author has yet to sign (`pending`), so they are taken to be 0.
         let advertised = advertised_total(cx, &author, log);
         // The author may have written more since it disconnected, so its last advertisement cannot show a lag of zero.
         let is_connected = cx.replication.links.get(&author).is_some();
