@@ -8,7 +8,7 @@
 //! | methods of [`StateStore`] | job |
 //! | --- | --- |
 //! | this file | opening the stream, its storage reserve and its ingest limit |
-//! | `logs` | appending, reading, searching and pruning one log's commits |
+//! | `logs` | appending, reading, searching and pruning one log's commits: messages with one or more operations |
 //! | `descriptors` | which logs exist, and deleting them |
 //! | `inventory` | queries across logs and subjects |
 //! | `records` | generic records, of which only the last version counts |

@@ -1,5 +1,5 @@
-//! The frame kinds for sharded buckets, where several subscribers divide a bucket's objects among them. One asks the
-//! node to which some objects are assigned to confirm that it stores them. Both payloads are JSON.
+//! The frame kinds for sharded buckets, where several subscribers divide a bucket's objects among them. Before one
+//! deletes objects that it no longer owns, it asks each owner for a verdict on each copy. Both payloads are JSON.
 
 /// The feature name that a node announces after the handshake if it responds to [`REQUEST`].
 pub const CAPABILITY: &str = "shard";

@@ -1,7 +1,8 @@
 //! A bucket that this node publishes: its settings, and the state that its worker shares with the tasks that serve it.
 //!
 //! The worker lists the bucket and signs the changes into the catalog, a log that is kept in rhio's JetStream state
-//! stream. An epoch is one generation of that log. The inventory is the set of objects that results from it.
+//! stream. An epoch is one generation of that log. The inventory is the set of objects that results from it. An import
+//! is a write by rhio itself into the bucket, as for `rhio put` or a request to `rhio.import`.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -197,7 +198,8 @@ impl BucketPublication {
         self.view.subscribe()
     }
 
-    /// Describes a put entry for content validation, in which nodes vote on whether an object's content is valid.
+    /// Describes a put entry for content validation, in which nodes vote on whether an object's content is valid. The
+    /// last argument of `Candidate::of` is the local bucket and key, which at the author are the published ones.
     pub fn candidate(&self, me: PublicKey, entry: &CatalogEntry) -> Option<Candidate> {
         let CatalogEntry::Put(put) = entry else { return None };
         let bucket = self.bucket.name();
@@ -299,7 +301,7 @@ impl BucketPublication {
         std::mem::take(&mut *self.hints.lock())
     }
 
-    /// Keeps the scanner from reading a key that is being imported. `None` if another import has the key.
+    /// Keeps the worker from reading a key that is being imported. `None` if another import has the key.
     pub fn begin_import(self: &Arc<Self>, key: &ObjectKey) -> Option<ImportGuard> {
         let new = self.importing.lock().insert(key.clone());
         new.then(|| ImportGuard { publication: Arc::clone(self), key: key.clone() })

@@ -65,6 +65,7 @@ impl AbsenceRule {
 pub(super) struct Unlogged {
     /// Absent by design.
     pub skipped: u64,
+    /// An upper bound on further losses, such as missing messages that the subscriber's filter may not have matched.
     pub possibly_lost: Lost,
     /// Absent KV messages, any of which may have been a delete marker.
     pub deletes: u64,

@@ -111,6 +111,7 @@ fn usual_len(destination: &Destination, subject: &[u8]) -> usize {
 
 /// Upper bound on the line's length with a short reply subject.
 fn shortest_len(destination: &Destination, stamp: &Stamp, record: &Outgoing) -> usize {
+    // The headers are measured without a write condition, such as an expected sequence, and the longest one is added.
     let headers = destination.headers_len(stamp, record, None) + MAX_CONDITION_LEN;
     let total = headers + record.parts.payload.len();
     let rest = format!(" {}. {headers} {total}", destination.client.inbox_prefix());

@@ -79,6 +79,7 @@ impl<'a> Destination<'a> {
     }
 
     /// Pairs a local consumer with the source's. `source_replied` is false if `source` is from a cached snapshot.
+    /// `is_one_way` means that this site did not publish it at its demotion, so no other site can take its position.
     pub fn candidate(&self, name: &str, source: ConsumerAtSite, source_replied: bool) -> Option<PromotionCandidate> {
         let is_one_way = self.ownership.entries.get(name).is_some_and(|entry| entry.is_one_way);
         let local = self.site(name)?;

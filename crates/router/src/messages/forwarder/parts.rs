@@ -113,7 +113,7 @@ impl Part {
         let first = stored.operations(state)?.first().map(Operation::seq);
         let Some(before) = first.and_then(|first| first.0.checked_sub(1)) else { return Ok(LocalSeq(0)) };
         let before = state.find(subject, OpSeq(before)).await?;
-        // If it was pruned, the stream no longer has its records.
+        // If that commit was pruned, `find` returns a later one, and the read begins at the start of the stream.
         Ok(before.filter(|before| before.seq < stored.seq).map_or(LocalSeq(0), |before| before.commit.local))
     }
 }

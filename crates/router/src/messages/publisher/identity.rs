@@ -43,7 +43,7 @@ impl KnownLog {
     }
 }
 
-/// The first messages of a stream under a filter.
+/// The first messages of a stream under a filter. Only their headers are read (the `true` in `read_range`).
 #[derive(Debug, Default)]
 pub(super) struct StreamHead {
     /// A sample of those that were published locally.

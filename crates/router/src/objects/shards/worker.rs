@@ -4,7 +4,7 @@
 //!
 //! The bucket is listed when the subscription starts, so this works after rhio's state is lost. The catalog is the
 //! author's log of the bucket's objects. A probe object detects an owner that uses the same bucket as this node. A
-//! *leaving* member is one that the shard's configuration no longer lists.
+//! *leaving* member is one that the shard's configuration no longer lists. A key that an operator has *pinned* stays.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -67,7 +67,7 @@ pub async fn run(destination: &Arc<Destination>, start: Instant) -> Infallible {
     let generation = eviction::generation(subscription);
     sleep_until(start).await;
     cx.replication.grants.loaded().await;
-    // The worker responds once it has loaded the catalog and a pause, and reports what keeps it from that.
+    // Waits until the worker has loaded the catalog and any stored pause. The worker reports what keeps it from that.
     subscription.queries.read(|_| ()).await;
     let last_progress = Instant::now();
     let handover =
@@ -188,6 +188,7 @@ impl Handover<'_> {
                 );
             }
             if is_done {
+                // After a crash, the subscription's table of objects may still list copies that were deleted.
                 eviction::forget_absent(subscription).await;
             }
             let max = if self.pass.is_costly { MAX_BUCKET_BACKOFF } else { MAX_BACKOFF };
@@ -371,7 +372,8 @@ impl Handover<'_> {
         keys.into_iter().zip(hashes).filter_map(begin).collect()
     }
 
-    /// Has the owners read their copies back. A probe is written first, unless all of them have already passed one.
+    /// Has the owners read their copies back, which the `true` in `request_verdicts` asks for. A probe is written
+    /// first, unless all of them have already passed one.
     async fn verify(&mut self, ready: &mut [&mut Attempt]) -> Result<(), Diagnostic> {
         let destination = self.destination;
         let subscription = &self.destination.subscription;
@@ -380,7 +382,8 @@ impl Handover<'_> {
         }
         // No owner should read its copies for a delete that has to wait.
         unless_paused(subscription, async {}).await?;
-        // With high availability a delete must be journaled first, which works only while a peer serves the catalog.
+        // With high availability, `fence` records each delete before it is sent, so that the next leader can recheck
+        // the key. That works only while a peer, the `provider`, serves the catalog to this node.
         if destination.fence.is_some() && subscription.provider().is_none() {
             return Err(Diagnostic::new(ErrorCode::PeerUnavailable, "no peer serves the catalog to this node"));
         }

@@ -2,7 +2,8 @@
 //! starts, updates or stops the tasks of each publication and subscription.
 //!
 //! A publication has a worker, and an issuer that signs its forwarding grant: who may read it through other nodes. A
-//! subscription has a worker, and a task that states what it stores, for the signed receipts that go to its author.
+//! subscription has a worker, and a task that states what it stores, for the signed receipts that go to its author. For
+//! messages, a third task (`unmatched`) reports when the subject matches nothing that the author has published.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,8 +36,8 @@ pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, configured: &Des
     let Reconciler { contexts, settings, tasks, gate, .. } = reconciler;
     contexts.replication.links.set_directory(directory(desired, settings, contexts.replication.me));
     reconcile_messages(&contexts.messages, tasks, gate, desired);
-    // Before any publisher starts, and whether or not the author has joined, so that replicated objects are not
-    // mistaken for local ones.
+    // Set before any publisher starts, and whether or not the author has joined, so that replicated objects, and their
+    // backups under a subscription's `backup_prefix`, are not mistaken for local ones.
     let destinations = configured.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::destination);
     contexts.objects.store.set_destinations(destinations.collect());
     let backups = configured.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::backups);
@@ -123,6 +124,7 @@ fn reconcile_messages(
     gate: &RosterGate,
     desired: &DesiredEntries,
 ) {
+    // The more tasks poll NATS, the longer each may wait between two polls of an idle stream.
     cx.client.set_pollers(desired.publish.nats_subjects.len() + desired.subscribe.nats_subjects.len());
     // `repaired_streams` belong to collections: document stores that fetch lost messages from their other members.
     let update = |running: &Publication, entry: &PublishSubject| {

@@ -54,6 +54,7 @@ pub(super) async fn pull(
             Err(error) = watchdog::watch_destination(&cx.client, sink, &subscription.journal) => return Err(error),
         }
     }
+    // With `None`, the request does not acknowledge the checkpoint's last operation, its `head`. That follows below.
     let (mut acks, reader) = client::pull::<ApplyError>(connection, applier.pull(), None).await?;
     // A work-queue or interest source must learn of skipped messages before it gets an acknowledgement.
     if state.consumed {

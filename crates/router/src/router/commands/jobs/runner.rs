@@ -198,6 +198,7 @@ async fn resync(contexts: &Contexts, subscription: &Subscription) -> Result<Resy
     let started = Instant::now();
     let mut unblocked = Instant::now();
     while started.elapsed() < RESYNC_TIMEOUT && !subscription.control.is_paused() {
+        // `resync_result` waits for the outcome and returns `None` after a timeout, which paces this loop.
         if let Some(result) = resync_result(subscription, id).await {
             return result.map_err(|failure| refuse(&format!("the resync failed: {failure}")));
         }
