@@ -39,6 +39,7 @@ impl LeaseStore {
     pub async fn write(&self, record: &Record, expected: u64) -> Result<LeaseWrite, StateError> {
         let stream = &self.0.stream;
         let json = serde_json::to_vec(record).map_err(|error| stream.unencodable(error))?;
+        // The write has no extra header (`None`), and no fail point to run once it is sent (`|| {}`).
         match stream.compare_and_set(&self.subject(), expected, None, json.into(), || {}).await {
             Ok(seq) => Ok(LeaseWrite::Stored(seq)),
             Err(StateError::Conflict { .. }) => Ok(LeaseWrite::Conflict),

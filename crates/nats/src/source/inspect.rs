@@ -34,7 +34,7 @@ pub struct Deliveries {
     pub by_consumer: BTreeMap<String, u64>,
     /// The delivered messages that are not acknowledged.
     pub ack_pending: u64,
-    /// The messages that this client has deleted to restore their order.
+    /// The messages that this node, as a subscriber, has deleted from the stream because they were stored out of order.
     pub own_deletes: u64,
 }
 
@@ -94,7 +94,7 @@ impl SourceStream {
         (SourceSeq(state.first_sequence), SourceSeq(state.last_sequence))
     }
 
-    /// The timestamp of its oldest message when it was opened.
+    /// The timestamp of its oldest message when it was opened, in nanoseconds since the Unix epoch.
     pub fn oldest(&self) -> Option<u64> {
         let state = &self.stream.cached_info().state;
         u64::try_from(state.first_timestamp.unix_timestamp_nanos()).ok().filter(|_| state.messages > 0)

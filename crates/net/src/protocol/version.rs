@@ -6,7 +6,7 @@ use rhio_core::wire::PROTOCOL;
 pub enum Version {
     /// Frozen: nodes that speak only this close the connection on anything they do not know.
     V1,
-    /// Version 1 with capabilities, optional fields and `Unsupported`.
+    /// Adds capabilities and optional fields. An unknown request only resets its stream, with the code `Unsupported`.
     V2,
 }
 

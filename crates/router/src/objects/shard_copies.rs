@@ -57,7 +57,7 @@ pub enum Verification {
 pub struct Deleting<'a> {
     copies: &'a ShardCopies,
     ticket: u64,
-    /// A request was sent and has no response.
+    /// The caller sets it while a DELETE has no response. If set on drop, the delete counts for `DELETE_WINDOW` more.
     pub may_apply: bool,
 }
 

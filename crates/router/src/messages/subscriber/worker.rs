@@ -161,7 +161,8 @@ impl LogConsumer for MessageSubscriber<'_> {
         subscription.set_provider(Some(provider.peer));
         let outcome = match subscription.control.permit() {
             None => self.observe(provider, watch, logs).await,
-            // There is a permit unless the subscription is paused. A resync needs a connection to the author itself.
+            // The permit is the right to write to the destination. A paused subscription gets none.
+            // A resync needs a connection to the author itself, so replication continues until there is one.
             Some(_permit) => match requests.resync.zip(self.cx.replication.links.get(&subscription.author)) {
                 Some((id, author)) => self.resync(worker, id, &author, destination, &logs).await,
                 None => {
@@ -335,6 +336,7 @@ impl MessageSubscriber<'_> {
         let mut done = HashMap::new();
         let mut compared = LastCompared::new();
         let mut behind = Box::pin(replica_lag::falls_behind(cx, subscription, logs.subscribe()));
+        // Warns if the destination can discard the only copy of a message from a work-queue or interest stream.
         let mut discards = Box::pin(discards::watch(cx, subscription, logs.subscribe()));
         loop {
             let list = logs.borrow().clone();
@@ -342,7 +344,8 @@ impl MessageSubscriber<'_> {
             client::compare_heads(&cx.replication, status, provider, replicas, &list, &mut compared).await;
             let is_listed = |log: &LogId| list.iter().any(|state| state.descriptor.id() == *log);
             if running.iter().any(|log| !done.contains_key(log) && !is_listed(log)) {
-                // Its messages may arrive through another log, which must start where this one ends.
+                // A running log is no longer listed. Its messages may arrive through another log, which must start
+                // where this one ends. `Done` starts a new attempt soon, and does not count against the provider.
                 return Err(StreamError::Closed(CloseCode::Done).into());
             }
             // An author that recovers from its subscribers can reopen a closed log, or extend it.

@@ -29,7 +29,7 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
             writer.reset(CloseCode::Refused);
             return Ok(());
         };
-        // This peer's probe object lies beside a published object, but the key filter may exclude it.
+        // This peer's probe is looked up directly, because `check` hides the keys outside the publication's filter.
         let result = if Overlap::Same.is_probed_by(&key, &peer) {
             publication.bucket.head(&key).await.map(|probe| Some(probe.is_some()))
         } else {
@@ -81,6 +81,7 @@ fn allows_unlisted_delete(publication: &BucketPublication, key: &ObjectKey, epoc
     let Some(current) = publication.view().borrow().as_ref().map(|view| view.descriptor.epoch) else { return false };
     // Older releases send no epoch. The current epoch lacks the key, so the previous one is assumed.
     let is_allowed = publication.folder.allows_unlisted_delete(key, epoch.unwrap_or(current.saturating_sub(1)));
+    // At the end of a listing, the scanner reports that deletes are held, which sets the status to waiting.
     if !is_allowed && !publication.status.is_waiting() {
         publication.request_listing();
     }

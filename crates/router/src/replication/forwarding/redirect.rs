@@ -34,7 +34,8 @@ impl Redirector {
         decide(&mut self.0.lock(), monotonic_millis())
     }
 
-    /// Counts a content request as in flight until the guard is dropped.
+    /// Counts a request for object content as in flight until the guard is dropped. Such requests show that a replica
+    /// which is behind is catching up, so it remains a target for redirects.
     pub fn transfer(&self, reader: PublicKey) -> Transfer<'_> {
         self.with(|redirects, now| redirects.transfer_started(reader, now));
         Transfer(self, reader)
@@ -61,7 +62,8 @@ pub fn candidates(
     readers.into_iter().map(move |reader| {
         let peer = reader.peer;
         // A reader forwards if it has sent an introduction, which is dropped when it disconnects. Its advertisement is
-        // no evidence, because that outlives a restart with forwarding off.
+        // no evidence, because that outlives a restart with forwarding off. With `true`, the lookup also finds
+        // an introduction that is not public, which only the readers that the configuration names may receive.
         let forwards = cx.gossip.introducer().is_some_and(|introducer| introducer.to_forward(&peer, true).is_some());
         let advertised = cx.gossip.advertiser().and_then(|all| Some(all.subscribe().borrow().get(log, &peer)?.total));
         ReplicaCandidate { peer, forwards, coverage: coverage(&reader, advertised) }
@@ -77,7 +79,7 @@ pub fn grant_delay(grant: &SignedGrant) -> Duration {
 /// The introductions that a reader has been sent, by replica. They expire, and change when a replica moves.
 pub type Introduced = BTreeMap<PublicKey, Bytes>;
 
-/// Sends a reader the introductions that it lacks. If anyone may read (`is_open`), only the public ones are sent.
+/// Sends a reader the introductions that it lacks. If the publication is open to anyone, it gets only public ones.
 pub async fn introduce(
     cx: &Context,
     incoming: &mut Incoming,

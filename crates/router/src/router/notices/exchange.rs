@@ -80,6 +80,7 @@ async fn receive(
     let inbox = &contexts.replication.notices.notices;
     let first =
         IdleTimeout::default().run(connection, rpc::receive::<Notices>(&mut reader)).await.ok_or(PeerTimeout)??;
+    // The inbox lists the author's notices for as long as `latest` lives, so they disappear when the stream ends.
     let mut latest = inbox.insert(author, first);
     loop {
         let report = NoticeReport(not_covered(&latest.notices.skipped, author, &subscribed.borrow_and_update()));

@@ -149,6 +149,7 @@ impl Router {
     pub async fn wait(&self, request: WaitRequest) -> Result<Wait, CommandError> {
         let is_starting = now_millis().saturating_sub(self.contexts.objects.started) < STARTUP_MILLIS;
         let target = self.wait_target(&request).map_err(|error| match error.kind {
+            // A wait that resumes after a restart may name a peer that is not known again yet. A retry can succeed.
             ErrorKind::NotFound if is_starting && request.token.is_some() => CommandError::unavailable(error.reason),
             _ => error,
         })?;
@@ -345,7 +346,8 @@ fn stream_publications(cx: &Contexts, target: &Target) -> Vec<Arc<Publication>> 
 fn start_audits(cx: &Contexts, target: &Target) -> Auditor {
     let (bucket, prefix) = target.bucket.clone().unzip();
     let subjects = stream_publications(cx, target).iter().map(|publication| publication.filter.to_string()).collect();
-    // With several nodes, each describes its destination, so that a shared one can be detected.
+    // With several nodes, each describes its destination, so that a shared one can be detected. `probe` is `None` in an
+    // audit: a request with one asks the node to write or search for a marker in its destination instead.
     let identify = target.nodes.len() > 1;
     let request = audit::Request { bucket, prefix: prefix.unwrap_or_default(), subjects, identify, probe: None };
     let grace = (cx.objects.started + RECONNECT_MILLIS).saturating_sub(now_millis()).min(RECONNECT_MILLIS);

@@ -190,8 +190,9 @@ impl<'a> Twins<'a> {
     }
 
     /// Adds the log's next record to `prefix`, which collects each origin's last twins. A rival could copy one record
-    /// to hide all earlier ones. So its twin vouches for that record alone (`is_exact`), unless the record predates its
-    /// source stream. Such a twin must match the digest, and `accepts` refuses it once any record has lacked a twin.
+    /// to hide all earlier ones. So its twin vouches for that record alone (`is_exact`): it must match the digest, and
+    /// `accepts` refuses it once any record has lacked a twin. The exception is a record that is older than its source
+    /// stream, which the log's author has itself copied from elsewhere.
     pub async fn compare(&mut self, record: &ManifestEntry, prefix: &mut TwinPrefix<Twin>) -> Result<(), ApplyError> {
         if let Some((origin, twin)) = self.find(record.position).await?
             && let Some(&(writer, _)) = self.origins.get(origin)
@@ -217,10 +218,11 @@ impl<'a> Twins<'a> {
             .is_ok_and(|twin| twin.digest() == digest))
     }
 
-    /// Whether the destination still has the message that a twin stands for.
+    /// Whether the destination has not lost the message that a twin stands for, as it can when it is truncated.
     async fn is_held(&self, twin: Twin) -> Result<bool, ApplyError> {
         let Twin::Checkpoint(index, _) = twin else { return Ok(true) };
         let Some(log) = self.logs.get(index) else { return Ok(false) };
+        // Any record of that log may be at `log.local`. One that has expired or was consumed counts as present too.
         let any = Position { seq: rhio_core::id::SourceSeq(u64::MAX), time: u64::MAX };
         Ok(self.recovery.sink.check_presence(log.local, &log.incarnation, any, log.committed).await?
             == Presence::Present)
