@@ -90,7 +90,7 @@ impl StreamReader {
         for name in names {
             match tokio::time::timeout(NAME_CHECK_TIMEOUT, stream.find_consumer(name)).await {
                 // The pull requests of a closed connection do not count as waiting, but those of a frozen process do.
-                // With high availability, that is the previous leader.
+                // If this node runs several processes for high availability (`is_replica`), that is their last leader.
                 Ok(Ok(Some(info))) if info.num_waiting == 0 || client.is_replica() => abandoned = Some(name.as_str()),
                 Ok(Ok(Some(_))) => {}
                 Ok(Ok(None)) => {
@@ -222,7 +222,7 @@ async fn consume(
             Err(_) => DeliverPolicy::New,
         },
     };
-    // The consumers of a queue must have as many replicas as the stream.
+    // The consumers of a work-queue or interest stream must inherit its number of replicas (`num_replicas` 0).
     let may_use_one_replica = matches!(stream.cached_info().config.retention, RetentionPolicy::Limits);
     let (name, inactive) = match purpose {
         Purpose::Follow { name } => (name.map(str::to_owned), INACTIVE_THRESHOLD),
@@ -271,7 +271,7 @@ async fn create_hedged(stream: &Stream, config: &ConsumerConfig) -> Result<Consu
 }
 
 /// The sequence of the first message stored after `time`, in nanoseconds since the Unix epoch. `None` also if the
-/// consumer limit is reached. Fails for a work queue.
+/// consumer limit is reached. Reads headers only, and fails for a work queue.
 pub(crate) async fn first_stored_after(client: &Client, stream: &Stream, time: u64) -> Result<Option<u64>, ReadError> {
     let mut reader = match StreamReader::open(client, stream, ">", Start::After(time), true).await {
         Err(error) if error.is_consumer_limit() => return Ok(None),

@@ -55,8 +55,8 @@ impl Sink {
         Ok((LocalSeq(info.state.last_sequence), info.cluster.and_then(|cluster| cluster.leader)))
     }
 
-    /// Probes for the stream's last sequence. When it returns, every earlier record is either stored or dropped. Replies that
-    /// arrive meanwhile only reach the [tally](Self::tally). `None` if the stream has no leader.
+    /// Probes for the stream's last sequence. When it returns one, every earlier record is stored or dropped. Replies
+    /// that arrive meanwhile are only counted, in the [tally](Self::tally). `None` on a timeout, or without a leader.
     pub async fn probe_end(&mut self, subject: &[u8], reply_id: u64) -> Result<Option<StreamEnd>, SinkError> {
         let reply = self.control_lines.reply_subject(&self.destination, &self.exchange, subject, reply_id).await?;
         let subject = self.destination.publish_subject(subject);

@@ -152,6 +152,7 @@ impl<'a> Probe<'a> {
             trace.add(event.payload());
             trace.is_complete() || is_enough(&trace)
         };
+        // The trace header names where its events go, so the message needs no reply subject (`false`).
         match self.send(&block, false, on_reply).await {
             Err(AskError::Denied(denied)) if denied.subject == self.reply.as_bytes() => Ok(None),
             sent => sent.map(|()| Some(trace)),
@@ -211,6 +212,7 @@ async fn barrier(client: &Client, config: &StreamConfig, timeout: Duration) -> R
         let mut jetstream = client.jetstream.over(&mut pooled, timeout);
         let response = match request {
             // No message has sequence 0. A sequence beyond the last would make old servers reset the stream's replicas.
+            // `false` turns off the secure erase.
             NoOp::Delete => jetstream.delete_message(&config.name, 0, false).await,
             // No message has this subject, and none precedes sequence 1.
             NoOp::Purge => jetstream.purge(&config.name, Some(&inbox(&client.pool.servers)), Some(1)).await,

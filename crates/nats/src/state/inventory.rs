@@ -2,7 +2,8 @@
 //! checkpoints it holds.
 //!
 //! A *log* is the chain of signed *operations* in which a node, its *author*, lists what it publishes from one stream
-//! or bucket. Each subscription stores a *copy* of the log, in *commits* of which the last is its checkpoint.
+//! or bucket. Its *descriptor* names its author, source and start time. Each subscription stores a *copy* of the
+//! log, in *commits* (messages of operations), of which the last is its checkpoint.
 
 use std::collections::BTreeMap;
 
@@ -148,7 +149,7 @@ impl StateStore {
         Ok(None)
     }
 
-    /// The numbers of the first and the last stored operation.
+    /// The numbers of the first and the last stored operation. The first is searched from stream sequence 1.
     async fn operation_range(&self, subject: &LogSubject) -> Result<Option<(OpSeq, OpSeq)>, StateError> {
         let Some(last) = self.last(subject).await? else { return Ok(None) };
         let Some(first) = self.first(subject, 1).await? else { return Ok(None) };

@@ -10,7 +10,7 @@
 //! | --- | --- |
 //! | `ops.<node>.<log>` | an own log: commits of one operation each |
 //! | `ops.<author>.<log>.<subscription>` | a subscription's copy of a log: commits, of which the last is the checkpoint |
-//! | `log.<author>.<log>` | the log's descriptor |
+//! | `log.<author>.<log>` | the log's descriptor: its author, its start time, and its stream or bucket |
 //! | `catalog.<author>.<log>` | a bucket log's descriptor in [format 1](super::format1); no longer written |
 //! | `filter.<stream>.<created>.<subscription>` | a filter under which this incarnation of a destination stream is or was written |
 //! | `alias.<key>` | JSON: the id of a source or destination stream whose `Created` time has changed |

@@ -120,8 +120,8 @@ impl Exchange {
         self.has_timed_out = true;
     }
 
-    /// Treats messages on any subject as responses with this reply id, until
-    /// [`unsubscribe_reply`](Self::unsubscribe_reply). The first one may be an application's.
+    /// Subscribes to a reply subject of the caller's choice, and treats its messages as responses with this reply id,
+    /// until [`unsubscribe_reply`](Self::unsubscribe_reply). An application that sees the request may reply first.
     pub async fn subscribe_reply(&self, subject: &str, reply_id: u64) -> Result<(), WriteError> {
         self.writer.subscribe(subject.as_bytes(), REPLY_SID_BASE + reply_id).await
     }

@@ -64,7 +64,7 @@ pub async fn discover<'a>(cx: &'a Context, subscription: &'a Subscription) -> Re
     Ok(sources)
 }
 
-/// The source streams as they are now.
+/// Asks the author to describe the source streams as they are now, without their consumers (`false`).
 pub async fn streams(cx: &Context, subscription: &Subscription) -> Result<Vec<DescribedStream>> {
     let description = Box::pin(describe::fetch(cx, subscription, false)).await;
     Ok(description.map_err(|error| anyhow!("{error}"))?.streams)

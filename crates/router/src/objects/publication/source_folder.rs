@@ -132,7 +132,7 @@ impl SourceFolder {
         Ok(())
     }
 
-    /// The volumes that are there now. `None` on S3, and if the folder cannot be read.
+    /// The volumes that are there now, not only those above one key. `None` on S3, and if the folder cannot be read.
     pub async fn volumes(&self) -> Option<Volumes> {
         self.location.get()?.folder.volumes(None).await.ok()
     }
@@ -177,7 +177,8 @@ impl SourceFolder {
         }
     }
 
-    /// Whether a published file that was just found absent may count as deleted. If its volume was replaced, deletes are held.
+    /// Whether a published file that was just found absent may count as deleted. Only the volumes on its path are
+    /// identified. If one was replaced, deletes are held.
     pub async fn allows_delete(&self, key: &ObjectKey) -> bool {
         let Some(location) = self.location.get() else { return true };
         let Ok(current) = location.folder.volumes(Some(key)).await else { return false };

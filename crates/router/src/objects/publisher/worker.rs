@@ -17,7 +17,7 @@ use crate::objects::publication::{BucketPublication, Request};
 use crate::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worker, WriteConflicts};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// How often the NATS server's identity is checked, and the metadata rescan advances.
+/// How often the metadata rescan advances, and the NATS server is checked for a restart, which may lose entries.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>, requests: mpsc::Receiver<Request>) -> BoxedTask {
@@ -50,6 +50,7 @@ impl Worker for BucketPublisher {
             let folder = folder.with_prefix(&publication.filter.prefix);
             publication.folder.load(&cx.state, folder, cx.store.outboards.dir(), catalog.oldest_epoch()).await?;
         }
+        // Makes content validation, in which nodes vote on objects, scan for the objects that need a vote.
         cx.validation.catalog_loaded();
         let mut scanner = Scanner::new(cx, publication, scheduler);
         let mut tick = tokio::time::interval(TICK_INTERVAL);
@@ -66,6 +67,7 @@ impl Worker for BucketPublisher {
                 () = publication.log_lost.notified() => {
                     return Err(PublishError::LogUncertain("a subscriber has catalog entries that this node has lost"));
                 }
+                // A hint is a key that an S3 event notification has reported as changed. The scanner checks it.
                 () = publication.hinted.notified() => scanner.hint(publication.take_hints()),
                 Some(request) = self.requests.recv() => match request {
                     Request::Announce(put, done) => catalog.announce(&mut scanner.scheduler, put, done),
@@ -83,7 +85,7 @@ impl Worker for BucketPublisher {
         }
     }
 
-    /// Runs between attempts, and stops serving the catalog until it is recovered.
+    /// Runs between attempts. Clears the view, the catalog's durable end, so that nothing is served until recovery.
     fn suspend(&self) {
         self.publication.clear_view();
     }

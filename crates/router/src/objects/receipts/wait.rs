@@ -58,6 +58,7 @@ impl NodeReceipts for Receipts {
 /// How far the catalog has been read.
 struct Cursor {
     log: LogId,
+    /// The sequence of the last commit read from the state stream, the JetStream stream that stores the catalog.
     state_seq: u64,
     entries: u64,
     /// The first entry that was appended after the call.
@@ -66,7 +67,7 @@ struct Cursor {
 
 pub struct BucketWait {
     bucket: String,
-    /// The objects to wait for. Its `rejected` are those that can never be confirmed, and any of them fails the wait.
+    /// The objects to wait for. Its `rejected` are those that no node (`None`) can ever confirm. Each fails the wait.
     pub barrier: ObjectBarrier,
     /// The listed objects that the catalog did not have, in case they are other authors'.
     unknown: Vec<Listed>,
@@ -257,6 +258,7 @@ impl BucketWait {
                 && publication.readership.admits(&receipt.signer())
                 && audits.admits(receipt)
         };
+        // `false` says that the log is not closed, so a receipt beyond its head does not count.
         let receipts = self.chain.receipts(&cx.replication, view.log, view.head, false, is_wanted).await?;
         let of =
             |node: &PublicKey| Receipts(receipts.iter().filter(|receipt| receipt.signer() == *node).cloned().collect());
@@ -330,6 +332,7 @@ pub async fn lacking(cx: &Context, publication: &BucketPublication, nodes: &[Pub
         let inventory = publication.inventory();
         (inventory.len() as u64, inventory.unread() as u64)
     };
+    // `false` says that the log is not closed. In the tally, the node index `None` stands for every node.
     let receipts = ChainCheck::default().receipts(&cx.replication, view.log, view.head, false, |_| true).await?;
     let mut tally = MissingItems::default();
     for (index, node) in nodes.iter().enumerate() {

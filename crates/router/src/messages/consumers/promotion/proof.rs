@@ -29,7 +29,8 @@ pub enum BacklogSource {
     Counted,
 }
 
-/// A proof for each of these consumers whose scan is complete by the `deadline`.
+/// A proof for each of these consumers whose scan is complete by the `deadline`. The source gets half of the time to
+/// count. Unless it has just replied (`source_replied`), the scan relies on message headers and sends it no lookups.
 pub async fn measure(
     destination: &Destination<'_>,
     cache: &RoundCache,
@@ -81,7 +82,7 @@ async fn counted(
     backlog: BacklogSource,
     deadline: Instant,
 ) -> Result<Option<u64>> {
-    // rhio 0.4, which sends no term, does not support the request.
+    // rhio 0.4, which sends no term (the number of the consumer's last promotion), does not support the request.
     if backlog == BacklogSource::Reported || site.term.is_none() {
         return Ok(None);
     }
@@ -117,6 +118,7 @@ pub async fn find_backlog(
     let mut start = ConsumerCursor::new(filters, source.consumer.floor(), end);
     let mut backward = BackwardScan { checked: end, ..BackwardScan::default() };
     Box::pin(scanner.scan_backward(&mut backward, &mut start, deadline)).await?;
+    // Count from the start that the backward scan has found, without an upper bound on the source sequence.
     let mut scan = BacklogScan::new(start.filters, start.floor, start.next, u64::MAX);
     Box::pin(scanner.advance(vec![&mut scan], deadline.saturating_duration_since(Instant::now()))).await?;
     Ok((backward.is_done && scan.is_complete()).then_some((start.next, scan.held)))

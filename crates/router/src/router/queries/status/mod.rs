@@ -137,7 +137,7 @@ impl Builder<'_> {
     }
 
     /// Turns warnings about a publication that skips other authors' items into notices. If a subscriber gets nothing at
-    /// all, that also degrades health.
+    /// all, that also degrades health. Each notice is named after the setting that it concerns, `subscribe`.
     fn add_skip_warnings(&mut self, entry: &EntryStatus, warnings: &[SkipWarning]) -> Vec<Obstacle> {
         let total = warnings.iter().filter(|warning| warning.is_total);
         self.degrade(entry, summarize(total.map(|warning| &warning.diagnostic)));

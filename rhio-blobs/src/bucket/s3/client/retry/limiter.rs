@@ -54,7 +54,8 @@ impl Limiter {
         self.state.lock().limit
     }
 
-    /// Halves the concurrency, once for all requests that were in flight together.
+    /// Sets the limit to half the requests in flight (rounded up), or to half the old limit if that is less. Requests
+    /// that were in flight together do this only once.
     pub(super) fn throttled(&self, sent_at: Instant) {
         let mut state = self.state.lock();
         if state.decreased_at.is_none_or(|decreased_at| decreased_at < sent_at) {
