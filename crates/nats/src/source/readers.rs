@@ -8,7 +8,8 @@ use rhio_core::subject::Filter;
 use super::{SourceError, SourceStream, consumer, is_queue};
 use crate::jetstream::{Error, Stream};
 
-/// Whether `node` is reading the stream for its publication of `filter`, alone or through a shared consumer.
+/// Whether `node` is reading the stream for its publication of `filter`. It reads a work queue or interest stream with
+/// one durable consumer, and any other with a consumer for that filter or one that its publications share (`None`).
 pub(crate) async fn has_reader(stream: &Stream, node: PublicKey, filter: &Filter) -> Result<bool, Error> {
     let names = if is_queue(&stream.cached_info().config) {
         vec![consumer::name(node, filter)]
@@ -16,7 +17,7 @@ pub(crate) async fn has_reader(stream: &Stream, node: PublicKey, filter: &Filter
         [consumer::reader_names(node, Some(filter)), consumer::reader_names(node, None)].concat()
     };
     let results = join_all(names.into_iter().map(|name| is_pulled(stream, name))).await;
-    // An abandoned consumer does not respond while its server is down.
+    // One open pull outweighs any error, because the lookup of an abandoned consumer fails while its server is down.
     if results.iter().any(|result| matches!(result, Ok(true))) {
         return Ok(true);
     }

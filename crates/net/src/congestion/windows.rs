@@ -71,6 +71,7 @@ impl WindowBudget {
         self.limit.set(rate);
     }
 
+    /// For benchmarks: later connections use this congestion controller instead of rhio's. Only the first call counts.
     pub(crate) fn use_controller(&self, controller: LibraryController) {
         let _ = self.controller.set(controller);
     }

@@ -1,6 +1,6 @@
 //! Picks the address to which a standby instance forwards peers' UDP packets: one at which the leader, the node's
 //! active instance, responds to a probe. The leader advertises all of its addresses, and some of them may be
-//! unreachable from here or lead to this host.
+//! unreachable from here or lead to this host. Standbys ignore the probe. It is sent from the address `local`, if set.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

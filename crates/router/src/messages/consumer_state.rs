@@ -77,7 +77,7 @@ pub struct BackwardScan {
     pub checked: u64,
     /// The scan has seen an acknowledged message, or the first message that the source retains.
     pub has_reached_floor: bool,
-    /// It continues to the start of the stream.
+    /// The scan continues past the ack floor to the stream's start. That is set when a promotion would skip messages.
     pub is_exhaustive: bool,
     pub is_done: bool,
 }
@@ -98,7 +98,7 @@ pub struct StreamRecord {
 }
 
 impl StreamRecord {
-    /// The last record that this process has stored, or else the latest one under any node key.
+    /// The last record that this process has stored, or else the latest stored one, even from before a key rotation.
     pub async fn latest(&self, state: &StateStore) -> Result<Ownership, StateError> {
         let known = self.known.lock().clone();
         match known {
@@ -108,9 +108,9 @@ impl StreamRecord {
     }
 }
 
-/// Finds a published stream's messages by their original position.
+/// Finds a published stream's messages by their position at the site that first stored them, for `stream-locate`.
 pub struct SourceIndex {
-    /// The live log and the NATS server's id. When either changes, sequences may have been reused.
+    /// The stream's current signed log and the NATS server's id. When either changes, sequences may have been reused.
     pub key: (LogId, String),
     pub index: DestinationIndex,
     pub indexed_through: u64,

@@ -16,8 +16,8 @@ pub(crate) fn now() -> String {
     OffsetDateTime::now_utc().format(&Rfc3339).unwrap_or_default()
 }
 
-/// Publishes an event and waits for the confirmation. Events with one `dedup_key` get one message id, by which a stream
-/// deduplicates them.
+/// Publishes an event and waits until a NATS server has read it, not for a JetStream ack. Events with one `dedup_key`
+/// get one message id, by which a stream deduplicates them.
 pub(crate) async fn publish(
     cx: &Context,
     subject: &str,

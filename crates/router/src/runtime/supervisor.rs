@@ -74,7 +74,7 @@ pub enum RetryAction {
     Immediately,
     /// Not an error: restart after the minimum delay.
     Soon,
-    /// [`Soon`](Self::Soon) at first, and [`Backoff`](Self::Backoff) if it persists.
+    /// Retry with backoff, and report the error only once the delays add up to `TRANSIENT_GRACE`.
     Transient(Diagnostic),
     /// Report the error and retry with backoff.
     Backoff(Diagnostic),

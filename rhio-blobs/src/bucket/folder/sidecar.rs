@@ -76,7 +76,7 @@ impl BucketDir {
         self.state_path(self.sidecar_path(key))
     }
 
-    /// The directory from which they are read. The bucket's own state directory takes precedence over the root's.
+    /// The directory to read them from: in the bucket's own state directory, or else in the one that all buckets share.
     fn stored_sidecar_dir(&self, key: &ObjectKey) -> PathBuf {
         let path = self.sidecar_path(key);
         let found = self.state_dirs().map(|state| state.join(&path)).find(|folder| folder.is_dir());

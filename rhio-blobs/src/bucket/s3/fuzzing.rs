@@ -46,8 +46,9 @@ pub fn parse_request(input: &[u8]) {
     match gateway::parse(head) {
         Ok(operation) => {
             if let Operation::ListObjects(request) = &operation {
+                // Writes a page without objects or prefixes. It is truncated, with `path` as the key to continue after.
                 let page = gateway::objects_xml(request, &[], &[], Some(path));
-                // No parser accepts a reference to NUL.
+                // The page echoes the input, and XML parsers reject the character reference of a NUL in it.
                 let page = page.replace("&#x0;", "");
                 assert!(xml::list_page(page.as_bytes()).is_ok_and(|page| page.is_truncated && page.entries.is_empty()));
             }

@@ -63,6 +63,7 @@ fn claim(destination: &mut Destination<'_>, cache: &RoundCache, name: String) ->
         destination.ownership.claim(&name, local, source.as_ref().map(|it| it.site.role), other_owner.is_some());
     let is_unmovable = source.as_ref().is_some_and(|it| config::check_movable(&it.consumer.config).is_err());
     let (role, reason) = match claim {
+        // It does not exist here, and the source has at most a copy, which must not bring back a deleted consumer.
         ConsumerAction::Ignore => return None,
         ConsumerAction::Taken if source.is_none() => return None,
         ConsumerAction::Taken => {

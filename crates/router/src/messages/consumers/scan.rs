@@ -85,6 +85,7 @@ impl<'a> Scanner<'a> {
         let started = Instant::now();
         let first = cursors.iter().map(|cursor| cursor.start()).min().unwrap_or(1);
         let last = stream.extent().last;
+        // `true` reads only the headers, without payloads.
         let mut walk = stream.read_range(&Filter::parse(">")?, (first, last), true);
         let mut len = FIRST_BATCH;
         loop {
@@ -127,7 +128,7 @@ impl<'a> Scanner<'a> {
     /// Extends a backward scan to sequence `first`. Returns whether the source has located every message.
     async fn check_window(&self, first: u64, backward: &mut BackwardScan, cursor: &mut ConsumerCursor) -> Result<bool> {
         let mut walk = self.destination.stream.read_range(&Filter::parse(">")?, (first, backward.checked - 1), true);
-        // Messages outside the consumer's filters also show where the ack floor is.
+        // `all` has no filters, because messages outside the consumer's filters also show where the ack floor is.
         let mut all = ConsumerCursor::new(Vec::new(), cursor.floor, first);
         let selected = ConsumerCursor::new(cursor.filters.clone(), cursor.floor, first);
         let mut is_acknowledged = true;

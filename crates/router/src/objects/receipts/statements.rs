@@ -36,6 +36,7 @@ pub fn run(cx: &Arc<Context>, subscription: Arc<BucketSubscription>) -> impl Fut
     let cx = Arc::clone(cx);
     let of = Arc::clone(&subscription);
     let board = &cx.replication.receipts.board;
+    // While the author is not connected, receipts go to the provider: the peer from which the catalog is replicated.
     let posting = board.register(subscription.author, subscription.status.id(), Box::new(move || of.provider()));
     async move {
         let task = ReceiptTask { cx: &cx, subscription: &subscription, posting: Mutex::new(posting) };

@@ -104,6 +104,7 @@ async fn send(destination: &Destination, owner: PublicKey, request: &Request) ->
         let reason = cx.replication.unreachable(&owner, cx.replication.links.is_refused_by(&owner));
         return Err(blocked(ErrorCode::ShardUnreachable, &format!("is unreachable: {reason}")));
     };
+    // A request names keys, so the owner must be in a forwarding grant, the author's signed list of readers.
     if !may_read(cx, &owner, request.author, &request.bucket) {
         return Err(blocked(ErrorCode::ShardAccess, "is not admitted by a valid forwarding grant of the author"));
     }

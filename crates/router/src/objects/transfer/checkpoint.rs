@@ -48,7 +48,7 @@ pub struct MultipartCheckpoint {
     /// The confirmed parts by number, each with a fingerprint of its ETag.
     #[serde(default)]
     confirmed: BTreeMap<u32, String>,
-    /// Every acknowledgement so far has matched a checksum. Nothing else can verify an archived object.
+    /// Every acknowledgement so far has matched a checksum. An object in an archive tier cannot be read back instead.
     #[serde(default)]
     pub checksummed: bool,
 }
@@ -271,6 +271,7 @@ pub async fn abort_orphans(cx: &Context) {
 pub async fn sweep(cx: &Context, wanted: impl Fn(&MultipartCheckpoint) -> bool) -> Result<(), TransferError> {
     for stored in cx.state.uploads().await? {
         let Some(record) = read(&stored).filter(|record| !wanted(record)) else { continue };
+        // The empty prefix opens the whole bucket. If that fails, the error is logged and the record stays.
         let Some(bucket) = cx.store.bucket_in(&record.bucket, "") else { continue };
         let Ok(key) = ObjectKey::new(record.key) else { continue };
         abort(cx, &*bucket, &key).await?;

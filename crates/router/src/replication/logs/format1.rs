@@ -33,6 +33,7 @@ pub fn last_operation(state: &StateStore, stored: &StoredCommit) -> Result<Optio
 }
 
 /// Purges a subscription's format 1 checkpoints, once its copy of `log` has reached them in a commit that `is_durable`.
+/// Progress is compared by `through`, the position in the source stream of a commit's last message.
 pub async fn purge_superseded(
     state: &StateStore,
     log: &LogDescriptor,

@@ -12,7 +12,7 @@ use rhio_core::object::ObjectKey;
 /// The reserved name prefix of probes: the one-byte objects with which the client tests a server's behavior.
 pub(super) const PROBE_PREFIX: &str = ".rhio-probe";
 
-/// Whether a key belongs to a probe. Probes must never be replicated, and a server may drop their metadata.
+/// Whether a key belongs to a probe, which must never be replicated. The name decides, as a server may drop metadata.
 pub(super) fn is_probe_key(key: &ObjectKey) -> bool {
     key.as_str().split('/').any(|name| name.starts_with(PROBE_PREFIX))
 }

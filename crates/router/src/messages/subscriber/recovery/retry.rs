@@ -50,9 +50,9 @@ enum Blocked {
 #[derive(Debug)]
 pub struct Acknowledged {
     log: LogId,
-    /// The stream and the run of its server: a restarted server may have lost them.
+    /// Changes when the stream is re-created, or when its only server restarts and so may have lost the messages.
     server: String,
-    /// The destination's last sequence then. A stream that ends before it was restored.
+    /// The destination's last sequence then. If the stream now ends before that, it was restored from a backup.
     local: LocalSeq,
     pub through: Position,
     /// The messages up to there that were lost at the source.

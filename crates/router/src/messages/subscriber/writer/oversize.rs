@@ -38,6 +38,7 @@ impl StreamWriter<'_> {
         });
     }
 
+    /// Returns `None` to keep a record: it fits, or it may not be skipped yet, so that its write fails and is retried.
     /// `is_blocked` is set by the first message that is retried. Those after it are decided once that one is.
     fn reason_to_skip(
         &mut self,
@@ -55,7 +56,7 @@ impl StreamWriter<'_> {
         if !self.sink().headers_fit(stamp, record, is_conditional) {
             let reason =
                 "exceeds the NATS header size limit once rhio's headers are added; republish it with smaller headers";
-            // A work-queue or interest source would delete a skipped message.
+            // It is never skipped if the source is a work queue or interest stream, which would then delete it.
             return (!self.is_from_queue).then(|| reason.to_owned());
         }
         let (limit, reason) = if let Some(len) = self.sink().oversized_control_line(stamp, record) {

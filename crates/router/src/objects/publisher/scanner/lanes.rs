@@ -34,7 +34,8 @@ impl Lane {
 
 #[derive(Debug)]
 pub(super) struct Lanes {
-    /// Requests that read no content.
+    /// Requests that read no content. They check a key's existence (`Find`) or version (`Glance`), or that the bucket
+    /// is available (`Witness`).
     heads: Lane,
     small: Lane,
     large: Lane,
