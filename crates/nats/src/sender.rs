@@ -100,6 +100,7 @@ pub struct Sender {
 impl Sender {
     pub async fn connect(settings: Nats) -> Result<Self, AskError> {
         let servers = Servers::new(settings);
+        // An `Exchange` is a connection with an inbox for responses. With 0, any server's `max_payload` is enough.
         let exchange = Some(Exchange::open(&servers, "client", 0).await?);
         Ok(Self { api: Api::new(&servers), servers, exchange })
     }

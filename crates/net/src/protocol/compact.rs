@@ -25,7 +25,7 @@ use section::History;
 /// The feature name that a node announces after the handshake if it accepts [`KIND`].
 pub const CAPABILITY: &str = "compact-batches";
 pub const KIND: u8 = 37;
-/// The longest batch frame that is transcoded, and so the longest section.
+/// The longest batch frame that is transcoded, and so the longest section (the slots or `numbers`, compressed apart).
 pub const MAX_PLAIN_LEN: usize = 1024 * 1024;
 pub const MAX_LEN: usize = MAX_PLAIN_LEN + 1024;
 /// Larger messages gain too little from dropping their 32-byte digest.

@@ -1,5 +1,6 @@
-//! Waits until a destination stream has processed its ingest queue, in an account with MQTT clients. Elsewhere rhio
-//! sends a trace-only message through the queue, but NATS delivers even that to MQTT subscribers with QoS 0.
+//! Waits until a destination stream has processed its ingest queue, the messages that its server has read but not yet
+//! stored, in an account with MQTT clients. Elsewhere rhio sends a trace-only message through the queue, but NATS
+//! delivers even that to MQTT subscribers with QoS 0.
 
 use std::time::Duration;
 

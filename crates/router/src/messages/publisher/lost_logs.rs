@@ -1,7 +1,8 @@
 //! Recovers whole signed logs that rhio's state stream has lost, as after NATS was restored from a backup.
 //!
-//! It runs when a publication starts on another NATS server run. Subscribers still have those logs, and return them on
-//! request. Without that, a later subscriber would miss their messages unnoticed. A log's *epoch* orders it by age.
+//! It runs when a publication starts, if NATS may have lost writes, as when a single server restarts. Subscribers still
+//! have the lost logs, and `reclaim` fetches their operations and stores them again. Without that, a later subscriber
+//! would miss their messages unnoticed. A log's *epoch* orders it by age.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ use crate::replication::recovery::first_operation;
 const MAX_RECOVERED_LOGS: usize = 4;
 /// The timeout for subscribers to report their logs.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout after a restore without the state stream, when the responses prevent duplicates.
+/// The timeout when only subscribers' logs can identify a restored or earlier source stream, which prevents duplicates.
 pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Queries the subscribers for logs of a publication that are missing here, and recovers them.
@@ -137,7 +138,7 @@ async fn has_gap(source: &SourceStream, filter: &Filter, previous: Tail, next: P
         TailRecord::Held | TailRecord::Expired => previous.through,
     };
     let between = (covered.seq.next().0, next.seq.0.saturating_sub(1));
-    // A later timestamp is that of a reused sequence number.
+    // Reads only headers (`true`). A timestamp later than that of `next` is that of a reused sequence number.
     Ok(source.read_range(filter, between, true).next().await?.is_some_and(|message| message.time <= next.time))
 }
 

@@ -90,7 +90,7 @@ async fn inspect(
     Some(Diagnostic::new(ErrorCode::StreamDiscardsJobs, message))
 }
 
-/// Whether the source is known to expire its messages within `age` too.
+/// Whether the source is known to expire its messages within `age` too. The query omits its consumers (`false`).
 async fn expires_within(cx: &Context, subscription: &Subscription, age: Duration) -> bool {
     let Ok(description) = describe::fetch(cx, subscription, false).await else { return false };
     description.streams.iter().all(|source| {

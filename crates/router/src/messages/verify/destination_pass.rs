@@ -85,6 +85,7 @@ fn difference(kind: DifferenceKind, message: &ScannedMessage, source_sequence: O
 impl Pass<'_> {
     async fn walk(&mut self, matches: &MatchedSequences, progress: &Progress) -> Result<()> {
         let mut order = OrderCheck::default();
+        // Reads only the headers (`true`). `matches` holds the sequences that the first pass matched with the source.
         let mut walk =
             self.destination.read_range(&self.source.local_filter, (1, self.destination.extent().last), true);
         while let Some(message) = walk.next().await? {
@@ -216,7 +217,8 @@ impl Pass<'_> {
         self.limit("max_age").is_some_and(|max| age >= Duration::from_nanos(max))
     }
 
-    /// A suspect is extra if the source holds it, so that another copy has matched, or if it is the value of a deleted key.
+    /// Checks the suspects with the author. One that the source still holds is a duplicate, as the first pass matched
+    /// another copy. That is extra, and so is the current value of a key that the source lacks. The others are excused.
     async fn confirm(&mut self) -> Result<()> {
         let source = self.source;
         let suspects = std::mem::take(&mut self.suspects);

@@ -28,6 +28,7 @@ type Request<'a, T> = BoxFuture<'a, Result<T, BucketError>>;
 struct FencedBucket {
     inner: Arc<dyn Bucket>,
     lease: Lease,
+    /// Only a subscription's destination has one. Without it, the next leader does not recheck the writes in flight.
     journal: Option<Arc<Journal>>,
 }
 

@@ -126,7 +126,8 @@ pub async fn hash_object(
         return Err(BucketError::Changed.into());
     }
     let version = format!("{key} {}", object.etag.0);
-    // An MD5 mismatch counts only if the bucket's ETags have matched before, and until the content proves stable.
+    // An MD5 mismatch suggests a corrupt read, but some ETags only look like an MD5. So it fails the read only if the
+    // bucket's ETags have matched before, and only until a read at least a minute later returns the same content.
     if !store.checksums.accepts(bucket.name(), &version, hashed.hash, md5_matches, Instant::now()) {
         let message = "the object's content does not match the MD5 in its ETag";
         return Err(BucketError::Body(message.to_owned()).into());
@@ -163,7 +164,7 @@ async fn read(
     content: Option<Content>,
     progress: &TransferMeter,
 ) -> Result<Digests, HashError> {
-    // Uncached content is read again when it is sent, and verified against the hash then.
+    // Uncached content gets no MD5 check (`None`): it is read again when it is sent, and verified against the hash.
     let Some(content) = content else {
         return hash_stream(ContentHasher::new(store, None), object.size, read_ranges(bucket, key, object), progress)
             .await;

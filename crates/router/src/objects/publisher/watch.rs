@@ -25,7 +25,7 @@ use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 const PRIORITY: i32 = 2;
 /// The minimum time between two updates.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(25);
-/// How often the reader's replicas are chosen again.
+/// How often the replicas, the other subscribers to which this subscriber (the reader) is referred, are chosen again.
 const REFERRAL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result<(), SessionError> {
@@ -70,6 +70,7 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
             next_referral = Instant::now() + REFERRAL_INTERVAL;
             let mut replicas = redirect::replicas(cx, &publication, peer);
             replicas.truncate(MAX_REFERRED);
+            // Tells the reader how to reach these replicas. `introduced` records what it has been sent already.
             introduce(&cx.replication, &mut incoming, &publication.readership, &replicas, &mut introduced).await?;
             if replicas != referred {
                 if referred.is_empty() {

@@ -109,6 +109,7 @@ pub struct Session<'a> {
     last_progress: Instant,
     stall: IdleTimeout,
     lag_logged: Instant,
+    /// These two report in the status that the author cannot read some objects, or cannot list its bucket.
     author_backlog: AuthorBacklog,
     author_listing: AuthorListing,
     compared: LastCompared,
@@ -185,6 +186,7 @@ impl<'a> Session<'a> {
                 Some(query) = queries.recv() => query(&mut self.catalog),
                 _ = tick.tick() => {
                     self.check_health()?;
+                    // Reports the objects that lack a valid verdict, and checks the keys that `fence` tracks.
                     self.verdicts.list_held(&self.catalog.plan);
                     self.scheduler.recheck(&self.catalog);
                     self.drop_old_epochs().await?;
@@ -229,6 +231,7 @@ impl<'a> Session<'a> {
             }
             let BucketSubscription { status, catalog_copies: held, .. } = subscription;
             let announced = std::slice::from_ref(state);
+            // Detects a fork, a second signed version of the catalog, even at a provider that has nothing to pull.
             client::compare_heads(&self.cx.replication, status, provider, held, announced, &mut self.compared).await;
             if provider.is_replica() {
                 // Even a replica whose catalog is behind is a source for the objects that it has.
@@ -294,7 +297,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Applies the received operations, now that they are durable.
+    /// Applies the received operations, now durable, to the plan and to the list of failed objects (`missing`).
     async fn on_stored(&mut self, seq: u64) -> Result<(), SubscribeError> {
         failpoint::hit("catalog-copied");
         // An epoch begins by listing the whole bucket. Only later entries are live, and may overtake that backlog.
@@ -351,7 +354,7 @@ impl<'a> Session<'a> {
         self.subscription.status.set_active();
     }
 
-    /// Updates the status, and fails if the provider has stalled or cannot be trusted.
+    /// Updates the status, which also notes a prefix that matches no key. Fails if the provider stalls or is untrusted.
     fn check_health(&mut self) -> Result<(), SubscribeError> {
         let subscription = self.subscription;
         let provider = self.provider;

@@ -73,7 +73,7 @@ impl Readahead {
 }
 
 impl Router {
-    /// Starts readahead if this read is of a footer. The first hit of a prefetched footer advances the window.
+    /// If this read is of a footer, lists the next files and prefetches theirs, unless it rereads a cached footer.
     pub(super) fn read_ahead(self: &Arc<Self>, file: &RequestedObject, range: &Range<u64>) {
         let key = file.key.as_str();
         let Some(len) = footer_len(key, file.size, range) else { return };

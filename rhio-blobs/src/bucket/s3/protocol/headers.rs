@@ -138,7 +138,7 @@ pub(crate) fn is_recorded_as_multipart(headers: &HeaderMap) -> bool {
     write_record(headers).is_some_and(|record| record.expected_etag.as_deref() == Some(MULTIPART))
 }
 
-/// The last fields of a single PUT's write record. Versions before 0.4 ignore the CRC.
+/// The last fields of a single PUT's write record. Releases of rhio before 0.4 ignore the CRC.
 pub(crate) fn checksums(md5: &str, crc: Option<&str>) -> String {
     crc.map_or_else(|| md5.to_owned(), |crc| format!("{md5}-{crc}"))
 }
@@ -230,7 +230,7 @@ fn time(headers: &HeaderMap, name: HeaderName) -> Option<u64> {
     timestamp(headers.get(name)?.to_str().ok()?).map(whole_seconds)
 }
 
-/// Headers have whole seconds, while MinIO and others list milliseconds. An object's two times must be equal.
+/// Makes a listed time equal to `Last-Modified`, which has whole seconds, while MinIO and others list milliseconds.
 pub(crate) fn whole_seconds(millis: u64) -> u64 {
     millis / 1000 * 1000
 }
