@@ -248,22 +248,64 @@ async fn a_copy_stays_until_a_new_member_has_it_intact_and_deletes_are_allowed()
 #[tokio::test]
 async fn members_that_write_to_one_bucket_delete_nothing() {
     let [mut a, mut b, mut c] = group(["a", "b", "c"].map(|name| (name, Kind::Folder))).await;
-    let (alone, successor) = (Shard::new([key_of(&b)], 1), Shard::new([key_of(&c)], 1));
-    let objects = ["key".to_owned()];
-    put(&a, "out", "key", "content").await;
     b.rhio.set_env("RHIO_TEST_HANDOVER_SECONDS", "0");
     b.rhio.allow_events(["shard-same-bucket", "shard-member-unreachable", "shard-access-denied"]);
     c.rhio.config.s3 = b.rhio.config.s3.clone();
-    configure(&mut b, &alone);
-    tokio::join!(a.start(), b.start());
-    stores(&b, &alone, &objects, &[]).await;
-    configure(&mut c, &successor);
-    c.start().await;
-    configure(&mut b, &successor);
+    hand_over(&mut a, &mut b, &mut c).await;
     waits_with(&b, 1, "shard-same-bucket").await;
     assert!(get(&b, "inbox", "key").await.is_some());
     let health = b.rhio.get("/api/v1/status").await.body;
     assert!(health.contains("Degraded"), "{health}");
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
+}
+
+/// Routes a member's S3 requests to `server`, through a proxy that rejects its probes as a full bucket would.
+async fn full_bucket(member: &mut Cluster, server: &str) -> S3Proxy {
+    let proxy = S3Proxy::between(member, server).await;
+    proxy.set(|asked| match asked.is_write() && asked.path.contains(".rhio-probe-shard-") {
+        true => Fate::refusal(507, "XMinioStorageFull"),
+        false => Fate::Pass,
+    });
+    proxy
+}
+
+/// `b` stores the only object, and then hands it over to `c`.
+async fn hand_over(a: &mut Cluster, b: &mut Cluster, c: &mut Cluster) {
+    let alone = Shard::new([key_of(b)], 1);
+    let successor = Shard::new([key_of(c)], 1);
+    put(a, "out", "key", "content").await;
+    configure(b, &alone);
+    tokio::join!(a.start(), b.start());
+    stores(b, &alone, &["key".to_owned()], &[]).await;
+    configure(c, &successor);
+    c.start().await;
+    configure(b, &successor);
+}
+
+#[tokio::test]
+async fn a_member_with_a_full_bucket_hands_over() {
+    let [mut a, mut b, mut c] = group([("a", Kind::Folder), ("b", Kind::S3), ("c", Kind::Folder)]).await;
+    let server = b.s3().endpoint();
+    let _proxy = full_bucket(&mut b, &server).await;
+    hand_over(&mut a, &mut b, &mut c).await;
+    let successor = Shard::new([key_of(&c)], 1);
+    for member in [&b, &c] {
+        stores(member, &successor, &["key".to_owned()], &[]).await;
+    }
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
+}
+
+#[tokio::test]
+async fn members_that_write_to_one_full_bucket_delete_nothing() {
+    let [mut a, mut b, mut c] = group([("a", Kind::Folder), ("b", Kind::S3), ("c", Kind::Folder)]).await;
+    c.rhio.config.s3 = b.rhio.config.s3.clone();
+    let server = b.s3().endpoint();
+    let (_proxy, owners_proxy) = tokio::join!(full_bucket(&mut b, &server), full_bucket(&mut c, &server));
+    hand_over(&mut a, &mut b, &mut c).await;
+    waits_with(&b, 1, "bucket-full").await;
+    owners_proxy.heal();
+    waits_with(&b, 1, "shard-same-bucket").await;
+    assert!(get(&b, "inbox", "key").await.is_some());
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }
 

@@ -94,7 +94,7 @@ pub struct BucketSubscription {
     pub notices: ObjectFailures,
     /// The checks whether the destination is the author's own bucket, and whether each found it. Locked during a check.
     pub overlaps: tokio::sync::Mutex<Vec<(Overlap, bool)>>,
-    /// Locked while the probe object that another subscriber checks for is in the bucket.
+    /// Locked while a probe object that another subscriber checks for is in the bucket.
     pub marker: tokio::sync::Mutex<()>,
     pub control: Control,
     pub status: EntryStatus,

@@ -15,6 +15,7 @@ use rhio_net::rpc;
 use rhio_net::stream::StreamError;
 
 use super::wire::{Request, Response, Version, may_read};
+use crate::objects::context::Context;
 use crate::objects::writer::destination::Destination;
 use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::within;
@@ -22,6 +23,16 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// Covers the owner's queue and its checks.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// What the owners are asked to do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Check {
+    /// Report whether they store the objects.
+    Stored,
+    ReadBack,
+    /// Also write the probe object that detects a shared bucket, because this node's bucket is full.
+    ProbeAndReadBack,
+}
 
 /// One local copy in the current handover round.
 pub struct Attempt {
@@ -48,22 +59,25 @@ pub fn of(attempts: &[&mut Attempt]) -> BTreeSet<PublicKey> {
     attempts.iter().flat_map(|attempt| attempt.round.owners()).collect()
 }
 
-/// Sends one request to each owner, and records the verdicts. With `verify`, the owners read their copies back.
-pub async fn request_verdicts(destination: &Destination, attempts: &mut [&mut Attempt], verify: bool) {
-    let Destination { subscription, .. } = destination;
+/// Sends one request to each owner, and records the verdicts.
+pub async fn request_verdicts(destination: &Destination, attempts: &mut [&mut Attempt], check: Check) {
+    let Destination { cx, subscription, .. } = destination;
+    let verify = check != Check::Stored;
+    let needs_probe = check == Check::ProbeAndReadBack;
     let is_of = |attempt: &Attempt, owner: PublicKey| attempt.round.owners().any(|one| one == owner);
     let requests = of(attempts).into_iter().map(|owner| {
         let owned = attempts.iter().filter(|attempt| is_of(attempt, owner));
         let objects = owned.map(|attempt| Version { key: attempt.key.to_string(), hash: attempt.hash }).collect();
-        let request = Request { author: subscription.author, bucket: subscription.remote.clone(), verify, objects };
-        async move { (owner, send(destination, owner, &request).await) }
+        let bucket = subscription.remote.clone();
+        let request = Request { author: subscription.author, bucket, verify, needs_probe, objects };
+        async move { (owner, send(cx, owner, &request).await) }
     });
     let requests: Vec<_> = requests.collect();
     for (owner, response) in join_all(requests).await {
         let owned = attempts.iter_mut().filter(|attempt| is_of(attempt, owner));
         match response {
             Ok(verdicts) => {
-                let name = name(destination, &owner);
+                let name = name(cx, &owner);
                 for (attempt, verdict) in owned.zip(verdicts) {
                     attempt.round.record(&owner, verdict);
                     if let Some(diagnostic) = diagnose(&name, verdict, verify) {
@@ -76,8 +90,8 @@ pub async fn request_verdicts(destination: &Destination, attempts: &mut [&mut At
     }
 }
 
-fn name(destination: &Destination, owner: &PublicKey) -> String {
-    destination.cx.replication.links.name(owner).unwrap_or_else(|| owner.short())
+fn name(cx: &Context, owner: &PublicKey) -> String {
+    cx.replication.links.name(owner).unwrap_or_else(|| owner.short())
 }
 
 fn diagnose(owner: &str, verdict: Verdict, verify: bool) -> Option<Diagnostic> {
@@ -96,9 +110,8 @@ fn diagnose(owner: &str, verdict: Verdict, verify: bool) -> Option<Diagnostic> {
     Some(Diagnostic::new(cause, format!("shard member {owner} {problem}")))
 }
 
-async fn send(destination: &Destination, owner: PublicKey, request: &Request) -> Result<Vec<Verdict>, Diagnostic> {
-    let cx = &destination.cx;
-    let name = name(destination, &owner);
+pub async fn send(cx: &Context, owner: PublicKey, request: &Request) -> Result<Vec<Verdict>, Diagnostic> {
+    let name = name(cx, &owner);
     let blocked = |cause, problem: &str| Diagnostic::new(cause, format!("shard member {name} {problem}"));
     let Some(connection) = cx.replication.links.get(&owner) else {
         let reason = cx.replication.unreachable(&owner, cx.replication.links.is_refused_by(&owner));
@@ -115,13 +128,18 @@ async fn send(destination: &Destination, owner: PublicKey, request: &Request) ->
         });
     }
     let exchange = async {
-        let Response { verdicts } = rpc::call(&connection, request).await?;
-        if verdicts.len() == request.objects.len() { Ok(verdicts) } else { Err(StreamError::Unexpected) }
+        let response: Response = rpc::call(&connection, request).await?;
+        if response.verdicts.len() == request.objects.len() { Ok(response) } else { Err(StreamError::Unexpected) }
     };
-    within(REQUEST_TIMEOUT, exchange).await.map_err(|error| match error {
+    let response = within(REQUEST_TIMEOUT, exchange).await.map_err(|error| match error {
         SessionError::Stream(StreamError::Closed(CloseCode::Refused)) => {
             blocked(ErrorCode::ShardAccess, "has no valid forwarding grant of the author that admits this node")
         }
         error => blocked(ErrorCode::ShardUnreachable, &format!("did not respond: {error}")),
-    })
+    })?;
+    if request.needs_probe && !response.has_probed {
+        let problem = "could not write the probe object that detects a shared bucket, and this node's bucket is full";
+        return Err(blocked(ErrorCode::BucketFull, problem));
+    }
+    Ok(response.verdicts)
 }

@@ -2,7 +2,10 @@
 //! In a handover, a member deletes an object once the key's new owner has confirmed a copy. In a shared bucket, the
 //! owner would confirm the very object that is about to be deleted.
 //!
-//! So a member first writes an empty probe object. An owner that finds it in its own bucket confirms nothing.
+//! So a member first writes an empty probe object. An owner that finds it in its own bucket confirms nothing. If the
+//! member's bucket is too full for a probe, the owner writes one instead, and the member checks for it.
+//!
+//! A node's probe has one key, so it is written and removed only under the subscription's `marker` lock.
 
 use bytes::Bytes;
 use rhio_blobs::bucket::{BucketError, Condition, Content, Labels};
@@ -11,7 +14,6 @@ use rhio_core::object::{Attributes, ObjectKey};
 use tracing::debug;
 
 use crate::objects::subscription::BucketSubscription;
-use crate::objects::writer::destination::Destination;
 
 /// A fixed key under the subscription's local prefix (`scope`), so that the next probe overwrites one left behind.
 pub fn key(subscription: &BucketSubscription, writer: &PublicKey) -> Result<ObjectKey, BucketError> {
@@ -21,24 +23,19 @@ pub fn key(subscription: &BucketSubscription, writer: &PublicKey) -> Result<Obje
         .map_err(|error| BucketError::Unsuitable(error.to_string()))
 }
 
-/// Succeeds without a probe if the bucket is full, because the handover may be what frees space in it.
-pub async fn write(destination: &Destination) -> Result<(), BucketError> {
-    let Destination { cx, subscription, .. } = destination;
+pub async fn write(subscription: &BucketSubscription, me: &PublicKey) -> Result<(), BucketError> {
     // Origin metadata marks it as replicated, which keeps it out of a publication of this bucket.
     let labels =
         Labels::of_author(Attributes::default(), blake3::hash(&[]).to_string(), subscription.author.to_string());
-    let key = key(subscription, &cx.me)?;
     let empty = Content::from_bytes(Bytes::new());
-    match destination.bucket().put(&key, empty, &labels, &Condition::None).await {
-        Ok(_) | Err(BucketError::Full { .. }) => Ok(()),
-        Err(error) => Err(error),
-    }
+    subscription.bucket.put(&key(subscription, me)?, empty, &labels, &Condition::None).await.map(drop)
 }
 
-pub async fn remove(destination: &Destination) {
-    let Ok(key) = key(&destination.subscription, &destination.cx.me) else { return };
-    if let Err(error) = destination.bucket().delete(&key).await {
-        debug!(parent: destination.subscription.status.span(), %key, %error, "failed to delete a probe object");
+/// If it fails, the listing at the next start or reload finds the probe.
+pub async fn remove(subscription: &BucketSubscription, me: &PublicKey) {
+    let Ok(key) = key(subscription, me) else { return };
+    if let Err(error) = subscription.bucket.delete(&key).await {
+        debug!(parent: subscription.status.span(), %key, %error, "failed to delete a probe object");
     }
 }
 

@@ -16,8 +16,9 @@ use rhio_net::rpc;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 
-use super::probe;
+use super::eviction::unless_paused;
 use super::wire::{Request, Response, Version, may_read};
+use super::{owners, probe};
 use crate::objects::context::Context;
 use crate::objects::shard_copies::Verification;
 use crate::objects::subscription::BucketSubscription;
@@ -45,21 +46,30 @@ async fn respond(cx: &Context, incoming: &mut Incoming) -> Result<(), SessionErr
     if !may_read(cx, &peer, request.author, &request.bucket) {
         return Err(SessionError::Refused(CloseCode::Refused));
     }
-    let response = Response { verdicts: check_all(cx, &peer, request).await };
+    let response = check_all(cx, &peer, request).await;
     within(RESPONSE_TIMEOUT, rpc::send(&mut incoming.writer, &response)).await
 }
 
-async fn check_all(cx: &Context, peer: &PublicKey, request: Request) -> Vec<Verdict> {
-    let Request { author, bucket, verify, objects } = request;
-    let deadline = Instant::now() + CHECK_TIMEOUT;
+async fn check_all(cx: &Context, peer: &PublicKey, request: Request) -> Response {
     let mut subscriptions = cx.registry.subscriptions();
-    subscriptions.retain(|one| one.author == author && one.remote == bucket && one.shard().is_some());
+    subscriptions.retain(|one| one.author == request.author && one.remote == request.bucket && one.shard().is_some());
+    let has_probed = request.needs_probe;
+    let all = |verdict, has_probed| Response { verdicts: vec![verdict; request.objects.len()], has_probed };
+    for subscription in subscriptions.iter().filter(|_| request.needs_probe) {
+        match Box::pin(shares_bucket(cx, subscription, *peer, &request)).await {
+            Some(false) => {}
+            Some(true) => return all(Verdict::SameBucket, true),
+            None => return all(Verdict::Unavailable, false),
+        }
+    }
+    let verify = request.verify;
+    let deadline = Instant::now() + CHECK_TIMEOUT;
     // If a probe object written by the requester is visible here, both nodes use one bucket and there is only one copy.
     for subscription in subscriptions.iter().filter(|_| verify) {
         match timeout_at(deadline, probe::is_visible(subscription, peer)).await {
             Ok(Ok(false)) => {}
-            Ok(Ok(true)) => return vec![Verdict::SameBucket; objects.len()],
-            Ok(Err(_)) | Err(_) => return vec![Verdict::Unavailable; objects.len()],
+            Ok(Ok(true)) => return all(Verdict::SameBucket, has_probed),
+            Ok(Err(_)) | Err(_) => return all(Verdict::Unavailable, has_probed),
         }
     }
     let subscriptions = &subscriptions;
@@ -80,7 +90,27 @@ async fn check_all(cx: &Context, peer: &PublicKey, request: Request) -> Vec<Verd
             verdict => verdict,
         }
     };
-    stream::iter(objects).map(check).buffered(MAX_CONCURRENT).collect().await
+    Response { verdicts: stream::iter(request.objects).map(check).buffered(MAX_CONCURRENT).collect().await, has_probed }
+}
+
+/// Writes a probe object, and sends the requester one of its own objects to confirm. It responds with `SameBucket` if it
+/// sees the probe, and otherwise with `NotOwner`. `None` if any step fails.
+async fn shares_bucket(
+    cx: &Context,
+    subscription: &BucketSubscription,
+    requester: PublicKey,
+    request: &Request,
+) -> Option<bool> {
+    let _guard = subscription.marker.try_lock().ok()?;
+    let objects = vec![request.objects.first()?.clone()];
+    let reverse = Request { bucket: request.bucket.clone(), verify: true, needs_probe: false, objects, ..*request };
+    let probing = async {
+        unless_paused(subscription, probe::write(subscription, &cx.me)).await.ok()?.ok()?;
+        owners::send(cx, requester, &reverse).await.ok()?.pop()
+    };
+    let verdict = timeout(CHECK_TIMEOUT, probing).await;
+    let _ = timeout(CHECK_TIMEOUT, unless_paused(subscription, probe::remove(subscription, &cx.me))).await;
+    verdict.ok()?.filter(|verdict| *verdict != Verdict::Unavailable).map(|verdict| verdict == Verdict::SameBucket)
 }
 
 /// The verdict without a request to the bucket, and the local key. `None` if the subscription has stopped.

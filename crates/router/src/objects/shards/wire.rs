@@ -19,11 +19,14 @@ pub struct Request {
     pub bucket: String,
     /// Whether the owner reads its copies back to confirm them. If not, it only reports whether it stores them.
     pub verify: bool,
+    /// The requester's bucket is too full for the probe object that detects a shared bucket, so the owner has to write it.
+    #[serde(default)]
+    pub needs_probe: bool,
     pub objects: Vec<Version>,
 }
 
 /// One version of an object. `key` is its key in the author's bucket, without any local prefix.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Version {
     pub key: String,
     pub hash: BlobHash,
@@ -33,6 +36,9 @@ pub struct Version {
 pub struct Response {
     /// One for each object, in order.
     pub verdicts: Vec<Verdict>,
+    /// The owner has written the probe that `needs_probe` asked for. Earlier releases ignore that field.
+    #[serde(default)]
+    pub has_probed: bool,
 }
 
 impl rpc::Request for Request {
@@ -84,10 +90,11 @@ mod tests {
         let version = || Version { key: "\0".repeat(MAX_KEY_LEN), hash: BlobHash::from_bytes([0; 32]) };
         let objects = std::iter::repeat_with(version).take(MAX_OBJECTS).collect();
         let author = p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key().into();
-        let request = Request { author, bucket: "\0".repeat(255), verify: true, objects };
+        let request = Request { author, bucket: "\0".repeat(255), verify: true, needs_probe: true, objects };
         assert!(serde_json::to_vec(&request).unwrap().len() <= MAX_REQUEST_LEN);
 
         let response: Response = serde_json::from_str(r#"{"verdicts":["confirmed","later"],"later":1}"#).unwrap();
         assert_eq!(response.verdicts, [Verdict::Confirmed, Verdict::Unavailable]);
+        assert!(!response.has_probed);
     }
 }

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::info;
 
 use super::eviction::{self, unless_paused};
-use super::owners::{self, Attempt};
+use super::owners::{self, Attempt, Check};
 use super::probe;
 use crate::objects::context::Context;
 use crate::objects::subscription::BucketSubscription;
@@ -255,6 +255,7 @@ impl Handover<'_> {
             let page = destination.bucket().list(token.as_deref()).await.map_err(failure)?;
             let probe = probe::key(subscription, &destination.cx.me).ok();
             if page.objects.iter().any(|object| Some(&object.key) == probe.as_ref()) {
+                let _guard = subscription.marker.lock().await;
                 self.remove_probe().await;
             }
             let objects = page.objects.iter().filter(|object| Some(&object.key) != probe.as_ref());
@@ -309,7 +310,7 @@ impl Handover<'_> {
     /// read it back. Deletes the copies that pass both. `evict` returns `false` if it finds no unmodified copy.
     async fn hand_over(&mut self, mut attempts: Vec<Attempt>) {
         let destination = self.destination;
-        owners::request_verdicts(destination, &mut attempts.iter_mut().collect::<Vec<_>>(), false).await;
+        owners::request_verdicts(destination, &mut attempts.iter_mut().collect::<Vec<_>>(), Check::Stored).await;
         let mut ready: Vec<_> = attempts.iter_mut().filter(|attempt| attempt.round.is_ready()).collect();
         if let Err(reason) = self.verify(&mut ready).await {
             ready.iter_mut().for_each(|attempt| attempt.block(reason.clone()));
@@ -388,26 +389,32 @@ impl Handover<'_> {
             return Err(Diagnostic::new(ErrorCode::PeerUnavailable, "no peer serves the catalog to this node"));
         }
         if owners::of(ready).is_subset(&self.listing.probed) {
-            owners::request_verdicts(destination, ready, true).await;
+            owners::request_verdicts(destination, ready, Check::ReadBack).await;
             return Ok(());
         }
         let failure = |error: TransferError| {
             Diagnostic::from(&error)
                 .with_message(format!("failed to write a probe object before the handover: {error}"))
         };
-        let written = timeout(RESPONSE_TIMEOUT, unless_paused(subscription, probe::write(destination))).await;
-        written.map_err(|_| failure(TransferError::Retry("timeout")))??.map_err(|error| failure(error.into()))?;
-        owners::request_verdicts(destination, ready, true).await;
+        let _guard = subscription.marker.lock().await;
+        let writing = unless_paused(subscription, probe::write(subscription, &destination.cx.me));
+        let written = timeout(RESPONSE_TIMEOUT, writing).await;
+        let check = match written.map_err(|_| failure(TransferError::Retry("timeout")))?? {
+            Ok(()) => Check::ReadBack,
+            // The handover may be what frees space in it.
+            Err(BucketError::Full { .. }) => Check::ProbeAndReadBack,
+            Err(error) => return Err(failure(error.into())),
+        };
+        owners::request_verdicts(destination, ready, check).await;
         let confirmed = ready.iter().filter(|attempt| attempt.round.may_delete(self.generation));
         self.listing.probed.extend(confirmed.flat_map(|attempt| attempt.round.owners()));
         self.remove_probe().await;
         Ok(())
     }
 
-    /// If it fails, the next listing finds the probe.
     async fn remove_probe(&self) {
-        let removing = unless_paused(&self.destination.subscription, probe::remove(self.destination));
-        let _ = timeout(RESPONSE_TIMEOUT, removing).await;
+        let Destination { cx, subscription, .. } = &**self.destination;
+        let _ = timeout(RESPONSE_TIMEOUT, unless_paused(subscription, probe::remove(subscription, &cx.me))).await;
     }
 
     fn postpone(&mut self, key: ObjectKey, reason: &Diagnostic) {
