@@ -1,6 +1,9 @@
 //! Stores the [intents](rhio_core::messages::subscriber::intent) of a destination stream that only rhio should write
 //! (`exclusive`), and serialises its writers. An *intent* is a write-ahead record that assigns the stream's next
 //! sequences to messages. It is *open* until the write's outcome is known. Another client's write is *foreign*.
+//!
+//! A writer calls `load` when it starts or recovers, and `store` before each write. For a stream's first write ever, it
+//! calls `store_first_intent` after `store`, and `drop_first_intent` once it knows the outcome of that write.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,8 +21,8 @@ use super::records;
 /// Two foreign writes within this time show a regular writer, and the stream then counts as shared for as long.
 const SHARED_FOR: Duration = Duration::from_secs(600);
 
-/// An `id` tells apart the streams that have had one name, and this one stands for any. An empty stream's first intent
-/// is stored under it too: a re-created stream also has the expected last sequence, so it may store the message.
+/// A stream's `id` changes when it is re-created. A record under this id is found by any stream with the name. The
+/// first intent is copied there, because its write expects an empty stream and so could land in a re-created one.
 const ANY_ID: u64 = 0;
 
 /// The intent logs by stream name. They outlive sessions, because they may know more than the stored record.
@@ -83,7 +86,7 @@ pub struct Turn {
 }
 
 impl Turn {
-    /// Whether another client writes regularly, so that sequences do not count rhio's messages.
+    /// Whether another client writes regularly. The stream's last sequence then cannot show what rhio has stored.
     pub fn is_shared(&self) -> bool {
         self.shared_at.is_some_and(|at| at.elapsed() < SHARED_FOR)
     }
@@ -148,7 +151,8 @@ impl IntentLog {
         Ok(())
     }
 
-    /// Deletes the record of a stream that is not exclusive any more. Later writes would look like foreign ones.
+    /// Deletes the record of a stream that is not exclusive any more. If it were kept and the stream became exclusive
+    /// again, rhio's own writes in between, which have no intents, would look foreign.
     pub async fn clear(&self, turn: &mut Turn) -> Result<(), StateError> {
         if !turn.is_cleared {
             *turn = Turn::default();

@@ -4,7 +4,9 @@
 //! copy has a *proof*, a comparison of both sites' pending messages that finds none skipped or replayed. `--force`
 //! skips those checks, and falls back to the last stored snapshot of the source's consumers. A dry run only reports.
 //! Each attempt runs a *round*, which moves the copies to the source's positions. A consumer then has a *plan* if it
-//! exists at both sites and this subscription can manage it. The plan `Prove` needs a proof.
+//! exists at both sites and this subscription can manage it. The plan is `Prove` if it follows the source's consumer,
+//! or if neither follows the other. The rest need no proof: either the source's is paused and follows this one, so that
+//! the newest position is here, or both are active, and a planned promotion leaves them as they are.
 
 mod drain;
 mod proof;
@@ -238,6 +240,7 @@ impl<'a> Promotion<'a> {
         }
         if only.is_none() && !unmatched.is_empty() {
             let text = consumer_state::unmatched(&unmatched);
+            // A misspelt pattern must fail a readiness check, but must not stop a real move of the other consumers.
             if dry_run && !force {
                 blockers.push(Blocker { text, is_final: true });
             } else {
@@ -332,6 +335,7 @@ impl<'a> Promotion<'a> {
         for check in checks {
             check.proof = proofs.get(&check.outcome.name).copied();
             let skipped = check.proof.map_or(0, |proof| proof.skipped);
+            // The count is final only once the round's scan has `completed` moving the copy past acknowledged messages.
             if skipped > 0 && !force && check.outcome.completed().is_some() {
                 check.is_searching = proof::search_whole_stream(cache, check.outcome);
                 self.shortfalls.extend((!check.is_searching).then(|| (check.outcome.name.clone(), skipped)));
@@ -357,8 +361,8 @@ impl<'a> Promotion<'a> {
         None
     }
 
-    /// The error of a command that would report success without having moved or checked anything. A consumer that is
-    /// promoted already is a success, unless that promotion was forced and lost the source's position (`RefuseForced`).
+    /// The error of a command that would report success without having moved or checked anything. `is_left` means that
+    /// the command leaves a consumer as it is, and not because another subscription manages it (`has_other_owner`).
     fn nothing_to_do(&self, checks: &[ConsumerCheck<'_>], unmatched: &[String]) -> Option<CommandError> {
         let PromoteOptions { ref consumer, dry_run, force, .. } = *self.options;
         let is_left =
@@ -370,13 +374,17 @@ impl<'a> Promotion<'a> {
             None if checks.is_empty() && !unmatched.is_empty() => consumer_state::unmatched(unmatched),
             None if checks.is_empty() => "no selected consumer exists here".to_owned(),
             _ if force || self.is_committed || !checks.iter().all(is_left) => return None,
+            // Nothing would move. If a consumer has a blocker, as when both sites are active, that reports the cause.
             _ if checks.iter().any(|check| check.blocker(dry_run).is_some()) => return None,
             _ if dry_run => "every selected consumer is active here; run the check at the standby".to_owned(),
+            // A repeated command succeeds, unless the earlier one was forced and lost the source's position. A consumer
+            // with deliver policy `new` (`starts_at_end`) is never marked as promoted, so it is done once it exists.
             _ if checks.iter().any(is_done)
                 && checks.iter().all(|it| it.plan() != Some(PromotionPlan::RefuseForced)) =>
             {
                 return None;
             }
+            // The consumers are active through such a forced promotion, or without any, as at the primary site.
             _ => checks.iter().filter_map(|check| check.note(force)).take(MAX_LISTED).collect::<Vec<_>>().join("; "),
         };
         Some(CommandError::conflict(format!("nothing to promote: {reason}")))
@@ -414,9 +422,11 @@ impl<'a> Promotion<'a> {
                     // This also restarts the timer of `inactive_threshold`.
                     Box::pin(destination.set_mode(name, Mode::Live)).await?;
                     let position = destination.consumers.get(name).map_or(0, ConsumerSnapshot::position);
+                    // `kind` records whether the promotion was planned or forced. `None` gives it no new precedence.
                     destination.own(name)?.promote(kind, source.as_ref().map(|source| source.site), position);
                     outcome.role = ConsumerRole::Promoted;
                 }
+                // A consumer with deliver policy `new` can have no paused copy, so it is created now, at the end.
                 (Action::Create, Some(source)) => {
                     let config = destination.wanted_config(&source.consumer)?;
                     destination.apply(name, Change::CreateActive(&config)).await?;

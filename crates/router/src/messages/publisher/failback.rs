@@ -46,8 +46,9 @@ pub(super) async fn prepare(
 
     let mut logs = logs.to_vec();
     logs.retain(|log| log.descriptor.filter() == Some(&publication.filter));
-    // Skip the scan if the stream simply continues the latest log: either the log's last message has expired, only
-    // newer ones remain and none is known to be returned, or that message is still at its sequence.
+    // Skip the scan if the latest log is of this stream, and the stream simply continues it. There are two cases:
+    // - The log's last message has expired, even the oldest remaining one is newer, and no returned ones are recorded.
+    // - The log's last message is still at its sequence with its timestamp, so the stream was not rolled back.
     if let Some(latest) = logs.first().filter(|log| log.stream_id() == source.id())
         && (latest.through.seq < source.range().0 && oldest > latest.through.time && lineage.returned.is_empty()
             || source.time_of(latest.through.seq).await? == Some(latest.through.time))
@@ -138,7 +139,9 @@ impl Backfill<'_> {
         drop(walk);
         let mut found = Vec::new();
         for (returned, _, first, is_listed) in incarnations {
-            // If its original is still here, a message came back through a replication loop and not through a failback.
+            // A message whose original is still here came back through a replication loop, not a failback. `first` is
+            // the first message's original position, and `returned.first` its sequence here. An original precedes its
+            // copy, so it is gone if its sequence is not lower, or if that sequence no longer has its timestamp.
             if first.seq.0 >= returned.first || self.source.time_of(first.seq).await? != Some(first.time) {
                 found.push((returned, is_listed));
             }

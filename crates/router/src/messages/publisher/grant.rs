@@ -101,9 +101,12 @@ async fn terms(
     let mut all = Vec::with_capacity(logs.closed.len() + 1);
     for closed in &logs.closed {
         let is_of_this_stream = created(&closed.descriptor) == live.source.id();
+        // A failback has copied the `returned` messages back from a subscriber. `last` is the newest one's sequence in
+        // the present stream, which shows whether any is left. `from` is the lowest of their original sequences.
         let returned = logs.lineage.returned_in(&closed.descriptor).filter(|returned| returned.last >= first.0);
-        // Of a deleted stream, only the messages that a failback has copied back (`returned`) are left. As `to`,
-        // `u64::MAX` means that there is no upper limit; as `from`, that nothing is retained.
+        // Of a deleted stream, only those are left. The present stream has some of its own if it was rolled back and
+        // refilled. Its originals then start at `first`, and `retained_end` would cut off the returned ones after them.
+        // As `to`, `u64::MAX` means that there is no upper limit; as `from`, that nothing is retained.
         let (from, to) = if let Some(returned) = returned {
             let from = SourceSeq(returned.from);
             (if is_of_this_stream { from.min(first) } else { from }, SourceSeq(u64::MAX))

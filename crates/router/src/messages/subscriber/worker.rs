@@ -306,6 +306,7 @@ impl MessageSubscriber<'_> {
         logs: &[LogState],
     ) -> Result<Option<Position>, ApplyError> {
         let Some(position) = &mut worker.start else { return Ok(None) };
+        // Pins the last sequence to skip in each source stream, once the list reveals it. True if it has pinned one.
         if position.observe(logs) {
             start::store(&self.cx.state, &self.subscription, position).await?;
         }
@@ -341,6 +342,7 @@ impl MessageSubscriber<'_> {
         loop {
             let list = logs.borrow().clone();
             let Subscription { status, replicas, .. } = &**subscription;
+            // Reports a fork (two signed versions of a log) at a provider that is not ahead, where no pull finds it.
             client::compare_heads(&cx.replication, status, provider, replicas, &list, &mut compared).await;
             let is_listed = |log: &LogId| list.iter().any(|state| state.descriptor.id() == *log);
             if running.iter().any(|log| !done.contains_key(log) && !is_listed(log)) {
@@ -373,6 +375,7 @@ impl MessageSubscriber<'_> {
                 let cx = Arc::clone(cx);
                 let subscription = Arc::clone(subscription);
                 worker.sessions.spawn(async move {
+                    // Runs the session under the destination stream's lock, and returns the log's final checkpoint.
                     let end = access::apply(&cx, &subscription, &assignment, &mut *retry.lock().await).await?;
                     Ok((assignment.log.descriptor.id(), end))
                 });

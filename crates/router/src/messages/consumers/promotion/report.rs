@@ -32,6 +32,7 @@ impl Reporter<'_> {
     /// Replaces the report's consumers and notes.
     pub async fn fill(&self, report: &mut Move, checks: &[ConsumerCheck<'_>]) {
         report.notes = checks.iter().filter_map(|check| check.note(self.force)).collect();
+        // These warn of consumers that are still active at the source, which is normal during a readiness check.
         if self.force || !self.dry_run {
             report.notes.extend(verdict::source_notes(checks, self.force));
         }
@@ -65,6 +66,7 @@ impl Reporter<'_> {
         moved.next_sequence = local.map(ConsumerSnapshot::position);
         moved.pending = local.map(ConsumerSnapshot::backlog);
         moved.reason.clone_from(&outcome.reason);
+        // The position is as old as the snapshot only if rhio has just moved the copy to it (it has a `cursor`).
         moved.age_seconds = outcome.cursor.as_ref().and(self.cache.snapshot.as_ref()).map(|it| age(it.time));
         // A consumer has a `plan` if this subscription manages it and it exists at both sites.
         if action != Action::Leave || (self.force && check.plan().is_some()) {
@@ -78,7 +80,8 @@ impl Reporter<'_> {
         moved
     }
 
-    /// A note on where the backlog of an unsupported consumer starts, so that the operator can read it by hand.
+    /// A note on where the backlog of an unsupported consumer starts, so that the operator can read it by hand. If the
+    /// forced promotion (`action(true)`) creates the consumer at the end, `moved` counts that backlog as skipped.
     async fn lost_backlog(
         &self,
         check: &ConsumerCheck<'_>,

@@ -16,7 +16,7 @@ use crate::messages::consumers::outcome::{CONFLICT_REMEDY, Outcome, both_active_
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     Leave,
-    /// Makes it active. With a kind, it starts a new term.
+    /// Makes it active. With a kind, which records whether the promotion was planned or forced, it starts a new term.
     Activate(Option<PromotionKind>),
     /// Creates it at the end of the stream.
     Create,
@@ -42,8 +42,9 @@ pub struct ConsumerCheck<'a> {
 }
 
 impl ConsumerCheck<'_> {
-    /// What a planned promotion needs for a consumer that it manages and that exists at both sites: nothing if it is
-    /// active (`Keep`) or paused at the newest position (`Resume`), or else equal backlogs (`Prove`).
+    /// What a planned promotion needs for a consumer that it manages and that exists at both sites (a `candidate`):
+    /// nothing if it is active (`Keep`) or paused at the newest position (`Resume`), or else equal backlogs (`Prove`).
+    /// It refuses if both sites are active, or if an earlier promotion was forced and lost the source's position.
     pub fn plan(&self) -> Option<PromotionPlan> {
         let is_managed = !self.outcome.has_other_owner && self.outcome.role != ConsumerRole::Unsupported;
         self.outcome.candidate.filter(|_| is_managed).map(|candidate| candidate.plan(self.is_source_idle))
@@ -57,6 +58,7 @@ impl ConsumerCheck<'_> {
         follows && self.final_proof().is_none()
     }
 
+    /// The proof, if no search is running and rhio has `completed` moving the copy past the acknowledged messages.
     fn final_proof(&self) -> Option<BacklogDifference> {
         self.proof.filter(|_| self.outcome.completed().is_some() && !self.is_searching)
     }
@@ -65,6 +67,8 @@ impl ConsumerCheck<'_> {
         self.outcome.role == ConsumerRole::Following && self.local.is_some()
     }
 
+    /// What to do if nothing blocks the promotion. `forced_kind` is `None` if no new term may start, as when this site
+    /// is already active and the source is unreachable. A paused consumer without a plan resumes where it is.
     pub fn action(&self, force: bool) -> Action {
         let Outcome { candidate, starts_at_end, .. } = self.outcome;
         match (self.plan(), candidate) {
