@@ -269,7 +269,7 @@ async fn full_bucket(member: &mut Cluster, server: &str) -> S3Proxy {
     proxy
 }
 
-/// `b` stores the only object, and then hands it over to `c`.
+/// `b` stores the only object, "key", and then hands it over to `c`.
 async fn hand_over(a: &mut Cluster, b: &mut Cluster, c: &mut Cluster) {
     let alone = Shard::new([key_of(b)], 1);
     let successor = Shard::new([key_of(c)], 1);
@@ -283,15 +283,41 @@ async fn hand_over(a: &mut Cluster, b: &mut Cluster, c: &mut Cluster) {
 }
 
 #[tokio::test]
-async fn a_member_with_a_full_bucket_hands_over() {
-    let [mut a, mut b, mut c] = group([("a", Kind::Folder), ("b", Kind::S3), ("c", Kind::Folder)]).await;
-    let server = b.s3().endpoint();
-    let _proxy = full_bucket(&mut b, &server).await;
-    hand_over(&mut a, &mut b, &mut c).await;
-    let successor = Shard::new([key_of(&c)], 1);
-    for member in [&b, &c] {
-        stores(member, &successor, &["key".to_owned()], &[]).await;
+async fn a_full_member_hands_over_although_another_owner_is_full_too() {
+    let kinds = [("a", Kind::Folder), ("b", Kind::S3), ("c", Kind::S3), ("d", Kind::Folder)];
+    let [mut a, mut b, mut c, mut d] = group(kinds).await;
+    let [of_b, of_c] = [&b, &c].map(|member| member.s3().endpoint());
+    let _proxies = tokio::join!(full_bucket(&mut b, &of_b), full_bucket(&mut c, &of_c));
+    let before = Shard::new([key_of(&b), key_of(&c)], 2);
+    let after = Shard::new([key_of(&c), key_of(&d)], 2);
+    let objects = ["key".to_owned()];
+    put(&a, "out", "key", "content").await;
+    [&mut b, &mut c, &mut d].into_iter().for_each(|member| configure(member, &before));
+    tokio::join!(a.start(), b.start(), c.start(), d.start());
+    stores(&b, &before, &objects, &[]).await;
+    [&mut d, &mut c, &mut b].into_iter().for_each(|member| configure(member, &after));
+    for member in [&b, &c, &d] {
+        stores(member, &after, &objects, &[]).await;
     }
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish(), d.rhio.finish());
+}
+
+#[tokio::test]
+async fn members_with_different_prefixes_in_one_bucket_delete_nothing() {
+    let [mut a, mut b, mut c] = group(["a", "b", "c"].map(|name| (name, Kind::Folder))).await;
+    c.rhio.config.s3 = b.rhio.config.s3.clone();
+    let successor = Shard::new([key_of(&c)], 1);
+    put(&a, "out", "key", "content").await;
+    let alone = Shard::new([key_of(&b)], 1);
+    configure(&mut b, &alone);
+    tokio::join!(a.start(), b.start());
+    stores(&b, &alone, &["key".to_owned()], &[]).await;
+    configure(&mut c, &successor);
+    c.rhio.rewrite_config(|config| config.subscribe_bucket_options.push((0, "prefix: k".to_owned())));
+    c.start().await;
+    configure(&mut b, &successor);
+    waits_with(&b, 1, "shard-same-bucket").await;
+    assert!(get(&b, "inbox", "key").await.is_some());
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }
 

@@ -69,14 +69,17 @@ pub async fn request_verdicts(destination: &Destination, attempts: &mut [&mut At
         let owned = attempts.iter().filter(|attempt| is_of(attempt, owner));
         let objects = owned.map(|attempt| Version { key: attempt.key.to_string(), hash: attempt.hash }).collect();
         let bucket = subscription.remote.clone();
-        let request = Request { author: subscription.author, bucket, verify, needs_probe, objects };
+        let prefix = Some(subscription.keys.prefix.clone());
+        let request = Request { author: subscription.author, bucket, prefix, verify, needs_probe, objects };
         async move { (owner, send(cx, owner, &request).await) }
     });
     let requests: Vec<_> = requests.collect();
+    let mut probed = BTreeSet::new();
     for (owner, response) in join_all(requests).await {
         let owned = attempts.iter_mut().filter(|attempt| is_of(attempt, owner));
         match response {
-            Ok(verdicts) => {
+            Ok(Response { verdicts, has_probed }) => {
+                probed.extend(has_probed.then_some(owner));
                 let name = name(cx, &owner);
                 for (attempt, verdict) in owned.zip(verdicts) {
                     attempt.round.record(&owner, verdict);
@@ -86,6 +89,14 @@ pub async fn request_verdicts(destination: &Destination, attempts: &mut [&mut At
                 }
             }
             Err(diagnostic) => owned.for_each(|attempt| attempt.block(diagnostic.clone())),
+        }
+    }
+    // One owner with a bucket of its own is enough, because the others may be full too. Any that shares this node's
+    // bucket never added a copy.
+    for attempt in attempts.iter_mut().filter(|_| needs_probe) {
+        if !attempt.round.owners().any(|owner| probed.contains(&owner)) {
+            let problem = "the bucket is full, and no owner could write the probe object that detects a shared bucket";
+            attempt.block(Diagnostic::new(ErrorCode::BucketFull, problem));
         }
     }
 }
@@ -110,7 +121,7 @@ fn diagnose(owner: &str, verdict: Verdict, verify: bool) -> Option<Diagnostic> {
     Some(Diagnostic::new(cause, format!("shard member {owner} {problem}")))
 }
 
-pub async fn send(cx: &Context, owner: PublicKey, request: &Request) -> Result<Vec<Verdict>, Diagnostic> {
+pub async fn send(cx: &Context, owner: PublicKey, request: &Request) -> Result<Response, Diagnostic> {
     let name = name(cx, &owner);
     let blocked = |cause, problem: &str| Diagnostic::new(cause, format!("shard member {name} {problem}"));
     let Some(connection) = cx.replication.links.get(&owner) else {
@@ -131,15 +142,10 @@ pub async fn send(cx: &Context, owner: PublicKey, request: &Request) -> Result<V
         let response: Response = rpc::call(&connection, request).await?;
         if response.verdicts.len() == request.objects.len() { Ok(response) } else { Err(StreamError::Unexpected) }
     };
-    let response = within(REQUEST_TIMEOUT, exchange).await.map_err(|error| match error {
+    within(REQUEST_TIMEOUT, exchange).await.map_err(|error| match error {
         SessionError::Stream(StreamError::Closed(CloseCode::Refused)) => {
             blocked(ErrorCode::ShardAccess, "has no valid forwarding grant of the author that admits this node")
         }
         error => blocked(ErrorCode::ShardUnreachable, &format!("did not respond: {error}")),
-    })?;
-    if request.needs_probe && !response.has_probed {
-        let problem = "could not write the probe object that detects a shared bucket, and this node's bucket is full";
-        return Err(blocked(ErrorCode::BucketFull, problem));
-    }
-    Ok(response.verdicts)
+    })
 }

@@ -15,9 +15,10 @@ use tracing::debug;
 
 use crate::objects::subscription::BucketSubscription;
 
-/// A fixed key under the subscription's local prefix (`scope`), so that the next probe overwrites one left behind.
-pub fn key(subscription: &BucketSubscription, writer: &PublicKey) -> Result<ObjectKey, BucketError> {
-    let scope = subscription.keys.scope();
+/// A fixed key among the writer's objects, so that the next probe overwrites one left behind. `prefix` is that of the
+/// writer's subscription, which may differ from this one's.
+pub fn key(subscription: &BucketSubscription, prefix: &str, writer: &PublicKey) -> Result<ObjectKey, BucketError> {
+    let scope = format!("{}{prefix}", subscription.keys.local_prefix);
     let separator = if scope.is_empty() || scope.ends_with('/') { "" } else { "/" };
     ObjectKey::new(format!("{scope}{separator}.rhio-probe-shard-{}", writer.short()))
         .map_err(|error| BucketError::Unsuitable(error.to_string()))
@@ -28,17 +29,27 @@ pub async fn write(subscription: &BucketSubscription, me: &PublicKey) -> Result<
     let labels =
         Labels::of_author(Attributes::default(), blake3::hash(&[]).to_string(), subscription.author.to_string());
     let empty = Content::from_bytes(Bytes::new());
-    subscription.bucket.put(&key(subscription, me)?, empty, &labels, &Condition::None).await.map(drop)
+    let key = key(subscription, &subscription.keys.prefix, me)?;
+    subscription.bucket.put(&key, empty, &labels, &Condition::None).await.map(drop)
 }
 
 /// If it fails, the listing at the next start or reload finds the probe.
 pub async fn remove(subscription: &BucketSubscription, me: &PublicKey) {
-    let Ok(key) = key(subscription, me) else { return };
+    let Ok(key) = key(subscription, &subscription.keys.prefix, me) else { return };
     if let Err(error) = subscription.bucket.delete(&key).await {
         debug!(parent: subscription.status.span(), %key, %error, "failed to delete a probe object");
     }
 }
 
-pub async fn is_visible(subscription: &BucketSubscription, peer: &PublicKey) -> Result<bool, BucketError> {
-    Ok(subscription.bucket.head(&key(subscription, peer)?).await?.is_some())
+pub async fn is_visible(
+    subscription: &BucketSubscription,
+    prefix: &str,
+    writer: &PublicKey,
+) -> Result<bool, BucketError> {
+    Ok(subscription.bucket.head(&key(subscription, prefix, writer)?).await?.is_some())
+}
+
+/// Whether this node's probe still exists. If a delayed DELETE has removed it, a peer that missed it proves nothing.
+pub async fn is_intact(subscription: &BucketSubscription, me: &PublicKey) -> bool {
+    is_visible(subscription, &subscription.keys.prefix, me).await.unwrap_or(false)
 }

@@ -53,23 +53,24 @@ async fn respond(cx: &Context, incoming: &mut Incoming) -> Result<(), SessionErr
 async fn check_all(cx: &Context, peer: &PublicKey, request: Request) -> Response {
     let mut subscriptions = cx.registry.subscriptions();
     subscriptions.retain(|one| one.author == request.author && one.remote == request.bucket && one.shard().is_some());
-    let has_probed = request.needs_probe;
-    let all = |verdict, has_probed| Response { verdicts: vec![verdict; request.objects.len()], has_probed };
+    let all = |verdict| Response { verdicts: vec![verdict; request.objects.len()], has_probed: false };
+    let mut has_probed = request.needs_probe;
     for subscription in subscriptions.iter().filter(|_| request.needs_probe) {
         match Box::pin(shares_bucket(cx, subscription, *peer, &request)).await {
             Some(false) => {}
-            Some(true) => return all(Verdict::SameBucket, true),
-            None => return all(Verdict::Unavailable, false),
+            Some(true) => return all(Verdict::SameBucket),
+            None => has_probed = false,
         }
     }
     let verify = request.verify;
     let deadline = Instant::now() + CHECK_TIMEOUT;
     // If a probe object written by the requester is visible here, both nodes use one bucket and there is only one copy.
     for subscription in subscriptions.iter().filter(|_| verify) {
-        match timeout_at(deadline, probe::is_visible(subscription, peer)).await {
+        let prefix = request.prefix.as_ref().unwrap_or(&subscription.keys.prefix);
+        match timeout_at(deadline, probe::is_visible(subscription, prefix, peer)).await {
             Ok(Ok(false)) => {}
-            Ok(Ok(true)) => return all(Verdict::SameBucket, has_probed),
-            Ok(Err(_)) | Err(_) => return all(Verdict::Unavailable, has_probed),
+            Ok(Ok(true)) => return all(Verdict::SameBucket),
+            Ok(Err(_)) | Err(_) => return all(Verdict::Unavailable),
         }
     }
     let subscriptions = &subscriptions;
@@ -101,14 +102,22 @@ async fn shares_bucket(
     requester: PublicKey,
     request: &Request,
 ) -> Option<bool> {
-    let _guard = subscription.marker.try_lock().ok()?;
-    let objects = vec![request.objects.first()?.clone()];
-    let reverse = Request { bucket: request.bucket.clone(), verify: true, needs_probe: false, objects, ..*request };
+    let reverse = Request {
+        author: request.author,
+        bucket: request.bucket.clone(),
+        prefix: Some(subscription.keys.prefix.clone()),
+        verify: true,
+        needs_probe: false,
+        objects: vec![request.objects.first()?.clone()],
+    };
+    let deadline = Instant::now() + CHECK_TIMEOUT;
+    let _guard = timeout_at(deadline, subscription.marker.lock()).await.ok()?;
     let probing = async {
         unless_paused(subscription, probe::write(subscription, &cx.me)).await.ok()?.ok()?;
-        owners::send(cx, requester, &reverse).await.ok()?.pop()
+        let verdict = owners::send(cx, requester, &reverse).await.ok()?.verdicts.pop()?;
+        probe::is_intact(subscription, &cx.me).await.then_some(verdict)
     };
-    let verdict = timeout(CHECK_TIMEOUT, probing).await;
+    let verdict = timeout_at(deadline, probing).await;
     let _ = timeout(CHECK_TIMEOUT, unless_paused(subscription, probe::remove(subscription, &cx.me))).await;
     verdict.ok()?.filter(|verdict| *verdict != Verdict::Unavailable).map(|verdict| verdict == Verdict::SameBucket)
 }

@@ -17,6 +17,9 @@ pub struct Request {
     pub author: PublicKey,
     /// The bucket's name at the author.
     pub bucket: String,
+    /// The requester's `prefix`, below which it writes its probe object. Earlier releases do not send it.
+    #[serde(default)]
+    pub prefix: Option<String>,
     /// Whether the owner reads its copies back to confirm them. If not, it only reports whether it stores them.
     pub verify: bool,
     /// The requester's bucket is too full for the probe object that detects a shared bucket, so the owner has to write it.
@@ -90,7 +93,8 @@ mod tests {
         let version = || Version { key: "\0".repeat(MAX_KEY_LEN), hash: BlobHash::from_bytes([0; 32]) };
         let objects = std::iter::repeat_with(version).take(MAX_OBJECTS).collect();
         let author = p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key().into();
-        let request = Request { author, bucket: "\0".repeat(255), verify: true, needs_probe: true, objects };
+        let prefix = Some("\0".repeat(MAX_KEY_LEN));
+        let request = Request { author, bucket: "\0".repeat(255), prefix, verify: true, needs_probe: true, objects };
         assert!(serde_json::to_vec(&request).unwrap().len() <= MAX_REQUEST_LEN);
 
         let response: Response = serde_json::from_str(r#"{"verdicts":["confirmed","later"],"later":1}"#).unwrap();

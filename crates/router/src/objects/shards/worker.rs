@@ -253,7 +253,7 @@ impl Handover<'_> {
         let mut token = None;
         loop {
             let page = destination.bucket().list(token.as_deref()).await.map_err(failure)?;
-            let probe = probe::key(subscription, &destination.cx.me).ok();
+            let probe = probe::key(subscription, &subscription.keys.prefix, &destination.cx.me).ok();
             if page.objects.iter().any(|object| Some(&object.key) == probe.as_ref()) {
                 let _guard = subscription.marker.lock().await;
                 self.remove_probe().await;
@@ -373,8 +373,7 @@ impl Handover<'_> {
         keys.into_iter().zip(hashes).filter_map(begin).collect()
     }
 
-    /// Has the owners read their copies back, which the `true` in `request_verdicts` asks for. A probe is written
-    /// first, unless all of them have already passed one.
+    /// Has the owners read their copies back. A probe is written first, unless all of them have already passed one.
     async fn verify(&mut self, ready: &mut [&mut Attempt]) -> Result<(), Diagnostic> {
         let destination = self.destination;
         let subscription = &self.destination.subscription;
@@ -396,19 +395,26 @@ impl Handover<'_> {
             Diagnostic::from(&error)
                 .with_message(format!("failed to write a probe object before the handover: {error}"))
         };
-        let _guard = subscription.marker.lock().await;
+        let guard = subscription.marker.lock().await;
         let writing = unless_paused(subscription, probe::write(subscription, &destination.cx.me));
-        let written = timeout(RESPONSE_TIMEOUT, writing).await;
-        let check = match written.map_err(|_| failure(TransferError::Retry("timeout")))?? {
-            Ok(()) => Check::ReadBack,
+        match timeout(RESPONSE_TIMEOUT, writing).await.map_err(|_| failure(TransferError::Retry("timeout")))?? {
+            Ok(()) => {}
             // The handover may be what frees space in it.
-            Err(BucketError::Full { .. }) => Check::ProbeAndReadBack,
+            Err(BucketError::Full { .. }) => {
+                drop(guard);
+                owners::request_verdicts(destination, ready, Check::ProbeAndReadBack).await;
+                return Ok(());
+            }
             Err(error) => return Err(failure(error.into())),
-        };
-        owners::request_verdicts(destination, ready, check).await;
+        }
+        owners::request_verdicts(destination, ready, Check::ReadBack).await;
+        let is_intact = timeout(RESPONSE_TIMEOUT, probe::is_intact(subscription, &destination.cx.me)).await;
+        self.remove_probe().await;
+        if is_intact != Ok(true) {
+            return Err(failure(TransferError::Retry("cannot read it back")));
+        }
         let confirmed = ready.iter().filter(|attempt| attempt.round.may_delete(self.generation));
         self.listing.probed.extend(confirmed.flat_map(|attempt| attempt.round.owners()));
-        self.remove_probe().await;
         Ok(())
     }
 
