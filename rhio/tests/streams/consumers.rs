@@ -107,6 +107,28 @@ async fn filtered_consumers_of_two_authors_continue_under_local_subjects() {
 }
 
 #[tokio::test]
+async fn promoting_only_another_subscriptions_consumer_fails() {
+    let ((mut a, mut b), mut c) = tokio::join!(pair(), Cluster::new("c"));
+    c.create_stream("S", &["s.>"]).await;
+    link(&mut c, &mut b);
+    share(&mut a);
+    share(&mut c);
+    follow(&mut b, &[(&a, "s.a.>"), (&c, "s.c.>")]);
+    tokio::join!(declare(&a, "billing", ""), declare(&c, "billing", ""));
+    tokio::join!(a.start(), b.start(), c.start());
+    shows(&b, json!({ "name": "billing", "role": "following" })).await;
+    shows(&b, json!({ "name": "billing", "role": "local" })).await;
+
+    let status = b.rhio.get("/api/v1/subscriptions").await.json();
+    let other = status.as_array().unwrap().iter().find(|entry| entry["consumers"][0]["role"] == "local").unwrap();
+    let output = b.rhio.cli(&["promote", other["id"].as_str().unwrap(), "--json"]).await;
+    let is_refused = String::from_utf8_lossy(&output.stdout).contains("belongs to another subscription");
+    assert!(!output.status.success() && is_refused, "{output:?}");
+    c.rhio.finish().await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_forced_promotion_skips_nothing_and_outlasts_the_state_stream() {
     let (mut a, mut b) = following_pair().await;
     send(&a, 0..5).await;

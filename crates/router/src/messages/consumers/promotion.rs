@@ -61,6 +61,8 @@ pub struct PromoteOptions {
     pub force: bool,
     /// No attempt starts after this long.
     pub timeout: Duration,
+    /// The command covers no other subscription, so none moves a consumer that this one does not manage.
+    pub is_alone: bool,
 }
 
 struct Promotion<'a> {
@@ -104,7 +106,8 @@ pub async fn verify_backlog(
     mut verification: Verification,
     progress: &Progress,
 ) -> Verification {
-    let options = PromoteOptions { consumer: None, dry_run: true, force: false, timeout: VERIFY_TIMEOUT };
+    let options =
+        PromoteOptions { consumer: None, dry_run: true, force: false, timeout: VERIFY_TIMEOUT, is_alone: false };
     let Ok(mut promotion) = Promotion::new(cx, subscription, &options) else { return verification };
     if cx.replication.links.get(&subscription.author).is_some() {
         // Only the shortfalls matter here. Other blockers are not differences between the streams.
@@ -373,6 +376,9 @@ impl<'a> Promotion<'a> {
             Some(name) if checks.is_empty() => format!("neither site has a consumer '{name}'"),
             None if checks.is_empty() && !unmatched.is_empty() => consumer_state::unmatched(unmatched),
             None if checks.is_empty() => "no selected consumer exists here".to_owned(),
+            _ if self.options.is_alone && checks.iter().all(|check| check.outcome.has_other_owner) => {
+                "every selected consumer belongs to another subscription; promote that one, or use --all".to_owned()
+            }
             _ if force || self.is_committed || !checks.iter().all(is_left) => return None,
             // Nothing would move. If a consumer has a blocker, as when both sites are active, that reports the cause.
             _ if checks.iter().any(|check| check.blocker(dry_run).is_some()) => return None,

@@ -142,7 +142,8 @@ impl Runner {
         let cx = &*self.contexts.messages;
         match (&self.entry.kind, target) {
             (&JobKind::Promote { ref consumer, dry_run, force, timeout }, Target::Stream(entry)) => {
-                let options = PromoteOptions { consumer: consumer.clone(), dry_run, force, timeout };
+                let is_alone = self.entry.parts.len() == 1;
+                let options = PromoteOptions { consumer: consumer.clone(), dry_run, force, timeout, is_alone };
                 Box::pin(consumers::promote(cx, entry, options, progress)).await.map(Output::Moved)
             }
             (JobKind::Demote { consumer }, Target::Stream(entry)) => {
