@@ -322,9 +322,8 @@ fn entity_after(definition: &Definition, state: &EntityState, delta: &Delta) -> 
             values = vec![Live::Elements(elements)];
         }
         values.extend(delta.set.get(name).cloned().map(Live::Set));
-        values.extend(
-            delta.add.get(name).map(|add| Decimal::of(add).map_or_else(|| Live::Set(add.clone()), Live::Total)),
-        );
+        let added = |add: &Value| Decimal::of(add).map_or_else(|| Live::Set(add.clone()), Live::Total);
+        values.extend(delta.add.get(name).map(added));
         entity.extend(resolve(name, values).map(|value| (name.clone(), value)));
     }
     // A merge can exceed the limit. Such an entity accepts the writes that do not grow it.
@@ -341,11 +340,8 @@ fn entity_after(definition: &Definition, state: &EntityState, delta: &Delta) -> 
 fn check_size(delta: &Delta) -> Result<(), WriteError> {
     // The request is bounded, so only large observations make it worth measuring the delta.
     let observed = &delta.observed;
-    let names = observed
-        .properties
-        .keys()
-        .chain(observed.elements.keys())
-        .chain(observed.sweep.iter().flat_map(|sweep| &sweep.keep));
+    let kept = observed.sweep.iter().flat_map(|sweep| &sweep.keep);
+    let names = observed.properties.keys().chain(observed.elements.keys()).chain(kept);
     let bound: usize = names.map(|name| 12 * name.len() + 16 + 96 * observed.authors.len()).sum();
     if bound > MAX_DELTA_BYTES / 2 && size(delta) + FRAMING_BYTES > MAX_DELTA_BYTES {
         return Err(WriteError::TooLarge { what: "delta", max: MAX_DELTA_BYTES });

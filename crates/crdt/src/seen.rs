@@ -40,12 +40,8 @@ impl Seen {
     }
 
     pub fn len_of(&self, author: &PublicKey) -> u64 {
-        self.0
-            .get(author)
-            .into_iter()
-            .flat_map(BTreeMap::values)
-            .map(|ranges| ranges.count())
-            .fold(0, u64::saturating_add)
+        let sessions = self.0.get(author).into_iter().flat_map(BTreeMap::values);
+        sessions.map(|ranges| ranges.count()).fold(0, u64::saturating_add)
     }
 
     pub fn is_empty(&self) -> bool {

@@ -72,12 +72,9 @@ impl Write {
         if self.idempotency_key.as_ref().is_some_and(|key| key.is_empty() || key.len() > MAX_KEY_BYTES) {
             return Err(Invalid::new("/idempotency_key", format!("must have 1 to {MAX_KEY_BYTES} bytes")).into());
         }
-        for (verb, is_used) in
-            [("add", !self.add.is_empty()), ("remove", !self.remove.is_empty()), ("merge", self.merge)]
-        {
-            if is_used && self.op != Op::Patch {
-                return Err(Invalid::new(format!("/{verb}"), format!("only a patch can {verb}")).into());
-            }
+        let verbs = [("add", !self.add.is_empty()), ("remove", !self.remove.is_empty()), ("merge", self.merge)];
+        if let Some((verb, _)) = verbs.into_iter().find(|(_, is_used)| *is_used && self.op != Op::Patch) {
+            return Err(Invalid::new(format!("/{verb}"), format!("only a patch can {verb}")).into());
         }
         if let Some(name) = self.remove.keys().find(|name| self.properties.contains_key(*name)) {
             return Err(Invalid::at("/remove", name, "a patch cannot both set a property and remove from it").into());
@@ -86,13 +83,10 @@ impl Write {
             return Err(Invalid::new("/properties", "a delete takes no properties").into());
         }
         // An `all` property is written as an array of its values. The delta's own check covers the other properties.
-        self.properties.iter().try_for_each(|(name, value)| {
-            check_elements(
-                "/properties",
-                name,
-                value.as_array().filter(|items| !items.is_empty()).map_or(std::slice::from_ref(value), Vec::as_slice),
-            )
-        })?;
+        for (name, value) in &self.properties {
+            let items = value.as_array().filter(|items| !items.is_empty());
+            check_elements("/properties", name, items.map_or(std::slice::from_ref(value), Vec::as_slice))?;
+        }
         check_values("/add", &self.add)?;
         check_values("/remove", &self.remove)?;
         let parts = [&self.properties, &self.add, &self.remove].into_iter().filter(|part| !part.is_empty());

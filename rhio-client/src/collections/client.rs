@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
-use http::{HeaderValue, Request, Response};
+use http::{Request, Response};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -117,8 +117,7 @@ impl Client {
 /// A request, with a JSON body if there is one.
 pub(super) fn request(mut head: http::request::Builder, json: Option<String>) -> Result<Request<Bytes>, Error> {
     if let Some(json) = &json {
-        head =
-            head.header(CONTENT_TYPE, HeaderValue::from_static("application/json")).header(CONTENT_LENGTH, json.len());
+        head = head.header(CONTENT_TYPE, "application/json").header(CONTENT_LENGTH, json.len());
     }
     head.body(json.unwrap_or_default().into())
         .map_err(|error| Error::argument(format_args!("invalid request: {error}")))

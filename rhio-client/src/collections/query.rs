@@ -116,13 +116,10 @@ impl Query {
             ("limit", limit.as_deref(), is_paged),
             ("cursor", self.cursor.as_deref(), is_paged),
         ];
-        let pairs =
-            parameters.into_iter().filter_map(|(name, value, applies)| Some((name, value.filter(|_| applies)?)));
-        let separator = |index| if index == 0 { '?' } else { '&' };
-        pairs
-            .enumerate()
-            .map(|(index, (name, value))| format!("{}{name}={}", separator(index), address::encode(value)))
-            .collect()
+        let applying = parameters.into_iter().filter(|(.., applies)| *applies);
+        let pairs = applying.filter_map(|(name, value, _)| Some(format!("{name}={}", address::encode(value?))));
+        let query = pairs.collect::<Vec<_>>().join("&");
+        if query.is_empty() { query } else { format!("?{query}") }
     }
 }
 

@@ -74,14 +74,11 @@ impl Client {
         query.limit = Some(1);
         let mut pages = self.node.pages(query);
         while let Some(page) = pages.next().await? {
-            match page.objects.first() {
-                Some(object) if object.key == key => {
-                    let unhashed = || Error::NotFound(format!("the catalog has no hash for {address}"));
-                    return object.hash.ok_or_else(unhashed);
-                }
-                Some(_) => break,
-                None => {}
+            let Some(object) = page.objects.first() else { continue };
+            if object.key != key {
+                break;
             }
+            return object.hash.ok_or_else(|| Error::NotFound(format!("the catalog has no hash for {address}")));
         }
         Err(Error::NotFound(format!("no object {address}")))
     }

@@ -99,7 +99,7 @@ impl Console {
         let mut value = json!(value);
         value.as_object_mut().map(|object| object.insert(name.to_owned(), field.into()));
         let line = if self.json { to_json(&value) } else { visible(text.as_bytes()) };
-        self.above_bar(|| self.write(format!("{line}\n").as_bytes()));
+        self.above_bar(|| self.line(&line));
     }
 
     /// Prints a line to standard error.
@@ -117,7 +117,7 @@ impl Console {
     fn error(&self, text: &str, value: &Value) {
         self.note("error", text);
         if self.json {
-            self.above_bar(|| self.write(format!("{}\n", to_json(value)).as_bytes()));
+            self.above_bar(|| self.line(&to_json(value)));
         }
     }
 

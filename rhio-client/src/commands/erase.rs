@@ -22,8 +22,7 @@ Prints the members that have confirmed and those that are pending. A pending mem
 entity when it returns, so the exit status is 0 either way. It is 1 if this site fails to delete
 the values.";
 
-const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = HELP)]
@@ -102,10 +101,9 @@ impl Erase {
 
 /// Updates `erasure` until no member is pending.
 async fn poll(collection: &Collection, id: &str, erasure: &mut Erasure) -> Result<(), Error> {
-    let mut polls = 0_u32;
+    let mut delays = POLL_BACKOFF.start();
     while !erasure.is_complete() {
-        tokio::time::sleep(Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL).delay(polls)).await;
-        polls = polls.saturating_add(1);
+        tokio::time::sleep(delays.next_delay()).await;
         *erasure = collection.erasure(id).await?;
     }
     Ok(())

@@ -51,12 +51,12 @@ impl Ls {
         let outcome = self.list(client, &console, &mut count).await;
         let opening = if count == 0 { "{\"objects\":[" } else { "" };
         match &outcome {
-            Ok(next) if json => drop(console.write(format!("{opening}],\"next\":{}}}\n", to_json(next)).as_bytes())),
+            Ok(next) if json => console.line(&format!("{opening}],\"next\":{}}}", to_json(next))),
             Ok(Some(next)) => console.note("note", format_args!("to list more, add --cursor {next}")),
             Ok(None) if count == 0 => console.note("note", "no objects"),
             // The output stays one document.
             Err(error) if json && count > 0 => {
-                console.write(format!("],\"error\":{}}}\n", to_json(&error.to_string())).as_bytes());
+                console.line(&format!("],\"error\":{}}}", to_json(&error.to_string())));
                 console.json = false;
             }
             _ => {}

@@ -8,8 +8,7 @@ use tokio::time::Instant;
 
 use super::error::Error;
 
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 /// How long a broken download is retried without progress: enough for a restart or a failover.
 const MAX_OUTAGE: Duration = Duration::from_secs(20);
 /// Retries of a transfer that has not started.
@@ -39,7 +38,7 @@ impl Retry {
             }
             _ => false,
         };
-        let backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF).delay(self.failures);
+        let backoff = BACKOFF.delay(self.failures);
         self.failures += 1;
         is_retried.then_some(backoff)
     }

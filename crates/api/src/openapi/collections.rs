@@ -18,16 +18,13 @@ pub fn describe(op: CollectionOp) -> Description {
     let is_batch = op == CollectionOp::Batch;
     let is_write = op.is_write() && !is_batch;
     let is_conditional = is_write || op == CollectionOp::Get;
+    let needs_support = matches!(op, CollectionOp::Patch | CollectionOp::Delete);
     let failures = [
         ("400", "A field or a parameter is unknown or invalid.", true),
         ("401", "The token is missing or wrong, or none is configured.", true),
         ("404", "The collection or the entity does not exist.", true),
         ("409", "The entity exists.", op == CollectionOp::Create),
-        (
-            "409",
-            "A member does not support `remove` and erasure.",
-            matches!(op, CollectionOp::Patch | CollectionOp::Delete),
-        ),
+        ("409", "A member does not support `remove` and erasure.", needs_support),
         ("412", "If-Match or If-None-Match does not hold.", is_conditional),
         ("413", "The request or the resulting entity exceeds 64 KiB.", is_write),
         ("413", "The request exceeds 8 MiB.", is_batch),
@@ -134,6 +131,7 @@ pub fn schemas() -> impl Iterator<Item = (String, Value)> {
         "properties": { "written": count, "unchanged": count, "failed": count, "errors": errors, "collapsed": collapsed },
         "required": ["errors", "failed", "unchanged", "written"],
     });
+    let failure = json!({ "type": "object", "properties": { "error": text, "path": path }, "required": ["error"] });
     [
         ("Erasure", object(json!({ "id": id, "erased": time, "confirmed": names, "pending": names }))),
         ("BatchResult", batch),
@@ -142,10 +140,7 @@ pub fn schemas() -> impl Iterator<Item = (String, Value)> {
         ("DeletedEntity", object(json!({ "id": id, "deleted": { "const": true } }))),
         ("EntityWrite", write),
         ("Delta", object(json!({ "id": text, "entity": id, "author": text, "node": node, "time": time, "op": text }))),
-        (
-            "EntityFailure",
-            json!({ "type": "object", "properties": { "error": text, "path": path }, "required": ["error"] }),
-        ),
+        ("EntityFailure", failure),
     ]
     .into_iter()
     .map(|(name, schema)| (name.to_owned(), schema))

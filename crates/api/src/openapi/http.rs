@@ -112,17 +112,13 @@ fn receipts(generator: &mut SchemaGenerator) -> Description {
 }
 
 fn wait(generator: &mut SchemaGenerator) -> Description {
+    let quorum = "For a bucket: how many of the nodes must sign for each object. All by default.";
     let copies = json!({ "type": "integer", "minimum": 1 });
     let seconds = json!({ "type": "number", "minimum": 0, "maximum": 30, "default": 1 });
     let parameters = [
         query("target", "BUCKET, BUCKET/PREFIX or STREAM. Required."),
         query("nodes", "Names or public keys, separated by commas. Required."),
-        parameter(
-            "query",
-            "copies",
-            "For a bucket: how many of the nodes must sign for each object. All by default.",
-            copies,
-        ),
+        parameter("query", "copies", quorum, copies),
         query("token", "The token of the previous response. Without it, a new wait starts."),
         parameter("query", "wait", "Seconds to wait for a verdict.", seconds),
     ];

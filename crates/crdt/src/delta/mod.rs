@@ -174,7 +174,7 @@ impl Delta {
     /// Checks the rules that hold in every collection.
     pub(crate) fn check(&self) -> Result<(), Invalid> {
         let observed = &self.observed;
-        let require = |holds, path, rule| if holds { Ok(()) } else { Err(Invalid::new(path, rule)) };
+        let require = |holds, rule| if holds { Ok(()) } else { Err(Invalid::new("", rule)) };
         check_id(&self.entity)?;
         check_values("/properties", &self.set)?;
         check_values("/add", &self.add)?;
@@ -182,16 +182,16 @@ impl Delta {
             return Err(Invalid::at("/add", name, "must be an array, or a number of at most 1e20"));
         }
         self.remove.iter().try_for_each(|(name, elements)| check_elements("/remove", name, elements))?;
-        require(self.epoch <= MAX_TIME, "", "the delta's epoch is out of range")?;
-        require(self.id.n > 0, "", "delta ids count from 1")?;
-        require(observed.previous < self.time && self.time <= MAX_TIME, "", "the delta's time is out of range")?;
+        require(self.epoch <= MAX_TIME, "the delta's epoch is out of range")?;
+        require(self.id.n > 0, "delta ids count from 1")?;
+        require(observed.previous < self.time && self.time <= MAX_TIME, "the delta's time is out of range")?;
         let width = observed.authors.len();
         let consistent = width <= MAX_AUTHORS
             && observed.authors.is_sorted_by(|a, b| a < b)
             && observed.clocks().all(|clock| clock.len() == width && clock.iter().all(|time| *time <= MAX_TIME))
             && observed.elements.keys().eq(self.remove.keys())
             && observed.counters.iter().all(|(name, all)| all.len() == width && observed.properties.contains_key(name));
-        require(consistent, "", "the delta's observations are inconsistent or name too many authors")?;
+        require(consistent, "the delta's observations are inconsistent or name too many authors")?;
         let is_empty = !self.has_values() && observed.clocks().next().is_none();
         let fits_op = match self.op {
             DeltaOp::Write => observed.entity.is_none(),
@@ -199,10 +199,7 @@ impl Delta {
             DeltaOp::Noop => is_empty,
             DeltaOp::Erase | DeltaOp::Purge | DeltaOp::Confirm => is_empty && self.epoch > 0,
         };
-        require(
-            fits_op && (self.op == DeltaOp::Purge || self.erased.is_empty()),
-            "",
-            "the delta's changes contradict its operation",
-        )
+        let fits_erased = self.op == DeltaOp::Purge || self.erased.is_empty();
+        require(fits_op && fits_erased, "the delta's changes contradict its operation")
     }
 }

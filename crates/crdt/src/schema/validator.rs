@@ -192,15 +192,11 @@ fn compile_link<'a>(
     reference: &'a Value,
     location: Location,
 ) -> Result<Box<dyn Keyword>, ValidationError<'a>> {
-    match Link::read(parent, reference) {
-        Some(link) => Ok(Box::new(link)),
-        None => Err(ValidationError::custom(
-            location,
-            Location::new(),
-            reference,
-            format!("a reference does not resolve: {reference}"),
-        )),
-    }
+    let Some(link) = Link::read(parent, reference) else {
+        let message = format!("a reference does not resolve: {reference}");
+        return Err(ValidationError::custom(location, Location::new(), reference, message));
+    };
+    Ok(Box::new(link))
 }
 
 /// Stands in for a keyword in a validator that is never run.

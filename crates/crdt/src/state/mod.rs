@@ -164,12 +164,9 @@ impl EntityState {
         if let Some(sweep) = &observed.sweep {
             self.sweep(sweep, &slots);
         }
-        let authors = &self.authors;
         self.properties.retain(|_, cells| {
-            cells
-                .iter()
-                .zip(authors)
-                .any(|(cell, author)| cell.superseded != author.floor || cell.counter.is_some() || cell.is_live())
+            let mut cells = cells.iter().zip(&self.authors);
+            cells.any(|(cell, author)| cell.superseded != author.floor || cell.counter.is_some() || cell.is_live())
         });
 
         if let Some(key) = delta.key

@@ -103,9 +103,7 @@ fn read_batch<R: Read>(input: &mut BufReader<R>) -> io::Result<Vec<Vec<u8>>> {
         if line.is_empty() {
             return Ok(lines);
         }
-        if line.last() == Some(&b'\n') {
-            line.pop();
-        }
+        line.pop_if(|byte| *byte == b'\n');
         bytes += line.len();
         lines.push(line);
         if lines.len() >= MAX_LINES || bytes >= MAX_BYTES || !input.buffer().contains(&b'\n') {
