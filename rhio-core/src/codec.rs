@@ -8,6 +8,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use thiserror::Error;
 
+use crate::id::PublicKey;
 use crate::subject::{Filter, MAX_SUBJECT_LEN};
 
 /// Input that does not match its format.
@@ -173,6 +174,11 @@ impl Decoder {
         if got == known { Ok(()) } else { Err(DecodeError::Version { what, got, known }) }
     }
 
+    /// Thirty-two bytes that must be a point on the curve.
+    pub(crate) fn public_key(&mut self, what: &'static str) -> Result<PublicKey, DecodeError> {
+        PublicKey::from_bytes(self.array32(what)?).map_err(|_| DecodeError::Invalid(what))
+    }
+
     /// A subject filter, with a 16-bit length prefix.
     pub(crate) fn filter(&mut self) -> Result<Filter, DecodeError> {
         Filter::parse(&self.string16(MAX_SUBJECT_LEN, "filter")?).map_err(|_| DecodeError::Invalid("filter"))
@@ -192,6 +198,11 @@ pub(crate) fn bounded(got: impl Into<u64>, max: usize, what: &'static str) -> Re
     let got = got.into();
     let max = max as u64;
     if got > max { Err(DecodeError::TooLarge { what, got, max }) } else { Ok(got as usize) }
+}
+
+/// Like [`bounded`], and rejects zero.
+pub(crate) fn bounded_nonzero(got: u64, max: usize, what: &'static str) -> Result<usize, DecodeError> {
+    if got == 0 { Err(DecodeError::Invalid(what)) } else { bounded(got, max, what) }
 }
 
 /// Appends a varint in its shortest form.

@@ -93,7 +93,7 @@ impl<S: Statement> Signed<S> {
         bounded(raw.len() as u64, max_len::<S>(), "statement")?;
         let mut reader = Decoder::new(raw.clone());
         reader.version("statement version", "statement", VERSION)?;
-        let by = PublicKey::from_bytes(reader.array32("signer")?).map_err(|_| DecodeError::Invalid("signer"))?;
+        let by = reader.public_key("signer")?;
         let statement = S::read(&mut reader)?;
         let signed = raw.slice(..raw.len() - reader.remaining());
         let signature = reader.take(SIGNATURE_LEN, "signature")?;

@@ -45,17 +45,17 @@ pub enum SubjectError {
     FullWildcardNotLast,
 }
 
-fn check_tokens(text: &str) -> Result<(), SubjectError> {
+fn check_tokens(text: &[u8], is_whitespace: impl Fn(u8) -> bool) -> Result<(), SubjectError> {
     if text.is_empty() {
         return Err(SubjectError::Empty);
     }
     if text.len() > MAX_SUBJECT_LEN {
         return Err(SubjectError::TooLong);
     }
-    if text.bytes().any(|b| b <= b' ' || b == 0x7f) {
+    if text.iter().copied().any(is_whitespace) {
         return Err(SubjectError::Whitespace);
     }
-    if text.split('.').any(str::is_empty) {
+    if text.split(|byte| *byte == b'.').any(<[u8]>::is_empty) {
         return Err(SubjectError::EmptyToken);
     }
     Ok(())
@@ -67,19 +67,7 @@ fn check_tokens(text: &str) -> Result<(), SubjectError> {
 /// # Errors
 /// When the subject is empty or too long, or has whitespace or an empty token.
 pub fn check_subject(subject: &[u8]) -> Result<(), SubjectError> {
-    if subject.is_empty() {
-        return Err(SubjectError::Empty);
-    }
-    if subject.len() > MAX_SUBJECT_LEN {
-        return Err(SubjectError::TooLong);
-    }
-    if subject.iter().any(|byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n')) {
-        return Err(SubjectError::Whitespace);
-    }
-    if subject.split(|byte| *byte == b'.').any(<[u8]>::is_empty) {
-        return Err(SubjectError::EmptyToken);
-    }
-    Ok(())
+    check_tokens(subject, |byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'))
 }
 
 /// A subject that may hold wildcards.
@@ -92,12 +80,9 @@ impl Filter {
     /// # Errors
     /// When the filter is invalid in NATS.
     pub fn parse(text: &str) -> Result<Self, SubjectError> {
-        check_tokens(text)?;
-        let mut tokens = text.split('.').peekable();
-        while let Some(token) = tokens.next() {
-            if token == ">" && tokens.peek().is_some() {
-                return Err(SubjectError::FullWildcardNotLast);
-            }
+        check_tokens(text.as_bytes(), |byte| byte <= b' ' || byte == 0x7f)?;
+        if text.rsplit('.').skip(1).any(|token| token == ">") {
+            return Err(SubjectError::FullWildcardNotLast);
         }
         Ok(Self(text.into()))
     }

@@ -182,20 +182,12 @@ impl Standby {
 
     /// Decides after a read of the state stream.
     pub fn decide(&self, now: Duration) -> StandbyDecision {
-        match self.seq {
-            Some(seq) if self.leader(now).is_none() => {
-                if self.needs_probe(now) {
-                    return if self.responded.is_some() {
-                        StandbyDecision::WaitForUnleased
-                    } else {
-                        StandbyDecision::Wait
-                    };
-                }
-                let follows_failure = self.holder.as_ref().is_some_and(|holder| !holder.drained);
-                StandbyDecision::Acquire { seq, term: self.term().saturating_add(1), follows_failure }
-            }
-            _ => StandbyDecision::Wait,
+        let Some(seq) = self.seq.filter(|_| self.leader(now).is_none()) else { return StandbyDecision::Wait };
+        if self.needs_probe(now) {
+            return if self.responded.is_some() { StandbyDecision::WaitForUnleased } else { StandbyDecision::Wait };
         }
+        let follows_failure = self.holder.as_ref().is_some_and(|holder| !holder.drained);
+        StandbyDecision::Acquire { seq, term: self.term().saturating_add(1), follows_failure }
     }
 }
 

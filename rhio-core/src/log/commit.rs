@@ -16,7 +16,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::operation::MAX_OPERATION_LEN;
-use crate::codec::{DecodeError, Decoder, bounded};
+use crate::codec::{DecodeError, Decoder, bounded, put_bytes16};
 use crate::id::LocalSeq;
 use crate::log::omission::Omission;
 use crate::statement;
@@ -83,8 +83,7 @@ impl Commit {
         if has_omissions {
             for index in 0..self.operations.len() {
                 let omission = self.omission(index).map_or(&[][..], |omission| omission);
-                out.put_u16(omission.len() as u16);
-                out.put_slice(omission);
+                put_bytes16(&mut out, omission);
             }
         }
         out.freeze()

@@ -201,7 +201,7 @@ impl LogDescriptor {
     pub fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         reader.version("descriptor version", "log descriptor", VERSION)?;
         let kind = Kind::read(reader, "kind of log")?;
-        let author = PublicKey::from_bytes(reader.array32("author")?).map_err(|_| DecodeError::Invalid("author"))?;
+        let author = reader.public_key("author")?;
         let epoch = reader.u64("epoch")?;
         let about = match kind {
             Kind::Messages => {

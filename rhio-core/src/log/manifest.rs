@@ -15,7 +15,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use crate::codec::{DecodeError, Decoder, bounded, put_varint};
+use crate::codec::{DecodeError, Decoder, bounded_nonzero, put_varint};
 use crate::id::{Digest, SourceSeq};
 use crate::log::record::Position;
 use crate::log::total::Total;
@@ -76,7 +76,7 @@ impl Manifest {
     /// # Errors
     /// When `entries` is empty, exceeds [`MAX_RECORDS`], or is not in sequence order.
     pub fn new(bytes: u64, entries: Vec<ManifestEntry>) -> Result<Self, DecodeError> {
-        check_count(entries.len() as u64)?;
+        bounded_nonzero(entries.len() as u64, MAX_RECORDS, "record count")?;
         if entries.windows(2).any(|pair| pair[0].position.seq >= pair[1].position.seq) {
             return Err(DecodeError::Invalid("record order"));
         }
@@ -110,16 +110,9 @@ impl Manifest {
         put_varint(out, self.entries.len() as u64);
         let mut last: Option<Position> = None;
         for entry in &self.entries {
-            match last {
-                None => {
-                    put_varint(out, entry.position.seq.0);
-                    put_varint(out, entry.position.time);
-                }
-                Some(last) => {
-                    put_varint(out, entry.position.seq.0 - last.seq.0);
-                    put_varint(out, zigzag(entry.position.time.wrapping_sub(last.time) as i64));
-                }
-            }
+            let Position { seq, time } = entry.position;
+            put_varint(out, last.map_or(seq.0, |last| seq.0 - last.seq.0));
+            put_varint(out, last.map_or(time, |last| zigzag(time.wrapping_sub(last.time) as i64)));
             out.put_slice(entry.digest.as_bytes());
             last = Some(entry.position);
         }
@@ -133,9 +126,8 @@ impl Manifest {
     /// Decodes a manifest. It must end the input, because its last field is optional.
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
         let total_bytes = reader.varint("bytes")?;
-        let count = reader.varint("record count")?;
-        check_count(count)?;
-        let mut entries: Vec<ManifestEntry> = Vec::with_capacity(count as usize);
+        let count = bounded_nonzero(reader.varint("record count")?, MAX_RECORDS, "record count")?;
+        let mut entries: Vec<ManifestEntry> = Vec::with_capacity(count);
         for _ in 0..count {
             let position = match entries.last() {
                 None => Position { seq: SourceSeq(reader.varint("sequence")?), time: reader.varint("time")? },
@@ -162,13 +154,6 @@ impl Manifest {
         let losses = Losses { gone, unreplicable, unclear };
         Ok(Self { bytes: total_bytes, entries, losses })
     }
-}
-
-fn check_count(count: u64) -> Result<(), DecodeError> {
-    if count == 0 {
-        return Err(DecodeError::Invalid("record count"));
-    }
-    bounded(count, MAX_RECORDS, "record count").map(drop)
 }
 
 const fn zigzag(value: i64) -> u64 {

@@ -16,7 +16,7 @@ use thiserror::Error;
 use super::body::{Body, MAX_BODY_LEN};
 use super::descriptor::Kind;
 use super::total::Total;
-use crate::codec::{DecodeError, Decoder, bounded};
+use crate::codec::{DecodeError, Decoder, bounded, put_bytes16};
 use crate::id::{LogId, OpHash, OpSeq, PublicKey};
 use crate::log::catalog::CatalogEntry;
 use crate::log::manifest::ManifestEntry;
@@ -78,6 +78,18 @@ pub struct Head {
     pub seq: OpSeq,
     /// Its hash.
     pub hash: OpHash,
+}
+
+impl Head {
+    pub(crate) fn put(self, out: &mut BytesMut) {
+        out.put_u64(self.seq.0);
+        out.put_slice(self.hash.as_bytes());
+    }
+
+    /// `seq` and `hash` name the fields in errors.
+    pub(crate) fn read(reader: &mut Decoder, seq: &'static str, hash: &'static str) -> Result<Self, DecodeError> {
+        Ok(Self { seq: OpSeq(reader.u64(seq)?), hash: OpHash::from_bytes(reader.array32(hash)?) })
+    }
 }
 
 /// Our header extension: the log that an operation belongs to. A struct with fixed fields, so it has one encoding.
@@ -144,8 +156,7 @@ impl Operation {
         let header = header.to_bytes();
         let mut raw = BytesMut::with_capacity(3 + header.len() + encoded.as_bytes().len());
         raw.put_u8(VERSION);
-        raw.put_u16(header.len() as u16);
-        raw.put_slice(&header);
+        put_bytes16(&mut raw, &header);
         raw.put_slice(encoded.as_bytes());
         Self {
             hash: OpHash::from_bytes(*blake3::hash(&header).as_bytes()),

@@ -46,11 +46,7 @@ impl Selection {
 
     /// Whether one watermark covers every wanted subject up to `position`, so that those records need not be read.
     pub fn is_below_watermarks(&self, position: Position) -> bool {
-        self.watermarks.iter().any(|watermark| {
-            position.seq <= watermark.through.seq
-                && position.time <= watermark.through.time
-                && watermark.filter.covers(&self.filter)
-        })
+        self.watermarks.iter().any(|watermark| watermark.covers(position, &self.filter))
     }
 
     fn is_outside(&self, subject: &[u8]) -> bool {

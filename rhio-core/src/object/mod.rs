@@ -130,13 +130,9 @@ impl Attributes {
         let mut len = 0;
         for (name, value) in pairs {
             let name = name.to_ascii_lowercase();
-            let value = match &*name {
-                CONTENT_ENCODING => match strip_transfer_encoding(&value) {
-                    Some(value) => value,
-                    None => continue,
-                },
-                _ => value.trim().to_owned(),
-            };
+            let is_encoding = name == CONTENT_ENCODING;
+            let value = if is_encoding { strip_transfer_encoding(&value) } else { Some(value.trim().to_owned()) };
+            let Some(value) = value else { continue };
             let fits = kept.0.len() < MAX_ATTRIBUTES && len + name.len() + value.len() <= MAX_ATTRIBUTES_LEN;
             if fits && Self::check(&name, &value).is_ok() {
                 len += name.len() + value.len();

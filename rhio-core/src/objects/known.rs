@@ -24,13 +24,8 @@ pub struct ObjectVersion {
 
 impl ObjectVersion {
     pub(super) fn new(put: &Put, pool: &mut AttributePool) -> Self {
-        Self {
-            hash: put.hash,
-            size: put.size,
-            modified: put.modified,
-            etag: Etag::new(&put.etag),
-            attributes: pool.intern(&put.attributes),
-        }
+        let attributes = pool.intern(&put.attributes);
+        Self { hash: put.hash, size: put.size, modified: put.modified, etag: Etag::new(&put.etag), attributes }
     }
 
     /// The content hash.
@@ -75,11 +70,7 @@ impl ObjectVersion {
     /// Whether a destination object with this size and ETag has different content. ETags are compared only if both have
     /// the form of an MD5 sum, as they do on most servers.
     pub fn differs(&self, size: u64, etag: &str) -> bool {
-        let other = match &self.etag {
-            Etag::Md5(own) => md5(etag).is_some_and(|sum| sum != *own),
-            Etag::File(_) | Etag::Text(_) => false,
-        };
-        self.size != size || other
+        self.size != size || matches!(&self.etag, Etag::Md5(own) if md5(etag).is_some_and(|sum| sum != *own))
     }
 
     /// Whether content and attributes are equal, ignoring modification time and ETag.

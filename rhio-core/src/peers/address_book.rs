@@ -148,11 +148,8 @@ impl AddressBook {
         for (node, entry) in &self.entries {
             let record = entry.signed.statement();
             let known_version = state.versions.get(node);
-            let withheld = state.withheld.get(node).is_some_and(|version| *version >= record.version);
-            if withheld
-                || known_version.is_some_and(|version| *version >= record.version)
-                || !is_fresh(record.version, now)
-            {
+            let is_current = |version: Option<&u64>| version.is_some_and(|version| *version >= record.version);
+            if is_current(state.withheld.get(node)) || is_current(known_version) || !is_fresh(record.version, now) {
                 continue;
             }
             let may_know = if node == to {
@@ -172,15 +169,9 @@ impl AddressBook {
 
     /// The unexpired addresses of known peers.
     pub fn addresses(&self, now: u64) -> BTreeMap<PublicKey, Vec<SocketAddr>> {
-        let is_usable = |entry: &&Entry| {
-            is_fresh(entry.signed.statement().version, now) && !entry.signed.statement().addresses.is_empty()
-        };
-        let known = self.known.iter().filter(|node| **node != self.me);
-        known
-            .filter_map(|node| {
-                Some((*node, self.entries.get(node).filter(is_usable)?.signed.statement().addresses.clone()))
-            })
-            .collect()
+        let records = self.known_records().map(|signed| (signed.by(), signed.statement()));
+        let usable = records.filter(|(_, record)| is_fresh(record.version, now) && !record.addresses.is_empty());
+        usable.map(|(node, record)| (node, record.addresses.clone())).collect()
     }
 
     /// The stored records of known peers.

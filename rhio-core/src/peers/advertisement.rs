@@ -17,7 +17,7 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 
 use crate::codec::{DecodeError, Decoder};
-use crate::id::{LogId, OpHash, OpSeq, PublicKey};
+use crate::id::{LogId, OpSeq, PublicKey};
 use crate::log::operation::Head;
 use crate::log::total::Total;
 use crate::statement::{Signed, Statement};
@@ -63,18 +63,16 @@ impl Statement for Advertisement {
         out.put_slice(self.author.as_bytes());
         out.put_slice(self.log.as_bytes());
         out.put_u64(self.version);
-        out.put_u64(self.head.seq.0);
-        out.put_slice(self.head.hash.as_bytes());
+        self.head.put(out);
         out.put_u64(self.total.items);
         out.put_u64(self.total.bytes);
     }
 
     fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
-        let author = PublicKey::from_bytes(reader.array32("author")?).map_err(|_| DecodeError::Invalid("author"))?;
+        let author = reader.public_key("author")?;
         let log = LogId::from_bytes(reader.array32("log")?);
         let version = reader.u64("version")?;
-        let seq = OpSeq(reader.u64("last operation")?);
-        let head = Head { seq, hash: OpHash::from_bytes(reader.array32("last operation")?) };
+        let head = Head::read(reader, "last operation", "last operation")?;
         let total = Total { items: reader.u64("items")?, bytes: reader.u64("bytes")? };
         Ok(Self { author, log, version, head, total })
     }
@@ -159,11 +157,8 @@ impl PeerVersions {
             // Otherwise every subscriber's table would grow to all replicas.
             self.versions.retain(|(of, by), _| *of != log || by == me || best.iter().any(|signed| signed.by() == *by));
         }
-        for signed in best
-            .into_iter()
-            .filter(|signed| self.lacks(signed, FORWARD_INTERVAL) && visibility.may_know(signed.statement()))
-            .take(capacity)
-        {
+        let lacking = best.into_iter().filter(|signed| self.lacks(signed, FORWARD_INTERVAL));
+        for signed in lacking.filter(|signed| visibility.may_know(signed.statement())).take(capacity) {
             due.push(Arc::clone(signed));
             window.sent += 1;
         }
@@ -320,6 +315,7 @@ mod tests {
     use p2panda_core::SigningKey;
 
     use super::*;
+    use crate::id::OpHash;
 
     fn key(fill: u8) -> PublicKey {
         SigningKey::from_bytes(&[fill; 32]).verifying_key().into()

@@ -27,7 +27,7 @@ use std::fmt;
 use bytes::{BufMut, BytesMut};
 
 use crate::codec::{DecodeError, Decoder, bounded, put_string16};
-use crate::id::{LogId, OpHash, OpSeq, PublicKey, SourceSeq};
+use crate::id::{LogId, OpSeq, PublicKey, SourceSeq};
 use crate::log::descriptor::{About, Kind, LogDescriptor, MAX_STREAM_NAME_LEN, Source, read_bucket};
 use crate::log::operation::Head;
 use crate::log::watch::{Interest, LogState};
@@ -271,10 +271,8 @@ impl Admission {
     }
 
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
-        match reader.u8("access rule")? {
-            0 => return Ok(Self::Anyone),
-            1 => {}
-            _ => return Err(DecodeError::Invalid("access rule")),
+        if !reader.flag("access rule")? {
+            return Ok(Self::Anyone);
         }
         let salt = read_hash(reader, "salt")?;
         let count = bounded(reader.u16("reader count")?, MAX_GRANTEES, "reader count")?;
@@ -289,9 +287,7 @@ impl Admission {
 fn hash_key(salt: &[u8; 16], subscriber: &PublicKey) -> SaltedKeyHash {
     let mut hasher = blake3::Hasher::new_derive_key("rhio charter reader 1");
     hasher.update(salt).update(subscriber.as_bytes());
-    let mut key_hash = [0; KEY_HASH_LEN];
-    key_hash.copy_from_slice(&hasher.finalize().as_bytes()[..KEY_HASH_LEN]);
-    key_hash
+    hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default()
 }
 
 fn read_hash(reader: &mut Decoder, what: &'static str) -> Result<SaltedKeyHash, DecodeError> {
@@ -309,8 +305,7 @@ impl LogTerms {
             None => out.put_u8(0),
             Some(Some(head)) => {
                 out.put_u8(1);
-                out.put_u64(head.seq.0);
-                out.put_slice(head.hash.as_bytes());
+                head.put(out);
             }
             Some(None) => out.put_u8(2),
         }
@@ -326,10 +321,7 @@ impl LogTerms {
         let created = if kind == Kind::Messages { reader.u64("created")? } else { 0 };
         let closed = match reader.u8("closed")? {
             0 => None,
-            1 => {
-                let seq = OpSeq(reader.u64("last operation")?);
-                Some(Some(Head { seq, hash: OpHash::from_bytes(reader.array32("last operation")?) }))
-            }
+            1 => Some(Some(Head::read(reader, "last operation", "last operation")?)),
             2 => Some(None),
             _ => return Err(DecodeError::Invalid("closed")),
         };
@@ -378,9 +370,8 @@ impl Grant {
     pub fn descriptor(&self, author: PublicKey, terms: &LogTerms) -> LogDescriptor {
         match &self.offer {
             Offer::Messages { stream, filter } => {
-                let stream = stream.clone();
-                let filter = filter.clone();
-                LogDescriptor::messages(author, terms.epoch, Source { stream, created: terms.created, filter })
+                let source = Source { stream: stream.clone(), created: terms.created, filter: filter.clone() };
+                LogDescriptor::messages(author, terms.epoch, source)
             }
             Offer::Bucket(bucket) => LogDescriptor::bucket(author, terms.epoch, bucket.clone()),
         }

@@ -74,7 +74,7 @@ impl Statement for Introduction {
     }
 
     fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
-        let author = PublicKey::from_bytes(reader.array32("author")?).map_err(|_| DecodeError::Invalid("author"))?;
+        let author = reader.public_key("author")?;
         let until = reader.u64("until")?;
         let to_anyone = reader.flag("audience flag")?;
         Ok(Self { author, until, to_anyone, addresses: read_addresses(reader)? })

@@ -12,7 +12,7 @@
 //! Announcements are public, unsigned and only hints: the connection authenticates the peer's key. The decoder also
 //! receives other programs' packets, so it trusts no field.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -203,11 +203,8 @@ struct Response {
 impl Response {
     fn add_record(&mut self, kind: u16, data: Bytes) {
         match kind {
-            A => self.ips.extend(<[u8; 4]>::try_from(data.as_ref()).ok().map(|ip| IpAddr::V4(Ipv4Addr::from(ip)))),
-            AAAA => {
-                let ip = <[u8; 16]>::try_from(data.as_ref()).ok().map(|ip| IpAddr::V6(Ipv6Addr::from(ip)));
-                self.ips.extend(ip);
-            }
+            A => self.ips.extend(<[u8; 4]>::try_from(data.as_ref()).ok().map(IpAddr::from)),
+            AAAA => self.ips.extend(<[u8; 16]>::try_from(data.as_ref()).ok().map(IpAddr::from)),
             SRV => self.port = data.get(4..6).and_then(|port| Some(u16::from_be_bytes(port.try_into().ok()?))),
             TXT => self.add_txt(data),
             _ => {}

@@ -72,11 +72,8 @@ impl MessageBarrier {
             *seen = seen.union(signed);
             // Under the same limits, the destination drops a message soon after the source does.
             let expired = seen.within(0..if self.is_queue { 0 } else { first });
-            tally.add_sequences(
-                Some(node),
-                Reason::NoReceipt,
-                &needed.intersection(listed).minus(signed).minus(&expired),
-            );
+            let lacking = needed.intersection(listed).minus(signed).minus(&expired);
+            tally.add_sequences(Some(node), Reason::NoReceipt, &lacking);
         }
         // Their log may have been dropped since.
         let expired = self.seen.iter().fold(unsigned.within(0..first), |all, seen| all.intersection(seen));

@@ -222,12 +222,8 @@ impl ObjectBarrier {
             }
             let is_final = lacking.iter().filter(|(_, is_too_late)| *is_too_late).count() > spare;
             for &(node, is_too_late) in &lacking {
-                tally.add(
-                    Some(node),
-                    if is_too_late && is_final { Reason::Deleted } else { Reason::NoReceipt },
-                    1,
-                    name,
-                );
+                let reason = if is_too_late && is_final { Reason::Deleted } else { Reason::NoReceipt };
+                tally.add(Some(node), reason, 1, name);
             }
         }
         tally

@@ -145,25 +145,16 @@ impl Balancer {
             };
             let is_spared = wanted.spares_author && **availability == Availability::All;
             // Costs within the same power of two are equal, so that similar peers alternate.
-            (
-                !availability.has(wanted),
-                peer.retry_at > now,
-                is_spared,
-                is_full,
-                cost.max(1).ilog2(),
-                in_flight,
-                peer.turn,
-            )
+            let cost_class = cost.max(1).ilog2();
+            (!availability.has(wanted), peer.retry_at > now, is_spared, is_full, cost_class, in_flight, peer.turn)
         };
         // A ban never excludes the author, which may be the only source of its next object.
         let is_eligible = |(key, availability): &(&PublicKey, &Availability)| {
             !tried.contains(*key) && (**availability == Availability::All || !self.is_banned(key, now))
         };
-        let (chosen, _) = sources.iter().filter(is_eligible).min_by_key(rank)?;
-        let chosen = *chosen;
+        let (&chosen, _) = sources.iter().filter(is_eligible).min_by_key(rank)?;
         self.turns += 1;
-        let turn = self.turns;
-        self.peers.entry(chosen).or_default().turn = turn;
+        self.peers.entry(chosen).or_default().turn = self.turns;
         Some(chosen)
     }
 

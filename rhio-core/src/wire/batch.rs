@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::codec::{DecodeError, Decoder, bounded};
+use crate::codec::{DecodeError, Decoder, bounded, put_bytes16};
 use crate::log::manifest::MAX_RECORDS;
 use crate::log::omission::Omission;
 use crate::log::operation::MAX_OPERATION_LEN;
@@ -80,8 +80,7 @@ pub(super) fn put_batch<'a>(out: &mut BytesMut, operation: &Bytes, slots: impl I
             Err(Absent::LeftOut) => out.put_u8(2),
             Err(Absent::Proven(subject, proof)) => {
                 out.put_u8(3);
-                out.put_u16(subject.len() as u16);
-                out.put_slice(subject);
+                put_bytes16(out, subject);
                 out.put_slice(proof.as_bytes());
             }
         }
@@ -91,8 +90,7 @@ pub(super) fn put_batch<'a>(out: &mut BytesMut, operation: &Bytes, slots: impl I
 /// Appends a signed omission after a batch's slots.
 pub(super) fn put_omission(out: &mut BytesMut, omission: &Bytes) {
     out.put_u8(4);
-    out.put_u16(omission.len() as u16);
-    out.put_slice(omission);
+    put_bytes16(out, omission);
 }
 
 impl Slot {

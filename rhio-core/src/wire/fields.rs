@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use crate::codec::{DecodeError, Decoder};
-use crate::id::{OpHash, OpSeq, SourceSeq};
+use crate::id::{OpHash, SourceSeq};
 use crate::log::operation::Head;
 use crate::log::record::Position;
 
@@ -13,14 +13,8 @@ pub const HEADER_LEN: usize = 6;
 pub(super) const BATCH: u8 = 4;
 pub(super) const HEAD_LEN: usize = 8 + 32;
 
-pub(super) fn put_head(out: &mut BytesMut, head: Head) {
-    out.put_u64(head.seq.0);
-    out.put_slice(head.hash.as_bytes());
-}
-
 pub(super) fn read_head(reader: &mut Decoder) -> Result<Head, DecodeError> {
-    let seq = OpSeq(reader.u64("operation number")?);
-    Ok(Head { seq, hash: OpHash::from_bytes(reader.array32("operation hash")?) })
+    Head::read(reader, "operation number", "operation hash")
 }
 
 pub(super) fn put_hash(out: &mut BytesMut, hash: Option<OpHash>) {

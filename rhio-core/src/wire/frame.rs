@@ -30,7 +30,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::batch::{Batch, MAX_BATCH_LEN, SlotRef, batch_len, put_batch, put_omission};
 use super::close::CloseCode;
-use super::fields::{BATCH, HEAD_LEN, HEADER_LEN, put_head, read_head};
+use super::fields::{BATCH, HEAD_LEN, HEADER_LEN, read_head};
 use super::packed::{COMPRESSED, decompress};
 use super::pull::{Interest, MAX_INTEREST_LEN, MAX_PULL_LEN, Pull};
 use super::state::{LogState, MAX_LOG_STATE_LEN};
@@ -213,10 +213,12 @@ fn begin(out: &mut BytesMut, kind: FrameKind) {
     out.put_u32(0);
 }
 
-fn start(kind: FrameKind) -> BytesMut {
+/// Encodes a frame whose payload `put` writes.
+fn framed(kind: FrameKind, put: impl FnOnce(&mut BytesMut)) -> Bytes {
     let mut out = BytesMut::with_capacity(256);
     begin(&mut out, kind);
-    out
+    put(&mut out);
+    finish(out)
 }
 
 fn finish(mut out: BytesMut) -> Bytes {
@@ -228,74 +230,41 @@ fn finish(mut out: BytesMut) -> Bytes {
 impl Frame {
     /// Encodes header and payload. The caller must respect the list limits: longer lists are truncated.
     pub fn encode(&self) -> Bytes {
-        let mut out;
         match self {
-            Self::Watch(interest) => {
-                out = start(FrameKind::Watch);
-                interest.put(&mut out);
-            }
-            Self::Logs(logs) => {
-                out = start(FrameKind::Logs);
+            Self::Watch(interest) => framed(FrameKind::Watch, |out| interest.put(out)),
+            Self::Logs(logs) => framed(FrameKind::Logs, |out| {
                 let logs = logs.iter().take(MAX_LOGS);
                 out.put_u16(logs.len() as u16);
-                logs.for_each(|state| state.put(&mut out));
-            }
-            Self::Pull(pull) => {
-                out = start(FrameKind::Pull);
-                pull.put(&mut out);
-            }
+                logs.for_each(|state| state.put(out));
+            }),
+            Self::Pull(pull) => framed(FrameKind::Pull, |out| pull.put(out)),
             Self::Batch(batch) => {
                 let slots = batch.slots.iter().map(super::batch::Slot::as_ref);
-                return encode_batch_with(&batch.operation, slots, batch.omission.as_ref());
+                encode_batch_with(&batch.operation, slots, batch.omission.as_ref())
             }
-            Self::Pruned { first } => {
-                out = start(FrameKind::Pruned);
-                out.put_u64(first.0);
-            }
-            Self::Applied(head) => {
-                out = start(FrameKind::Applied);
-                put_head(&mut out, *head);
-            }
-            Self::End => out = start(FrameKind::End),
-            Self::Refused { code, reason } => {
-                out = start(FrameKind::Refused);
+            Self::Pruned { first } => framed(FrameKind::Pruned, |out| out.put_u64(first.0)),
+            Self::Applied(head) => framed(FrameKind::Applied, |out| head.put(out)),
+            Self::End => framed(FrameKind::End, |_| ()),
+            Self::Refused { code, reason } => framed(FrameKind::Refused, |out| {
                 out.put_u32(code.code());
-                put_string16(&mut out, &reason[..reason.floor_char_boundary(MAX_REASON_LEN)]);
-            }
-            Self::Blob => out = start(FrameKind::Blob),
-            Self::Seek { author, interest } => {
-                out = start(FrameKind::Seek);
+                put_string16(out, &reason[..reason.floor_char_boundary(MAX_REASON_LEN)]);
+            }),
+            Self::Blob => framed(FrameKind::Blob, |_| ()),
+            Self::Seek { author, interest } => framed(FrameKind::Seek, |out| {
                 out.put_slice(author.as_bytes());
-                interest.put(&mut out);
-            }
-            Self::Charter(signed) => {
-                out = start(FrameKind::Charter);
-                out.put_slice(signed);
-            }
-            Self::Hello { seen_at } => {
-                out = start(FrameKind::Hello);
-                put_address(&mut out, *seen_at);
-            }
-            Self::Whereabouts(signed) => {
-                out = start(FrameKind::Whereabouts);
-                out.put_slice(signed);
-            }
-            Self::Claim(signed) => {
-                out = start(FrameKind::Claim);
-                out.put_slice(signed);
-            }
-            Self::Invitation(signed) => {
-                out = start(FrameKind::Invitation);
-                out.put_slice(signed);
-            }
-            Self::Referral(replicas) => {
-                out = start(FrameKind::Referral);
+                interest.put(out);
+            }),
+            Self::Charter(signed) => framed(FrameKind::Charter, |out| out.put_slice(signed)),
+            Self::Hello { seen_at } => framed(FrameKind::Hello, |out| put_address(out, *seen_at)),
+            Self::Whereabouts(signed) => framed(FrameKind::Whereabouts, |out| out.put_slice(signed)),
+            Self::Claim(signed) => framed(FrameKind::Claim, |out| out.put_slice(signed)),
+            Self::Invitation(signed) => framed(FrameKind::Invitation, |out| out.put_slice(signed)),
+            Self::Referral(replicas) => framed(FrameKind::Referral, |out| {
                 let replicas = replicas.iter().take(MAX_REFERRED);
                 out.put_u8(replicas.len() as u8);
                 replicas.for_each(|replica| out.put_slice(replica.as_bytes()));
-            }
+            }),
         }
-        finish(out)
     }
 
     /// Decodes the payload that follows `header`.
@@ -322,9 +291,7 @@ impl Frame {
             },
             FrameKind::Blob => Self::Blob,
             FrameKind::Seek => {
-                let author = PublicKey::from_bytes(reader.array32("author")?);
-                let author = author.map_err(|_| DecodeError::Invalid("author"))?;
-                Self::Seek { author, interest: Interest::read(&mut reader)? }
+                Self::Seek { author: reader.public_key("author")?, interest: Interest::read(&mut reader)? }
             }
             FrameKind::Charter => Self::Charter(reader.take(header.len, "charter")?),
             FrameKind::Hello => Self::Hello { seen_at: read_address(&mut reader)? },
@@ -332,13 +299,9 @@ impl Frame {
             FrameKind::Claim => Self::Claim(reader.take(header.len, "claim")?),
             FrameKind::Invitation => Self::Invitation(reader.take(header.len, "invitation")?),
             FrameKind::Referral => {
-                let mut keys = Vec::new();
                 // The frame's length limit bounds the count.
-                for _ in 0..reader.u8("reader count")? {
-                    let key = PublicKey::from_bytes(reader.array32("reader")?);
-                    keys.push(key.map_err(|_| DecodeError::Invalid("reader"))?);
-                }
-                Self::Referral(keys)
+                let count = reader.u8("reader count")?;
+                Self::Referral((0..count).map(|_| reader.public_key("reader")).collect::<Result<_, _>>()?)
             }
         };
         reader.finish()?;

@@ -77,10 +77,7 @@ pub fn pack(frame: &Bytes, effort: Effort) -> Option<Bytes> {
 /// # Errors
 /// If the declared length exceeds a limit, which is checked first, or the data is corrupt or has another length.
 pub(super) fn decompress(mut payload: Bytes, max: usize) -> Result<Bytes, DecodeError> {
-    if payload.len() < PREFIX_LEN {
-        return Err(DecodeError::Truncated("uncompressed length"));
-    }
-    let len = payload.get_u32() as usize;
+    let len = payload.try_get_u32().map_err(|_| DecodeError::Truncated("uncompressed length"))? as usize;
     if len > max || !is_allowed(len, payload.len()) {
         let max = max.min(RATIO_EXEMPT_LEN.max(payload.len().saturating_mul(MAX_RATIO)));
         return Err(DecodeError::TooLarge { what: "compressed payload", got: len as u64, max: max as u64 });

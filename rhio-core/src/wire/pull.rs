@@ -35,7 +35,16 @@ impl Floor {
     /// Whether the watermark covers this record. It compares the time too, because after a power cut the source stream
     /// reuses sequence numbers for later messages.
     pub fn holds(&self, position: Position, subject: &[u8]) -> bool {
-        position.seq <= self.through.seq && position.time <= self.through.time && self.filter.matches(subject)
+        self.reaches(position) && self.filter.matches(subject)
+    }
+
+    /// Whether it covers every subject of `filter` up to `position`.
+    pub(crate) fn covers(&self, position: Position, filter: &Filter) -> bool {
+        self.reaches(position) && self.filter.covers(filter)
+    }
+
+    pub(crate) fn reaches(&self, position: Position) -> bool {
+        position.seq <= self.through.seq && position.time <= self.through.time
     }
 }
 

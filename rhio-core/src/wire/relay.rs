@@ -112,10 +112,7 @@ pub fn gone(node: &[u8; KEY_LEN]) -> Bytes {
 }
 
 fn with_kind(kind: u8, rest: &[u8]) -> Bytes {
-    let mut message = BytesMut::with_capacity(1 + rest.len());
-    message.put_u8(kind);
-    message.put(rest);
-    message.freeze()
+    [&[kind][..], rest].concat().into()
 }
 
 /// Decodes a frame from the authenticated client `from`, without copying.

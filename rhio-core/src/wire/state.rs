@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::fields::{HEAD_LEN, put_head, put_position, read_head, read_position};
+use super::fields::{HEAD_LEN, put_position, read_head, read_position};
 use crate::codec::{DecodeError, Decoder};
 use crate::log::catalog::progress::{MAX_TOLD, MAX_TOLD_LEN, Progress};
 use crate::log::descriptor::{LogDescriptor, MAX_DESCRIPTOR_LEN};
@@ -31,7 +31,7 @@ impl LogState {
                 | flag(self.settled.is_some(), HAS_PROGRESS),
         );
         if let Some(head) = self.head {
-            put_head(out, head);
+            head.put(out);
         }
         if self.descriptor.source().is_some() {
             put_position(out, self.through);

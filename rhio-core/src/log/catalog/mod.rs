@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::codec::{DecodeError, Decoder, bounded, put_string16, put_varint};
+use crate::codec::{DecodeError, Decoder, bounded, bounded_nonzero, put_string16, put_varint};
 use crate::id::BlobHash;
 use crate::log::total::Total;
 use crate::object::{Attributes, MAX_ATTRIBUTES, MAX_ATTRIBUTES_LEN, MAX_ETAG_LEN, MAX_KEY_LEN, ObjectKey};
@@ -69,14 +69,9 @@ pub struct Unread {
 impl Unread {
     /// Creates an entry. Strips control characters from `reason`, and clamps it and `size` to their limits.
     pub fn new(key: ObjectKey, size: u64, reason: &str) -> Self {
-        let mut kept = String::new();
-        for c in reason.chars().filter(|c| !c.is_control()) {
-            if kept.len() + c.len_utf8() > MAX_REASON_LEN {
-                break;
-            }
-            kept.push(c);
-        }
-        Self { key, size: size.min(MAX_OBJECT_SIZE), reason: kept }
+        let printable = reason.replace(char::is_control, "");
+        let reason = printable[..printable.floor_char_boundary(MAX_REASON_LEN)].to_owned();
+        Self { key, size: size.min(MAX_OBJECT_SIZE), reason }
     }
 
     /// Creates an entry for a path that the author cannot inspect, including everything below it. The key is `name`
@@ -135,7 +130,7 @@ impl Catalog {
     /// # Errors
     /// If `entries` is empty or longer than [`MAX_ENTRIES`].
     pub fn new(entries: Vec<CatalogEntry>) -> Result<Self, DecodeError> {
-        check_count(entries.len() as u64)?;
+        bounded_nonzero(entries.len() as u64, MAX_ENTRIES, "entry count")?;
         Ok(Self { entries })
     }
 
@@ -168,18 +163,10 @@ impl Catalog {
     }
 
     pub(crate) fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
-        let count = reader.varint("entry count")?;
-        check_count(count)?;
+        let count = bounded_nonzero(reader.varint("entry count")?, MAX_ENTRIES, "entry count")?;
         let entries = (0..count).map(|_| read_entry(reader)).collect::<Result<_, _>>()?;
         Ok(Self { entries })
     }
-}
-
-fn check_count(count: u64) -> Result<(), DecodeError> {
-    if count == 0 {
-        return Err(DecodeError::Invalid("entry count"));
-    }
-    bounded(count, MAX_ENTRIES, "entry count").map(drop)
 }
 
 /// An upper bound on an entry's encoded size.

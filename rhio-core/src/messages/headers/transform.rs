@@ -128,12 +128,8 @@ pub struct Stamp {
 impl Stamp {
     /// Creates the stamp for `operation`. `incarnation` identifies the source stream.
     pub fn new(author: PublicKey, incarnation: &str, operation: OpHash) -> Self {
-        Self {
-            author: author.to_string(),
-            operation: operation.mark(),
-            incarnation: incarnation.to_owned(),
-            rollups: Vec::new(),
-        }
+        let incarnation = incarnation.to_owned();
+        Self { author: author.to_string(), operation: operation.mark(), incarnation, rollups: Vec::new() }
     }
 
     /// Appends the block that a record gets at the destination.
@@ -365,19 +361,15 @@ fn each_line<'a>(mut rest: &'a [u8], mut take: impl FnMut(&'a [u8], &'a [u8])) {
 }
 
 fn put_line(out: &mut Vec<u8>, line: &[u8], expires: bool) {
-    match line.strip_prefix(b"Nats-Msg-Id:") {
-        Some(value) => {
-            out.extend_from_slice(MSG_ID.as_bytes());
-            out.push(b':');
-            out.extend_from_slice(value);
-        }
-        None => {
-            if must_be_prefixed(line, expires) {
-                out.extend_from_slice(PREFIX.as_bytes());
-            }
-            out.extend_from_slice(line);
-        }
+    if let Some(value) = line.strip_prefix(b"Nats-Msg-Id:") {
+        out.extend_from_slice(MSG_ID.as_bytes());
+        out.push(b':');
+        return out.extend_from_slice(value);
     }
+    if must_be_prefixed(line, expires) {
+        out.extend_from_slice(PREFIX.as_bytes());
+    }
+    out.extend_from_slice(line);
 }
 
 /// Whether a line could control the server or be mistaken for one of rhio's. With `expires`, a valid TTL is exempt.
@@ -398,10 +390,7 @@ fn must_be_prefixed(line: &[u8], expires: bool) -> bool {
 fn is_valid_ttl(value: &[u8]) -> bool {
     let Some(Ok(value)) = value.strip_prefix(b":").map(std::str::from_utf8) else { return false };
     let value = value.trim_start_matches(' ');
-    let nanoseconds = match decimal(value.as_bytes()) {
-        Some(seconds) => Some(seconds as f64 * 1e9),
-        None => nanoseconds(value),
-    };
+    let nanoseconds = decimal(value.as_bytes()).map(|seconds| seconds as f64 * 1e9).or_else(|| nanoseconds(value));
     value.eq_ignore_ascii_case("never") || nanoseconds.is_some_and(|time| (1e9..9e18).contains(&time))
 }
 

@@ -329,14 +329,10 @@ impl Applier {
 
     /// Whether a record may be left out without a proof of its subject.
     fn may_omit(&self, position: Position) -> bool {
-        let mut below = self
-            .watermarks
-            .iter()
-            .filter(|watermark| position.seq <= watermark.through.seq && position.time <= watermark.through.time);
+        let mut below = self.watermarks.iter().filter(|watermark| watermark.reaches(position));
         match self.replica {
             None => !self.covers_log || below.next().is_some(),
-            Some(_) => below
-                .any(|watermark| watermark.filter.covers(&self.filter) || watermark.filter.covers(&self.log_filter)),
+            Some(_) => self.is_replicated(position) || below.any(|watermark| watermark.filter.covers(&self.log_filter)),
         }
     }
 
@@ -411,8 +407,7 @@ impl Applier {
 
     /// Whether one watermark covers every wanted subject up to `position`.
     fn is_replicated(&self, position: Position) -> bool {
-        let is_below = |through: Position| position.seq <= through.seq && position.time <= through.time;
-        self.watermarks.iter().any(|watermark| is_below(watermark.through) && watermark.filter.covers(&self.filter))
+        self.watermarks.iter().any(|watermark| watermark.covers(position, &self.filter))
     }
 
     /// The losses that an operation reports, excluding records that an earlier log has delivered.

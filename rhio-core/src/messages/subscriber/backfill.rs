@@ -48,11 +48,8 @@ impl BackfillBudget {
         let expired = stream.max_age.map_or(0, |age| now.saturating_sub(age).min(stream.oldest.unwrap_or(u64::MAX)));
         let evicted = stream.oldest.filter(|_| stream.messages.is_nearly_full() || stream.bytes.is_nearly_full());
         let free = |usage: Usage| if stream.messages.used == 0 { u64::MAX } else { usage.free() };
-        Self {
-            not_before: expired.max(evicted.unwrap_or(0)),
-            messages: free(stream.messages),
-            bytes: free(stream.bytes),
-        }
+        let not_before = expired.max(evicted.unwrap_or(0));
+        Self { not_before, messages: free(stream.messages), bytes: free(stream.bytes) }
     }
 
     /// Whether a message of this size fits. If so, it counts against the budget.

@@ -73,10 +73,8 @@ impl FoundRecords {
     }
 
     fn push_record(&mut self, record: FoundRecord) {
-        if self.records.len() == Self::MAX
-            && let Some(oldest) = self.records.pop_front()
-        {
-            self.through = Some(oldest);
+        if self.records.len() == Self::MAX {
+            self.through = self.records.pop_front();
         }
         self.records.push_back(record);
     }

@@ -194,12 +194,7 @@ impl<C> EarlierProgress<'_, C> {
     /// Whether a subscription with these watermarks, at destination sequence `local`, covers this progress.
     fn is_within(&self, watermarks: &[Floor], local: LocalSeq) -> bool {
         let Floor { filter, through } = &self.watermark;
-        let holds = |watermark: &Floor| {
-            watermark.filter.covers(filter)
-                && watermark.through.seq >= through.seq
-                && watermark.through.time >= through.time
-        };
-        self.reconciled.cursor.local <= local && watermarks.iter().any(holds)
+        self.reconciled.cursor.local <= local && watermarks.iter().any(|watermark| watermark.covers(*through, filter))
     }
 }
 
@@ -238,17 +233,13 @@ async fn holds<L: LocalStream>(
 }
 
 /// Rolls the checkpoint back to the last commit that the destination confirms.
-async fn roll_back<C, L>(
+async fn roll_back<C: Copies, L: LocalStream<Error = C::Error>>(
     copies: &C,
     local: &L,
     log: &LogDescriptor,
     end: u64,
     limit: Position,
-) -> Result<Reconciled, C::Error>
-where
-    C: Copies,
-    L: LocalStream<Error = C::Error>,
-{
+) -> Result<Reconciled, C::Error> {
     let commits = copies.all(log).await?;
     // Refuting a commit also refutes those at or after its operation, even if other records now occupy their
     // destination sequences. An earlier rollback leaves such commits between valid ones.
@@ -422,16 +413,12 @@ async fn may_have_expired<L: LocalStream>(
 
 /// Reconciles the logs of earlier stream incarnations with the destination, and returns how many records were rolled
 /// back. Nothing else checks such a log once the author stops listing it.
-async fn reconcile_past_incarnations<C, L>(
+async fn reconcile_past_incarnations<C: Copies, L: LocalStream<Error = C::Error>>(
     copies: &C,
     local: &L,
     descriptor: &LogDescriptor,
     all: &[LogDescriptor],
-) -> Result<u64, C::Error>
-where
-    C: Copies,
-    L: LocalStream<Error = C::Error>,
-{
+) -> Result<u64, C::Error> {
     // These logs precede the current one, so no applier is running for them.
     let is_past =
         |log: &&LogDescriptor| log.epoch < descriptor.epoch && log.overlaps(descriptor) && !log.same_origin(descriptor);
@@ -449,17 +436,13 @@ where
     Ok(lost)
 }
 
-async fn reconcile_related<C, L>(
+async fn reconcile_related<C: Copies, L: LocalStream<Error = C::Error>>(
     copies: &C,
     local: &L,
     descriptor: &LogDescriptor,
     all: &[LogDescriptor],
     through: Position,
-) -> Result<RelatedLogs, C::Error>
-where
-    C: Copies,
-    L: LocalStream<Error = C::Error>,
-{
+) -> Result<RelatedLogs, C::Error> {
     let mut found = RelatedLogs { watermarks: Vec::new(), through, local: LocalSeq(0), is_empty: true };
     let related =
         |other: &&LogDescriptor| *other != descriptor && other.same_origin(descriptor) && other.overlaps(descriptor);
@@ -491,17 +474,13 @@ where
 }
 
 /// The earlier subscriptions' progress on the same messages. Advances `limit` to the furthest source position.
-async fn reconcile_earlier<'a, C, L>(
+async fn reconcile_earlier<'a, C: Copies, L: LocalStream<Error = C::Error>>(
     earlier: &'a [EarlierSubscription<C>],
     local: &L,
     descriptor: &LogDescriptor,
     all: &'a [LogDescriptor],
     limit: &mut Position,
-) -> Result<Vec<EarlierProgress<'a, C>>, C::Error>
-where
-    C: Copies,
-    L: LocalStream<Error = C::Error>,
-{
+) -> Result<Vec<EarlierProgress<'a, C>>, C::Error> {
     let mut inherited = Vec::new();
     for subscription in earlier {
         for log in all.iter().filter(|log| log.same_origin(descriptor)) {

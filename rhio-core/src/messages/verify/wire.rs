@@ -171,11 +171,9 @@ fn put_listed(out: &mut Vec<u8>, listed: &FingerprintEntry) {
 }
 
 fn read_listed(input: &mut Decoder) -> Result<FingerprintEntry, DecodeError> {
-    Ok(FingerprintEntry {
-        seq: input.varint("sequence")?,
-        position: Position { seq: SourceSeq(input.varint("position")?), time: input.u64("time")? },
-        fingerprint: input.u64("fingerprint")?,
-    })
+    let seq = input.varint("sequence")?;
+    let position = Position { seq: SourceSeq(input.varint("position")?), time: input.u64("time")? };
+    Ok(FingerprintEntry { seq, position, fingerprint: input.u64("fingerprint")? })
 }
 
 fn put_held(out: &mut Vec<u8>, held: Option<&PublishedMessage>) {
@@ -191,11 +189,9 @@ fn read_held(input: &mut Decoder) -> Result<Option<PublishedMessage>, DecodeErro
     if !input.flag("flag")? {
         return Ok(None);
     }
-    Ok(Some(PublishedMessage {
-        time: input.u64("time")?,
-        is_tombstone: input.flag("flag")?,
-        subject: read_subject(input)?,
-    }))
+    let time = input.u64("time")?;
+    let is_tombstone = input.flag("flag")?;
+    Ok(Some(PublishedMessage { time, is_tombstone, subject: read_subject(input)? }))
 }
 
 fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {

@@ -433,14 +433,7 @@ impl TransferPlan {
 
     /// Records the outcome of a task that did not fail. A superseded task releases its key and settles no entry.
     pub fn settle(&mut self, key: &ObjectKey, entry: u64, outcome: Outcome, now_ms: u64) {
-        let Some((slot, in_flight)) = self.take_in_flight(key, entry) else { return };
-        if !in_flight.is_current {
-            return self.end_superseded(
-                slot,
-                in_flight.is_deleted,
-                in_flight.version.filter(|_| outcome == Outcome::Done),
-            );
-        }
+        let Some((slot, in_flight)) = self.take_current(key, entry, outcome == Outcome::Done) else { return };
         self.mark_seen(slot);
         self.clear_refusal(slot, outcome == Outcome::Done);
         match (in_flight.version, outcome) {
@@ -477,10 +470,7 @@ impl TransferPlan {
 
     /// Records a failed task. It is retried with backoff unless it was superseded.
     pub fn fail(&mut self, key: &ObjectKey, entry: u64, now_ms: u64) {
-        let Some((slot, in_flight)) = self.take_in_flight(key, entry) else { return };
-        if !in_flight.is_current {
-            return self.end_superseded(slot, in_flight.is_deleted, None);
-        }
+        let Some((slot, _)) = self.take_current(key, entry, false) else { return };
         self.clear_refusal(slot, false);
         let failures = self.change(slot).map_or(0, |change| change.failures);
         let due = now_ms.saturating_add(backoff_ms(failures));
@@ -490,10 +480,7 @@ impl TransferPlan {
 
     /// Requeues a task that could not run yet, with a short delay and without counting a failure.
     pub fn postpone(&mut self, key: &ObjectKey, entry: u64, now_ms: u64) {
-        let Some((slot, in_flight)) = self.take_in_flight(key, entry) else { return };
-        if !in_flight.is_current {
-            return self.end_superseded(slot, in_flight.is_deleted, None);
-        }
+        let Some((slot, _)) = self.take_current(key, entry, false) else { return };
         self.clear_refusal(slot, false);
         self.retry(slot, now_ms.saturating_add(POSTPONE_MS), |_| {});
         self.prune(slot);

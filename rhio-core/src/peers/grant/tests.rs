@@ -2,6 +2,7 @@ use p2panda_core::SigningKey;
 use proptest::prelude::*;
 
 use super::*;
+use crate::id::OpHash;
 
 fn key(fill: u8) -> SigningKey {
     SigningKey::from_bytes(&[fill; 32])

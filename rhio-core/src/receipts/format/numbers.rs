@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::codec::{DecodeError, Decoder, bounded, put_bytes16, put_varint};
+use crate::codec::{DecodeError, Decoder, bounded, bounded_nonzero, put_bytes16, put_varint};
 use crate::ranges::{coalesce, normalize};
 use crate::receipts::format::merkle;
 
@@ -127,10 +127,7 @@ fn bitmap_span(bits: &[u8]) -> u64 {
 }
 
 fn read_runs(reader: &mut Decoder) -> Result<Vec<Range<u64>>, DecodeError> {
-    let count = bounded(reader.u16("run count")?, MAX_RUNS, "run count")?;
-    if count == 0 {
-        return Err(DecodeError::Invalid("run count"));
-    }
+    let count = bounded_nonzero(reader.u16("run count")?.into(), MAX_RUNS, "run count")?;
     let mut runs = Vec::with_capacity(count);
     let mut end = 0u64;
     for index in 0..count {

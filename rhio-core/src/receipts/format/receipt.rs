@@ -9,7 +9,7 @@ use p2panda_core::SigningKey;
 use thiserror::Error;
 
 use crate::codec::{DecodeError, Decoder, bounded, put_bytes16, put_string16};
-use crate::id::{LogId, OpHash, OpSeq, PublicKey, SourceSeq};
+use crate::id::{LogId, PublicKey, SourceSeq};
 use crate::log::descriptor::Kind;
 use crate::log::operation::Head;
 use crate::receipts::format::merkle::{self, MAX_PATH_LEN, Path};
@@ -79,8 +79,7 @@ impl Statement for Commitment {
         out.put_u64(claim.time);
         out.put_u8(claim.head.is_some().into());
         if let Some(head) = claim.head {
-            out.put_u64(head.seq.0);
-            out.put_slice(head.hash.as_bytes());
+            head.put(out);
         }
         match &claim.scope {
             ReceiptScope::Messages(filter) => {
@@ -93,17 +92,12 @@ impl Statement for Commitment {
     }
 
     fn read(reader: &mut Decoder) -> Result<Self, DecodeError> {
-        let author = PublicKey::from_bytes(reader.array32("author")?).map_err(|_| DecodeError::Invalid("author"))?;
+        let author = reader.public_key("author")?;
         let log = LogId::from_bytes(reader.array32("log")?);
         let subscription = reader.u64("subscription")?;
         let version = reader.u64("version")?;
         let time = reader.u64("time")?;
-        let head = if reader.flag("head flag")? {
-            let seq = OpSeq(reader.u64("head number")?);
-            Some(Head { seq, hash: OpHash::from_bytes(reader.array32("head hash")?) })
-        } else {
-            None
-        };
+        let head = if reader.flag("head flag")? { Some(Head::read(reader, "head number", "head hash")?) } else { None };
         let scope = match Kind::read(reader, "kind")? {
             Kind::Messages => ReceiptScope::Messages(reader.filter()?),
             Kind::Bucket => ReceiptScope::Objects,

@@ -108,12 +108,8 @@ impl PartialOperations {
             bytes: 0,
         });
         if known.operation != operation.hash() {
-            *known = PartialOperation {
-                operation: operation.hash(),
-                slots,
-                omissions: omission.into_iter().collect(),
-                bytes,
-            };
+            let omissions = omission.into_iter().collect();
+            *known = PartialOperation { operation: operation.hash(), slots, omissions, bytes };
             return true;
         }
         known.add(slots, omission, bytes)

@@ -41,10 +41,8 @@ impl Mismatches {
             mismatch.served == served && (mismatch.listed == *listed || (is_like && mismatch.listed.is_like(listed)))
         };
         let confirmed = self.0.get(&listed.key).is_some_and(is_repeat);
-        self.0.insert(
-            listed.key.clone(),
-            Mismatch { listed: listed.clone(), served, confirmed, mtime: (listed.modified, 0) },
-        );
+        let mismatch = Mismatch { listed: listed.clone(), served, confirmed, mtime: (listed.modified, 0) };
+        self.0.insert(listed.key.clone(), mismatch);
         confirmed
     }
 

@@ -57,10 +57,7 @@ impl TransferPlan {
     pub fn end_check(&mut self) -> Lag {
         let Some(Check(seen)) = self.check.take().filter(|_| !self.replaying) else { return self.lag };
         let listed = |slot: usize| seen.get(slot).copied().unwrap_or_default();
-        let idle = self
-            .objects
-            .iter_from(0)
-            .filter(|(_, _, object)| object.change().is_none() && object.in_flight().is_none());
+        let idle = self.objects.iter_from(0).filter(|(_, _, object)| object.is_idle());
         let missing = idle.filter(|(slot, _, object)| object.counted().is_some() && listed(*slot) != Presence::Intact);
         for slot in missing.map(|(slot, _, _)| slot).collect::<Vec<_>>() {
             self.requeue_missing(slot, listed(slot) == Presence::Different);

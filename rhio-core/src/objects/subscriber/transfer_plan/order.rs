@@ -269,13 +269,8 @@ impl TransferPlan {
         let is_idle = |slot: &usize| self.objects.get(*slot).is_some_and(|(_, object)| object.in_flight().is_none());
         let is_admitted =
             |slot: &usize| self.change(*slot).is_some_and(|change| change.admission == Admission::Granted);
-        self.order
-            .rewritten
-            .iter()
-            .copied()
-            .filter(is_admitted)
-            .find(is_idle)
-            .filter(|_| self.order.prefetches.len() < MAX_PREFETCHES)
+        let mut admitted = self.order.rewritten.iter().copied().filter(is_admitted);
+        admitted.find(is_idle).filter(|_| self.order.prefetches.len() < MAX_PREFETCHES)
     }
 
     /// A marker to download ahead of its data.

@@ -51,10 +51,7 @@ impl TransferPlan {
         if change.is_some_and(|(slot, change)| change.is_gated || self.withdrawn_folder(slot, change).is_some()) {
             return self.fail(key, entry, now_ms);
         }
-        let Some((slot, in_flight)) = self.take_in_flight(key, entry) else { return };
-        if !in_flight.is_current {
-            return self.end_superseded(slot, in_flight.is_deleted, None);
-        }
+        let Some((slot, in_flight)) = self.take_current(key, entry, false) else { return };
         if self.change(slot).is_none() {
             // A new epoch has started and has not repeated the key yet.
             return self.prune(slot);

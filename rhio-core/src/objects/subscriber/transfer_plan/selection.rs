@@ -289,14 +289,11 @@ impl TransferPlan {
     pub fn evict(&mut self, key: &ObjectKey, hash: &BlobHash) {
         let remote = &self.selection.remote;
         let has_content = |slot: &usize| {
-            remote
-                .get(*slot)
-                .and_then(|(_, remote)| remote.copy.as_ref())
-                .is_some_and(|copy| copy.known.hash() == *hash)
+            let copy = remote.get(*slot).and_then(|(_, remote)| remote.copy.as_ref());
+            copy.is_some_and(|copy| copy.known.hash() == *hash)
         };
         let is_settled = |slot: &usize| {
-            let idle =
-                self.objects.get(*slot).filter(|(_, object)| object.change().is_none() && object.in_flight().is_none());
+            let idle = self.objects.get(*slot).filter(|(_, object)| object.is_idle());
             idle.and_then(|(_, object)| object.counted()).is_some_and(|stored| stored.hash() == *hash)
         };
         if let Some(slot) = remote.slot(key).filter(has_content) {

@@ -170,6 +170,11 @@ impl Object {
         }
     }
 
+    /// Whether it has neither a change nor a task in flight.
+    pub fn is_idle(&self) -> bool {
+        self.change().is_none() && self.in_flight().is_none()
+    }
+
     /// Whether `stored` is known to match the destination.
     pub fn is_certain(&self, replaying: bool) -> bool {
         match self.certainty {
@@ -377,21 +382,26 @@ impl TransferPlan {
         Some(task)
     }
 
-    /// Removes the task in flight for this key and entry, and returns it with its slot.
-    pub(super) fn take_in_flight(&mut self, key: &ObjectKey, entry: u64) -> Option<(usize, InFlight)> {
+    /// Removes the task in flight for this key and entry, and returns it with its slot. A superseded one is ended instead.
+    /// `is_done`: the task has changed the destination.
+    pub(super) fn take_current(&mut self, key: &ObjectKey, entry: u64, is_done: bool) -> Option<(usize, InFlight)> {
         let slot = self.objects.slot(key)?;
         let work = self.objects.get_mut(slot)?.work.as_mut()?;
-        let in_flight = work.in_flight.take_if(|in_flight| in_flight.entry == entry)?;
+        let in_flight = *work.in_flight.take_if(|in_flight| in_flight.entry == entry)?;
         self.large -= usize::from(in_flight.is_large());
         self.order.end_prefetch(slot);
         if let Some(stored) = &in_flight.version {
             self.unpair(slot, &stored.hash());
         }
-        Some((slot, *in_flight))
+        if !in_flight.is_current {
+            self.end_superseded(slot, in_flight.is_deleted, in_flight.version.filter(|_| is_done));
+            return None;
+        }
+        Some((slot, in_flight))
     }
 
     /// Releases the key of a superseded task. `stored` is the version that the task wrote, if any.
-    pub(super) fn end_superseded(&mut self, slot: usize, is_deleted: bool, stored: Option<ObjectVersion>) {
+    fn end_superseded(&mut self, slot: usize, is_deleted: bool, stored: Option<ObjectVersion>) {
         match stored {
             Some(_) => self.advance(slot),
             None => self.missed.extend(self.objects.get(slot).filter(|_| is_deleted).map(|(key, _)| key.clone())),
