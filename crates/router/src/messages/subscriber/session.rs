@@ -132,6 +132,7 @@ struct Session<'a> {
     /// The inputs for recognising messages that the earlier rhio implementation has delivered.
     original: original::Target<'a>,
 
+    /// The position of the last record that the applier has verified.
     accepted: Position,
     /// Batches that are not committed yet.
     pending: VecDeque<PendingBatch>,
@@ -276,8 +277,7 @@ impl Session<'_> {
                 advanced = self.advance(committing) => {
                     if let Some(head) = advanced? {
                         failures.clear();
-                        // Acks are delayed only on a link that is worth compressing, and never for a source queue
-                        // (`consumed`), which releases its messages on the acknowledgement.
+                        // Delay acks only on a slow link. A source queue (`consumed`) needs them to release messages.
                         let may_delay = self.acks.is_compression_worthwhile() && logs.borrow().iter().all(|state| !state.consumed);
                         if ack.committed(head, self.applier.durable().total.bytes, may_delay) {
                             client::acknowledge::<ApplyError>(&mut self.acks, head).await?;
