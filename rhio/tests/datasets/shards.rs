@@ -307,17 +307,17 @@ async fn members_with_different_prefixes_in_one_bucket_delete_nothing() {
     let [mut a, mut b, mut c] = group(["a", "b", "c"].map(|name| (name, Kind::Folder))).await;
     c.rhio.config.s3 = b.rhio.config.s3.clone();
     let successor = Shard::new([key_of(&c)], 1);
-    put(&a, "out", "key", "content").await;
+    put(&a, "out", "folder/key", "content").await;
     let alone = Shard::new([key_of(&b)], 1);
     configure(&mut b, &alone);
     tokio::join!(a.start(), b.start());
-    stores(&b, &alone, &["key".to_owned()], &[]).await;
+    stores(&b, &alone, &["folder/key".to_owned()], &[]).await;
     configure(&mut c, &successor);
-    c.rhio.rewrite_config(|config| config.subscribe_bucket_options.push((0, "prefix: k".to_owned())));
+    c.rhio.rewrite_config(|config| config.subscribe_bucket_options.push((0, "prefix: folder/".to_owned())));
     c.start().await;
     configure(&mut b, &successor);
     waits_with(&b, 1, "shard-same-bucket").await;
-    assert!(get(&b, "inbox", "key").await.is_some());
+    assert!(get(&b, "inbox", "folder/key").await.is_some());
     tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }
 
