@@ -38,6 +38,17 @@ async fn following_pair() -> (Cluster, Cluster) {
     (a, b)
 }
 
+/// `b` follows `a` under `s.a.>`, and `c` under `s.c.>`.
+async fn following_two_authors() -> (Cluster, Cluster, Cluster) {
+    let ((mut a, mut b), mut c) = tokio::join!(pair(), Cluster::new("c"));
+    c.create_stream("S", &["s.>"]).await;
+    link(&mut c, &mut b);
+    share(&mut a);
+    share(&mut c);
+    follow(&mut b, &[(&a, "s.a.>"), (&c, "s.c.>")]);
+    (a, b, c)
+}
+
 pub fn durable(name: &str, filter: &str) -> pull::Config {
     pull::Config { durable_name: Some(name.to_owned()), filter_subject: filter.to_owned(), ..Default::default() }
 }
@@ -83,12 +94,7 @@ async fn refuses_promotion(cluster: &Cluster, reason: &str) {
 
 #[tokio::test]
 async fn filtered_consumers_of_two_authors_continue_under_local_subjects() {
-    let ((mut a, mut b), mut c) = tokio::join!(pair(), Cluster::new("c"));
-    c.create_stream("S", &["s.>"]).await;
-    link(&mut c, &mut b);
-    share(&mut a);
-    share(&mut c);
-    follow(&mut b, &[(&a, "s.a.>"), (&c, "s.c.>")]);
+    let (mut a, mut b, mut c) = following_two_authors().await;
     for author in [&a, &c] {
         for (subject, text) in [("s.x", "1"), ("s.y", "2"), ("s.x", "3"), ("s.y", "4"), ("s.x", "5")] {
             publish(author, subject, &[], text).await;
@@ -108,12 +114,7 @@ async fn filtered_consumers_of_two_authors_continue_under_local_subjects() {
 
 #[tokio::test]
 async fn promoting_only_another_subscriptions_consumer_fails() {
-    let ((mut a, mut b), mut c) = tokio::join!(pair(), Cluster::new("c"));
-    c.create_stream("S", &["s.>"]).await;
-    link(&mut c, &mut b);
-    share(&mut a);
-    share(&mut c);
-    follow(&mut b, &[(&a, "s.a.>"), (&c, "s.c.>")]);
+    let (mut a, mut b, mut c) = following_two_authors().await;
     tokio::join!(declare(&a, "billing", ""), declare(&c, "billing", ""));
     tokio::join!(a.start(), b.start(), c.start());
     shows(&b, json!({ "name": "billing", "role": "following" })).await;
