@@ -10,6 +10,7 @@
 use std::io;
 use std::ops::Range;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bao_tree::iter::{BaoChunk, ResponseIter};
 use bao_tree::{ChunkNum, ChunkRanges};
@@ -23,6 +24,7 @@ use thiserror::Error;
 use crate::chunks::InvalidChunk;
 use crate::hashing::tree::{self, CHUNK, ChainingValue};
 use crate::hashing::{GROUP, MAX_SIZE};
+use crate::outboard::{Assembly, LeafWriter};
 use crate::serve::request::encode_request;
 
 /// The minimum size of every yielded piece but the last. Groups are batched because the consumer has a cost per piece.
@@ -103,7 +105,22 @@ where
     R: RecvStream + 'static,
     W: SendStream + 'static,
 {
-    run(Step::Request { recv, send: RequestStream(Some(send)), hash, size, range })
+    fetch_assembling(recv, send, hash, size, range, None)
+}
+
+/// Like [`fetch`], and adds the verified groups to `assembly` without hashing them again. It has all of them once the
+/// stream has ended or is dropped.
+#[doc(hidden)]
+pub fn fetch_assembling(
+    recv: impl RecvStream + 'static,
+    send: impl SendStream + 'static,
+    hash: BlobHash,
+    size: u64,
+    range: Range<u64>,
+    assembly: Option<Arc<Assembly>>,
+) -> Fetch {
+    let leaves = assembly.map(|assembly| LeafWriter::new(assembly, range.start));
+    run(Step::Request { recv, send: RequestStream(Some(send)), hash, size, range, leaves })
 }
 
 /// The first half of [`fetch`], for a caller that reads frames of its own before the response.
@@ -130,7 +147,8 @@ impl Requested {
     /// The second half of [`fetch`]. The request is already sent, so there is no send stream (`None`).
     pub fn read(self, recv: impl RecvStream + 'static) -> Fetch {
         let Self { hash, size, range } = self;
-        run(Step::Request { recv, send: RequestStream::<iroh::endpoint::SendStream>(None), hash, size, range })
+        let send = RequestStream::<iroh::endpoint::SendStream>(None);
+        run(Step::Request { recv, send, hash, size, range, leaves: None })
     }
 }
 
@@ -164,9 +182,9 @@ where
 {
     Box::pin(stream::unfold(step, |step| async move {
         match step {
-            Step::Request { recv, send, hash, size, range } => {
+            Step::Request { recv, send, hash, size, range, leaves } => {
                 match Response::begin(recv, send, hash, size, range).await {
-                    Ok(response) => response.next().await,
+                    Ok(response) => Response { leaves, ..response }.next().await,
                     Err(error) => Some((Err(error), Step::Failed(None))),
                 }
             }
@@ -215,7 +233,14 @@ impl<W: SendStream> Drop for RequestStream<W> {
 }
 
 enum Step<R, W: SendStream> {
-    Request { recv: R, send: RequestStream<W>, hash: BlobHash, size: u64, range: Range<u64> },
+    Request {
+        recv: R,
+        send: RequestStream<W>,
+        hash: BlobHash,
+        size: u64,
+        range: Range<u64>,
+        leaves: Option<LeafWriter>,
+    },
     Read(Response<R>),
     Failed(Option<FetchError>),
 }
@@ -230,6 +255,8 @@ struct Response<R> {
     piece: BytesMut,
     /// The blob offset of the next content.
     offset: u64,
+    /// Receives the chaining value of each verified group.
+    leaves: Option<LeafWriter>,
 }
 
 impl<R: RecvStream> Response<R> {
@@ -272,6 +299,7 @@ impl<R: RecvStream> Response<R> {
             expected: vec![*hash.as_bytes()],
             piece: BytesMut::new(),
             offset: start,
+            leaves: None,
         }
     }
 
@@ -325,6 +353,7 @@ impl<R: RecvStream> Response<R> {
                         self.piece.truncate(old);
                     }
                     verified?;
+                    self.leaves.iter_mut().for_each(|leaves| leaves.push(expected));
                     self.offset += size as u64;
                 }
             }

@@ -36,6 +36,8 @@ const DRAFT_PREFIX: &str = "draft-";
 const BUFFER_LEN: usize = 64 * 1024;
 /// The number of pairs in one read: those of 1 MiB of content.
 const PAIRS_PER_READ: u64 = 64;
+/// The number of leaves in one write: those of 2 MiB of content.
+const LEAVES_PER_WRITE: usize = 128;
 
 /// The size of the cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -344,7 +346,7 @@ pub struct Assembly {
     hash: BlobHash,
     size: u64,
     leaves: File,
-    /// Bytes that were added, including repeated ones.
+    /// Groups that were added, including repeated ones.
     added: AtomicU64,
 }
 
@@ -361,18 +363,23 @@ impl Assembly {
         let first = offset / GROUP as u64;
         let hash = |(group, data)| tree::subtree(group * GROUP_CHUNKS, data, false);
         let leaves: Vec<ChainingValue> = (first..).zip(content.chunks(GROUP)).map(hash).collect();
+        self.add_leaves(first, &leaves);
+    }
+
+    fn add_leaves(&self, first: u64, leaves: &[ChainingValue]) {
         if self.leaves.write_all_at(leaves.as_flattened(), first * size_of::<ChainingValue>() as u64).is_ok() {
-            self.added.fetch_add(content.len() as u64, Ordering::Relaxed);
+            self.added.fetch_add(leaves.len() as u64, Ordering::Relaxed);
         }
     }
 
     /// Stores the outboard, once. `None` when a range is missing. It blocks for about 10 ms per GiB of content.
     pub fn finish(&self) -> io::Result<Option<Outboard>> {
-        if self.added.load(Ordering::Relaxed) < self.size {
+        let groups = self.size.div_ceil(GROUP as u64);
+        if self.added.load(Ordering::Relaxed) < groups {
             return Ok(None);
         }
         let mut file = BufReader::new(&self.leaves);
-        let leaves = (0..self.size.div_ceil(GROUP as u64)).map(|_| {
+        let leaves = (0..groups).map(|_| {
             let mut leaf = ChainingValue::default();
             file.read_exact(&mut leaf).map(|()| leaf)
         });
@@ -381,6 +388,40 @@ impl Assembly {
             Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
             _ => Ok(None),
         }
+    }
+}
+
+/// Adds the chaining values of consecutive groups to an [`Assembly`]. It is buffered, and flushes when it is dropped.
+pub(crate) struct LeafWriter {
+    assembly: Arc<Assembly>,
+    /// The group of the first buffered leaf.
+    first: u64,
+    buffer: Vec<ChainingValue>,
+}
+
+impl LeafWriter {
+    /// Starts with the group at this byte offset.
+    pub(crate) fn new(assembly: Arc<Assembly>, offset: u64) -> Self {
+        Self { assembly, first: offset / GROUP as u64, buffer: Vec::new() }
+    }
+
+    pub(crate) fn push(&mut self, leaf: ChainingValue) {
+        self.buffer.push(leaf);
+        if self.buffer.len() == LEAVES_PER_WRITE {
+            self.flush();
+        }
+    }
+
+    fn flush(&mut self) {
+        self.assembly.add_leaves(self.first, &self.buffer);
+        self.first += self.buffer.len() as u64;
+        self.buffer.clear();
+    }
+}
+
+impl Drop for LeafWriter {
+    fn drop(&mut self) {
+        self.flush();
     }
 }
 

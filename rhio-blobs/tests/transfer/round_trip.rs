@@ -1,6 +1,7 @@
 //! Transfers between rhio's provider and getter, and from the provider to iroh-blobs' own getter.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bao_tree::io::BaoContentItem;
 use bytes::Bytes;
@@ -8,9 +9,10 @@ use futures_util::StreamExt;
 use iroh_blobs::get::StreamPair;
 use iroh_blobs::get::fsm::{AtConnected, BlobContentNext, ConnectedNext, EndBlobNext, RequestCounters};
 use iroh_blobs::protocol::{ChunkRanges, ChunkRangesExt, GetRequest};
-use rhio_blobs::fetch::{FetchError, fetch};
+use rhio_blobs::fetch::{FetchError, fetch, fetch_assembling};
 use rhio_blobs::hashing::{GROUP, MAX_SIZE};
-use rhio_blobs::serve::{read_request, respond};
+use rhio_blobs::outboard::{Assembly, OutboardStore};
+use rhio_blobs::serve::{SendStream, read_request, respond};
 use rhio_core::id::BlobHash;
 
 use crate::support::{Blob, RecordingStream, content, pipe};
@@ -49,7 +51,7 @@ async fn every_part_of_every_size_arrives() {
         }
         let mut recorded = rhio_blobs::memory::InMemory::new(size);
         assert!(recorded.add(&blob.data));
-        let in_memory = [None, Some(std::sync::Arc::new(recorded))];
+        let in_memory = [None, Some(Arc::new(recorded))];
         for (range, in_memory) in
             ranges.iter().flat_map(|range| in_memory.iter().map(move |in_memory| (range.clone(), in_memory.clone())))
         {
@@ -63,6 +65,40 @@ async fn every_part_of_every_size_arrives() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn fetched_ranges_assemble_the_outboard_even_if_a_response_is_truncated() {
+    let blob = Blob::new(content(300 * GROUP + 5));
+    let dir = tempfile::tempdir().unwrap();
+    let store = OutboardStore::open(dir.path()).unwrap();
+    let assembly = Arc::new(Assembly::new(&store, blob.hash, blob.size()).unwrap());
+    // Fetches a range whose response ends after `max_len` bytes, and returns the length of the verified content.
+    let receive = async |range: Range<u64>, max_len: usize| {
+        let (send_request, mut recv_request) = pipe(1024);
+        let (mut send, recv) = pipe(48 * 1024);
+        let provider = async {
+            let request = read_request(&mut recv_request).await.unwrap();
+            let mut response = RecordingStream::default();
+            respond(&request, &blob.source, &mut response).await.unwrap();
+            let mut response = response.take();
+            response.truncate(max_len);
+            send.send(&response).await.unwrap();
+            drop(send);
+        };
+        let pieces = fetch_assembling(recv, send_request, blob.hash, blob.size(), range, Some(Arc::clone(&assembly)));
+        let getter = pieces.fold(0, async |len, piece| len + piece.map_or(0, |piece| piece.len() as u64));
+        tokio::join!(provider, getter).1
+    };
+    let middle = 170 * GROUP as u64;
+
+    receive(middle..blob.size(), usize::MAX).await;
+    let received = receive(0..middle, 10 * GROUP).await;
+    assert_eq!(received, 9 * GROUP as u64);
+    assert!(assembly.finish().unwrap().is_none());
+
+    receive(received..middle, usize::MAX).await;
+    assert_eq!(assembly.finish().unwrap().map(|outboard| outboard.hash()), Some(blob.hash));
 }
 
 #[tokio::test]

@@ -70,7 +70,7 @@ impl Sources for BlobSources<'_> {
         let Some(connection) = self.cx.replication.links.get(&peer) else { return false };
         if let Some(current) = &mut self.current {
             let rest = remaining.start..current.size;
-            let Ok(body) = fetch_range(&connection, Priority::Live, self.hash, current.size, rest).await else {
+            let Ok(body) = fetch_range(&connection, Priority::Live, self.hash, current.size, rest, None).await else {
                 return false;
             };
             current.peer = peer;

@@ -83,7 +83,7 @@ impl Source {
         let RequestedObject { hash, size, .. } = *object;
         if !has_status {
             let offset = range.start;
-            let mut body = fetch_range(&connection, Priority::User, hash, size, range).await?;
+            let mut body = fetch_range(&connection, Priority::User, hash, size, range, None).await?;
             let first = tokio::time::timeout(LEGACY_TIMEOUT, body.next()).await.map_err(|_| TransferError::Stalled)?;
             let first = first.unwrap_or(Err(FetchError::Ended { offset })).map_err(TransferError::from)?;
             return Ok((Self::Peer { connection, body, _permit }, first));

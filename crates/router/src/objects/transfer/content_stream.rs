@@ -2,9 +2,11 @@
 //! the peer supports. One rhio frame selects those, and the iroh-blobs protocol follows.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use rhio_blobs::chunks::{ChunkReader, RecvStream};
-use rhio_blobs::fetch::{Fetch, fetch};
+use rhio_blobs::fetch::{Fetch, fetch_assembling};
+use rhio_blobs::outboard::Assembly;
 use rhio_blobs::serve::SendStream;
 use rhio_core::id::BlobHash;
 use rhio_core::wire::Frame;
@@ -63,16 +65,18 @@ pub(crate) async fn open(
     within(stall_timeout(), opening).await
 }
 
-/// Opens a stream for a range of a blob. The request is sent when the result is first polled.
+/// Opens a stream for a range of a blob. The request is sent when the result is first polled. `assembly` builds the
+/// outboard (the hash tree) from the verified content.
 pub(crate) async fn fetch_range(
     connection: &Connection,
     priority: Priority,
     hash: BlobHash,
     size: u64,
     range: Range<u64>,
+    assembly: Option<Arc<Assembly>>,
 ) -> Result<Fetch, TransferError> {
     let (send, response) = open(connection, priority).await?;
-    Ok(fetch(response.into_body()?, send, hash, size, range))
+    Ok(fetch_assembling(response.into_body()?, send, hash, size, range, assembly))
 }
 
 /// The timeout for a response about content. When it expires, the request fails with [`TransferError::Stalled`].

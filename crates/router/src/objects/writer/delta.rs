@@ -254,7 +254,7 @@ struct Window {
 
 /// Tries each source that has the capability. `None` if none delivers.
 async fn fetch_hashes(remote: &RemoteContent, blocks: Range<u64>) -> Option<Window> {
-    let RemoteContent { subscription, wanted, put, priority } = remote;
+    let RemoteContent { subscription, wanted, put, priority, .. } = remote;
     let mut tried = BTreeSet::new();
     loop {
         let mut source = subscription.sources.select(&tried, *wanted, (blocks.end - blocks.start) * 32)?;

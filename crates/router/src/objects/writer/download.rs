@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use rhio_blobs::fetch::Fetch;
+use rhio_blobs::outboard::Assembly;
 use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
@@ -38,6 +39,8 @@ pub(super) struct RemoteContent {
     pub wanted: WantedContent,
     pub put: Put,
     pub priority: Priority,
+    /// Builds the outboard (the hash tree) from what is downloaded.
+    pub assembly: Option<Arc<Assembly>>,
 }
 
 pub(super) struct BalancedSources {
@@ -83,9 +86,10 @@ impl Sources for BalancedSources {
     }
 
     async fn request(&mut self, mut source: ContentSource, remaining: &Range<u64>) -> bool {
-        let RemoteContent { put, priority, .. } = &self.remote;
+        let RemoteContent { put, priority, assembly, .. } = &self.remote;
         source.permit = source.connection.content_permit(*priority).await;
-        match fetch_range(&source.connection, *priority, put.hash, put.size, remaining.clone()).await {
+        match fetch_range(&source.connection, *priority, put.hash, put.size, remaining.clone(), assembly.clone()).await
+        {
             Ok(body) => self.current = Some((source, body)),
             Err(error) => self.record_failure(source.peer, error),
         }

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use futures_util::TryStreamExt;
 use parking_lot::Mutex;
 use rhio_blobs::bucket::{BodyError, BucketError, Content, Object};
 use rhio_blobs::outboard::Assembly;
@@ -50,7 +49,12 @@ pub struct Fetcher<'a> {
 
 enum Source {
     Full(Box<Download<BalancedSources>>, Counter),
-    Delta(DeltaReader),
+    /// Its content is partly local, so it is hashed for the outboard here. `offset` is that of the next byte.
+    Delta {
+        reader: DeltaReader,
+        assembly: Option<Arc<Assembly>>,
+        offset: u64,
+    },
 }
 
 impl Source {
@@ -59,7 +63,10 @@ impl Source {
             Self::Full(download, counter) => {
                 Ok(download.next().await?.inspect(|bytes| counter.add(bytes.len() as u64)))
             }
-            Self::Delta(reader) => reader.next().await,
+            Self::Delta { reader, assembly, offset } => Ok(reader.next().await?.inspect(|bytes| {
+                assembly.iter().for_each(|assembly| assembly.add(*offset, bytes));
+                *offset += bytes.len() as u64;
+            })),
         }
     }
 }
@@ -73,15 +80,23 @@ impl Fetcher<'_> {
 
     fn remote(&self) -> RemoteContent {
         let subscription = Arc::clone(&self.destination.subscription);
-        RemoteContent { subscription, wanted: self.wanted, put: self.put.clone(), priority: self.priority }
+        RemoteContent {
+            subscription,
+            wanted: self.wanted,
+            put: self.put.clone(),
+            priority: self.priority,
+            assembly: None,
+        }
     }
 
     async fn source(&self, range: Range<u64>, meter: &TransferMeter) -> Result<Source, TransferError> {
         let basis = self.basis.get().and_then(Option::as_ref);
-        Ok(match basis.and_then(|basis| DeltaReader::new(basis, &range, meter.counter.clone())) {
-            Some(reader) => Source::Delta(reader),
-            None => Source::Full(Box::new(self.remote().download(range).await?), meter.counter.clone()),
-        })
+        let assembly = self.assembly();
+        if let Some(reader) = basis.and_then(|basis| DeltaReader::new(basis, &range, meter.counter.clone())) {
+            return Ok(Source::Delta { reader, assembly, offset: range.start });
+        }
+        let download = RemoteContent { assembly, ..self.remote() }.download(range).await?;
+        Ok(Source::Full(Box::new(download), meter.counter.clone()))
     }
 
     /// Caches the outboard, if all of the content was downloaded. Otherwise it is rebuilt when it is needed.
@@ -124,8 +139,6 @@ impl Fetcher<'_> {
         let _memory = memory.await.ok_or(TransferError::Superseded)?.ok_or(TransferError::Stopped)?;
 
         self.is_requested.store(true, Ordering::Relaxed);
-        let assembly = self.assembly();
-        let mut offset = range.start;
         let source =
             self.stop.run_until_cancelled(self.source(range, meter)).await.ok_or(TransferError::Superseded)??;
         let failure = Arc::new(Mutex::new(None));
@@ -144,10 +157,6 @@ impl Fetcher<'_> {
                     Some((Err(BodyError(message)), None))
                 }
             }
-        });
-        let body = body.inspect_ok(move |bytes| {
-            assembly.iter().for_each(|assembly| assembly.add(offset, bytes));
-            offset += bytes.len() as u64;
         });
         let result = upload(Content { len, body: Box::pin(body) }).await;
         result.map_err(|error| failure.lock().take().unwrap_or(error.into()))
