@@ -35,6 +35,11 @@ impl Claim {
     pub(crate) fn take(&self) -> bool {
         !self.0.swap(true, Ordering::AcqRel)
     }
+
+    /// Undoes a successful [`take`](Self::take) by the worker, for a write that it has not sent.
+    pub(crate) fn release(&self) {
+        self.0.store(false, Ordering::Release);
+    }
 }
 
 #[derive(Debug)]

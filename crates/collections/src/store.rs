@@ -22,7 +22,7 @@ use rhio_nats::managed::{self, Layout, Lookup, ManagedStream, Put, Spec};
 pub use rhio_nats::managed::{Error as StoreError, Rejection, StreamInfo};
 pub use rhio_nats::read::scan::Scan;
 pub use rhio_nats::read::{ScannedMessage as Record, StreamReader};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 
 mod subjects;
 
@@ -183,7 +183,7 @@ impl Store {
     pub async fn writer(&self) -> Result<Writer, StoreError> {
         let streams = self.streams()?;
         let writer = Box::pin(managed::Writer::open(&self.0.client, &self.0.lease, &streams.index)).await?;
-        Ok(Writer { streams, writer })
+        Ok(Writer { streams, writer: Arc::new(Mutex::new(writer)) })
     }
 
     /// Appends deltas that anti-entropy fetched. Returns each one's sequence.
@@ -329,23 +329,24 @@ async fn last(
     stream.get(&lookups).await
 }
 
-/// The only connection that writes a collection's local deltas, index and view. It never reconnects.
-#[derive(Debug)]
+/// The only connection that writes a collection's local deltas, index and view. It never reconnects. Clones share it,
+/// and write in turns.
+#[derive(Clone, Debug)]
 pub struct Writer {
     streams: Arc<Streams>,
-    writer: managed::Writer,
+    writer: Arc<Mutex<managed::Writer>>,
 }
 
 impl Writer {
-    /// Fails if its connection has closed. Does no IO.
+    /// Fails if its connection has closed, unless a write is in flight. Does no IO.
     pub fn check_open(&self) -> Result<(), StoreError> {
-        self.writer.check_open()
+        self.writer.try_lock().map_or(Ok(()), |writer| writer.check_open())
     }
 
     /// Writes a pipelined batch with at most one write for each state or key, and returns each write's sequence. After an
     /// error any part may be stored, and the writer must be dropped.
     pub async fn write(&mut self, ops: &[Op<'_>]) -> Result<Vec<Result<u64, Rejection>>, StoreError> {
         let puts: Vec<_> = ops.iter().map(|op| self.streams.put(op)).collect();
-        self.writer.publish(&puts).await
+        self.writer.lock().await.publish(&puts).await
     }
 }

@@ -1,145 +1,177 @@
-//! Group commit: plans the waiting writes, appends their deltas in one pipeline, applies them and replies.
+//! Group commit, pipelined over three batches of writes.
+//!
+//! One *step* sends the KV updates of the first batch and the deltas of the second, and plans and signs the third while
+//! NATS stores them. Nothing is in flight between steps, so the worker can do other work there:
+//!
+//! - Work that reads or writes more than the cache must first [complete](Session::complete_applied) the applied batch.
+//! - The planned batch is checked before its append, and planned again if one of its entities has changed.
 
 use std::collections::{HashSet, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
-use p2panda_core::SigningKey;
-use rhio_crdt::{Delta, Key, KeyLookup, SignedDelta};
+use rhio_crdt::{Key, KeyLookup, SignedDelta};
 use rhio_nats::fault::ServerFault;
-use tokio::task::{JoinError, JoinHandle, spawn_blocking};
-use tokio::time::Instant;
+use tokio::task::yield_now;
+use tokio::time::{Instant, timeout};
 
 use super::checkpoint::Anchor;
-use super::draft::{Author, Draft, Plan, now};
 use super::fold::{Message, Own};
 use super::keys::KeyQuery;
+use super::pipeline::draft::{Author, Draft, Plan, now};
+use super::pipeline::signer::Signer;
+use super::pipeline::{Applied, InFlight, Pending, Planned, Role, first_batch};
 use super::session::{Fault, Session};
+use super::view::view_ops;
 use crate::error::Error;
-use crate::request::{QueuedWrite, Written};
 use crate::store::{Op, Rejection, Slot, StoreError};
 
-/// The queue space that one batch takes: at most 512 writes.
-const MAX_BATCH_WEIGHT: usize = 2 << 20;
 /// How long one check of the delta stream serves concurrent writes. A check costs as much as several writes, and could
 /// never exclude a loss between it and the append. A client that writes alone always gets a check.
 const CHECK_VALIDITY: Duration = Duration::from_millis(20);
-/// Enough signatures to pay for waking a thread.
-const CHUNK_LEN: usize = 48;
-
-/// A write that waits for its batch.
-pub(super) struct Pending {
-    queued: Box<QueuedWrite>,
-    /// Set once it was deferred.
-    is_claimed: bool,
-}
-
-impl Pending {
-    pub(super) fn new(queued: Box<QueuedWrite>) -> Self {
-        Self { queued, is_claimed: false }
-    }
-
-    /// Whether its caller has stopped waiting.
-    pub(super) fn is_abandoned(&self) -> bool {
-        self.queued.reply.is_closed()
-    }
-
-    fn id(&self) -> &str {
-        &self.queued.write.id
-    }
-
-    fn reply(self, result: Result<Written, Error>) {
-        let _ = self.queued.reply.send(result);
-    }
-}
-
-/// A planned write whose reply depends on the append.
-struct InFlight {
-    pending: Pending,
-    result: Result<Written, Error>,
-    stage: Stage,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    /// Its delta is in the append.
-    Appended,
-    /// NATS refused its delta.
-    Refused,
-    /// It has no delta.
-    Provisional,
-}
+/// How long the lookups for the next batch may delay the replies to earlier ones.
+const PLAN_AHEAD_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Session {
-    /// Commits the first batch of `queue`. A fault before the append leaves the queue as it is.
-    pub(super) async fn commit(&mut self, queue: &mut VecDeque<Pending>, author: &mut Author) -> Result<(), Fault> {
-        if let Some(cause) = &self.blocked {
-            queue.drain(..).for_each(|pending| pending.reply(Err(Error::not_applied(cause))));
-        }
-        let mut weight = 0;
-        let fits = |pending: &&Pending| {
-            let has_room = weight < MAX_BATCH_WEIGHT;
-            weight += pending.queued.permit.num_permits();
-            has_room
-        };
-        let batch: Vec<_> = queue.iter().take_while(fits).collect();
-        if batch.is_empty() {
-            return Ok(());
-        }
-        let ids: Vec<_> = batch.iter().map(|pending| pending.id()).collect();
-        if ids.len() > 1 && self.trust_until.is_some_and(|until| Instant::now() < until) {
-            self.load(ids.clone()).await?;
-        } else {
-            self.trust_until = (ids.len() > 1).then(|| Instant::now() + CHECK_VALIDITY);
-            if self.load_checked(ids.clone()).await? {
-                self.catch_up().await?;
-                self.load(ids.clone()).await?;
-            }
-        }
-        let keys = self.keys_of(&batch, author).await?;
-        self.writer.check_open()?;
+    /// Whether a batch waits for the next step.
+    pub(super) fn is_committing(&self) -> bool {
+        self.planned.is_some() || self.applied.is_some()
+    }
 
-        let mut in_flight = Vec::new();
-        let mut signer = Signer::new(author.key());
-        let mut deferred = Vec::new();
-        let mut draft = Draft::new(&self.definition, author, now(), &ids);
+    /// Takes one step. After a fault, call [`close_pipeline`](Self::close_pipeline).
+    pub(super) async fn commit(&mut self, queue: &mut VecDeque<Pending>, author: &mut Author) -> Result<(), Fault> {
+        if let Some(cause) = self.blocked.clone() {
+            self.undo_planned(queue, author);
+            queue.drain(..).for_each(|pending| pending.reply(Err(Error::not_applied(&cause))));
+        }
+        self.check_planned(queue, author).await?;
         let mut unreissued = None;
-        for (mut pending, key) in queue.drain(..keys.len()).zip(keys) {
-            if self.awaits_reissue(pending.id()) {
-                unreissued.get_or_insert_with(|| pending.id().to_owned());
-                deferred.push(pending);
-                continue;
+        if !self.is_committing() {
+            let ids = first_batch(queue);
+            if ids.is_empty() {
+                return Ok(());
             }
-            if !pending.is_claimed && !pending.queued.claim.take() {
-                continue;
-            }
-            pending.is_claimed = true;
-            match draft.plan(&pending.queued, self.cache.state(pending.id()), key) {
-                Plan::Append(delta, written) => {
-                    signer.push(*delta);
-                    in_flight.push(InFlight { pending, result: Ok(written), stage: Stage::Appended });
-                }
-                Plan::Provisional(result) => in_flight.push(InFlight { pending, result, stage: Stage::Provisional }),
-                Plan::Reply(result) => pending.reply(result),
-                Plan::Defer => deferred.push(pending),
-            }
+            self.load_current(&ids).await?;
+            unreissued = ids.iter().find(|id| self.awaits_reissue(id)).map(|id| (*id).to_owned());
+            let count = ids.len();
+            self.plan(queue, count, author).await?;
         }
-        drop(draft);
-        deferred.into_iter().rev().for_each(|pending| queue.push_front(pending));
-        match signer.finish().await {
-            Ok(deltas) if deltas.is_empty() => {}
-            Ok(deltas) => self.append(deltas, in_flight, queue).await?,
-            Err(error) => {
-                return Err(abort(in_flight, queue, StoreError::new(ServerFault::Other, error.to_string()).into()));
-            }
-        }
-        if let Some(id) = unreissued
-            && let Err(cause) = Box::pin(self.reissue_step(&id, author)).await?
-        {
+        self.step(queue, author).await?;
+        let Some(id) = unreissued else { return Ok(()) };
+        self.complete_applied().await?;
+        if let Err(cause) = Box::pin(self.reissue_step(&id, author)).await? {
             let (refused, others): (VecDeque<_>, _) = queue.drain(..).partition(|pending| pending.id() == id);
             refused.into_iter().for_each(|pending| pending.reply(Err(Error::not_applied(&cause))));
             *queue = others;
         }
+        Ok(())
+    }
+
+    /// Returns the writes of the planned batch to the queue.
+    pub(super) fn undo_planned(&mut self, queue: &mut VecDeque<Pending>, author: &mut Author) {
+        if let Some(planned) = self.planned.take() {
+            planned.undo(queue, author);
+        }
+    }
+
+    /// Empties the pipeline at the end of a session.
+    pub(super) async fn close_pipeline(
+        &mut self,
+        fault: Option<&Fault>,
+        queue: &mut VecDeque<Pending>,
+        author: &mut Author,
+    ) {
+        self.undo_planned(queue, author);
+        if let Some(Fault::Deltas) = fault
+            && let Some(applied) = self.applied.take()
+        {
+            // Its deltas may be among the lost ones.
+            abort(applied.writes, queue, Fault::Deltas);
+        }
+        // If this fails, the next session writes the keys.
+        let _ = self.complete_applied().await;
+    }
+
+    /// Loads the entities of a batch that is about to be appended, and checks the delta stream if that is due.
+    async fn load_current(&mut self, ids: &[&str]) -> Result<(), Fault> {
+        if ids.len() > 1 && self.trust_until.is_some_and(|until| Instant::now() < until) {
+            return self.load(ids.to_vec()).await;
+        }
+        self.trust_until = (ids.len() > 1).then(|| Instant::now() + CHECK_VALIDITY);
+        if self.load_checked(ids.to_vec()).await? {
+            self.catch_up().await?;
+            self.load(ids.to_vec()).await?;
+        }
+        Ok(())
+    }
+
+    /// Keeps the planned batch only if planning it now would start from the same states.
+    async fn check_planned(&mut self, queue: &mut VecDeque<Pending>, author: &mut Author) -> Result<(), Fault> {
+        let Some(planned) = self.planned.take() else { return Ok(()) };
+        let ids: Vec<_> = planned.writes.iter().map(|write| write.pending.id()).collect();
+        let loaded = self.load_current(&ids).await;
+        if loaded.is_ok() && ids.iter().all(|id| self.cache.state(id).sequence <= planned.base_seq) {
+            self.planned = Some(planned);
+        } else {
+            planned.undo(queue, author);
+        }
+        loaded
+    }
+
+    /// Plans the queue's first batch, unless it depends on the writes in flight. Cancel-safe.
+    async fn plan_ahead(
+        &mut self,
+        in_flight: &[InFlight],
+        queue: &mut VecDeque<Pending>,
+        author: &mut Author,
+    ) -> Result<(), Fault> {
+        let ids = first_batch(queue);
+        let busy: HashSet<_> = in_flight.iter().map(|write| write.pending.id()).collect();
+        if ids.is_empty() || ids.iter().any(|id| busy.contains(id)) {
+            return Ok(());
+        }
+        // The connection's task may share this thread, and must send first.
+        yield_now().await;
+        self.load(ids.clone()).await?;
+        if ids.iter().any(|id| self.awaits_reissue(id)) {
+            return Ok(());
+        }
+        let count = ids.len();
+        self.plan(queue, count, author).await
+    }
+
+    /// Plans the first `count` writes, whose entities are loaded. Cancel-safe.
+    async fn plan(&mut self, queue: &mut VecDeque<Pending>, count: usize, author: &mut Author) -> Result<(), Fault> {
+        let batch: Vec<_> = queue.iter().take(count).collect();
+        let keys = self.keys_of(&batch, author).await?;
+        let ids: Vec<_> = batch.iter().map(|pending| pending.id()).collect();
+        let first_number = author.next_number();
+        let mut writes = Vec::with_capacity(count);
+        let mut signer = Signer::new(author.key());
+        let mut deferred = Vec::new();
+        let mut draft = Draft::new(&self.definition, author, now(), &ids);
+        for (mut pending, key) in queue.drain(..count).zip(keys) {
+            if self.awaits_reissue(pending.id()) {
+                deferred.push(pending);
+                continue;
+            }
+            if !pending.claim() {
+                continue;
+            }
+            match draft.plan(&pending.queued, self.cache.state(pending.id()), key) {
+                Plan::Append(delta, written) => {
+                    signer.push(*delta);
+                    writes.push(InFlight { pending, result: Ok(written), role: Role::Appended });
+                }
+                Plan::Provisional(result) => writes.push(InFlight { pending, result, role: Role::Provisional }),
+                Plan::Reply(result) => writes.push(InFlight { pending, result, role: Role::Decided }),
+                Plan::Defer => deferred.push(pending),
+            }
+        }
+        drop(draft);
+        signer.close();
+        deferred.into_iter().rev().for_each(|pending| queue.push_front(pending));
+        let numbers = first_number..author.next_number();
+        self.planned = Some(Planned { writes, signer, base_seq: self.progress.anchor.seq, numbers });
         Ok(())
     }
 
@@ -155,23 +187,55 @@ impl Session {
         Ok(keys.into_iter().map(|key| Some((key?, lookups.next()?))).collect())
     }
 
-    async fn append(
-        &mut self,
-        deltas: Vec<SignedDelta>,
-        mut in_flight: Vec<InFlight>,
-        queue: &mut VecDeque<Pending>,
-    ) -> Result<(), Fault> {
+    /// Moves every batch to its next stage.
+    async fn step(&mut self, queue: &mut VecDeque<Pending>, author: &mut Author) -> Result<(), Fault> {
+        self.writer.check_open()?;
+        let mut writes = Vec::new();
+        let mut deltas = Vec::new();
+        if let Some(planned) = self.planned.take() {
+            writes = planned.writes;
+            let decided = writes.extract_if(.., |write| write.role == Role::Decided);
+            decided.for_each(|write| write.pending.reply(write.result));
+            deltas = match planned.signer.finish().await {
+                Ok(deltas) => deltas,
+                Err(error) => {
+                    return Err(abort(writes, queue, StoreError::new(ServerFault::Other, error.to_string()).into()));
+                }
+            };
+        }
+        let applied = self.applied.take().unwrap_or_default();
         let slots: Vec<_> = deltas.iter().map(|signed| Slot::of(signed.delta())).collect();
         let append = |(slot, signed): (_, &SignedDelta)| Op::Append { slot, payload: signed.bytes().clone() };
-        let ops: Vec<_> = slots.iter().zip(&deltas).map(append).collect();
-        let results = match self.writer.write(&ops).await {
-            Ok(results) => results,
-            Err(error) => return Err(abort(in_flight, queue, error.into())),
-        };
+        let ops: Vec<_> = view_ops(&applied.updates).chain(slots.iter().zip(&deltas).map(append)).collect();
+        let mut writer = self.writer.clone();
+        let planning = timeout(PLAN_AHEAD_TIMEOUT, Box::pin(self.plan_ahead(&writes, queue, author)));
+        let (written, planned_ahead) = tokio::join!(writer.write(&ops), planning);
 
-        let mut stored = Vec::new();
+        let appended = written.map_err(Fault::from).and_then(|mut results| {
+            let appended = results.split_off(applied.updates.len());
+            self.record_view(&applied.updates, results).map(|()| appended)
+        });
+        // Its deltas are durable and applied. If the view failed, the next session writes it.
+        applied.reply();
+        match appended {
+            Ok(results) if results.is_empty() => {}
+            Ok(results) => self.apply_appended(writes, deltas, results, queue).await?,
+            Err(fault) => return Err(abort(writes, queue, fault)),
+        }
+        planned_ahead.unwrap_or(Ok(()))
+    }
+
+    /// Applies the deltas that NATS has stored, after any others that precede them in the stream.
+    async fn apply_appended(
+        &mut self,
+        mut writes: Vec<InFlight>,
+        deltas: Vec<SignedDelta>,
+        results: Vec<Result<u64, Rejection>>,
+        queue: &mut VecDeque<Pending>,
+    ) -> Result<(), Fault> {
+        let mut stored = Vec::with_capacity(deltas.len());
         let mut refused = HashSet::new();
-        let appended = in_flight.iter_mut().filter(|write| write.stage == Stage::Appended);
+        let appended = writes.iter_mut().filter(|write| write.role == Role::Appended);
         for ((write, signed), result) in appended.zip(deltas).zip(results) {
             let (delta, bytes) = signed.into_parts();
             match result {
@@ -184,7 +248,8 @@ impl Session {
                     {
                         self.report_shortage(cause.clone(), bytes.len());
                     }
-                    (write.result, write.stage) = (Err(refusal(&rejection)), Stage::Refused);
+                    write.result = Err(refusal(&rejection));
+                    write.role = Role::Decided;
                     refused.insert(delta.entity);
                 }
             }
@@ -193,48 +258,57 @@ impl Session {
         let first = self.progress.anchor.seq + 1;
         let last = stored.iter().map(|message| message.anchor.seq).max().unwrap_or_default();
         let outcome = if stored.iter().zip(first..).all(|(message, seq)| message.anchor.seq == seq) {
-            self.apply(&stored, &HashSet::new()).await
+            self.apply(&stored, &HashSet::new()).map(|changed| self.view_updates(&changed))
         } else if stored.iter().all(|message| message.anchor.seq >= first) {
             let mut own: Own = stored.into_iter().map(|message| (message.anchor.seq, message)).collect();
-            self.fold_until(last, u64::MAX, &mut own).await
+            // The fold writes the view itself.
+            self.fold_until(last, u64::MAX, &mut own).await.map(|()| Vec::new())
         } else {
-            return Err(abort(in_flight, queue, Fault::Deltas));
+            return Err(abort(writes, queue, Fault::Deltas));
         };
         match outcome {
-            Err(fault) if self.progress.anchor.seq < last => Err(abort(in_flight, queue, fault)),
-            // The deltas are durable and applied. If the view failed, the next session writes it.
+            Err(fault) if self.progress.anchor.seq < last => Err(abort(writes, queue, fault)),
             outcome => {
-                in_flight.into_iter().for_each(|write| self.finish(write, &refused, queue));
-                outcome
+                self.revise(&mut writes, &refused, queue);
+                match outcome {
+                    Ok(updates) if !updates.is_empty() => {
+                        self.applied = Some(Applied { updates, writes });
+                        Ok(())
+                    }
+                    // If the view failed, the next session writes it.
+                    outcome => {
+                        Applied { updates: Vec::new(), writes }.reply();
+                        outcome.map(drop)
+                    }
+                }
             }
         }
     }
 
-    /// Replies. A write that was planned together with a refused one may have seen a state that never existed.
-    fn finish(&mut self, write: InFlight, refused: &HashSet<String>, queue: &mut VecDeque<Pending>) {
-        let InFlight { pending, mut result, stage } = write;
-        if refused.contains(pending.id()) {
-            if stage == Stage::Provisional {
-                return queue.push_back(pending);
-            }
-            if let Ok(written) = &mut result
+    /// Corrects the writes to entities with a refused delta, which may have seen a state that never existed.
+    fn revise(&mut self, writes: &mut Vec<InFlight>, refused: &HashSet<String>, queue: &mut VecDeque<Pending>) {
+        let is_affected = |write: &InFlight| refused.contains(write.pending.id());
+        let unfounded = writes.extract_if(.., |write| write.role == Role::Provisional && is_affected(write));
+        queue.extend(unfounded.map(|write| write.pending));
+        for InFlight { pending, result, .. } in writes.iter_mut().filter(|write| is_affected(write)) {
+            if let Ok(written) = result
                 && self.cache.touch(pending.id())
             {
                 let state = self.cache.state(pending.id());
-                (written.entity, written.version) = (state.resolved(&self.definition), state.etag(&self.definition));
+                written.entity = state.resolved(&self.definition);
+                written.version = state.etag(&self.definition);
             }
         }
-        pending.reply(result);
     }
 }
 
 /// Ends a batch whose deltas may or may not be stored, and returns the fault.
-fn abort(in_flight: Vec<InFlight>, queue: &mut VecDeque<Pending>, fault: Fault) -> Fault {
-    for InFlight { pending, result, stage } in in_flight {
-        match stage {
-            Stage::Appended => pending.reply(Err(Error::unknown_outcome(&fault))),
-            Stage::Refused => pending.reply(result),
-            Stage::Provisional => queue.push_back(pending),
+fn abort(writes: Vec<InFlight>, queue: &mut VecDeque<Pending>, fault: Fault) -> Fault {
+    for InFlight { pending, result, role } in writes {
+        match role {
+            Role::Appended => pending.reply(Err(Error::unknown_outcome(&fault))),
+            Role::Decided => pending.reply(result),
+            Role::Provisional => queue.push_back(pending),
         }
     }
     fault
@@ -243,41 +317,4 @@ fn abort(in_flight: Vec<InFlight>, queue: &mut VecDeque<Pending>, fault: Fault) 
 fn refusal(rejection: &Rejection) -> Error {
     let status = if matches!(rejection, Rejection::TooLarge(_)) { 413 } else { 503 };
     Error { status, ..Error::not_applied(rejection) }
-}
-
-/// Signs a batch's deltas on other threads, while the worker plans the rest of it.
-struct Signer {
-    key: Arc<SigningKey>,
-    chunks: Vec<JoinHandle<Vec<SignedDelta>>>,
-    rest: Vec<Delta>,
-}
-
-impl Signer {
-    fn new(key: Arc<SigningKey>) -> Self {
-        Self { key, chunks: Vec::new(), rest: Vec::new() }
-    }
-
-    fn push(&mut self, delta: Delta) {
-        self.rest.push(delta);
-        if self.rest.len() == CHUNK_LEN {
-            let key = Arc::clone(&self.key);
-            let chunk = std::mem::take(&mut self.rest);
-            self.chunks.push(spawn_blocking(move || sign(&key, chunk)));
-        }
-    }
-
-    /// The signed deltas, in order. It fails only while the runtime shuts down.
-    async fn finish(self) -> Result<Vec<SignedDelta>, JoinError> {
-        let mut signed = Vec::new();
-        let last = sign(&self.key, self.rest);
-        for chunk in self.chunks {
-            signed.extend(chunk.await?);
-        }
-        signed.extend(last);
-        Ok(signed)
-    }
-}
-
-fn sign(key: &SigningKey, deltas: Vec<Delta>) -> Vec<SignedDelta> {
-    deltas.into_iter().map(|delta| SignedDelta::sign(key, delta)).collect()
 }

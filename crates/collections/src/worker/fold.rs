@@ -98,6 +98,7 @@ impl Session {
         if records.is_empty() {
             return Ok(());
         }
+        self.complete_applied().await?;
         let read = |record: Record| {
             let anchor = Anchor::new(record.seq, &record.payload);
             own.remove(&record.seq).filter(|own| own.anchor == anchor).unwrap_or_else(|| Message {
@@ -114,7 +115,8 @@ impl Session {
             messages.iter().filter_map(|message| delta_of(&message.delta)).map(|delta| delta.entity.as_str());
         self.load_checked(entities.collect()).await?;
         let twins = self.find_twins(&new).await?;
-        self.apply(&messages, &twins).await
+        let changed = self.apply(&messages, &twins)?;
+        self.update_view(&changed).await
     }
 
     /// The sequences of counter deltas whose idempotency key an earlier delta has.
@@ -136,8 +138,8 @@ impl Session {
         Ok(twins)
     }
 
-    /// Applies the next messages, whose entities are loaded, and then writes the view.
-    pub(super) async fn apply(&mut self, messages: &[Message], twins: &HashSet<u64>) -> Result<(), Fault> {
+    /// Applies the next messages, whose entities are loaded. Returns the entities whose KV keys must be written.
+    pub(super) fn apply<'a>(&mut self, messages: &'a [Message], twins: &HashSet<u64>) -> Result<Vec<&'a str>, Fault> {
         let mut changed = Vec::new();
         let node = self.collection.node();
         for message in messages {
@@ -187,7 +189,7 @@ impl Session {
         if self.is_live {
             changed.iter().for_each(|id| self.collection.notify(|| Change::Entity((*id).to_owned())));
         }
-        self.update_view(&changed).await
+        Ok(changed)
     }
 
     /// Applies a delta to its entity's state. Returns whether the KV key must be written whatever the delta contains:

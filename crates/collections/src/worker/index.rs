@@ -60,6 +60,7 @@ impl Session {
         if !self.presence.wants_scan(self.progress.index_entries) {
             return Ok(());
         }
+        self.complete_applied().await?;
         let scanning = async {
             let mut scan = self.store.scan_index().await?;
             let mut filter = Filter::new();
@@ -144,6 +145,7 @@ impl Session {
 
     /// Writes all that is only in memory. If storage is full, the session is blocked and retries later.
     pub(super) async fn flush(&mut self) -> Result<(), Fault> {
+        self.complete_applied().await?;
         self.flush_at = None;
         match self.write_changes().await {
             Ok(()) => {

@@ -6,8 +6,8 @@
 //! | module | job |
 //! | --- | --- |
 //! | `open` | resumes from the checkpoint or rebuilds |
-//! | `commit` | stores a batch of writes |
-//! | `draft` | plans that batch on speculative states |
+//! | `commit` | stores batches of writes |
+//! | `pipeline` | holds a batch at each stage, plans it on speculative states and signs it |
 //! | `view` | writes and repairs the KV bucket |
 //! | `fold` | applies the delta stream |
 //! | `index` | loads and flushes states |
@@ -23,11 +23,11 @@ mod cache;
 mod capacity;
 mod checkpoint;
 mod commit;
-mod draft;
 mod fold;
 mod index;
 mod keys;
 mod open;
+mod pipeline;
 mod purge;
 mod purge_plan;
 mod recovery;
@@ -49,9 +49,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use self::commit::Pending;
-use self::draft::Author;
 use self::fold::Own;
+use self::pipeline::Pending;
+use self::pipeline::draft::Author;
 use self::recovery::{Carryover, Evidence, HOLD_TIMEOUT, advance};
 use self::session::{Fault, Session};
 use crate::collection::{Change, Collection};
@@ -126,6 +126,7 @@ impl Worker {
             let outcome = match opened {
                 Ok(mut session) => {
                     let outcome = self.serve(&mut session).await;
+                    session.close_pipeline(outcome.as_ref().err(), &mut self.writes, &mut self.author).await;
                     self.carryover.progress = Some(session.progress);
                     outcome
                 }
@@ -183,7 +184,8 @@ impl Worker {
         let mut is_behind = false;
         loop {
             let mut first = None;
-            if self.reads.is_empty() && (is_behind || (self.writes.is_empty() && self.barriers.is_empty())) {
+            let is_idle = self.writes.is_empty() && self.barriers.is_empty() && !session.is_committing();
+            if self.reads.is_empty() && (is_behind || is_idle) {
                 let purge_at = session.purge_at().filter(|_| !is_behind);
                 let wake_at = session.flush_at.into_iter().chain(purge_at).fold(audit_at, Instant::min);
                 tokio::select! {
@@ -206,6 +208,7 @@ impl Worker {
                 session.fold_records(records, &mut Own::new()).await?;
                 is_behind = session.follower.pending() > MAX_BACKLOG;
                 if is_behind {
+                    session.undo_planned(&mut self.writes, &mut self.author);
                     audit_at = Instant::now() + AUDIT_INTERVAL;
                 }
             }
@@ -218,6 +221,7 @@ impl Worker {
             }
             if audit_at <= Instant::now() {
                 is_behind = false;
+                session.complete_applied().await?;
                 session.writer.check_open()?;
                 let deltas = session.catch_up().await?;
                 session.check_index().await?;
@@ -323,6 +327,11 @@ impl Worker {
 
     async fn serve_reads(&mut self, session: &mut Session) -> Result<(), Fault> {
         self.reads.retain(|read| !read.reply.is_closed());
+        if self.reads.is_empty() {
+            return Ok(());
+        }
+        // A read must not return what the KV bucket does not show yet.
+        session.complete_applied().await?;
         let mut ids = Vec::new();
         let mut count = 0;
         for read in &self.reads {
@@ -343,6 +352,7 @@ impl Worker {
         if self.barriers.is_empty() {
             return Ok(());
         }
+        session.complete_applied().await?;
         session.catch_up().await?;
         session.flush_formats().await?;
         if self.barriers.iter().any(|(barrier, _)| matches!(barrier, Barrier::Flush(_))) {

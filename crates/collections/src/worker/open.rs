@@ -155,6 +155,8 @@ impl Session {
             cache: Cache::default(),
             presence: Presence::default(),
             purge: Purge::default(),
+            planned: None,
+            applied: None,
             trust_until: None,
             account_free_bytes: None,
             progress,

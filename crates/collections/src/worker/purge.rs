@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::admission::admit;
-use super::draft::{Author, now};
+use super::pipeline::draft::{Author, now};
 use super::purge_plan::{Erased, calls_for_purge};
 use super::reissue::Step;
 use super::session::{Fault, Session, retry};
@@ -36,6 +36,7 @@ impl Session {
         if self.purge_at().is_none_or(|at| at > Instant::now()) {
             return Ok(());
         }
+        self.complete_applied().await?;
         let failure = Box::pin(self.purge_step(author)).await?.err().map(|error| error.to_string());
         if let (Some(error), None) = (&failure, self.purge.retry_at) {
             let collection = self.collection.name();

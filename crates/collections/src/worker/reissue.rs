@@ -6,9 +6,9 @@ use rhio_core::id::PublicKey;
 use rhio_crdt::{Delta, KeyLookup, Reissues, SignedDelta, SupersededAdds, complete_reissue};
 
 use super::admission::admit;
-use super::draft::Author;
 use super::fold::Own;
 use super::keys::KeyQuery;
+use super::pipeline::draft::Author;
 use super::purge_plan::Cursor;
 use super::session::{Fault, Session};
 use crate::store::{Op, Slot, StoreError};

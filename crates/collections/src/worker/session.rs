@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::cache::{Cache, Presence};
 use super::checkpoint::{Anchor, Checkpoint};
+use super::pipeline::{Applied, Planned};
 use super::purge_plan::Purge;
 use crate::collection::Collection;
 use crate::store::{Part, Store, StoreError, StreamInfo, StreamReader, Writer};
@@ -57,6 +58,10 @@ pub(super) struct Session {
     pub(super) cache: Cache,
     pub(super) presence: Presence,
     pub(super) purge: Purge,
+    /// The batch of writes that is appended next.
+    pub(super) planned: Option<Planned>,
+    /// The batch of writes whose KV keys are not written yet.
+    pub(super) applied: Option<Applied>,
     /// Under concurrent load, batches skip the check of the delta stream until this time.
     pub(super) trust_until: Option<Instant>,
     /// What the account's limit still admits, and when to ask again.

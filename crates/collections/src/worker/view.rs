@@ -5,6 +5,7 @@ use rhio_core::messages::verify::content::is_tombstone;
 use rhio_crdt::{id_from_kv_key, kv_key};
 use tracing::info;
 
+use super::pipeline::Update;
 use super::session::{Fault, Session};
 use super::stored::view_value;
 use crate::status::State;
@@ -13,19 +14,31 @@ use crate::store::{Op, Part, Record, Rejection, Scan, record_id, view_key};
 const MAX_PAGE: usize = 512;
 const MAX_PAGE_BYTES: usize = 2 << 20;
 
-/// A key, and its value or `None` for a delete.
-type Update = (String, Option<Bytes>);
-
 impl Session {
+    /// Writes the keys of the applied batch of local writes, and replies to them. Their deltas are durable, so they
+    /// succeed even if this fails; the next session then writes the keys.
+    pub(super) async fn complete_applied(&mut self) -> Result<(), Fault> {
+        let Some(applied) = self.applied.take() else { return Ok(()) };
+        let outcome = Box::pin(self.write_view(&applied.updates)).await;
+        applied.reply();
+        outcome
+    }
+
+    /// The updates for the keys of loaded entities. They replace any that full storage has refused.
+    pub(super) fn view_updates(&mut self, ids: &[&str]) -> Vec<Update> {
+        let updates: Vec<Update> = ids.iter().map(|id| (kv_key(id), self.value(id))).collect();
+        for (key, _) in &updates {
+            self.unwritten.remove(key);
+        }
+        updates
+    }
+
     /// Writes the keys of loaded entities.
     pub(super) async fn update_view(&mut self, ids: &[&str]) -> Result<(), Fault> {
         if ids.is_empty() || (self.progress.view.is_stale && !self.is_live) {
             return Ok(());
         }
-        let mut updates: Vec<Update> = ids.iter().map(|id| (kv_key(id), self.value(id))).collect();
-        for (key, _) in &updates {
-            self.unwritten.remove(key);
-        }
+        let mut updates = self.view_updates(ids);
         if !self.is_live {
             let keys: Vec<_> = updates.iter().map(|(key, _)| key).collect();
             let mut found = self.store.views(&keys).await?.into_iter();
@@ -142,24 +155,34 @@ impl Session {
     pub(super) async fn retry_view(&mut self) -> Result<(), Fault> {
         while !self.unwritten.is_empty() {
             let updates: Vec<_> = std::iter::from_fn(|| self.unwritten.pop_first()).take(MAX_PAGE).collect();
-            self.try_write_view(&updates).await?;
+            let results = self.writer.write(&view_ops(&updates).collect::<Vec<_>>()).await?;
+            self.try_record_view(&updates, results)?;
         }
         Ok(())
     }
 
     async fn write_view(&mut self, updates: &[Update]) -> Result<(), Fault> {
-        match self.try_write_view(updates).await {
+        let results = self.writer.write(&view_ops(updates).collect::<Vec<_>>()).await?;
+        self.record_view(updates, results)
+    }
+
+    /// Takes the results of [`view_ops`]. Full storage blocks the session.
+    pub(super) fn record_view(
+        &mut self,
+        updates: &[Update],
+        results: Vec<Result<u64, Rejection>>,
+    ) -> Result<(), Fault> {
+        match self.try_record_view(updates, results) {
             Err(Fault::Store(error)) if error.is_full() => self.block(error),
             outcome => outcome,
         }
     }
 
     /// What full storage refuses is kept for the next flush.
-    async fn try_write_view(&mut self, updates: &[Update]) -> Result<(), Fault> {
-        let ops: Vec<_> = updates.iter().map(|(key, value)| Op::View { key, value: value.clone() }).collect();
-        let mut seqs = Vec::with_capacity(ops.len());
+    fn try_record_view(&mut self, updates: &[Update], results: Vec<Result<u64, Rejection>>) -> Result<(), Fault> {
+        let mut seqs = Vec::with_capacity(updates.len());
         let mut outcome = Ok(());
-        for ((key, value), result) in updates.iter().zip(self.writer.write(&ops).await?) {
+        for ((key, value), result) in updates.iter().zip(results) {
             match result {
                 Ok(seq) => seqs.push(seq),
                 Err(Rejection::Refused(error)) if error.is_full() => {
@@ -177,6 +200,10 @@ impl Session {
     fn value(&self, id: &str) -> Option<Bytes> {
         view_value(&self.cache.state(id), &self.definition, self.store.max_payload())
     }
+}
+
+pub(super) fn view_ops(updates: &[Update]) -> impl Iterator<Item = Op<'_>> {
+    updates.iter().map(|(key, value)| Op::View { key, value: value.clone() })
 }
 
 fn shows(record: &Record, value: Option<&Bytes>) -> bool {

@@ -1,6 +1,7 @@
 //! Plans a batch of writes on speculative copies of the states, so that each write sees those before it.
 
 use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,45 +12,58 @@ use rhio_crdt::{Definition, Delta, DeltaId, EntityState, Key, KeyLookup, Op, Sig
 use crate::error::Error;
 use crate::request::{QueuedWrite, Written};
 
-/// Signs this node's deltas. An id is never used twice, even if its append failed.
-pub(super) struct Author {
+/// Signs this node's deltas. An id is never sent twice, even if its append failed.
+pub(in crate::worker) struct Author {
     key: Arc<SigningKey>,
     next: DeltaId,
 }
 
 impl Author {
-    pub(super) fn new(key: SigningKey) -> Self {
+    pub(in crate::worker) fn new(key: SigningKey) -> Self {
         let next = DeltaId { author: key.verifying_key().into(), session: fastrand::u64(..), n: 1 };
         Self { key: Arc::new(key), next }
     }
 
-    pub(super) fn public_key(&self) -> PublicKey {
+    pub(in crate::worker) fn public_key(&self) -> PublicKey {
         self.next.author
     }
 
     /// Uses up an id.
-    pub(super) fn next_id(&mut self) -> DeltaId {
+    pub(in crate::worker) fn next_id(&mut self) -> DeltaId {
         let id = self.next;
         self.next.n += 1;
         id
     }
 
-    pub(super) fn key(&self) -> Arc<SigningKey> {
+    /// The counter of the next id.
+    pub(in crate::worker) fn next_number(&self) -> u64 {
+        self.next.n
+    }
+
+    /// Frees the ids of deltas that never left the process, unless later ones are in use. Every gap in the ids takes
+    /// space in each member's checkpoint for good.
+    pub(in crate::worker) fn take_back(&mut self, numbers: Range<u64>) {
+        if numbers.end == self.next.n {
+            self.next.n = numbers.start;
+        }
+    }
+
+    pub(in crate::worker) fn key(&self) -> Arc<SigningKey> {
         Arc::clone(&self.key)
     }
 
-    pub(super) fn sign(&self, delta: Delta) -> SignedDelta {
+    pub(in crate::worker) fn sign(&self, delta: Delta) -> SignedDelta {
         SignedDelta::sign(&self.key, delta)
     }
 }
 
 /// Microseconds since the Unix epoch.
-pub(super) fn now() -> u64 {
+pub(in crate::worker) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_micros().try_into().unwrap_or(u64::MAX))
 }
 
 /// What becomes of a write.
-pub(super) enum Plan {
+pub(in crate::worker) enum Plan {
     /// It succeeds once this delta is stored.
     Append(Box<Delta>, Written),
     /// It needs no delta.
@@ -66,7 +80,7 @@ struct Speculative {
     keys: HashSet<Token>,
 }
 
-pub(super) struct Draft<'a> {
+pub(in crate::worker) struct Draft<'a> {
     definition: &'a Definition,
     author: &'a mut Author,
     /// Microseconds since the Unix epoch.
@@ -77,14 +91,14 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub(super) fn new(definition: &'a Definition, author: &'a mut Author, now: u64, ids: &[&str]) -> Self {
+    pub(in crate::worker) fn new(definition: &'a Definition, author: &'a mut Author, now: u64, ids: &[&str]) -> Self {
         let mut seen = HashSet::with_capacity(ids.len());
         let repeated = ids.iter().filter(|id| !seen.insert(**id)).map(|id| (*id).to_owned()).collect();
         Self { definition, author, now, entities: HashMap::new(), repeated }
     }
 
     /// Plans a write on the entity's `applied` state. `key` is its idempotency key, and what the applied deltas say of it.
-    pub(super) fn plan(
+    pub(in crate::worker) fn plan(
         &mut self,
         queued: &QueuedWrite,
         applied: Arc<EntityState>,
