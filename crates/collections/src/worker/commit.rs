@@ -258,6 +258,9 @@ impl Session {
         let first = self.progress.anchor.seq + 1;
         let last = stored.iter().map(|message| message.anchor.seq).max().unwrap_or_default();
         let outcome = if stored.iter().zip(first..).all(|(message, seq)| message.anchor.seq == seq) {
+            if self.streak.extend(stored.len(), Instant::now()) {
+                self.follower = None;
+            }
             self.apply(&stored, &HashSet::new()).map(|changed| self.view_updates(&changed))
         } else if stored.iter().all(|message| message.anchor.seq >= first) {
             let mut own: Own = stored.into_iter().map(|message| (message.anchor.seq, message)).collect();

@@ -37,17 +37,42 @@ pub(super) struct Message {
 pub(super) type Own = HashMap<u64, Message>;
 
 impl Session {
-    /// The next message that is not applied yet. Cancel-safe.
+    /// The next message that is not applied yet. Without a follower, none arrives. Cancel-safe.
     pub(super) async fn next_record(&mut self) -> Result<Record, Fault> {
+        let Some(follower) = &mut self.follower else { return std::future::pending().await };
         loop {
-            let Some(record) = self.follower.next_contiguous().await.map_err(Fault::store)? else {
-                let message = format!("reading the delta stream was interrupted: {}", self.follower.interruption());
+            let Some(record) = follower.next_contiguous().await.map_err(Fault::store)? else {
+                let message = format!("reading the delta stream was interrupted: {}", follower.interruption());
                 return Err(StoreError::new(ServerFault::Lost, message).into());
             };
             if record.seq > self.progress.anchor.seq {
                 return Ok(record);
             }
         }
+    }
+
+    /// When the follower is needed again, if there is none and no write comes.
+    pub(super) fn follow_at(&self) -> Option<Instant> {
+        self.streak.ends_at().filter(|_| self.follower.is_none())
+    }
+
+    /// Creates the follower once local writes have paused. Entities must be loaded again afterwards.
+    pub(super) async fn follow_if_due(&mut self) -> Result<(), Fault> {
+        if self.follow_at().is_some_and(|at| at <= Instant::now()) {
+            self.follow().await?;
+            // No interrupted consumer would have revealed a restart or a loss.
+            self.catch_up().await?;
+        }
+        Ok(())
+    }
+
+    async fn follow(&mut self) -> Result<(), Fault> {
+        if self.follower.is_none() {
+            self.complete_applied().await?;
+            self.follower = Some(self.store.follow(self.progress.anchor.seq + 1).await?);
+            self.streak.replaced_consumer(Instant::now());
+        }
+        Ok(())
     }
 
     /// A batch of the messages that have arrived.
@@ -75,6 +100,7 @@ impl Session {
     pub(super) async fn fold_until(&mut self, seq: u64, messages: u64, own: &mut Own) -> Result<(), Fault> {
         let mut stalls = 0;
         while self.progress.anchor.seq < seq && self.progress.messages < messages {
+            self.follow().await?;
             if let Ok(first) = timeout(DELIVERY_TIMEOUT, self.next_record()).await {
                 stalls = 0;
                 let records = self.ready_records(Some(first?))?;
@@ -98,6 +124,7 @@ impl Session {
         if records.is_empty() {
             return Ok(());
         }
+        self.streak.interrupt();
         self.complete_applied().await?;
         let read = |record: Record| {
             let anchor = Anchor::new(record.seq, &record.payload);

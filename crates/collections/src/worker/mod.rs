@@ -185,9 +185,15 @@ impl Worker {
         loop {
             let mut first = None;
             let is_idle = self.writes.is_empty() && self.barriers.is_empty() && !session.is_committing();
+            if is_idle {
+                session.follow_if_due().await?;
+            }
             if self.reads.is_empty() && (is_behind || is_idle) {
                 let purge_at = session.purge_at().filter(|_| !is_behind);
-                let wake_at = session.flush_at.into_iter().chain(purge_at).fold(audit_at, Instant::min);
+                let wake_at = [session.flush_at, purge_at, session.follow_at()]
+                    .into_iter()
+                    .flatten()
+                    .fold(audit_at, Instant::min);
                 tokio::select! {
                     () = self.stop.cancelled() => {}
                     _ = self.spec.changed() => self.spec.mark_changed(),
@@ -206,7 +212,7 @@ impl Worker {
             let records = session.ready_records(first)?;
             if !records.is_empty() {
                 session.fold_records(records, &mut Own::new()).await?;
-                is_behind = session.follower.pending() > MAX_BACKLOG;
+                is_behind = session.follower.as_ref().is_some_and(|follower| follower.pending() > MAX_BACKLOG);
                 if is_behind {
                     session.undo_planned(&mut self.writes, &mut self.author);
                     audit_at = Instant::now() + AUDIT_INTERVAL;

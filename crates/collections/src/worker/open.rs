@@ -11,6 +11,7 @@ use tracing::{info, warn};
 
 use super::cache::{Cache, Presence};
 use super::checkpoint::Checkpoint;
+use super::pipeline::streak::Streak;
 use super::purge_plan::Purge;
 use super::recovery::Carryover;
 use super::session::{Fault, Session, holds};
@@ -148,7 +149,8 @@ impl Session {
 
         let mut session = Self {
             collection: collection.clone(),
-            follower: store.follow(progress.anchor.seq + 1).await?,
+            follower: Some(store.follow(progress.anchor.seq + 1).await?),
+            streak: Streak::default(),
             store,
             definition,
             writer,

@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::cache::{Cache, Presence};
 use super::checkpoint::{Anchor, Checkpoint};
+use super::pipeline::streak::Streak;
 use super::pipeline::{Applied, Planned};
 use super::purge_plan::Purge;
 use crate::collection::Collection;
@@ -54,7 +55,9 @@ pub(super) struct Session {
     pub(super) store: Store,
     pub(super) definition: Arc<Definition>,
     pub(super) writer: Writer,
-    pub(super) follower: StreamReader,
+    /// Reads the delta stream. `None` during a long `streak`, when the checks before appends find the deltas of others.
+    pub(super) follower: Option<StreamReader>,
+    pub(super) streak: Streak,
     pub(super) cache: Cache,
     pub(super) presence: Presence,
     pub(super) purge: Purge,

@@ -2,6 +2,7 @@
 
 pub(super) mod draft;
 pub(super) mod signer;
+pub(super) mod streak;
 
 use std::collections::VecDeque;
 use std::ops::Range;
