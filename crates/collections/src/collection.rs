@@ -174,7 +174,7 @@ impl Collection {
         write.collapse_references();
         write.check()?;
         if write.format() > 1 {
-            self.require_format(write.format()).await?;
+            Box::pin(self.require_format(write.format())).await?;
         }
         let deadline = Instant::now() + QUEUE_TIMEOUT;
         let permit =

@@ -47,7 +47,10 @@ impl SignedDelta {
         _ = serde_json::to_writer(&mut bytes, &delta);
         let signature = key.sign(&blake3::derive_key(context, bytes.get(prefix.len()..).unwrap_or_default()));
         bytes.extend_from_slice(INFIX);
-        bytes.extend_from_slice(hex::encode(signature.to_bytes()).as_bytes());
+        let mut digits = [0; SIGNATURE_DIGITS];
+        // It fails only for a buffer of another length.
+        _ = hex::encode_to_slice(signature.to_bytes(), &mut digits);
+        bytes.extend_from_slice(&digits);
         bytes.extend_from_slice(SUFFIX);
         Self { delta, bytes: bytes.into() }
     }

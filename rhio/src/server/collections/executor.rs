@@ -174,23 +174,26 @@ async fn acquire(semaphore: &Semaphore, permits: usize, since: Instant) -> Resul
     permit.ok().and_then(Result::ok).ok_or_else(|| Error::unavailable("too many requests are queued; try again later"))
 }
 
+/// The futures of queries are large. They are boxed, so that a write does not allocate and copy that much.
 async fn run(collection: &Collection, request: Request) -> Result<Output, Error> {
     Ok(match request {
         Request::Write(request) => write(collection, request).await?,
         Request::CreateUnnamed(request) => {
             write(collection, Write { id: generate_id(collection, &request)?, ..request }).await?
         }
-        Request::Erase(request) => Output::Erased { deleted: true, erasure: collection.erase(request).await? },
-        Request::Erasure(id) => Output::Erasure(collection.erasure(&id).await?),
+        Request::Erase(request) => {
+            Output::Erased { deleted: true, erasure: Box::pin(collection.erase(request)).await? }
+        }
+        Request::Erasure(id) => Output::Erasure(Box::pin(collection.erasure(&id)).await?),
         Request::Get(id, options) => {
-            let found = collection.get(&id, &options).await?;
+            let found = Box::pin(collection.get(&id, &options)).await?;
             let found = found.ok_or_else(|| Error::not_found(format!("entity '{id}' does not exist")))?;
             Output::Entity { id, properties: found.properties, version: found.version, created: false }
         }
-        Request::Ids(query, options) => Output::Ids(collection.ids(&query, &options).await?),
-        Request::List(query, options) => Output::Entities(collection.list(&query, &options).await?),
-        Request::Deltas(query) => Output::Deltas(collection.deltas(&query).await?),
-        Request::Count(query) => Output::Count { count: collection.count_deltas(&query).await? },
+        Request::Ids(query, options) => Output::Ids(Box::pin(collection.ids(&query, &options)).await?),
+        Request::List(query, options) => Output::Entities(Box::pin(collection.list(&query, &options)).await?),
+        Request::Deltas(query) => Output::Deltas(Box::pin(collection.deltas(&query)).await?),
+        Request::Count(query) => Output::Count { count: Box::pin(collection.count_deltas(&query)).await? },
     })
 }
 

@@ -128,7 +128,9 @@ impl Server {
     ) -> Result<(), Error> {
         let payload = request.payload();
         let output = if operation == CollectionOp::Batch {
-            self.executor.execute_batch(collection, false, async { Ok(Bytes::copy_from_slice(payload)) }).await?
+            let body = async { Ok(Bytes::copy_from_slice(payload)) };
+            // Boxed, so that the tasks of other requests stay small.
+            Box::pin(self.executor.execute_batch(collection, false, body)).await?
         } else {
             let decode = || Request::decode(operation, decode_fields(operation, payload)?);
             self.executor.execute(collection, payload.len(), decode).await?
