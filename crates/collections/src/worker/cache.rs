@@ -95,11 +95,19 @@ impl Cache {
         dirty
     }
 
-    /// Records that the index has an entity's state.
+    /// Records that the index has an entity's state, or gets it before the entry can be evicted.
     pub(super) fn mark_clean(&mut self, id: &str) {
         if let Some(entry) = self.young.get_mut(id) {
             entry.is_dirty = false;
             self.pinned_bytes = self.pinned_bytes.saturating_sub(entry.memory());
+        }
+    }
+
+    /// Records that the index has refused a state that was marked as clean. Its entity must still be cached.
+    pub(super) fn mark_dirty(&mut self, id: &str) {
+        self.touch(id);
+        if let Some(entry) = self.young.get_mut(id) {
+            entry.is_dirty = true;
         }
     }
 

@@ -38,6 +38,14 @@ impl Session {
         Ok(())
     }
 
+    /// Blocks the session if the fault is full storage, and returns any other.
+    pub(super) fn block_if_full(&mut self, fault: Fault) -> Result<(), Fault> {
+        match fault {
+            Fault::Store(error) if error.is_full() => self.block(error),
+            fault => Err(fault),
+        }
+    }
+
     pub(super) fn unblock(&mut self) {
         if self.blocked.take().is_some() {
             self.collection.report(|status| status.blocked = None);
@@ -46,6 +54,7 @@ impl Session {
 
     /// Flushes for a query, and publishes what the index still lacks.
     pub(super) async fn prepare_query(&mut self) -> Result<(), Fault> {
+        self.finish_gradual_flush().await?;
         if self.blocked.is_none() {
             self.flush().await?;
         }

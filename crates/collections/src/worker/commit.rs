@@ -1,7 +1,7 @@
 //! Group commit, pipelined over three batches of writes.
 //!
 //! One *step* sends the KV updates of the first batch and the deltas of the second, and plans and signs the third while
-//! NATS stores them. Nothing is in flight between steps, so the worker can do other work there:
+//! NATS stores them. It also carries a part of a gradual flush. Nothing is in flight between steps, so the worker can do other work there:
 //!
 //! - Work that reads or writes more than the cache must first [complete](Session::complete_applied) the applied batch.
 //! - The planned batch is checked before its append, and planned again if one of its entities has changed.
@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use super::checkpoint::Anchor;
 use super::fold::{Message, Own};
+use super::index::state_ops;
 use super::keys::KeyQuery;
 use super::pipeline::draft::{Author, Draft, Plan, now};
 use super::pipeline::signer::Signer;
@@ -121,12 +122,17 @@ impl Session {
     async fn plan_ahead(
         &mut self,
         in_flight: &[InFlight],
+        is_writing_index: bool,
         queue: &mut VecDeque<Pending>,
         author: &mut Author,
     ) -> Result<(), Fault> {
         let ids = first_batch(queue);
         let busy: HashSet<_> = in_flight.iter().map(|write| write.pending.id()).collect();
         if ids.is_empty() || ids.iter().any(|id| busy.contains(id)) {
+            return Ok(());
+        }
+        // A lookup checks the index's last sequence, which is unknown during a write.
+        if is_writing_index && !self.uncached(ids.clone()).is_empty() {
             return Ok(());
         }
         // The connection's task may share this thread, and must send first.
@@ -206,14 +212,20 @@ impl Session {
         let applied = self.applied.take().unwrap_or_default();
         let slots: Vec<_> = deltas.iter().map(|signed| Slot::of(signed.delta())).collect();
         let append = |(slot, signed): (_, &SignedDelta)| Op::Append { slot, payload: signed.bytes().clone() };
-        let ops: Vec<_> = view_ops(&applied.updates).chain(slots.iter().zip(&deltas).map(append)).collect();
+        let states = self.next_states(deltas.len());
+        let appends = slots.iter().zip(&deltas).map(append);
+        let ops: Vec<_> = view_ops(&applied.updates).chain(appends).chain(state_ops(&states)).collect();
         let mut writer = self.writer.clone();
-        let planning = timeout(PLAN_AHEAD_TIMEOUT, Box::pin(self.plan_ahead(&writes, queue, author)));
+        let planning =
+            timeout(PLAN_AHEAD_TIMEOUT, Box::pin(self.plan_ahead(&writes, !states.is_empty(), queue, author)));
         let (written, planned_ahead) = tokio::join!(writer.write(&ops), planning);
 
         let appended = written.map_err(Fault::from).and_then(|mut results| {
+            let indexed = results.split_off(applied.updates.len() + deltas.len());
             let appended = results.split_off(applied.updates.len());
-            self.record_view(&applied.updates, results).map(|()| appended)
+            self.record_view(&applied.updates, results)?;
+            self.record_states(&states, indexed)?;
+            Ok(appended)
         });
         // Its deltas are durable and applied. If the view failed, the next session writes it.
         applied.reply();

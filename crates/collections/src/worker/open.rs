@@ -169,6 +169,7 @@ impl Session {
             unwritten: BTreeMap::new(),
             blocked: None,
             flush_at: None,
+            gradual_flush: None,
             is_live: false,
             rejection_log: Throttle::new(REJECTION_LOG_INTERVAL),
         };

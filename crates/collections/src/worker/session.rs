@@ -50,6 +50,16 @@ impl Fault {
     }
 }
 
+/// A flush whose states are written in parts, beside the batches of local writes.
+///
+/// The cache counts its states as clean, so it must not rotate before the flush has ended.
+pub(super) struct GradualFlush {
+    /// The encoded states that are not sent yet, by entity.
+    pub(super) states: Vec<(String, Bytes)>,
+    /// The fold at its start, which is stored after the states.
+    pub(super) checkpoint: Checkpoint,
+}
+
 pub(super) struct Session {
     pub(super) collection: Collection,
     pub(super) store: Store,
@@ -85,6 +95,7 @@ pub(super) struct Session {
     pub(super) blocked: Option<StoreError>,
     /// When the index is written next, if it lags.
     pub(super) flush_at: Option<Instant>,
+    pub(super) gradual_flush: Option<GradualFlush>,
     /// False during the initial replay, whose changes the view may have already.
     pub(super) is_live: bool,
     pub(super) rejection_log: Throttle<Instant>,

@@ -172,10 +172,7 @@ impl Session {
         updates: &[Update],
         results: Vec<Result<u64, Rejection>>,
     ) -> Result<(), Fault> {
-        match self.try_record_view(updates, results) {
-            Err(Fault::Store(error)) if error.is_full() => self.block(error),
-            outcome => outcome,
-        }
+        self.try_record_view(updates, results).or_else(|fault| self.block_if_full(fault))
     }
 
     /// What full storage refuses is kept for the next flush.

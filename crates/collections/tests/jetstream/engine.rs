@@ -10,7 +10,7 @@ use p2panda_core::SigningKey;
 use rhio_collections::store::Slot;
 use rhio_collections::sync::{PeerError, Peers, Replication};
 use rhio_collections::{
-    Change, Collection, CollectionStatus, Collections, DeltaQuery, ListQuery, Member, Spec, State, Written,
+    Change, Collection, CollectionStatus, Collections, DeltaQuery, Error, ListQuery, Member, Spec, State, Written,
 };
 use rhio_core::id::PublicKey;
 use rhio_crdt::{Definition, DeltaId, EntityState, Op, Resolver, Schema, SignedDelta, Write, plan};
@@ -481,5 +481,89 @@ async fn changes_that_a_full_index_or_bucket_refuses_survive_eviction_and_a_cras
         assert_eq!(node.stream(VIEW).await.cached_info().state.messages, ENTITIES);
         node.crash().await;
         assert_complete(&Node::start(&server, spec()).await).await;
+    }
+}
+
+/// Adds 1 to each of this many new entities, with the idempotency key `k`.
+fn import(count: u64) -> impl Iterator<Item = (u64, Result<Write, Error>)> {
+    (0..count).map(|n| (n, Ok(keyed(add(&format!("e{n}"), 1), "k"))))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn overlapping_batches_reach_the_bucket_before_their_replies_and_count_no_twin() {
+    const COUNT: u64 = 6000;
+    let server = NatsServer::start(NatsOptions::new()).await;
+    let node = Node::start(&server, spec()).await;
+    let mut batch = node.collection.batch(import(COUNT));
+    while let Some((n, written)) = batch.next().await {
+        written.unwrap();
+        if n % 250 != 0 {
+            continue;
+        }
+        assert_eq!(node.shown(&format!("e{n}")).await, json!({ "n": 1 }));
+        // After a streak of own deltas, twins arrive for writes at every stage of the pipeline.
+        if (2000..5000).contains(&n) {
+            let twin = |n| delta(1, n, &keyed(add(&format!("e{n}"), 1), "k"));
+            let twins = [n + 1, n + 302, n + 603, n + 904].map(twin);
+            let twins = twins.map(|signed| (Slot::of(signed.delta()), signed.bytes().clone()));
+            node.collection.store().append_fetched(&twins).await.unwrap();
+        }
+    }
+    let seen = node.collection.seen().await.unwrap();
+    assert_eq!(seen.ranges().filter(|(_, session, _)| *session != 7).count(), 1, "a repeated plan skips no id");
+    node.crash().await;
+
+    let node = Node::start(&server, spec()).await;
+    let states = node.collection.states((0..COUNT).map(|n| format!("e{n}")).collect()).await.unwrap();
+    for state in states {
+        assert_eq!(json!(state.resolved(&node.collection.definition())), json!({ "n": 1 }), "{}", state.id());
+    }
+    let status = node.status();
+    assert_eq!((status.entities, status.rebuilds, status.view_repairs), (COUNT, 0, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_deltas_of_others_arrive_after_a_streak_of_own_ones() {
+    let server = NatsServer::start(NatsOptions::new()).await;
+    let node = Node::start(&server, spec()).await;
+    let mut batch = node.collection.batch(import(3000));
+    while let Some((_, written)) = batch.next().await {
+        written.unwrap();
+    }
+    let other = delta(2, 1, &add("e0", 10));
+    node.collection.store().append_fetched(&[(Slot::of(other.delta()), other.bytes().clone())]).await.unwrap();
+    node.expect("e0", json!({ "n": 11 })).await;
+    let status = node.status();
+    assert_eq!((status.deltas, status.rebuilds, status.view_repairs), (3001, 0, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_that_fills_during_overlapping_batches_loses_no_acknowledged_write() {
+    const COUNT: u64 = 8000;
+    for name in [INDEX, VIEW, DELTAS] {
+        let server = NatsServer::start(NatsOptions::new()).await;
+        let node = Node::start(&server, spec()).await;
+        let config = node.stream(name).await.cached_info().config.clone();
+        node.js.update_stream(stream::Config { max_messages: 1500, ..config.clone() }).await.unwrap();
+        let mut acknowledged = Vec::new();
+        let mut batch = node.collection.batch(import(COUNT));
+        while let Some((n, written)) = batch.next().await {
+            match written {
+                Ok(_) => acknowledged.push(format!("e{n}")),
+                Err(error) => assert_eq!((error.status, error.maybe_applied), (503, false), "{name}: {error}"),
+            }
+        }
+        let count = acknowledged.len() as u64;
+        assert!((1500..COUNT).contains(&count), "{name}: {count}");
+        node.js.update_stream(config).await.unwrap();
+        eventually!(SOON, "there is space", node.status().full.is_none());
+        node.collection.applied().await.unwrap();
+        assert_eq!(node.stream(VIEW).await.cached_info().state.messages, count, "{name}");
+        node.crash().await;
+
+        let node = Node::start(&server, spec()).await;
+        assert!(node.collection.states(acknowledged).await.unwrap().iter().all(|state| state.exists()), "{name}");
+        let status = node.status();
+        assert_eq!((status.entities, status.deltas, status.rebuilds), (count, count, 0), "{name}");
     }
 }
