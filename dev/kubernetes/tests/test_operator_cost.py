@@ -65,6 +65,10 @@ def test_the_operator_needs_little_memory_and_writes_nothing_while_idle(cluster,
             raise Failure(f"{len(pending)} are not, such as {name_of(pending[0])}: {pending[0].get('status')}")
         return len(items) == total
 
+    def all_have_caught_up():
+        items = pair.subscriber.namespace.get("rhio-all")["items"]
+        return sum(has_status(item, lag=0) for item in items if "Subscription" in item["kind"]) == subjects + buckets
+
     def writes_within(seconds):
         count = len(operator.writes())
         time.sleep(seconds)
@@ -76,6 +80,8 @@ def test_the_operator_needs_little_memory_and_writes_nothing_while_idle(cluster,
     print(f"The {total} resources were ready after {time.monotonic() - began:.0f} s")
     before = processes(*pair.sites)
 
+    # A status in which only the lag has changed waits 10 s after the previous write, and then for the next poll.
+    wait_for("a lag of 0 in every subscription", all_have_caught_up, 120, 2)
     wait_for("the last statuses", lambda: not writes_within(10))
     assert not writes_within(IDLE_SECONDS)
     assert all_are_ready()
