@@ -28,6 +28,10 @@ pub const MAX_HEADERS_LEN: usize = 65_535;
 /// Largest canonical encoding: a message at both limits, and the lengths between its fields.
 pub const MAX_RECORD_LEN: usize = MAX_MESSAGE_LEN + MAX_HEADERS_LEN + MAX_SUBJECT_LEN + 64 * 1024;
 
+/// The subjects that a [`BatchHasher`] remembers, and their maximum length in bytes.
+const CACHE_SLOTS: usize = 61;
+const MAX_CACHED_LEN: usize = 64;
+
 /// A message that can't become a record.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
 pub enum RecordError {
@@ -94,10 +98,53 @@ impl SubjectProof {
 
     /// The digest of the record with this subject.
     pub fn digest(&self, subject: &[u8]) -> Digest {
+        self.combine(&blake3::hash(subject))
+    }
+
+    fn combine(&self, subject: &blake3::Hash) -> Digest {
         let mut both = [0; 64];
-        both[..32].copy_from_slice(blake3::hash(subject).as_bytes());
+        both[..32].copy_from_slice(subject.as_bytes());
         both[32..].copy_from_slice(self.as_bytes());
         Digest::from_bytes(*blake3::hash(&both).as_bytes())
+    }
+}
+
+/// Computes the digests of a batch's records, and hashes a subject that repeats only once.
+pub(crate) struct BatchHasher {
+    /// A direct-mapped cache. A subject replaces any other in its slot, so a collision costs only a hash.
+    subjects: [Option<CachedSubject>; CACHE_SLOTS],
+}
+
+#[derive(Clone, Copy)]
+struct CachedSubject {
+    bytes: [u8; MAX_CACHED_LEN],
+    len: u8,
+    hash: blake3::Hash,
+}
+
+impl BatchHasher {
+    pub fn new() -> Self {
+        Self { subjects: [None; CACHE_SLOTS] }
+    }
+
+    /// The same as [`CanonicalRecord::digest`].
+    pub fn digest(&mut self, record: &CanonicalRecord) -> Digest {
+        record.proof().combine(&self.hash_subject(record.subject()))
+    }
+
+    fn hash_subject(&mut self, subject: &[u8]) -> blake3::Hash {
+        if subject.len() > MAX_CACHED_LEN {
+            return blake3::hash(subject);
+        }
+        let key = subject.iter().fold(0_usize, |key, byte| key.wrapping_mul(33).wrapping_add(usize::from(*byte)));
+        match &mut self.subjects[key % CACHE_SLOTS] {
+            Some(cached) if cached.bytes[..usize::from(cached.len)] == *subject => cached.hash,
+            slot => {
+                let mut bytes = [0; MAX_CACHED_LEN];
+                bytes[..subject.len()].copy_from_slice(subject);
+                slot.insert(CachedSubject { bytes, len: subject.len() as u8, hash: blake3::hash(subject) }).hash
+            }
+        }
     }
 }
 

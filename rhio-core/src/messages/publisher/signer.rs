@@ -10,7 +10,7 @@ use crate::id::LogId;
 use crate::log::descriptor::LogDescriptor;
 use crate::log::manifest::{Losses, MAX_RECORDS, Manifest, ManifestEntry};
 use crate::log::operation::{Head, Operation};
-use crate::log::record::{Position, SourceRecord};
+use crate::log::record::{BatchHasher, Position, SourceRecord};
 use crate::log::total::Total;
 use crate::log::writer::Writer;
 use crate::wire::batch::TARGET_BATCH_LEN;
@@ -183,7 +183,8 @@ impl Signer {
             records.extend(self.queue.pop_front().map(|(record, _)| record));
         }
         self.queued_bytes -= bytes;
-        let entry = |r: &SourceRecord| ManifestEntry { position: r.position, digest: r.record.digest() };
+        let mut hasher = BatchHasher::new();
+        let entry = |r: &SourceRecord| ManifestEntry { position: r.position, digest: hasher.digest(&r.record) };
         let entries = records.iter().map(entry).collect();
         // Records enter the queue in order and at most MAX_RECORDS leave it, so the manifest is always well-formed.
         let manifest = Manifest::new(bytes as u64, entries).ok()?.with_losses(lost);

@@ -19,7 +19,7 @@ use crate::log::descriptor::Kind;
 use crate::log::manifest::{Losses, Manifest};
 use crate::log::omission::SignedOmission;
 use crate::log::operation::{Head, Operation, OperationError};
-use crate::log::record::Position;
+use crate::log::record::{BatchHasher, Position};
 use crate::log::total::Total;
 use crate::peers::grant::RetainedRange;
 use crate::subject::Filter;
@@ -361,6 +361,7 @@ impl Applier {
         let mut bytes = 0;
         let mut gone = Vec::new();
         let mut lacking = false;
+        let mut hasher = BatchHasher::new();
         for (index, (entry, slot)) in entries.iter().zip(slots).enumerate() {
             let position = entry.position;
             let slot = match (slot, known) {
@@ -388,7 +389,7 @@ impl Applier {
                     }
                 }
                 Slot::Present(record, parts) => {
-                    if record.digest() != entry.digest {
+                    if hasher.digest(&record) != entry.digest {
                         return Err(Violation::Digest { seq, index });
                     }
                     if !self.filter.matches(record.subject()) {
