@@ -288,10 +288,16 @@ impl FrameWriter {
         self.send_bytes(extension::encode(kind, payload)).await
     }
 
-    /// Sends an encoded batch on a stream that the peer opened: as a [`compact`] frame where the path gains from that and the
-    /// peer is known to accept it. Not cancel-safe.
-    pub async fn send_batch(&mut self, connection: &Connection, frame: Bytes) -> Result<(), StreamError> {
+    /// Sends the chunks of an encoded batch on a stream that the peer opened: as a [`compact`] frame where the path gains
+    /// from that and the peer is known to accept it. Not cancel-safe.
+    pub async fn send_batch(&mut self, connection: &Connection, chunks: Vec<Bytes>) -> Result<(), StreamError> {
         let send_state = &connection.send_state;
+        let frame = match chunks.as_slice() {
+            [frame] => frame.clone(),
+            // Only compression needs the frame in one piece.
+            _ if send_state.effort().is_none() => return self.write_frame(&chunks).await,
+            _ => chunks.concat().into(),
+        };
         // `effort` is the zstd level that pays on this path, if any. A compact frame costs CPU, so it is used for small
         // frames and on slow or unmeasured paths (`None` is below any rate). A local path gets one too, because there
         // `effort` is `None` unless the operator has set `compression: always`.
@@ -325,21 +331,28 @@ impl FrameWriter {
     /// Sends an encoded frame, and compresses a batch if that pays on this path. It times out only if it stops making
     /// progress. Not cancel-safe.
     pub async fn send_bytes(&mut self, frame: Bytes) -> Result<(), StreamError> {
-        let mut frame = self.pack(frame);
+        let frame = self.pack(frame);
+        self.write_frame(&[frame]).await
+    }
+
+    async fn write_frame(&mut self, chunks: &[Bytes]) -> Result<(), StreamError> {
         let Some(stream) = &mut self.stream else { return Err(StreamError::Unexpected) };
-        let urgent = self.priority.load(Ordering::Relaxed) > 0 || frame.len() <= SMALL_FRAME_LEN;
+        let len: usize = chunks.iter().map(Bytes::len).sum();
+        let urgent = self.priority.load(Ordering::Relaxed) > 0 || len <= SMALL_FRAME_LEN;
         self.is_mid_frame = true;
-        self.written += frame.len() as u64;
-        while !frame.is_empty() {
-            let max_len = self.send_state.as_deref().map_or(MAX_WRITE_LEN, SendState::max_write_len);
-            let chunk = frame.split_to(frame.len().min(max_len).min(MAX_WRITE_LEN));
-            let write = async {
-                if let Some(send_state) = &self.send_state {
-                    send_state.acquire(chunk.len(), urgent).await;
-                }
-                stream.write_chunk(chunk).await
-            };
-            tokio::time::timeout(STALL_TIMEOUT, write).await.map_err(|_| StreamError::Timeout)??;
+        self.written += len as u64;
+        for mut rest in chunks.iter().cloned() {
+            while !rest.is_empty() {
+                let max_len = self.send_state.as_deref().map_or(MAX_WRITE_LEN, SendState::max_write_len);
+                let chunk = rest.split_to(rest.len().min(max_len).min(MAX_WRITE_LEN));
+                let write = async {
+                    if let Some(send_state) = &self.send_state {
+                        send_state.acquire(chunk.len(), urgent).await;
+                    }
+                    stream.write_chunk(chunk).await
+                };
+                tokio::time::timeout(STALL_TIMEOUT, write).await.map_err(|_| StreamError::Timeout)??;
+            }
         }
         self.is_mid_frame = false;
         Ok(())

@@ -57,24 +57,35 @@ pub enum Absent<'a> {
 /// A borrowed slot: a record, or the reason for its absence.
 pub type SlotRef<'a> = Result<&'a CanonicalRecord, Absent<'a>>;
 
-/// The encoded length of a batch without an omission.
-pub(super) fn batch_len<'a>(operation: &Bytes, slots: impl Iterator<Item = SlotRef<'a>>) -> usize {
+/// The encoded length of a batch without an omission, and without its records of more than `max_copied` bytes.
+pub(super) fn copied_len<'a>(operation: &Bytes, slots: impl Iterator<Item = SlotRef<'a>>, max_copied: usize) -> usize {
     let slot_len = |slot: SlotRef<'_>| match slot {
-        Ok(record) => 1 + record.as_bytes().len(),
-        Err(Absent::Gone | Absent::LeftOut) => 1,
+        Ok(record) if record.as_bytes().len() <= max_copied => 1 + record.as_bytes().len(),
+        Ok(_) | Err(Absent::Gone | Absent::LeftOut) => 1,
         Err(Absent::Proven(subject, _)) => MAX_SLOT_LEN + subject.len(),
     };
     4 + operation.len() + slots.map(slot_len).sum::<usize>()
 }
 
-pub(super) fn put_batch<'a>(out: &mut BytesMut, operation: &Bytes, slots: impl Iterator<Item = SlotRef<'a>>) {
+/// Appends a batch, except for its records of more than `max_copied` bytes. Returns those, each with its offset in `out`.
+pub(super) fn put_batch<'a>(
+    out: &mut BytesMut,
+    operation: &Bytes,
+    slots: impl Iterator<Item = SlotRef<'a>>,
+    max_copied: usize,
+) -> Vec<(usize, Bytes)> {
     out.put_u32(operation.len() as u32);
     out.put_slice(operation);
+    let mut large = Vec::new();
     for slot in slots {
-        match slot {
+        match slot.map(CanonicalRecord::as_bytes) {
+            Ok(record) if record.len() <= max_copied => {
+                out.put_u8(1);
+                out.put_slice(record);
+            }
             Ok(record) => {
                 out.put_u8(1);
-                out.put_slice(record.as_bytes());
+                large.push((out.len(), record.clone()));
             }
             Err(Absent::Gone) => out.put_u8(0),
             Err(Absent::LeftOut) => out.put_u8(2),
@@ -85,6 +96,7 @@ pub(super) fn put_batch<'a>(out: &mut BytesMut, operation: &Bytes, slots: impl I
             }
         }
     }
+    large
 }
 
 /// Appends a signed omission after a batch's slots.

@@ -28,7 +28,7 @@ use std::net::SocketAddr;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::batch::{Batch, MAX_BATCH_LEN, SlotRef, batch_len, put_batch, put_omission};
+use super::batch::{Batch, MAX_BATCH_LEN, SlotRef, copied_len, put_batch, put_omission};
 use super::close::CloseCode;
 use super::fields::{BATCH, HEAD_LEN, HEADER_LEN, read_head};
 use super::packed::{COMPRESSED, decompress};
@@ -197,14 +197,45 @@ pub fn encode_batch_with<'a>(
     slots: impl Iterator<Item = SlotRef<'a>> + Clone,
     omission: Option<&Bytes>,
 ) -> Bytes {
+    encode_batch_without_large(operation, slots, omission, usize::MAX).0
+}
+
+/// Like [`encode_batch_with`], but the frame is the concatenation of the chunks. A large record is not copied.
+#[cfg(feature = "unstable")]
+pub fn encode_batch_chunks<'a>(
+    operation: &Bytes,
+    slots: impl Iterator<Item = SlotRef<'a>> + Clone,
+    omission: Option<&Bytes>,
+) -> Vec<Bytes> {
+    /// Each chunk costs a write to the QUIC stream, which outweighs the copy of a smaller record.
+    const MAX_COPIED_LEN: usize = 64 * 1024;
+
+    let (copied, large) = encode_batch_without_large(operation, slots, omission, MAX_COPIED_LEN);
+    let mut chunks = Vec::with_capacity(2 * large.len() + 1);
+    let mut start = 0;
+    for (offset, record) in large {
+        chunks.extend([copied.slice(start..offset), record]);
+        start = offset;
+    }
+    chunks.push(copied.slice(start..));
+    chunks
+}
+
+/// A batch frame without its records of more than `max_copied` bytes, and those with the offsets at which they belong.
+fn encode_batch_without_large<'a>(
+    operation: &Bytes,
+    slots: impl Iterator<Item = SlotRef<'a>> + Clone,
+    omission: Option<&Bytes>,
+    max_copied: usize,
+) -> (Bytes, Vec<(usize, Bytes)>) {
     let omission_len = omission.map_or(0, |omission| 3 + omission.len());
-    let mut out = BytesMut::with_capacity(HEADER_LEN + batch_len(operation, slots.clone()) + omission_len);
+    let mut out = BytesMut::with_capacity(HEADER_LEN + copied_len(operation, slots.clone(), max_copied) + omission_len);
     begin(&mut out, FrameKind::Batch);
-    put_batch(&mut out, operation, slots);
+    let large = put_batch(&mut out, operation, slots, max_copied);
     if let Some(omission) = omission {
         put_omission(&mut out, omission);
     }
-    finish(out)
+    (finish(out, large.iter().map(|(_, record)| record.len()).sum()), large)
 }
 
 fn begin(out: &mut BytesMut, kind: FrameKind) {
@@ -218,11 +249,12 @@ fn framed(kind: FrameKind, put: impl FnOnce(&mut BytesMut)) -> Bytes {
     let mut out = BytesMut::with_capacity(256);
     begin(&mut out, kind);
     put(&mut out);
-    finish(out)
+    finish(out, 0)
 }
 
-fn finish(mut out: BytesMut) -> Bytes {
-    let len = (out.len() - HEADER_LEN) as u32;
+/// Sets the payload's length, which includes `uncopied` bytes that are not in `out`.
+fn finish(mut out: BytesMut, uncopied: usize) -> Bytes {
+    let len = (out.len() - HEADER_LEN + uncopied) as u32;
     out[2..HEADER_LEN].copy_from_slice(&len.to_be_bytes());
     out.freeze()
 }

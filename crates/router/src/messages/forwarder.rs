@@ -17,7 +17,7 @@ use rhio_core::log::query::{MAX_HOPS, MAX_OPERATIONS, Query, QueryKind, decode_l
 use rhio_core::log::record::SourceRecord;
 use rhio_core::messages::select::{Selected, Selection};
 use rhio_core::subject::Filter;
-use rhio_core::wire::{CloseCode, Floor, encode_batch_with};
+use rhio_core::wire::{CloseCode, Floor, encode_batch_chunks};
 use rhio_nats::sink::forwarded::ForwardedReader;
 use rhio_nats::state::StateStore;
 use rhio_net::links::Incoming;
@@ -215,7 +215,7 @@ impl ServedLog for ForwardedLog {
         // `Outside` marks a record that the omission accounts for. Without any, the subscriber needs no omission.
         let omission = omitted.filter(|_| selected.contains(&Selected::Outside));
         let slots = selected.iter().map(|slot| slot.slot(&records));
-        let frame = encode_batch_with(operation.raw(), slots, omission.as_ref().map(SignedOmission::raw));
+        let frame = encode_batch_chunks(operation.raw(), slots, omission.as_ref().map(SignedOmission::raw));
         Ok(EncodedBatch { frame, count: count_selected(&selected, &records), selected })
     }
 

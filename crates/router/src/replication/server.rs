@@ -66,7 +66,8 @@ pub struct LogRequest {
 }
 
 pub struct EncodedBatch {
-    pub frame: Bytes,
+    /// The frame, in chunks.
+    pub frame: Vec<Bytes>,
     pub count: Count,
     /// What the frame carries for each message. Empty for a catalog.
     pub selected: Vec<Selected>,
@@ -180,7 +181,8 @@ pub trait ServedLog: LogAccess {
 }
 
 pub fn without_payloads(operation: &Operation, count: Count) -> EncodedBatch {
-    EncodedBatch { frame: Frame::Batch(Batch::bare(operation.raw().clone())).encode(), count, selected: Vec::new() }
+    let frame = vec![Frame::Batch(Batch::bare(operation.raw().clone())).encode()];
+    EncodedBatch { frame, count, selected: Vec::new() }
 }
 
 pub async fn serve(

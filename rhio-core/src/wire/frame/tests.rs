@@ -144,3 +144,23 @@ proptest! {
         let _ = Frame::decode(header, bytes.into());
     }
 }
+
+#[cfg(feature = "unstable")]
+#[test]
+fn chunks_concatenate_to_the_frame_and_share_large_records() {
+    use crate::wire::batch::Absent;
+
+    let operation = Bytes::from_static(b"an operation");
+    let small = CanonicalRecord::encode("s.small", b"", &[1; 100]).unwrap();
+    let large = CanonicalRecord::encode("s.large", b"", &vec![2; 100_000]).unwrap();
+    let slots = [Ok(&large), Ok(&large), Err(Absent::Gone), Ok(&small), Ok(&large)];
+    for omission in [None, Some(&Bytes::from_static(b"an omission"))] {
+        for len in 0..=slots.len() {
+            let slots = slots[..len].iter().copied();
+            let chunks = encode_batch_chunks(&operation, slots.clone(), omission);
+            assert_eq!(chunks.concat(), encode_batch_with(&operation, slots.clone(), omission));
+            let shared = chunks.iter().filter(|chunk| chunk.as_ptr() == large.as_bytes().as_ptr()).count();
+            assert_eq!(shared, slots.filter(|slot| *slot == Ok(&large)).count());
+        }
+    }
+}

@@ -23,7 +23,7 @@ use rhio_core::messages::queue::sent::RequestedPayloads;
 use rhio_core::messages::select::{Selected, Selection};
 use rhio_core::messages::subscriber::applier::Lost;
 use rhio_core::subject::Filter;
-use rhio_core::wire::{CloseCode, Floor, encode_batch_with};
+use rhio_core::wire::{CloseCode, Floor, encode_batch_chunks};
 use rhio_nats::lease::Lease;
 use rhio_nats::sink::forwarded::{ForwardedReader, ForwardedRecords};
 use rhio_nats::source::{History, SourceError, SourceStream};
@@ -241,13 +241,13 @@ impl ServedMessages {
         }
     }
 
-    fn frame(&self, operation: &Operation, selected: &[Selected], records: &[SourceRecord]) -> Bytes {
+    fn frame(&self, operation: &Operation, selected: &[Selected], records: &[SourceRecord]) -> Vec<Bytes> {
         let signed = self.signer.as_ref().and_then(|key| {
             let omission = self.selection.omission(operation, selected)?;
             Some(SignedOmission::sign(key, omission))
         });
         let slots = selected.iter().map(|slot| slot.slot(records));
-        encode_batch_with(operation.raw(), slots, signed.as_ref().map(SignedOmission::raw))
+        encode_batch_chunks(operation.raw(), slots, signed.as_ref().map(SignedOmission::raw))
     }
 
     /// Reports that the stream has another message than the signed one.
