@@ -15,6 +15,7 @@ mod connect;
 mod domains;
 mod exact;
 mod forbidden;
+mod groups;
 mod history;
 mod idle;
 mod kinds;

@@ -152,11 +152,11 @@ impl Sink {
         self.burst.begin(first_reply_id, len, None);
     }
 
-    /// Sends records with consecutive reply ids, as one batch if the stream allows that. `condition` takes a record's
-    /// index. Fails like [`Sink::publish`].
+    /// Sends records with consecutive reply ids, as one batch if the stream allows that. They may belong to several
+    /// operations, so each has its own `stamp`. `condition` takes a record's index. Fails like [`Sink::publish`].
     pub async fn send_burst<'a>(
         &mut self,
-        stamp: &Stamp,
+        stamp: impl Fn(&Outgoing) -> &'a Stamp,
         records: &'a [Outgoing],
         first_reply_id: u64,
         condition: impl Fn(u64, &'a Outgoing) -> Option<Condition<'a>>,
@@ -169,7 +169,7 @@ impl Sink {
                 Some(subjects) => ReplyTo::Batch(subjects.of(index)),
                 None => ReplyTo::Id(first_reply_id + index as u64),
             };
-            self.send(stamp, record, reply, condition(index as u64, record)).await?;
+            self.send(stamp(record), record, reply, condition(index as u64, record)).await?;
             failpoint::hit("record-published");
         }
         Ok(())

@@ -83,6 +83,8 @@ struct Staged {
     /// The highest destination sequence of its records.
     found: LocalSeq,
     written: bool,
+    /// It was written together with the next operation, whose `found` covers both. No commit may end between them.
+    is_joined: bool,
 }
 
 /// Bounds the records that count as lost when a replica lacks them.
@@ -285,6 +287,7 @@ impl Applier {
             skipped: missing.items(),
             found: LocalSeq(0),
             written: false,
+            is_joined: false,
         });
         Ok(Write { delete: Vec::new(), operation, records: wanted, late: 0 })
     }
@@ -519,7 +522,8 @@ impl Applier {
             return None;
         }
         let written = self.staged.iter().take_while(|staged| staged.written);
-        let count = pack(written.map(|staged| staged.raw.len() + staged.omission.len()));
+        let fitting = pack(written.map(|staged| staged.raw.len() + staged.omission.len()));
+        let count = self.staged.iter().take(fitting).rposition(|staged| !staged.is_joined).map_or(0, |last| last + 1);
         let Cursor { local, gone, .. } = self.durable;
         let mut commit = Commit { local, gone, operations: Vec::new(), omissions: Vec::new() };
         for staged in self.staged.iter().take(count) {
@@ -557,6 +561,15 @@ impl Applier {
 
 #[cfg(feature = "unstable")]
 impl Applier {
+    /// Like [`Applier::written`], for an operation that may share its checkpoint with the next ones. All that share one
+    /// must fit one commit.
+    pub fn stored(&mut self, last: Option<LocalSeq>, may_checkpoint: bool) {
+        if let Some(staged) = self.staged.iter_mut().find(|staged| !staged.written) {
+            staged.is_joined = !may_checkpoint;
+        }
+        self.written(last);
+    }
+
     /// The stored records that a placed write is the first to pass. Store their range before the write is sent.
     pub fn passed_by(&mut self, write: &Write) -> Option<EarlyRecords> {
         self.early.take_if(|_| write.late > 0)

@@ -12,8 +12,7 @@
 //! | deduplicated bursts | `deduplicate` | the rest is resent, and the server skips known ids |
 //! | exclusive bursts | `exclusive` | the stream's end and a durable intent show the stored prefix |
 //!
-//! A write does not borrow the applier, so a driver can verify further operations meanwhile, and pass them all to the
-//! next [`Writer::write`]. Its bursts then span operations.
+//! A driver can pass a [`Group`] of operations to one [`Writer::write`]. Its bursts then span operations.
 //!
 //! After an error or a cancelled write, the operations in flight can still be completed, and [`Writer::acknowledged`]
 //! stays valid. Further operations need a new session.
@@ -31,11 +30,13 @@ use crate::log::record::Position;
 
 mod bursts;
 mod destination;
+mod group;
 mod tally;
 
 pub use destination::{
     Ack, AckRequest, BurstKind, Confirmed, Destination, DestinationError, IntentStore, LeaderWait, WriteError,
 };
+pub use group::{CheckpointLen, Group};
 pub use tally::{Rejection, Replies, Tally, Verdict};
 
 /// How long the destination may take to acknowledge a message.
@@ -221,6 +222,13 @@ impl Writer {
             is_throttled: matches!(self.ingest_queue, Some(IngestQueue::Short(_))) || history.throttle.is_active(now),
         };
         self.config.capabilities.strategy_with(self.config.options, allows_batches, contention)
+    }
+
+    /// Whether small operations are collected in a [`Group`]. Pipelined records gain nothing from that, and a stream that
+    /// may forget a write needs a checkpoint after each operation.
+    pub fn groups_operations(&self, history: &WriteHistory, allows_batches: bool, now: u64) -> bool {
+        !self.config.capabilities.forgets_writes()
+            && self.strategy(history, allows_batches, now) == WriteStrategy::Bursts
     }
 
     /// Maximum records per burst. Half of a short ingest queue is left to applications.

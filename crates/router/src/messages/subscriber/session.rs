@@ -15,7 +15,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::log::total::Total;
 use rhio_core::messages::publisher::signer::Tail;
-use rhio_core::messages::subscriber::applier::{Applier, Cursor, Violation};
+use rhio_core::messages::subscriber::applier::{Applier, Cursor};
 use rhio_core::messages::subscriber::write_strategy::SessionEnd;
 use rhio_core::messages::subscriber::writer::ACK_TIMEOUT;
 use rhio_core::sources::providers::Gap;
@@ -44,6 +44,7 @@ use crate::status::traces::Received;
 mod batch;
 mod commit;
 mod fence;
+mod frames;
 mod open;
 mod primaries;
 mod pull;
@@ -240,7 +241,7 @@ impl Session<'_> {
                 && self.applier.is_passed(self.accepted)
                 && let Some(Ok(Ok(frame @ Some(_)))) =
                     halt.run_until_cancelled(tokio::time::timeout(GATHER_TIMEOUT, reader.next())).await
-                && self.on_frame(frame, halt).await?.is_none()
+                && self.on_frames(frame, None, halt).await?.is_none()
             {}
         }
         halt.run_until_cancelled(self.writer.drain()).await.unwrap_or(Ok(()))
@@ -262,9 +263,7 @@ impl Session<'_> {
         let mut memory = self.cx.budgets.staged.join();
         loop {
             memory.hold(self.applier.staged_bytes());
-            let has_capacity = self.applier.has_capacity()
-                && self.writer.state().has_capacity()
-                && self.applier.staged_bytes() < memory.limit();
+            let has_capacity = self.has_capacity(memory.limit());
             // Finish the earlier operations first.
             if let Some(gap) = self.gap.filter(|_| self.applier.is_idle()) {
                 self.gather(reader, halt).await?;
@@ -329,7 +328,7 @@ impl Session<'_> {
                 }
                 Some(committed) = OptionFuture::from(awaited) => {
                     committed?;
-                    self.gap = self.on_frame(waiting.take().map(|(_, batch)| Frame::Batch(batch)), halt).await?;
+                    self.gap = self.on_frames(waiting.take().map(|(_, batch)| Frame::Batch(batch)), None, halt).await?;
                 }
                 frame = reader.next(), if has_capacity && self.gap.is_none() && waiting.is_none() => {
                     let frame = frame?;
@@ -340,51 +339,10 @@ impl Session<'_> {
                     }
                     match frame {
                         Some(Frame::Batch(batch)) if primaries.is_some() => waiting = Some((AwaitedOperation::of(&batch), batch)),
-                        frame => self.gap = self.on_frame(frame, halt).await?,
+                        frame => self.gap = self.on_frames(frame, Some((reader, memory.limit())), halt).await?,
                     }
                 }
             }
-        }
-    }
-
-    /// Keeps a replica's batches after an incomplete operation, so that the next replica can complete several at once.
-    async fn gather(&mut self, reader: &mut FrameReader, halt: &CancellationToken) -> Result<(), ApplyError> {
-        let gathering = async {
-            while self.applier.gathers()
-                && let Ok(Some(Frame::Batch(batch))) = reader.next().await
-            {
-                self.applier.gather(batch)?;
-            }
-            Ok::<_, Violation>(())
-        };
-        tokio::select! {
-            gathered = tokio::time::timeout(GATHER_TIMEOUT, gathering) => Ok(gathered.unwrap_or(Ok(()))?),
-            () = halt.cancelled() => Err(ApplyError::Halted),
-        }
-    }
-
-    /// Handles a frame from the provider. Returns the operations that a replica lacks, if any.
-    async fn on_frame(&mut self, frame: Option<Frame>, halt: &CancellationToken) -> Result<Option<Gap>, ApplyError> {
-        if self.skips_missing && self.cx.replication.links.get(&self.subscription.author).is_some() {
-            // The author has returned since this session began, and may have what the replica lacks.
-            return Err(ApplyError::Halted);
-        }
-        let result = match frame {
-            // A stream without a leader may block this for a while.
-            Some(Frame::Batch(batch)) => tokio::select! {
-                biased;
-                written = self.write(batch) => written,
-                () = async { halt.cancelled().await; tokio::time::sleep(FLUSH_TIMEOUT).await } => Err(ApplyError::Halted),
-            },
-            Some(Frame::Pruned { first }) => self.applier.pruned(first).map_err(ApplyError::from),
-            Some(_) => Err(StreamError::Unexpected.into()),
-            None => Err(StreamError::Closed(CloseCode::Done).into()),
-        };
-        match result {
-            Err(ApplyError::Violation(Violation::Lacking { from, until })) => {
-                Ok(Some(Gap { log: self.log, from, until }))
-            }
-            result => result.map(|()| None),
         }
     }
 

@@ -1,4 +1,5 @@
-//! Writes a signed log's verified messages (*records*) to the destination stream, one batch (*operation*) at a time.
+//! Writes a signed log's verified messages (*records*) to the destination stream, one batch (*operation*) at a time,
+//! or a [`Group`] of small ones together.
 //!
 //! The IO-free [`Writer`] chooses the write mode and tracks the acks. This module drives it over a NATS connection, and
 //! adds what depends on the records: it skips oversized ones, writes KV keys that have other writers only if the value
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use rhio_core::id::{LocalSeq, LogId, PublicKey, SourceSeq};
 use rhio_core::messages::subscriber::applier::{Applier, Outgoing, Write};
 use rhio_core::messages::subscriber::writer::{
-    ACK_TIMEOUT, Destination, IngestQueue, StoredOperation, Writer, WriterConfig,
+    ACK_TIMEOUT, CheckpointLen, Destination, Group, IngestQueue, StoredOperation, Writer, WriterConfig,
 };
 use rhio_core::ranges::Ranges;
 use rhio_core::wire::LogState;
@@ -53,6 +54,8 @@ pub enum Purpose {
 pub struct StreamWriter<'a> {
     state: Writer,
     destination: NatsDestination<'a>,
+    /// Verified operations that wait for [`Self::write_group`].
+    group: Group,
     pub retry: &'a mut RetryState,
     subscription: &'a Subscription,
     /// The source is a queue, which deletes what is committed here. A skipped message would be lost.
@@ -91,6 +94,7 @@ impl<'a> StreamWriter<'a> {
         Self {
             state: Writer::new(config, checkpoint.max(sink.last_seq_at_open())),
             destination: NatsDestination::new(subscription, &log.descriptor, sink, exclusive, retry.clock),
+            group: Group::default(),
             retry,
             subscription,
             is_from_queue: log.consumed,
@@ -144,7 +148,8 @@ impl<'a> StreamWriter<'a> {
         if self.removal.is_some() {
             Box::pin(self.inspect_gaps(write)).await?;
         }
-        if self.state.needs_ingest_probe(write.records.len()) {
+        let grouped: usize = self.group.writes().iter().map(|write| write.records.len()).sum();
+        if self.state.needs_ingest_probe(grouped + write.records.len()) {
             let queue = Box::pin(store.ingest_limit()).await.map(|probed| match probed {
                 IngestLimit::NotReached => IngestQueue::Long,
                 IngestLimit::AtMost(len) => IngestQueue::Short(len),
@@ -160,8 +165,39 @@ impl<'a> StreamWriter<'a> {
         self.retry.delivered.remove_from(write, target, &self.destination.sink).await
     }
 
-    /// Deletes the messages that are out of order, and sends an operation's records.
+    pub fn group(&self) -> &Group {
+        &self.group
+    }
+
+    /// Whether an operation may wait in the group. One with a removal or a conditional record is written alone.
+    pub fn may_group(&self, write: &Write, len: CheckpointLen, keys: KeyPolicy) -> bool {
+        self.removal.is_none()
+            && self.state.groups_operations(&self.retry.writes, self.sink().allows_batches(), self.destination.now())
+            && self.group.admits(write, len)
+            && !write.records.iter().any(|record| keys.is_conditional(record))
+    }
+
+    pub fn add_to_group(&mut self, write: Write, len: CheckpointLen) {
+        self.group.push(write, len);
+    }
+
+    /// Sends the records of the grouped operations, if there are any.
+    pub async fn write_group(&mut self) -> Result<(), ApplyError> {
+        let group = std::mem::take(&mut self.group);
+        if group.writes().is_empty() {
+            return Ok(());
+        }
+        self.destination.begin_operations(group.writes());
+        let result = self.state.write(&mut self.destination, &mut self.retry.writes, group.writes()).await;
+        report_batching(self.subscription, self.sink());
+        result
+    }
+
+    /// Writes the group, deletes the messages that are out of order, and sends an operation's records.
     pub async fn write(&mut self, write: &Write, keys: KeyPolicy) -> Result<(), ApplyError> {
+        if !self.group.writes().is_empty() {
+            Box::pin(self.write_group()).await?;
+        }
         self.delete_out_of_order(write).await?;
         let rollups = self.removal.as_ref().map(|removal| removal.rollups(write, keys)).unwrap_or_default();
         self.destination.begin_operation(&write.operation, &rollups);

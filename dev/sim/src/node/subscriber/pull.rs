@@ -10,7 +10,9 @@ use rhio_core::messages::subscriber::applier::{Applier, LossBounds, PartialOpera
 use rhio_core::messages::subscriber::intent::Stored;
 use rhio_core::messages::subscriber::resume::{self, Copies, ResumePoint};
 use rhio_core::messages::subscriber::write_strategy::{Oversized, SessionEnd};
-use rhio_core::messages::subscriber::writer::{Destination, WriteError, WriteHistory, Writer, WriterConfig};
+use rhio_core::messages::subscriber::writer::{
+    CheckpointLen, Destination, Group, WriteError, WriteHistory, Writer, WriterConfig,
+};
 use rhio_core::peers::grant::RetainedRange;
 use rhio_core::sources::providers::Gap;
 use rhio_core::wire::{Batch, Floor, Frame, LogState, Slot};
@@ -44,6 +46,7 @@ pub struct Pull<'a> {
     session: Session<'a>,
     wire: Wire,
     writer: Writer,
+    group: Group,
     history: WriteHistory,
     sink: Sink<'a>,
     /// The uncommitted messages that earlier sessions' intents show as stored.
@@ -145,6 +148,7 @@ impl<'a> Pull<'a> {
             session,
             wire,
             writer: Writer::new(config, cursor.local.max(end)),
+            group: Group::default(),
             history: session.retry.borrow().history,
             sink,
             stored,
@@ -161,20 +165,10 @@ impl<'a> Pull<'a> {
     /// Handles the frames and replies that have arrived. Returns whether a checkpoint was stored.
     pub async fn step(&mut self) -> Result<bool, SessionError> {
         let mut has_committed = self.advance()?;
-        while self.applier.has_capacity()
-            && self.writer.has_capacity()
-            && self.lacking.is_none()
-            && let Some(frame) = self.wire.receive()?
-        {
-            let accepted = match frame {
-                Frame::Batch(batch) => self.accept(batch).await?,
-                Frame::Pruned { first } => self.applier.pruned(first),
-                _ => return Err(SessionError::Refused),
-            };
-            match accepted {
-                Err(Violation::Lacking { from, until }) => self.lacking = Some(Gap { log: self.id, from, until }),
-                accepted => self.check(accepted)?,
-            }
+        while let Some(frame) = self.next_frame()? {
+            let outcome = self.on_frames(frame).await;
+            self.write_group().await?;
+            outcome?;
             has_committed |= self.advance()?;
         }
         if self.writer.is_overdue(ACK_TIMEOUT, self.sink.now()) {
@@ -190,9 +184,42 @@ impl<'a> Pull<'a> {
         Err(SessionError::Lacking(gap))
     }
 
-    /// Verifies a batch, and writes its records if it is valid.
+    /// The next frame, if it has arrived and may be handled.
+    fn next_frame(&mut self) -> Result<Option<Frame>, SessionError> {
+        let has_capacity = self.applier.has_capacity() && self.writer.has_capacity() && self.lacking.is_none();
+        Ok(if has_capacity { self.wire.receive()? } else { None })
+    }
+
+    /// Handles a frame, and those that have arrived and can join its group.
+    async fn on_frames(&mut self, first: Frame) -> Result<(), SessionError> {
+        let mut next = Some(first);
+        while let Some(frame) = next {
+            let accepted = match frame {
+                Frame::Batch(batch) => self.accept(batch).await?,
+                Frame::Pruned { first } => self.applier.pruned(first),
+                _ => return Err(SessionError::Refused),
+            };
+            match accepted {
+                Err(Violation::Lacking { from, until }) => self.lacking = Some(Gap { log: self.id, from, until }),
+                accepted => self.check(accepted)?,
+            }
+            next = if self.group.wants_more() { self.next_frame()? } else { None };
+        }
+        Ok(())
+    }
+
+    async fn write_group(&mut self) -> Result<(), SessionError> {
+        let group = std::mem::take(&mut self.group);
+        if group.writes().is_empty() {
+            return Ok(());
+        }
+        self.writer.write(&mut self.sink, &mut self.history, group.writes()).await
+    }
+
+    /// Verifies a batch. If it is valid, writes its records or adds them to the group.
     async fn accept(&mut self, batch: Batch) -> Result<Result<(), Violation>, SessionError> {
         let lacks_records = batch.slots.contains(&Slot::Gone);
+        let checkpoint_len = CheckpointLen::of(&batch);
         let expected = self.accepted.map_or(self.applier.durable().next(), |(head, _)| head.seq.next());
         let mut write = match self.applier.accept(batch) {
             Ok(write) => write,
@@ -208,17 +235,28 @@ impl<'a> Pull<'a> {
             early::store(&self.session, &self.sink.log, passed).await?;
         }
         write.records.retain(|record| !self.stored.contains(record.position, &record.parts.subject));
+        if self.writer.groups_operations(&self.history, self.sink.allows_batches(), self.sink.now())
+            && self.group.admits(&write, checkpoint_len)
+        {
+            self.group.push(write, checkpoint_len);
+        } else {
+            self.write_group().await?;
+            self.write_alone(write).await?;
+        }
+        if self.session.breaks(Broken::CommitBeforeWritten) {
+            self.applier.written(None);
+        }
+        Ok(Ok(()))
+    }
+
+    async fn write_alone(&mut self, mut write: Write) -> Result<(), SessionError> {
         if self.session.breaks(Broken::DeleteOldestFirst) {
             write.delete.reverse();
         }
         for local in &write.delete {
             self.session.nats.call(Request::Delete(Which::Data, local.0)).await?;
         }
-        self.writer.write(&mut self.sink, &mut self.history, slice::from_ref(&write)).await?;
-        if self.session.breaks(Broken::CommitBeforeWritten) {
-            self.applier.written(None);
-        }
-        Ok(Ok(()))
+        self.writer.write(&mut self.sink, &mut self.history, slice::from_ref(&write)).await
     }
 
     /// The destination's size limit. It is lifted when the faults end.
@@ -277,7 +315,7 @@ impl<'a> Pull<'a> {
     fn take_stored(&mut self) {
         while let Some(stored) = self.writer.pop_stored() {
             if !self.session.breaks(Broken::CommitBeforeWritten) {
-                self.applier.written(stored.last);
+                self.applier.stored(stored.last, stored.may_checkpoint);
             }
         }
     }

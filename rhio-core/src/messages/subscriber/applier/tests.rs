@@ -466,3 +466,23 @@ fn a_commit_covers_the_stored_messages_that_a_watermark_skips() {
         assert_eq!(applier.durable().local, LocalSeq(local));
     }
 }
+
+#[cfg(feature = "unstable")]
+#[test]
+fn a_commit_does_not_end_between_operations_that_were_written_together() {
+    let mut author = Author::new();
+    let mut applier = applier();
+    // Each operation takes more than a third of a commit.
+    for first in [1, 701, 1401] {
+        applier.receive(author.batch(&Vec::from_iter(first..first + 700))).unwrap();
+    }
+    applier.stored(Some(LocalSeq(700)), true);
+    applier.stored(None, false);
+    applier.stored(Some(LocalSeq(2100)), true);
+    for (operations, local) in [(1, 700), (2, 2100)] {
+        let commit = applier.commit().unwrap();
+        assert_eq!((commit.operations.len(), commit.local), (operations, LocalSeq(local)));
+        applier.committed();
+    }
+    assert!(applier.is_idle());
+}

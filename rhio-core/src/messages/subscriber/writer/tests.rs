@@ -7,9 +7,11 @@ use p2panda_core::SigningKey;
 use super::*;
 use crate::id::{Digest, LogId, SourceSeq};
 use crate::log::body::Body;
+use crate::log::commit::TARGET_LEN;
 use crate::log::manifest::{Manifest, ManifestEntry};
 use crate::log::record::RecordParts;
 use crate::log::total::Total;
+use crate::wire::Batch;
 use stream::{Failure, Fault, Stream};
 
 mod stream;
@@ -248,4 +250,37 @@ fn a_write_fails_after_the_election_timeout() {
     assert_eq!(driver.write(&[operation(1..=3)]), Err(WriteError::Leaderless.into()));
     assert!(Duration::from_millis(driver.stream.now) > ELECTION_TIMEOUT);
     assert!(driver.stream.bursts.is_empty());
+}
+
+#[test]
+fn a_group_fits_one_checkpoint() {
+    let len = |bytes| CheckpointLen::of(&Batch::bare(vec![0; bytes].into()));
+    let mut group = Group::default();
+    assert!(!group.wants_more());
+    group.push(operation(1..=1), len(200));
+    assert!(group.wants_more());
+    group.push(operation(2..=2), len(TARGET_LEN / 2));
+    assert!(!group.wants_more());
+    assert!(group.admits(&operation(3..=3), len(TARGET_LEN / 2 - 200)));
+    assert!(!group.admits(&operation(3..=3), len(TARGET_LEN / 2 - 199)));
+}
+
+#[test]
+fn a_group_neither_starts_with_a_stored_operation_nor_reorders() {
+    let len = CheckpointLen::of(&Batch::bare("operation".into()));
+    let stored = Write { records: Vec::new(), ..operation(2..=2) };
+    let mut group = Group::default();
+    assert!(!group.admits(&stored, len));
+    group.push(operation(1..=1), len);
+    assert!(group.admits(&stored, len));
+    assert!(!group.admits(&Write { delete: vec![LocalSeq(5)], ..operation(2..=2) }, len));
+    assert!(!group.admits(&Write { late: 1, ..operation(2..=2) }, len));
+}
+
+#[test]
+fn operations_are_grouped_only_for_bursts_into_a_stream_that_keeps_them() {
+    for (capabilities, is_grouped) in [(CLUSTERED, true), (LOSSLESS, false), (QUEUE, false)] {
+        let driver = Driver::new(capabilities, PLAIN, &[]);
+        assert_eq!(driver.writer.groups_operations(&driver.history, false, 0), is_grouped, "{capabilities}");
+    }
 }

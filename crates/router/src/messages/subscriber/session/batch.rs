@@ -9,6 +9,7 @@ use rhio_core::id::SourceSeq;
 use rhio_core::log::operation::Operation;
 use rhio_core::messages::identity::peaks::find as find_peaks;
 use rhio_core::messages::subscriber::applier::Write;
+use rhio_core::messages::subscriber::writer::CheckpointLen;
 use rhio_core::wire::{Batch, Slot};
 use tokio::time::Instant;
 
@@ -36,11 +37,13 @@ fn count(batch: &Batch) -> Count {
 }
 
 impl Session<'_> {
-    /// Verifies a batch, and sends its records to the destination. The `guard` first checks that the destination cannot
-    /// have them from another origin, and is dropped once later batches need no such check.
+    /// Verifies a batch, and sends its records to the destination or adds them to the writer's group. The `guard` first
+    /// checks that the destination cannot have them from another origin, and is dropped once later batches need no such
+    /// check.
     pub(super) async fn write(&mut self, batch: Batch) -> Result<(), ApplyError> {
         let arrived = Instant::now();
         let present = count(&batch);
+        let checkpoint_len = CheckpointLen::of(&batch);
         if let Some(guard) = &self.guard
             && !guard.check(self.cx, self.subscription, &batch)?
         {
@@ -63,6 +66,12 @@ impl Session<'_> {
             traced: self.cx.traces.received(&write.operation, &self.subscription.stream, arrived, present),
         });
         self.tracker.writing = stored;
+        // The next batch may drop the guard, which has to outlast this write.
+        if self.guard.is_none() && self.writer.may_group(&write, checkpoint_len, keys) {
+            self.tracker.stage(&write, Vec::new());
+            self.writer.add_to_group(write, checkpoint_len);
+            return Ok(());
+        }
         self.writer.write(&write, keys).await?;
         self.tracker.stage(&write, std::mem::take(&mut self.writer.superseded));
         self.collect_stored();
@@ -130,7 +139,7 @@ impl Session<'_> {
     /// Reports to the applier the operations that the destination has stored completely.
     pub(super) fn collect_stored(&mut self) {
         while let Some(stored) = self.writer.pop_stored() {
-            self.applier.written(stored.last);
+            self.applier.stored(stored.last, stored.may_checkpoint);
             let index = self.pending.len().checked_sub(self.writer.state().operations_in_flight() + 1);
             if let Some(traced) = index.and_then(|index| self.pending.get_mut(index)?.traced.as_mut()) {
                 traced.stored();

@@ -205,7 +205,8 @@ impl StreamWriter<'_> {
         let reservation = self.state.reserve(records.len());
         let destination = &mut self.destination;
         for ((record, expected), mark) in records.iter().zip(reservation.first_mark..) {
-            let sending = destination.sink.publish_if_last(&destination.stamp, record, Some(mark), Some(*expected));
+            let sending =
+                destination.sink.publish_if_last(destination.stamps.of(record), record, Some(mark), Some(*expected));
             timeout(ACK_TIMEOUT, sending).await.map_err(|_| ApplyError::Unacknowledged)??;
             failpoint::hit("record-published");
         }

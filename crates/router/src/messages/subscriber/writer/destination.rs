@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::id::{LocalSeq, OpHash};
+use rhio_core::id::{LocalSeq, OpHash, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
 use rhio_core::messages::headers::Stamp;
-use rhio_core::messages::subscriber::applier::Outgoing;
+use rhio_core::messages::subscriber::applier::{Outgoing, Write};
 use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
 use rhio_core::messages::subscriber::intent::{Evidence, Resolution};
 use rhio_core::messages::subscriber::writer::{
@@ -32,8 +32,7 @@ pub struct NatsDestination<'a> {
     pub sink: Sink,
     /// `Some` exactly if the subscription is exclusive.
     pub exclusive: Option<Arc<Exclusive>>,
-    /// The headers for the records of the [current operation](Self::begin_operation).
-    pub stamp: Stamp,
+    pub stamps: Stamps,
     subscription: &'a Subscription,
     incarnation: String,
     /// The local subjects of the log's messages.
@@ -41,6 +40,20 @@ pub struct NatsDestination<'a> {
     clock: Clock,
     /// The stream's known leader when the last exclusive burst was sent.
     leader: Option<String>,
+}
+
+/// The headers for the records of the operations that are being written.
+pub struct Stamps {
+    /// Each operation but the last, with the source sequence of its last record.
+    earlier: Vec<(SourceSeq, Stamp)>,
+    last: Stamp,
+}
+
+impl Stamps {
+    pub fn of(&self, record: &Outgoing) -> &Stamp {
+        let index = self.earlier.partition_point(|(through, _)| *through < record.position.seq);
+        self.earlier.get(index).map_or(&self.last, |(_, stamp)| stamp)
+    }
 }
 
 impl<'a> NatsDestination<'a> {
@@ -52,10 +65,10 @@ impl<'a> NatsDestination<'a> {
         clock: Clock,
     ) -> Self {
         let incarnation = log.incarnation();
-        // The zero hash is a placeholder. `begin_operation` replaces the stamp before anything is written.
-        let stamp = sink.stamp(&incarnation, OpHash::from_bytes([0; 32]));
+        // The zero hash is a placeholder. It is replaced before anything is written.
+        let stamps = Stamps { earlier: Vec::new(), last: sink.stamp(&incarnation, OpHash::from_bytes([0; 32])) };
         let local_filter = subscription.local_filter_of(log);
-        Self { sink, exclusive, stamp, subscription, incarnation, local_filter, clock, leader: None }
+        Self { sink, exclusive, stamps, subscription, incarnation, local_filter, clock, leader: None }
     }
 
     /// The headers for an operation's records, without rollups.
@@ -65,7 +78,14 @@ impl<'a> NatsDestination<'a> {
 
     /// Must precede an operation's writes. `rollups` are the indexes of the records that keep `Nats-Rollup: sub`.
     pub fn begin_operation(&mut self, operation: &Operation, rollups: &[usize]) {
-        self.stamp = self.stamp_of(operation).applying_rollups(rollups);
+        self.stamps = Stamps { earlier: Vec::new(), last: self.stamp_of(operation).applying_rollups(rollups) };
+    }
+
+    /// The same for consecutive operations without rollups.
+    pub fn begin_operations(&mut self, writes: &[Write]) {
+        let Some((last, earlier)) = writes.split_last() else { return };
+        let earlier = earlier.iter().map(|write| (write.operation.through().seq, self.stamp_of(&write.operation)));
+        self.stamps = Stamps { earlier: earlier.collect(), last: self.stamp_of(&last.operation) };
     }
 
     /// The next reply to a record. Cancel-safe.
@@ -104,7 +124,7 @@ impl Destination for NatsDestination<'_> {
     /// How many of the first records are certain to be sent. A send that fails would leave a batch uncommitted.
     fn sendable_prefix(&self, records: &[Outgoing]) -> usize {
         let max_len = self.sink.max_message_size();
-        records.iter().take_while(|record| self.sink.fits_burst(&self.stamp, record, max_len)).count()
+        records.iter().take_while(|record| self.sink.fits_burst(self.stamps.of(record), record, max_len)).count()
     }
 
     /// Lowers the size of the next burst if the stream is nearly full and would reject messages.
@@ -114,7 +134,7 @@ impl Destination for NatsDestination<'_> {
 
     /// Fails if the stream would reject the record as full. It would remember the id, and drop a retry as a duplicate.
     async fn check_capacity(&mut self, record: &Outgoing) -> Result<(), ApplyError> {
-        Ok(self.sink.check_capacity(&self.stamp, record).await?)
+        Ok(self.sink.check_capacity(self.stamps.of(record), record).await?)
     }
 
     /// Fails if the stream no longer exists, or no longer captures this subject.
@@ -132,7 +152,9 @@ impl Destination for NatsDestination<'_> {
         let sending = async {
             for (index, record) in records.iter().enumerate() {
                 let wants_ack = acks == AckRequest::Each || acks == AckRequest::Last && index + 1 == records.len();
-                self.sink.publish(&self.stamp, record, wants_ack.then_some(first_mark + index as u64)).await?;
+                self.sink
+                    .publish(self.stamps.of(record), record, wants_ack.then_some(first_mark + index as u64))
+                    .await?;
                 failpoint::hit("record-published");
             }
             Ok(())
@@ -146,7 +168,7 @@ impl Destination for NatsDestination<'_> {
         if kind == BurstKind::Plain {
             self.sink.begin_burst(first_mark, records.len());
             for (record, mark) in records.iter().zip(first_mark..) {
-                self.sink.publish(&self.stamp, record, Some(mark)).await?;
+                self.sink.publish(self.stamps.of(record), record, Some(mark)).await?;
                 failpoint::hit("record-published");
             }
             return Ok(());
@@ -154,8 +176,13 @@ impl Destination for NatsDestination<'_> {
         if matches!(kind, BurstKind::Exclusive { .. }) {
             self.leader = self.sink.known_leader();
         }
-        let sending =
-            self.sink.send_burst(&self.stamp, records, first_mark, |index, record| kind.condition(index, record));
+        let stamps = &self.stamps;
+        let sending = self.sink.send_burst(
+            |record| stamps.of(record),
+            records,
+            first_mark,
+            |index, record| kind.condition(index, record),
+        );
         Ok(timeout(ACK_TIMEOUT, sending).await.map_err(|_| ApplyError::Unacknowledged)??)
     }
 
