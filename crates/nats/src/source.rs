@@ -334,7 +334,7 @@ impl Follower {
                 message
             }
             Reader::Queue(reader) => {
-                let (scanned, ack) = reader.next().await?;
+                let (scanned, ack) = Box::pin(reader.next()).await?;
                 delivered(&scanned, reader.pending, ack)
             }
         };

@@ -338,21 +338,23 @@ impl WriteHalf {
                     return Ok(shared.add(&mut queue.buffer, encode));
                 }
             }
-            let mut written = std::pin::pin!(shared.written.notified());
-            written.as_mut().enable();
-            // The queue may have been emptied before the notification was enabled.
-            if shared.queue.lock().buffer.len() < MAX_QUEUED {
-                continue;
-            }
-            tokio::select! {
-                () = written => {}
-                () = shared.lost.cancelled() => {}
-            }
+            // Boxed, because each caller up the stack copies this future for every message.
+            Box::pin(shared.wait_for_capacity()).await;
         }
     }
 }
 
 impl Shared {
+    /// Waits until the queue may have capacity, or the connection is closed.
+    async fn wait_for_capacity(&self) {
+        let mut written = std::pin::pin!(self.written.notified());
+        written.as_mut().enable();
+        // The queue may have been emptied before the notification was enabled.
+        if self.queue.lock().buffer.len() >= MAX_QUEUED {
+            self.lost.run_until_cancelled(written).await;
+        }
+    }
+
     /// Encodes an operation, and wakes the write task if it is the first in the queue.
     fn add<T>(&self, buffer: &mut WriteBuffer, encode: impl FnOnce(&mut WriteBuffer) -> T) -> T {
         let was_empty = buffer.is_empty();

@@ -137,16 +137,15 @@ impl Puller {
         next
     }
 
+    /// Each caller up the stack copies this future for every message, so its waits are boxed.
     async fn pull(&mut self) -> Result<(ScannedMessage, Delivery), ReadError> {
         loop {
-            self.refill().await?;
-            let reader = &mut self.pooled.reader;
-            let incoming = match reader.next_ready() {
+            if self.needs_request() {
+                Box::pin(self.request()).await?;
+            }
+            let incoming = match self.pooled.reader.next_ready() {
                 Some(incoming) => incoming,
-                None => {
-                    let deadline = *self.waiting_since.get_or_insert_with(Instant::now) + IDLE_TIMEOUT;
-                    timeout_at(deadline, reader.next()).await.map_err(|_| ReadError::Stalled)??
-                }
+                None => Box::pin(self.receive()).await?,
             };
             self.waiting_since = None;
             match incoming {
@@ -162,18 +161,22 @@ impl Puller {
         }
     }
 
-    /// Sends a pull request when at most half of one is in flight.
-    async fn refill(&mut self) -> Result<(), ReadError> {
+    async fn receive(&mut self) -> Result<Incoming, ReadError> {
+        let deadline = *self.waiting_since.get_or_insert_with(Instant::now) + IDLE_TIMEOUT;
+        Ok(timeout_at(deadline, self.pooled.reader.next()).await.map_err(|_| ReadError::Stalled)??)
+    }
+
+    /// Whether at most half of a pull request is in flight.
+    fn needs_request(&self) -> bool {
+        if self.is_oversized {
+            return self.in_flight.is_empty();
+        }
         let messages: u64 = self.in_flight.iter().map(|pull| pull.messages).sum();
         let bytes: usize = self.in_flight.iter().map(|pull| pull.bytes).sum();
-        let enough = if self.is_oversized {
-            !self.in_flight.is_empty()
-        } else {
-            messages > u64::from(self.batch / 2) && bytes > self.request_bytes / 2
-        };
-        if enough {
-            return Ok(());
-        }
+        messages <= u64::from(self.batch / 2) || bytes <= self.request_bytes / 2
+    }
+
+    async fn request(&mut self) -> Result<(), ReadError> {
         self.request_bytes = self.bytes.min(self.memory.part().max(pull_size::MIN_BYTES));
         let reply_id = self.reply_id + 1;
         let batch = if self.is_oversized { 1 } else { self.batch };

@@ -131,7 +131,7 @@ impl Sink {
     /// After an error the record was not sent. Unless the connection is lost, the server has read the earlier records,
     /// so the next attempt finds them.
     pub async fn publish(&mut self, stamp: &Stamp, record: &Outgoing, reply_id: Option<u64>) -> Result<(), SinkError> {
-        self.publish_if_last(stamp, record, reply_id, None).await
+        self.send(stamp, record, reply_id.map_or(ReplyTo::Nowhere, ReplyTo::Id), None).await
     }
 
     /// Like [`Sink::publish`]. With `last`, the stream rejects the record ([`ServerFault::is_wrong_last_sequence`])
@@ -185,7 +185,7 @@ impl Sink {
         let sent = self.try_send(stamp, record, reply, condition).await;
         if matches!(&sent, Err(error) if !matches!(error, SinkError::Lost(_))) {
             // Flushes the earlier records. If that fails, the next attempt sends them again.
-            let _ = self.exchange.writer.round_trip().await;
+            let _ = Box::pin(self.exchange.writer.round_trip()).await;
         }
         sent
     }

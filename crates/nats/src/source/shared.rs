@@ -141,7 +141,7 @@ impl Membership {
                     return Ok(None);
                 }
                 Mail::Interrupted(reason) => return Err(SourceError::Interrupted(reason)),
-                Mail::Empty { pending } if pending == self.pending => self.mailbox.changed().await,
+                Mail::Empty { pending } if pending == self.pending => Box::pin(self.mailbox.changed()).await,
                 Mail::Empty { pending } => {
                     self.pending = pending;
                     return Ok(None);
