@@ -15,8 +15,8 @@ use crate::connection::protocol::reply::{inbox, parse_reply_id};
 use crate::connection::{AskError, Incoming, Message, Publish, pull_size};
 use crate::jetstream::wire::{Pull, PullRequest, Pulled};
 
-/// The messages of one pull request.
-const BATCH: u32 = 2048;
+/// The messages of one pull request. Its bytes are limited too.
+const BATCH: u32 = 8192;
 /// A connection that closes within this time may have exceeded the server's `max_pending`.
 const EARLY_CLOSE: Duration = Duration::from_secs(10);
 /// The lifetime of a pull request.
