@@ -1,6 +1,6 @@
 //! Uncommitted records found in a destination stream.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hasher};
 
 use super::outgoing::Outgoing;
@@ -121,7 +121,11 @@ impl FoundRecords {
     /// `records`. An evicted record gets the destination sequence of its successor.
     pub fn among(&self, records: &[Outgoing]) -> Vec<(Position, LocalSeq)> {
         let Some(first) = records.first() else { return Vec::new() };
-        let mut stored: Vec<_> = self.since(first.position).collect();
+        // If the source's clock went back, one of `records` has an earlier timestamp than the first.
+        let listed: BTreeSet<_> = records.iter().map(|record| record.position).collect();
+        let mut stored: Vec<_> =
+            self.records.iter().map(|found| (found.position(first.position), found.local)).collect();
+        stored.retain(|(position, _)| !is_before(*position, first.position) || listed.contains(position));
         for record in records.iter().filter(|record| self.has_replaced(record)) {
             let next = stored.iter().enumerate().find(|(_, (position, _))| !is_before(*position, record.position));
             if let Some((at, &(position, local))) = next
@@ -262,5 +266,18 @@ mod tests {
         assert!(is_removed(replacing, "$O.b.C.n", 2) && is_removed(replacing, "$O.b.M.x", 3));
         assert!(!is_removed(replacing, "$O.b.C.n", 6) && !is_removed(replacing, "$O.b.M.y", 3));
         assert!(!is_removed(("$O.b.M.x", "A: 1"), "$O.b.C.n", 2), "a chunk may have been dropped in the same burst");
+    }
+
+    #[test]
+    fn a_burst_is_found_whole_although_the_sources_clock_went_back() {
+        let position = |seq, time| Position { seq: SourceSeq(seq), time };
+        let burst = [position(2, 100), position(3, 90), position(4, 91)];
+        let mut found = FoundRecords::default();
+        for stored in [position(1, 80)].into_iter().chain(burst) {
+            found.push_at(b"s.x", stored, LocalSeq(stored.seq.0));
+        }
+        let parts = RecordParts { subject: "s.x".into(), headers: "".into(), payload: "".into() };
+        let records = burst.map(|position| Outgoing { index: 0, position, parts: parts.clone() });
+        assert_eq!(found.among(&records), burst.map(|position| (position, LocalSeq(position.seq.0))));
     }
 }
