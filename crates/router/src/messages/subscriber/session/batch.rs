@@ -26,6 +26,8 @@ struct Filtered {
     stored: Vec<SourceSeq>,
     /// Which records are written only if they are newer than their key's last value.
     keys: KeyPolicy,
+    /// An oversized record is left, so the write will fail. No later batch may be filtered before that.
+    is_blocked: bool,
 }
 
 fn count(batch: &Batch) -> Count {
@@ -56,7 +58,7 @@ impl Session<'_> {
         let mut write = self.applier.accept(batch)?;
         self.store_peaks(&write.operation).await?;
         let has_skipped = self.skips_missing && (lacks_records || write.operation.seq() > expected);
-        let Filtered { stored, keys } = self.filter(&mut write, has_skipped).await?;
+        let Filtered { stored, keys, is_blocked } = self.filter(&mut write, has_skipped).await?;
         self.cx.blob_requests.enqueue(self.subscription.author, &write.records).await?;
         self.subscription.status.count_verified(present);
         self.pending.push_back(PendingBatch {
@@ -67,7 +69,7 @@ impl Session<'_> {
         });
         self.tracker.writing = stored;
         // The next batch may drop the guard, which has to outlast this write.
-        if self.guard.is_none() && self.writer.may_group(&write, checkpoint_len, keys) {
+        if self.guard.is_none() && !is_blocked && self.writer.may_group(&write, checkpoint_len, keys) {
             self.tracker.stage(&write, Vec::new());
             self.writer.add_to_group(write, checkpoint_len);
             return Ok(());
@@ -105,7 +107,7 @@ impl Session<'_> {
 
         // 3. Over a size limit. The write may be retried first, unless later records are stored (`is_passed`).
         let wanted = write.records.len();
-        self.writer.skip_oversized(write, keys, |position| self.applier.is_passed(position));
+        let is_blocked = self.writer.skip_oversized(write, keys, |position| self.applier.is_passed(position));
         // What is skipped while a replica forwards the log is recorded, so that a work queue at the author keeps it.
         if has_skipped || self.provider.is_replica() && write.records.len() < wanted {
             let log = &self.replica.descriptor;
@@ -122,7 +124,7 @@ impl Session<'_> {
 
         // 5. Stored according to the write-ahead records of an `exclusive` stream.
         write.records.retain(|record| !self.writer.is_stored(record));
-        Ok(Filtered { stored, keys })
+        Ok(Filtered { stored, keys, is_blocked })
     }
 
     /// Whether a key can have several writers: local applications, or other authors.

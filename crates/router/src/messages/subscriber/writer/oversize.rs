@@ -21,10 +21,16 @@ const GRACE_SECONDS: u64 = 15;
 
 impl StreamWriter<'_> {
     /// Removes such records from `write`, and reports each once. `is_passed` returns whether later messages are already stored.
-    pub fn skip_oversized(&mut self, write: &mut Write, keys: KeyPolicy, is_passed: impl Fn(Position) -> bool) {
+    ///
+    /// Returns whether one may not be skipped yet, so that the write will fail there. No later record may be skipped until
+    /// then, because a skip is reported only if it follows all earlier ones.
+    pub fn skip_oversized(&mut self, write: &mut Write, keys: KeyPolicy, is_passed: impl Fn(Position) -> bool) -> bool {
         let stamp = self.destination.stamp_of(&write.operation);
         let mut is_blocked = false;
         write.records.retain(|record| {
+            if is_blocked {
+                return true;
+            }
             let Some(reason) = self.reason_to_skip(&stamp, record, keys, &is_passed, &mut is_blocked) else {
                 return true;
             };
@@ -36,10 +42,11 @@ impl StreamWriter<'_> {
             }
             false
         });
+        is_blocked
     }
 
     /// Returns `None` to keep a record: it fits, or it may not be skipped yet, so that its write fails and is retried.
-    /// `is_blocked` is set by the first message that is retried. Those after it are decided once that one is.
+    /// The latter sets `is_blocked`.
     fn reason_to_skip(
         &mut self,
         stamp: &Stamp,
@@ -84,7 +91,7 @@ impl StreamWriter<'_> {
         let now = self.retry.clock.now();
         let grace = failpoint::setting("RHIO_TEST_TOO_LARGE_SECONDS").unwrap_or(GRACE_SECONDS);
         let policy = if limit.is_some() { &mut self.retry.large_payloads } else { &mut self.retry.long_subjects };
-        *is_blocked = *is_blocked || !policy.skips(message, grace * 1_000, now);
+        *is_blocked = !policy.skips(message, grace * 1_000, now);
         (!*is_blocked).then_some(reason)
     }
 }
