@@ -201,7 +201,7 @@ impl Session {
         if let Some(planned) = self.planned.take() {
             writes = planned.writes;
             let decided = writes.extract_if(.., |write| write.role == Role::Decided);
-            decided.for_each(|write| write.pending.reply(write.result));
+            decided.for_each(InFlight::reply);
             deltas = match planned.signer.finish().await {
                 Ok(deltas) => deltas,
                 Err(error) => {
@@ -220,18 +220,26 @@ impl Session {
             timeout(PLAN_AHEAD_TIMEOUT, Box::pin(self.plan_ahead(&writes, !states.is_empty(), queue, author)));
         let (written, planned_ahead) = tokio::join!(writer.write(&ops), planning);
 
-        let appended = written.map_err(Fault::from).and_then(|mut results| {
-            let indexed = results.split_off(applied.updates.len() + deltas.len());
-            let appended = results.split_off(applied.updates.len());
-            self.record_view(&applied.updates, results)?;
-            self.record_states(&states, indexed)?;
-            Ok(appended)
-        });
-        // Its deltas are durable and applied. If the view failed, the next session writes it.
+        let mut results = match written {
+            Ok(results) => results,
+            Err(error) => {
+                self.held.extend(applied.writes);
+                return Err(abort(writes, queue, error.into()));
+            }
+        };
+        let indexed = results.split_off(applied.updates.len() + deltas.len());
+        let appended = results.split_off(applied.updates.len());
+        let recorded = self.record_view(&applied.updates, results).and_then(|()| self.record_states(&states, indexed));
+        // Its deltas are durable and applied. If the bucket refused a key, the next session writes it.
         applied.reply();
-        match appended {
-            Ok(results) if results.is_empty() => {}
-            Ok(results) => self.apply_appended(writes, deltas, results, queue).await?,
+        match recorded {
+            Ok(()) if appended.is_empty() => {}
+            Ok(()) => self.apply_appended(writes, deltas, appended, queue).await?,
+            Err(fault) if appended.iter().all(Result::is_ok) => {
+                self.collection.report(|status| status.writes += appended.len() as u64);
+                self.held.extend(writes);
+                return Err(fault);
+            }
             Err(fault) => return Err(abort(writes, queue, fault)),
         }
         planned_ahead.unwrap_or(Ok(()))

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use super::cache::{Cache, Presence};
 use super::checkpoint::{Anchor, Checkpoint};
 use super::pipeline::streak::Streak;
-use super::pipeline::{Applied, Planned};
+use super::pipeline::{Applied, InFlight, Planned};
 use super::purge_plan::Purge;
 use crate::collection::Collection;
 use crate::store::{Part, Store, StoreError, StreamInfo, StreamReader, Writer};
@@ -75,6 +75,8 @@ pub(super) struct Session {
     pub(super) planned: Option<Planned>,
     /// The batch of writes whose KV keys are not written yet.
     pub(super) applied: Option<Applied>,
+    /// Durable writes whose KV keys a failed step has left to the next session.
+    pub(super) held: Vec<InFlight>,
     /// Under concurrent load, batches skip the check of the delta stream until this time.
     pub(super) trust_until: Option<Instant>,
     /// What the account's limit still admits, and when to ask again.

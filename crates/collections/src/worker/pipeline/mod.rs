@@ -66,6 +66,12 @@ pub(super) struct InFlight {
     pub(super) role: Role,
 }
 
+impl InFlight {
+    pub(super) fn reply(self) {
+        self.pending.reply(self.result);
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     /// Its delta is in the append.
@@ -109,6 +115,6 @@ pub(super) struct Applied {
 
 impl Applied {
     pub(super) fn reply(self) {
-        self.writes.into_iter().for_each(|write| write.pending.reply(write.result));
+        self.writes.into_iter().for_each(InFlight::reply);
     }
 }
