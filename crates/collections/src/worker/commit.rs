@@ -94,15 +94,32 @@ impl Session {
 
     /// Loads the entities of a batch that is about to be appended, and checks the delta stream if that is due.
     async fn load_current(&mut self, ids: &[&str]) -> Result<(), Fault> {
-        if ids.len() > 1 && self.trust_until.is_some_and(|until| Instant::now() < until) {
-            return self.load(ids.to_vec()).await;
+        let mut prompt = None;
+        if self.applied.is_some() {
+            prompt = timeout(PLAN_AHEAD_TIMEOUT, self.load_for_append(ids)).await.ok();
+            if prompt.is_none() {
+                self.trust_until = None;
+                self.complete_applied().await?;
+            }
         }
-        self.trust_until = (ids.len() > 1).then(|| Instant::now() + CHECK_VALIDITY);
-        if self.load_checked(ids.to_vec()).await? {
+        let is_behind = match prompt {
+            Some(loaded) => loaded?,
+            None => self.load_for_append(ids).await?,
+        };
+        if is_behind {
             self.catch_up().await?;
             self.load(ids.to_vec()).await?;
         }
         Ok(())
+    }
+
+    /// Returns whether a check has found unread deltas. After a cancellation, `trust_until` must be cleared.
+    async fn load_for_append(&mut self, ids: &[&str]) -> Result<bool, Fault> {
+        if ids.len() > 1 && self.trust_until.is_some_and(|until| Instant::now() < until) {
+            return self.load(ids.to_vec()).await.map(|()| false);
+        }
+        self.trust_until = (ids.len() > 1).then(|| Instant::now() + CHECK_VALIDITY);
+        self.load_checked(ids.to_vec()).await
     }
 
     /// Keeps the planned batch only if planning it now would start from the same states.
