@@ -229,7 +229,7 @@ impl Worker {
             if !is_behind {
                 session.commit(&mut self.writes, &mut self.author).await?;
                 self.serve_barriers(session).await?;
-                session.purge_if_due(&mut self.author).await?;
+                session.purge_if_due(&mut self.writes, &mut self.author).await?;
             }
             if audit_at <= Instant::now() {
                 is_behind = false;

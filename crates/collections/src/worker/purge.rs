@@ -7,6 +7,7 @@
 //! 2. It announces their deletion in the checkpoint, so that a crash does not make it look like a loss, and deletes them.
 //! 3. When the entity has none left, it appends a confirmation.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use rhio_crdt::{Delta, SignedDelta, confirm_erasure, list_erased};
@@ -14,6 +15,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::admission::admit;
+use super::pipeline::Pending;
 use super::pipeline::draft::{Author, now};
 use super::purge_plan::{Erased, calls_for_purge};
 use super::reissue::Step;
@@ -32,9 +34,17 @@ impl Session {
     }
 
     /// Takes one step. Entities must be loaded again afterwards.
-    pub(super) async fn purge_if_due(&mut self, author: &mut Author) -> Result<(), Fault> {
+    pub(super) async fn purge_if_due(
+        &mut self,
+        queue: &mut VecDeque<Pending>,
+        author: &mut Author,
+    ) -> Result<(), Fault> {
         if self.purge_at().is_none_or(|at| at > Instant::now()) {
             return Ok(());
+        }
+        // A purge may use an id, after which those of the planned batch could not be taken back.
+        if let Some(planned) = self.planned.take() {
+            planned.undo(queue, author);
         }
         self.complete_applied().await?;
         let failure = Box::pin(self.purge_step(author)).await?.err().map(|error| error.to_string());
