@@ -131,6 +131,21 @@ async fn many_oversized_messages_are_counted_and_some_are_logged() {
 }
 
 #[tokio::test]
+async fn a_message_that_blocks_is_counted_although_a_later_one_needs_no_grace_period() {
+    let (mut a, mut b) = replicating_pair().await;
+    common::update_stream(&b, "S", serde_json::json!({"max_msg_size": 1000})).await;
+    b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "1");
+    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    publish(&a, "s.payload", &[], body(2000)).await;
+    publish(&a, "s.headers", &[("long", &"v".repeat(65_450))], "x").await;
+    publish(&a, "s.small", &[], "after").await;
+    start(&mut a, &mut b).await;
+    assert_eq!(texts(&wait_for_records(&b, "S", 1).await), ["after"]);
+    assert_eq!(b.rhio.get("/api/v1/status").await.json()["subscriptions"][0]["losses"]["not_replicable"], 2);
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_batch_of_many_and_one_large_message_keeps_its_order() {
     let (mut a, mut b) = replicating_pair().await;
     let mut publisher = a.publisher(&["s.a"]).await.sizes(1..=100);

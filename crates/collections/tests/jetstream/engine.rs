@@ -567,3 +567,27 @@ async fn a_stream_that_fills_during_overlapping_batches_loses_no_acknowledged_wr
         assert_eq!((status.entities, status.deltas, status.rebuilds), (count, count, 0), "{name}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_foreign_write_to_the_index_leaves_no_outcome_unknown() {
+    let server = NatsServer::start(NatsOptions::new()).await;
+    let node = Node::start(&server, spec()).await;
+    let foreign = node.stream(INDEX).await.cached_info().config.subjects[0].replace(['*', '>'], "foreign");
+    let mut acknowledged = 0;
+    let mut batch = node.collection.batch(import(12_000));
+    while let Some((n, written)) = batch.next().await {
+        match written {
+            Ok(_) if n % 250 == 0 => assert_eq!(node.shown(&format!("e{n}")).await, json!({ "n": 1 })),
+            Ok(_) => {}
+            Err(ref error) => assert!(!error.maybe_applied, "{error}"),
+        }
+        acknowledged += u64::from(written.is_ok());
+        if n % 2000 == 1000 {
+            node.js.publish(foreign.clone(), "x".into()).await.unwrap().await.unwrap();
+        }
+    }
+    eventually!(SOON, "a rebuilt index", {
+        let status = node.status();
+        status.rebuilds > 0 && status.state == State::Ready && status.entities == acknowledged
+    });
+}
