@@ -13,57 +13,57 @@ use crate::error::Error;
 use crate::request::{QueuedWrite, Written};
 
 /// Signs this node's deltas. An id is never sent twice, even if its append failed.
-pub(in crate::worker) struct Author {
+pub struct Author {
     key: Arc<SigningKey>,
     next: DeltaId,
 }
 
 impl Author {
-    pub(in crate::worker) fn new(key: SigningKey) -> Self {
+    pub fn new(key: SigningKey) -> Self {
         let next = DeltaId { author: key.verifying_key().into(), session: fastrand::u64(..), n: 1 };
         Self { key: Arc::new(key), next }
     }
 
-    pub(in crate::worker) fn public_key(&self) -> PublicKey {
+    pub fn public_key(&self) -> PublicKey {
         self.next.author
     }
 
     /// Uses up an id.
-    pub(in crate::worker) fn next_id(&mut self) -> DeltaId {
+    pub fn next_id(&mut self) -> DeltaId {
         let id = self.next;
         self.next.n += 1;
         id
     }
 
     /// The counter of the next id.
-    pub(in crate::worker) fn next_number(&self) -> u64 {
+    pub fn next_number(&self) -> u64 {
         self.next.n
     }
 
     /// Frees the ids of deltas that never left the process, unless later ones are in use. Every gap in the ids takes
     /// space in each member's checkpoint for good.
-    pub(in crate::worker) fn take_back(&mut self, numbers: Range<u64>) {
+    pub fn take_back(&mut self, numbers: Range<u64>) {
         if numbers.end == self.next.n {
             self.next.n = numbers.start;
         }
     }
 
-    pub(in crate::worker) fn key(&self) -> Arc<SigningKey> {
+    pub fn key(&self) -> Arc<SigningKey> {
         Arc::clone(&self.key)
     }
 
-    pub(in crate::worker) fn sign(&self, delta: Delta) -> SignedDelta {
+    pub fn sign(&self, delta: Delta) -> SignedDelta {
         SignedDelta::sign(&self.key, delta)
     }
 }
 
 /// Microseconds since the Unix epoch.
-pub(in crate::worker) fn now() -> u64 {
+pub fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_micros().try_into().unwrap_or(u64::MAX))
 }
 
 /// What becomes of a write.
-pub(in crate::worker) enum Plan {
+pub enum Plan {
     /// It succeeds once this delta is stored.
     Append(Box<Delta>, Written),
     /// It needs no delta.
@@ -80,7 +80,7 @@ struct Speculative {
     keys: HashSet<Token>,
 }
 
-pub(in crate::worker) struct Draft<'a> {
+pub struct Draft<'a> {
     definition: &'a Definition,
     author: &'a mut Author,
     /// Microseconds since the Unix epoch.
@@ -91,19 +91,14 @@ pub(in crate::worker) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub(in crate::worker) fn new(definition: &'a Definition, author: &'a mut Author, now: u64, ids: &[&str]) -> Self {
+    pub fn new(definition: &'a Definition, author: &'a mut Author, now: u64, ids: &[&str]) -> Self {
         let mut seen = HashSet::with_capacity(ids.len());
         let repeated = ids.iter().filter(|id| !seen.insert(**id)).map(|id| (*id).to_owned()).collect();
         Self { definition, author, now, entities: HashMap::new(), repeated }
     }
 
     /// Plans a write on the entity's `applied` state. `key` is its idempotency key, and what the applied deltas say of it.
-    pub(in crate::worker) fn plan(
-        &mut self,
-        queued: &QueuedWrite,
-        applied: Arc<EntityState>,
-        key: Option<(Key, KeyLookup)>,
-    ) -> Plan {
+    pub fn plan(&mut self, queued: &QueuedWrite, applied: Arc<EntityState>, key: Option<(Key, KeyLookup)>) -> Plan {
         let write = &queued.write;
         let definition = self.definition;
         let written = |state: &EntityState, created, delta| {

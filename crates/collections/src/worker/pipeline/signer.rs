@@ -9,7 +9,7 @@ use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 /// Enough signatures to pay for waking a thread.
 const CHUNK_LEN: usize = 48;
 
-pub(in crate::worker) struct Signer {
+pub struct Signer {
     key: Arc<SigningKey>,
     chunks: Vec<JoinHandle<Vec<SignedDelta>>>,
     unsigned: Vec<Delta>,
@@ -18,11 +18,11 @@ pub(in crate::worker) struct Signer {
 }
 
 impl Signer {
-    pub(in crate::worker) fn new(key: Arc<SigningKey>) -> Self {
+    pub fn new(key: Arc<SigningKey>) -> Self {
         Self { key, chunks: Vec::new(), unsigned: Vec::new(), tail: Vec::new() }
     }
 
-    pub(in crate::worker) fn push(&mut self, delta: Delta) {
+    pub fn push(&mut self, delta: Delta) {
         self.unsigned.push(delta);
         if self.unsigned.len() == CHUNK_LEN {
             let key = Arc::clone(&self.key);
@@ -32,12 +32,12 @@ impl Signer {
     }
 
     /// Signs the deltas that fill no chunk, on this thread. Call it after the last [`push`](Self::push).
-    pub(in crate::worker) fn close(&mut self) {
+    pub fn close(&mut self) {
         self.tail = sign(&self.key, std::mem::take(&mut self.unsigned));
     }
 
     /// The signed deltas, in order. It fails only while the runtime shuts down.
-    pub(in crate::worker) async fn finish(self) -> Result<Vec<SignedDelta>, JoinError> {
+    pub async fn finish(self) -> Result<Vec<SignedDelta>, JoinError> {
         let mut signed = Vec::with_capacity(self.chunks.len() * CHUNK_LEN + self.tail.len());
         for chunk in self.chunks {
             signed.extend(chunk.await?);

@@ -14,7 +14,7 @@ const MIN_CONSUMER_LIFETIME: Duration = Duration::from_secs(10);
 
 /// The own deltas at the end of the delta stream that were appended without a pause.
 #[derive(Debug, Default)]
-pub(in crate::worker) struct Streak {
+pub struct Streak {
     len: usize,
     ends_at: Option<Instant>,
     keep_consumer_until: Option<Instant>,
@@ -22,7 +22,7 @@ pub(in crate::worker) struct Streak {
 
 impl Streak {
     /// Counts own deltas. Returns whether the consumer should be deleted.
-    pub(in crate::worker) fn extend(&mut self, deltas: usize, now: Instant) -> bool {
+    pub fn extend(&mut self, deltas: usize, now: Instant) -> bool {
         if self.ends_at.replace(now + MAX_PAUSE).is_some_and(|end| end < now) {
             self.len = 0;
         }
@@ -31,17 +31,17 @@ impl Streak {
     }
 
     /// Records that the fold had to read a message.
-    pub(in crate::worker) fn interrupt(&mut self) {
+    pub fn interrupt(&mut self) {
         self.len = 0;
     }
 
     /// Records that a deleted consumer was replaced.
-    pub(in crate::worker) fn replaced_consumer(&mut self, now: Instant) {
+    pub fn replaced_consumer(&mut self, now: Instant) {
         self.keep_consumer_until = Some(now + MIN_CONSUMER_LIFETIME);
     }
 
     /// When it ends, unless more deltas are appended.
-    pub(in crate::worker) fn ends_at(&self) -> Option<Instant> {
+    pub fn ends_at(&self) -> Option<Instant> {
         self.ends_at
     }
 }
