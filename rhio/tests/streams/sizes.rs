@@ -20,6 +20,15 @@ async fn with_payloads(a: usize, b: usize) -> (Cluster, Cluster) {
     (a, b)
 }
 
+/// Two clusters whose destination stream S has this limit, and skips a larger message after this grace period.
+async fn with_max_msg_size(max: usize, grace_seconds: &str) -> (Cluster, Cluster) {
+    let (a, mut b) = replicating_pair().await;
+    common::update_stream(&b, "S", serde_json::json!({"max_msg_size": max})).await;
+    b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", grace_seconds);
+    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    (a, b)
+}
+
 fn body(len: usize) -> Vec<u8> {
     (0..len).map(|n| (n % 251) as u8).collect()
 }
@@ -116,10 +125,7 @@ async fn a_message_that_stays_oversized_is_skipped_and_reported() {
 
 #[tokio::test]
 async fn many_oversized_messages_are_counted_and_some_are_logged() {
-    let (mut a, mut b) = replicating_pair().await;
-    common::update_stream(&b, "S", serde_json::json!({"max_msg_size": 100})).await;
-    b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "0");
-    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    let (mut a, mut b) = with_max_msg_size(100, "0").await;
     a.publisher(&["s.a"]).await.publish(3_000).await;
     start(&mut a, &mut b).await;
     eventually!(SOON, "all of them to be counted", {
@@ -132,16 +138,21 @@ async fn many_oversized_messages_are_counted_and_some_are_logged() {
 
 #[tokio::test]
 async fn a_message_that_blocks_is_counted_although_a_later_one_needs_no_grace_period() {
-    let (mut a, mut b) = replicating_pair().await;
-    common::update_stream(&b, "S", serde_json::json!({"max_msg_size": 1000})).await;
-    b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "1");
-    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    let (mut a, mut b) = with_max_msg_size(1000, "1").await;
     publish(&a, "s.payload", &[], body(2000)).await;
-    publish(&a, "s.headers", &[("long", &"v".repeat(65_450))], "x").await;
+    // One of these leaves room for rhio's headers but not for a message id. The author rejects the longer ones.
+    b.rhio.config.subscribe[0].deduplicate = true;
+    a.rhio.allow_events(["message-not-replicable", "messages-lost"]);
+    for len in (65_200..65_400).step_by(40) {
+        publish(&a, "s.headers", &[("long", &"v".repeat(len))], "x").await;
+    }
     publish(&a, "s.small", &[], "after").await;
     start(&mut a, &mut b).await;
     assert_eq!(texts(&wait_for_records(&b, "S", 1).await), ["after"]);
-    assert_eq!(b.rhio.get("/api/v1/status").await.json()["subscriptions"][0]["losses"]["not_replicable"], 2);
+    b.rhio.wait_for_text("exceeds the NATS header size limit", SOON).await;
+    eventually!(SOON, "all of them to be counted", {
+        b.rhio.get("/api/v1/status").await.json()["subscriptions"][0]["losses"]["not_replicable"] == 6
+    });
     finish(a, b).await;
 }
 
