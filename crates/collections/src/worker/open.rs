@@ -174,25 +174,31 @@ impl Session {
             is_live: false,
             rejection_log: Throttle::new(REJECTION_LOG_INTERVAL),
         };
+        session.synchronize(carryover, is_holding).await?;
+        Ok(session)
+    }
+
+    /// Brings the index up to date with the delta stream, and the view too unless a recovery holds it.
+    async fn synchronize(&mut self, carryover: &mut Carryover, is_holding: bool) -> Result<(), Fault> {
         // Stores a new definition before anything is folded under it. If storage is full, the next flush stores it
         // with the horizon, before any state.
-        session.flush().await?;
-        session.stored = session.progress.clone();
-        carryover.progress = Some(session.progress.clone());
+        self.flush().await?;
+        self.stored = self.progress.clone();
+        carryover.progress = Some(self.progress.clone());
         if std::mem::take(&mut carryover.has_loss) {
             warn!(
                 code = "collection_deltas_lost",
-                collection = collection.name(),
+                collection = self.collection.name(),
                 "the delta stream lost messages; those that another member has are recovered"
             );
         }
-        let deltas = session.catch_up().await?;
-        session.report_history(&deltas).await;
+        let deltas = self.catch_up().await?;
+        self.report_history(&deltas).await;
         if !is_holding {
-            session.repair_view().await?;
+            self.repair_view().await?;
         }
-        session.flush().await?;
-        session.check_index().await?;
-        Ok(session)
+        self.flush().await?;
+        self.check_index().await?;
+        Ok(())
     }
 }
