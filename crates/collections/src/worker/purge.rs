@@ -43,9 +43,7 @@ impl Session {
             return Ok(());
         }
         // A purge may use an id, after which those of the planned batch could not be taken back.
-        if let Some(planned) = self.planned.take() {
-            planned.undo(queue, author);
-        }
+        self.undo_planned(queue, author);
         self.complete_applied().await?;
         let failure = Box::pin(self.purge_step(author)).await?.err().map(|error| error.to_string());
         if let (Some(error), None) = (&failure, self.purge.retry_at) {
