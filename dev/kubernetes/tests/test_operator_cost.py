@@ -1,4 +1,4 @@
-"""The operator's memory and writes. The times are printed for docs/performance.md, and not asserted."""
+"""The operator's memory and writes. The times are printed, and not asserted."""
 
 import json
 import statistics
