@@ -82,10 +82,10 @@
   # stops receiving from this node immediately, and from replicas within this time.
 #  valid_for: "7d"
 
-# Cache directory for the hash trees of large objects. Rebuilt if missing.
+# Cache directory for the hash trees of objects over 16 KiB. Rebuilt if missing.
 #blobs_dir: "blobs"
 
-# Size of that cache. A tree takes 0.4% of its object; the least recently used ones are evicted.
+# Size of that cache. A tree takes 0.4% of its object, and at least 4 KiB. The least recently used ones are evicted.
 #blobs_max_size: "10GiB"
 
 # ---- Network ----------------------------------------------------------------------------------------------------------

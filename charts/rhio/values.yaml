@@ -210,7 +210,7 @@ networkPolicy:
 
 # ---- Pod --------------------------------------------------------------------------------------------------------------
 
-# Cache for the hash trees of large objects; needs about 0.4% of the published and replicated data size.
+# Cache for the hash trees of objects over 16 KiB. A tree takes 0.4% of its object, and at least 4 KiB.
 blobs:
   # An existing PersistentVolumeClaim, which avoids rehashing objects after a restart. Empty: an emptyDir.
   existingClaim: ""

@@ -71,7 +71,7 @@ keys! {
     pub BLOBS_KEYS;
     /// Cache of hash trees.
     BLOBS_DIR: Key<PathBuf> = key("blobs_dir", &values::PATH).role(Role::Folder).default(DEFAULT_BLOBS_DIR);
-    // The default is enough for 2.5 TiB of content.
+    // The default is enough for 2.5 TiB of large objects, or 2.6 million small ones.
     /// Size of that cache. The least recently used trees are evicted.
     BLOBS_MAX_SIZE: Key<u64> = key("blobs_max_size", &values::SIZE).default("10GiB");
 }
