@@ -12,7 +12,7 @@ use rhio_core::budget::{Allotment, Budget};
 pub const MAX_BYTES: usize = 2 * 1024 * 1024;
 pub(crate) const MIN_BYTES: usize = 16 * 1024;
 /// The bytes that all readers together request at once.
-const TOTAL_BYTES: usize = 16 * 1024 * 1024;
+const TOTAL_BYTES: usize = 8 * 1024 * 1024;
 /// The bytes that one connection must deliver before the size grows again.
 const GROWTH_THRESHOLD: usize = 64 * 1024 * 1024;
 
@@ -57,6 +57,15 @@ impl PullSize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn four_readers_request_the_full_size_and_more_share_that_total() {
+        let pull_size = PullSize::default();
+        let mut readers: Vec<_> = (0..4).map(|_| pull_size.join()).collect();
+        assert_eq!(readers[0].part(), MAX_BYTES);
+        readers.resize_with(128, || pull_size.join());
+        assert_eq!(readers.iter().map(Allotment::part).sum::<usize>(), 4 * MAX_BYTES);
+    }
 
     #[test]
     fn the_size_shrinks_on_early_closes_and_grows_with_deliveries() {

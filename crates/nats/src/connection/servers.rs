@@ -1,5 +1,5 @@
 //! The state that all connections of a client share: its settings and credentials, the servers that it has discovered,
-//! and the throttles for logging their errors.
+//! the budgets for their buffers, and the throttles for logging their errors.
 
 use std::collections::HashMap;
 use std::ops::Deref;
@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rhio_core::budget::Budget;
 use rhio_core::settings::address;
 use rhio_core::settings::nats::{Credentials, Endpoint, Nats, Transport};
 use rhio_core::text::without_digits;
@@ -23,6 +24,10 @@ const MAX_DISCOVERED: usize = 8;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of throttled errors. They may name subjects, so their variety is unbounded.
 const MAX_THROTTLES: usize = 100;
+/// The bytes of all connections' read buffers. Each subscription has a connection, and so does each stream reader.
+const READ_BUFFER_BYTES: usize = 4 << 20;
+/// The capacity that all their write buffers keep between writes.
+const WRITE_BUFFER_BYTES: usize = 3 << 20;
 
 #[derive(Debug)]
 pub struct Servers {
@@ -39,6 +44,8 @@ pub struct Servers {
     pub(crate) replica: OnceLock<Replica>,
     /// The publications and subscriptions that poll their streams.
     pub(crate) pollers: AtomicUsize,
+    pub(super) read_buffers: Arc<Budget>,
+    pub(super) write_buffers: Arc<Budget>,
 }
 
 impl Deref for Servers {
@@ -60,6 +67,8 @@ impl Servers {
             throttles: Mutex::default(),
             replica: OnceLock::new(),
             pollers: AtomicUsize::default(),
+            read_buffers: Budget::new(READ_BUFFER_BYTES),
+            write_buffers: Budget::new(WRITE_BUFFER_BYTES),
         })
     }
 

@@ -33,7 +33,7 @@ use mailbox::{Backpressure, Mail, Mailbox};
 
 /// Bytes that the groups of all streams collect before they pass them on (one round). As many again may wait in
 /// mailboxes, the queues from a group to each of its publications.
-const ROUND_BYTES: usize = 8 << 20;
+const ROUND_BYTES: usize = 4 << 20;
 /// How long a publication reads alone before it offers its reader again.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
 

@@ -114,6 +114,11 @@ impl WriteBuffer {
         self.segments.iter().map(|segment| &**segment).chain(Some(&*self.tail).filter(|tail| !tail.is_empty()))
     }
 
+    /// The bytes that are allocated for copies.
+    pub fn capacity(&self) -> usize {
+        self.tail.capacity()
+    }
+
     pub fn clear(&mut self) {
         self.segments.clear();
         self.len = 0;

@@ -16,10 +16,9 @@ use crate::connection::protocol::denied::Denied;
 use crate::connection::protocol::info::ServerInfo;
 use crate::connection::protocol::parse::{Parser, ServerOp};
 
-/// The read buffer grows when it has fewer spare bytes.
-const MIN_SPARE: usize = 16 * 1024;
-/// The least that it grows by, in bytes.
-const MIN_RESERVE: usize = 64 * 1024;
+/// The read buffer grows by the connection's share of a budget, within these bounds in bytes.
+const MIN_CHUNK: usize = 16 * 1024;
+const MAX_CHUNK: usize = 64 * 1024;
 /// The most that it grows by for the rest of a large message, in bytes.
 const MAX_RESERVE: usize = 1024 * 1024;
 /// The bytes at which a batch is forwarded.
@@ -63,6 +62,7 @@ async fn read<S: AsyncRead + Unpin>(
     batcher: &mut Batcher,
     shared: &Shared,
 ) -> Result<Infallible, Lost> {
+    let memory = shared.servers.read_buffers.join();
     loop {
         while let Some(op) = parser.next(buffer)? {
             handle(op, batcher, shared)?;
@@ -71,12 +71,19 @@ async fn read<S: AsyncRead + Unpin>(
             }
         }
         batcher.flush().await.ok_or(Lost::ClosedLocally)?;
-        if buffer.capacity() - buffer.len() < MIN_SPARE {
-            buffer.reserve(parser.missing(buffer).clamp(MIN_RESERVE, MAX_RESERVE));
-        }
+        let missing = parser.missing(buffer);
+        reserve(buffer, memory.part(), missing);
         if fill(socket, buffer, shared).await? == 0 {
             return Err(Lost::Closed);
         }
+    }
+}
+
+/// Grows a buffer that is nearly full by `share` bytes, or by those that its last message is `missing`.
+fn reserve(buffer: &mut BytesMut, share: usize, missing: usize) {
+    let chunk = share.clamp(MIN_CHUNK, MAX_CHUNK);
+    if buffer.capacity() - buffer.len() < chunk / 4 {
+        buffer.reserve(missing.clamp(chunk, MAX_RESERVE));
     }
 }
 
@@ -156,5 +163,21 @@ impl Batcher {
         self.bytes = 0;
         slot.send(Batch { items: std::mem::take(&mut self.items), permit });
         Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_buffer_grows_by_its_share_or_the_rest_of_a_message() {
+        let grown = |share, missing| {
+            let mut buffer = BytesMut::new();
+            reserve(&mut buffer, share, missing);
+            buffer.capacity()
+        };
+        assert_eq!([1, 40_000, 4 << 20].map(|share| grown(share, 0)), [MIN_CHUNK, 40_000, MAX_CHUNK]);
+        assert_eq!([100, 500_000, 64 << 20].map(|missing| grown(1, missing)), [MIN_CHUNK, 500_000, MAX_RESERVE]);
     }
 }

@@ -5,6 +5,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use rhio_core::budget::Allotment;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -27,6 +28,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin>(mut socket: S, shared: Arc<Shared
 
 async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Result<Infallible, Lost> {
     let mut buffer = WriteBuffer::default();
+    let mut memory = shared.servers.write_buffers.join();
     let mut is_flushed = true;
     loop {
         shared.take(&mut buffer);
@@ -34,7 +36,8 @@ async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Result
             // `take` has moved the whole queue into `buffer`, so this wakes the senders that wait for queue space.
             shared.written.notify_waiters();
             write_all(socket, &buffer).await?;
-            buffer.clear();
+            let queue_capacity = shared.queue.lock().buffer.capacity();
+            recycle(&mut buffer, queue_capacity, &mut memory);
             is_flushed = false;
         } else if !is_flushed {
             with_deadline(socket.flush()).await?;
@@ -43,6 +46,15 @@ async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Result
             shared.work.notified().await;
         }
     }
+}
+
+/// Clears a written buffer. It keeps its capacity if that and the queue's, with which it is swapped, fit the budget.
+fn recycle(buffer: &mut WriteBuffer, queue_capacity: usize, memory: &mut Allotment) {
+    buffer.clear();
+    if buffer.capacity() + queue_capacity > memory.limit() {
+        *buffer = WriteBuffer::default();
+    }
+    memory.hold(buffer.capacity() + queue_capacity);
 }
 
 async fn write_all<S: AsyncWrite + Unpin>(socket: &mut S, buffer: &WriteBuffer) -> Result<(), Lost> {
@@ -60,4 +72,28 @@ async fn write_all<S: AsyncWrite + Unpin>(socket: &mut S, buffer: &WriteBuffer) 
 async fn with_deadline<T>(write: impl Future<Output = std::io::Result<T>>) -> Result<T, Lost> {
     let written = timeout(WRITE_DEADLINE, write).await.map_err(|_| Lost::WriteTimeout)?;
     written.map_err(|error| Lost::Io(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use rhio_core::budget::Budget;
+
+    use super::*;
+
+    #[test]
+    fn written_buffers_keep_their_capacity_only_within_the_budget() {
+        const TOTAL: usize = 1 << 20;
+        let budget = Budget::new(TOTAL);
+        let mut connections: Vec<_> = (0..100).map(|_| budget.join()).collect();
+        let written = |memory| {
+            let mut buffer = WriteBuffer::default();
+            buffer.noop_line(100_000);
+            recycle(&mut buffer, 0, memory);
+            assert!(buffer.is_empty());
+            buffer.capacity()
+        };
+        let kept: Vec<_> = connections.iter_mut().map(written).collect();
+        assert!(kept[0] > 100_000, "one busy connection reuses its buffer");
+        assert!(kept.iter().sum::<usize>() <= TOTAL, "{kept:?}");
+    }
 }
