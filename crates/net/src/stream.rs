@@ -162,7 +162,7 @@ impl FrameReader {
                 return Err(StreamError::Truncated);
             }
         }
-        Ok(self.buffer.split_to(total_len).freeze())
+        Ok(split_frame(&mut self.buffer, total_len))
     }
 
     /// The payload of the next frame, which must be an [`extension`] of this kind; `None` when the peer has finished.
@@ -193,7 +193,7 @@ impl FrameReader {
         if !self.fill(total_len, total_len).await? {
             return Err(StreamError::Truncated);
         }
-        Ok(self.buffer.split_to(total_len).freeze())
+        Ok(split_frame(&mut self.buffer, total_len))
     }
 
     /// Buffers at least `len` bytes and at most `total_len`. `false` if the stream ends first.
@@ -222,6 +222,12 @@ impl FrameReader {
     pub fn stop(&mut self, code: CloseCode) {
         let _ = self.stream.stop(VarInt::from_u32(code.code()));
     }
+}
+
+/// Removes a frame from a reader's buffer. The allocation goes with it, or each stream would keep its largest frame's.
+fn split_frame(buffer: &mut BytesMut, len: usize) -> Bytes {
+    let frame = if buffer.len() == len { std::mem::take(buffer) } else { buffer.split_to(len) };
+    frame.freeze()
 }
 
 /// The length of a frame with its header, if that is at most `max_len`.
@@ -298,6 +304,8 @@ impl FrameWriter {
             _ if send_state.effort().is_none() => return self.write_frame(&chunks).await,
             _ => chunks.concat().into(),
         };
+        // The write may wait long, and then holds only what it sends.
+        drop(chunks);
         // `effort` is the zstd level that pays on this path, if any. A compact frame costs CPU, so it is used for small
         // frames and on slow or unmeasured paths (`None` is below any rate). A local path gets one too, because there
         // `effort` is `None` unless the operator has set `compression: always`.
@@ -435,4 +443,16 @@ pub fn abort(send: &mut SendStream, recv: &mut RecvStream, code: CloseCode) {
     let code = VarInt::from_u32(code.code());
     let _ = recv.stop(code);
     let _ = send.reset(code);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_keeps_no_memory_of_a_frame() {
+        let mut buffer = BytesMut::zeroed(300_000);
+        assert_eq!(split_frame(&mut buffer, 300_000).len(), 300_000);
+        assert!(!buffer.try_reclaim(1));
+    }
 }
