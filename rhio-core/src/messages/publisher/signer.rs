@@ -28,9 +28,11 @@ pub use source::{SourceEnd, tail_record};
 pub use unseen::{LossCheckpoint, LossEstimator, SourceSnapshot};
 
 /// Queued canonical bytes at which the signer applies backpressure.
-pub const QUEUE_BYTES: usize = 4 * 1024 * 1024;
+pub const QUEUE_BYTES: usize = 2 * 1024 * 1024;
 /// Queued records at which the signer applies backpressure.
 pub const QUEUE_RECORDS: usize = 8 * MAX_RECORDS;
+/// The records that a drained queue keeps capacity for.
+const IDLE_QUEUE_RECORDS: usize = 64;
 
 /// Where a log ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -183,6 +185,10 @@ impl Signer {
             records.extend(self.queue.pop_front().map(|(record, _)| record));
         }
         self.queued_bytes -= bytes;
+        // Spare capacity counts against no budget, and each of many logs would keep that of its largest burst.
+        if self.queue.len() <= self.queue.capacity() / 4 {
+            self.queue.shrink_to(IDLE_QUEUE_RECORDS.max(2 * self.queue.len()));
+        }
         let mut hasher = BatchHasher::new();
         let entry = |r: &SourceRecord| ManifestEntry { position: r.position, digest: hasher.digest(&r.record) };
         let entries = records.iter().map(entry).collect();

@@ -23,6 +23,9 @@ use tokio::time::{Duration, Instant};
 
 /// The maximum size of a ring, in bytes. It also holds a single larger batch.
 const MAX_RING_BYTES: usize = 6 * 1024 * 1024;
+/// The bytes of records that the signer may be ahead of the fastest session. The rest of the ring then holds sent batches,
+/// whose large records take no further memory while QUIC keeps them for retransmission.
+const MAX_UNSENT_BYTES: u64 = 5 * TARGET_BATCH_LEN as u64;
 /// The age at which a batch is evicted while memory for rings is short.
 const EVICTION_AGE: Duration = Duration::from_secs(5);
 /// How long after signing a batch may be sent from the ring without another read of the source stream.
@@ -81,6 +84,18 @@ impl Ring {
             self.bytes -= oldest.bytes;
         }
         self.memory.hold(self.bytes);
+    }
+
+    fn get(&self, seq: OpSeq) -> Option<&Arc<CachedBatch>> {
+        let index = usize::try_from(seq.0.checked_sub(self.batches.front()?.operation.seq().0)?).ok()?;
+        self.batches.get(index)
+    }
+
+    /// Whether a batch of this size has to wait for the session that sends the operation `next`.
+    fn is_full(&self, next: OpSeq, added: usize) -> bool {
+        let ends = self.get(next).zip(self.batches.back());
+        let unsent = ends.map_or(0, |(first, last)| last.operation.after().since(first.operation.before()).bytes);
+        unsent >= MAX_UNSENT_BYTES || self.would_evict(next, added)
     }
 
     /// Whether a batch of this size would evict the operation `next`, or a later one.
@@ -217,7 +232,7 @@ impl LiveLog {
         self.paced.notify_one();
     }
 
-    /// Whether signing `queued` bytes of records would evict a batch that the fastest session has not sent yet.
+    /// Whether the fastest session has enough to send, or signing `queued` bytes of records would evict some of that.
     pub fn is_ahead(&self, queued: usize) -> bool {
         let stall_timeout = self.ring.lock().stall_timeout();
         let moving =
@@ -225,7 +240,7 @@ impl LiveLog {
         let next = self.pace.lock().as_ref().filter(moving).map(|pace| pace.next);
         // A batch needs more memory in the ring than its records did in the signer.
         let added = BATCH_OVERHEAD + 2 * queued.min(TARGET_BATCH_LEN);
-        queued > 0 && next.is_some_and(|next| self.ring.lock().would_evict(next, added))
+        queued > 0 && next.is_some_and(|next| self.ring.lock().is_full(next, added))
     }
 
     /// Waits until the fastest session makes progress, or may have stalled.
@@ -255,9 +270,7 @@ impl LiveLog {
     }
 
     pub fn recent(&self, seq: OpSeq) -> Option<Arc<CachedBatch>> {
-        let ring = self.ring.lock();
-        let index = usize::try_from(seq.0.checked_sub(ring.batches.front()?.operation.seq().0)?).ok()?;
-        ring.batches.get(index).cloned()
+        self.ring.lock().get(seq).cloned()
     }
 
     /// A batch that may be sent from the ring in a session that began at `started`.
@@ -283,5 +296,36 @@ impl LiveLog {
 
     pub fn committed(&self) -> watch::Receiver<SubscriberAcks> {
         self.committed.subscribe()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use p2panda_core::SigningKey;
+    use rhio_core::budget::Budget;
+    use rhio_core::log::descriptor::Source;
+    use rhio_core::log::record::{CanonicalRecord, Position};
+    use rhio_core::messages::publisher::signer::Signer;
+    use rhio_core::subject::Filter;
+
+    use super::*;
+
+    #[test]
+    fn the_signer_stays_three_large_messages_ahead_of_the_fastest_session() {
+        const LEN: usize = 1_000_000;
+        let key = SigningKey::from_bytes(&[7; 32]);
+        let source = Source { stream: "S".into(), created: 1, filter: Filter::parse("s.>").unwrap() };
+        let descriptor = LogDescriptor::messages(key.verifying_key().into(), 1, source);
+        let mut signer = Signer::new(key, descriptor, Tail::default(), Position::default());
+        let mut ring = Ring { batches: VecDeque::new(), bytes: 0, memory: Budget::new(MAX_RING_BYTES).join() };
+        let record = CanonicalRecord::encode("s.x", b"", &vec![0; LEN]).unwrap();
+        for seq in 1..=3 {
+            assert!(!ring.is_full(OpSeq(0), LEN));
+            let position = Position { seq: SourceSeq(seq), time: seq };
+            signer.deliver(SourceRecord { position, record: record.clone() });
+            signer.sign_batch(0).unwrap();
+            ring.push(Arc::new(CachedBatch::new(signer.appended().unwrap())));
+        }
+        assert_eq!([0, 1, 3].map(|next| ring.is_full(OpSeq(next), LEN)), [true, false, false]);
     }
 }

@@ -66,6 +66,18 @@ fn batches_are_bounded_in_records_and_in_bytes() {
 }
 
 #[test]
+fn a_drained_queue_frees_the_capacity_of_a_burst() {
+    let mut signer = signer();
+    (1..=QUEUE_RECORDS as u64).for_each(|seq| signer.deliver(record(seq, 1)));
+    let mut signed = 0;
+    while signer.sign_batch(0).is_some() {
+        signed += signer.appended().unwrap().records.len();
+    }
+    assert_eq!(signed, QUEUE_RECORDS);
+    assert!(signer.queue.capacity() <= IDLE_QUEUE_RECORDS, "{}", signer.queue.capacity());
+}
+
+#[test]
 fn a_log_is_continued_only_when_nothing_can_have_been_lost() {
     let tail = Tail { through: Position { seq: SourceSeq(9), time: 90 }, ..Tail::default() };
     let sure = Evidence { tail: Some(tail), same_server: true, all_answered: false, record: TailRecord::Held };
