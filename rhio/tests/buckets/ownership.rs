@@ -9,7 +9,7 @@ use common::buckets::{
 };
 use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, finish, start};
-use testkit::{Bucket, eventually};
+use testkit::{Bucket, Cluster, Rhio, eventually};
 
 /// The metadata that rhio has stored with an object.
 async fn rhio_metadata(bucket: &Bucket, key: &str) -> Vec<(String, String)> {
@@ -23,6 +23,55 @@ async fn rhio_metadata(bucket: &Bucket, key: &str) -> Vec<(String, String)> {
 async fn put_with_metadata(bucket: &Bucket, key: &str, content: &'static str, metadata: &[(String, String)]) {
     let metadata: Vec<_> = metadata.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     bucket.put_with(key, content, &metadata).await;
+}
+
+/// A second node at `site`, which subscribes into the bucket that the first one publishes.
+fn second_node(site: &Cluster, author: &mut Cluster) -> Rhio {
+    let name = format!("{}-subscriber", site.rhio.name());
+    let node = Rhio::builder(&name).nats(&site.nats).s3(testkit::S3Section::folder(site.folder()));
+    let node = node.node(author.rhio.as_node()).subscribe_bucket("both", "both", &author.rhio.public_key());
+    let mut node = node.allow_any_log().build();
+    node.rewrite_config(|config| config.subscribe_buckets[0].deletes = Some("follow".into()));
+    author.rhio.rewrite_config(|config| config.nodes.push(node.as_node()));
+    node
+}
+
+/// Each subscriber adopts the object, because it cannot know that its site publishes it.
+#[tokio::test]
+async fn identical_objects_stay_when_other_nodes_subscribe_than_publish() {
+    let (mut a, mut b) = tokio::join!(Cluster::with_folder("a"), Cluster::with_folder("b"));
+    let mut at_a = second_node(&a, &mut b);
+    let mut at_b = second_node(&b, &mut a);
+    for site in [&mut a, &mut b] {
+        site.create_bucket("both").await;
+        site.publish_bucket("both");
+        common::expect_restarts(site);
+        site.rhio.allow_event("object-unread");
+        put(site, "both", "same", "content").await;
+    }
+    start(&mut a, &mut b).await;
+    for site in [&a, &b] {
+        eventually!(SOON, "the object to be published", site.rhio.get("/api/v1/blobs").await.body.contains("same"));
+    }
+    // One publisher is frozen, so that the other site's subscriber still finds the object in its catalog.
+    a.rhio.pause();
+    at_a.start().await;
+    at_a.wait_for_event("object_adopted", SOON).await;
+    at_b.start().await;
+    a.rhio.resume();
+
+    eventually!(SOON, "a report in place of a delete", {
+        let listed = at_b.get("/api/v1/subscriptions").await.json();
+        let obstacle = &listed[0]["obstacles"][0];
+        let is_reported = obstacle["name"] == "same" && obstacle.to_string().contains("adopted");
+        if is_reported { Ok(()) } else { Err(listed.to_string()) }
+    });
+    for site in [&a, &b] {
+        assert_eq!(get(site, "both", "same").await.as_deref(), Some(&b"content"[..]));
+    }
+    put(&b, "both", "same", "written again").await;
+    wait_for_object(&a, "both", "same", b"written again").await;
+    finish(a, b).await;
 }
 
 #[tokio::test]

@@ -111,5 +111,7 @@ async fn is_published(cx: &Context, publication: &BucketPublication, key: &Objec
     // `Foreign` objects were replicated from another node. The scanner recognises some only when it reads them.
     let observed = publication.inventory_mut().compare(key, object.size, object.modified, &object.etag.0);
     let ownership = classify(cx, publication.bucket.name(), key, &object).await;
-    Ok(ownership != Ownership::Foreign && !matches!(observed, Observed::Foreign))
+    let is_foreign = ownership == Ownership::Foreign || matches!(observed, Observed::Foreign);
+    // An application wrote an adopted object, so an earlier epoch may have listed it, and it was not deleted.
+    Ok(!is_foreign || publication.bucket.is_adopted(key).await?)
 }

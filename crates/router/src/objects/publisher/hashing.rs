@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::ownership::{Ownership, classify};
+use super::ownership::{Ownership, classify, was_adopted};
 use crate::objects::bucket::is_denied_by_policy;
 use crate::objects::bucket::verified::VerifiedVersion;
 use crate::objects::context::Context;
@@ -46,6 +46,11 @@ pub enum HashError {
     Outboard(#[from] std::io::Error),
     #[error("the hashing task ended unexpectedly")]
     Ended,
+    #[error(
+        "another node has adopted it as a replica, so it is neither published nor deleted; publish and subscribe to \
+         this key with one node, then write the object again"
+    )]
+    Adopted,
     /// The task that rebuilds the outboard has failed.
     #[error("{0}")]
     Rebuild(Diagnostic),
@@ -57,6 +62,7 @@ impl From<&HashError> for ErrorCode {
             HashError::Bucket(error) => error.into(),
             HashError::Outboard(_) => Self::BlobsDir,
             HashError::Ended => Self::Internal,
+            HashError::Adopted => Self::ObjectUnreadable,
             HashError::Rebuild(diagnostic) => diagnostic.error_code(),
         }
     }
@@ -93,8 +99,10 @@ pub async fn hash_object(
         Some(owner) => classify(owner, bucket.name(), key, &object).await,
         None => Ownership::Own,
     };
-    if ownership == Ownership::Foreign {
-        return Ok(HashOutcome::Foreign(object));
+    match ownership {
+        Ownership::Foreign => return Ok(HashOutcome::Foreign(object)),
+        Ownership::Adopted => return Err(HashError::Adopted),
+        Ownership::Own | Ownership::ForeignIf(_) | Ownership::Unverified(_) => {}
     }
     let version = (object.size, object.modified, &object.etag.0);
     if expected.is_some_and(|expected| (expected.size, expected.modified, &expected.etag) != version) {
@@ -139,6 +147,11 @@ pub async fn hash_object(
             VerifiedVersion::new(bucket.name(), key, &object.etag, &hashed.hash).record(&owner.state).await;
         }
         progress.done();
+        if let Some(owner) = owner
+            && was_adopted(owner, bucket.name(), key, &object).await
+        {
+            return Err(HashError::Adopted);
+        }
         return Ok(HashOutcome::Foreign(object));
     }
     hashed.sink.keep(hashed.hash, hashed.size)?;

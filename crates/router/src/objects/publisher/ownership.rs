@@ -20,6 +20,8 @@ pub(super) enum Ownership {
     Own,
     /// Fetched from another node, and unchanged since.
     Foreign,
+    /// Published by this node, and since marked as a replica by another: see [`was_adopted`].
+    Adopted,
     /// Fetched with this content hash, but its ETag has changed. An application may have overwritten it and kept the
     /// metadata.
     ForeignIf(String),
@@ -43,7 +45,7 @@ impl Ownership {
     pub(super) fn is_foreign(&self, content: &BlobHash) -> bool {
         match self {
             Self::Own => false,
-            Self::Foreign => true,
+            Self::Foreign | Self::Adopted => true,
             Self::ForeignIf(hash) => *hash == content.to_string(),
             Self::Unverified(hash) => hash == content,
         }
@@ -60,7 +62,25 @@ pub(super) async fn classify(cx: &Context, bucket: &str, key: &ObjectKey, object
     {
         return Ownership::Unverified(hash);
     }
+    if ownership == Ownership::Foreign && was_adopted(cx, bucket, key, object).await {
+        return Ownership::Adopted;
+    }
     ownership
+}
+
+/// Whether a replica is an object of this node's catalog that another node has adopted. That node cannot know that the key
+/// is published. Its author's site may have adopted this node's object in turn, so a delete would remove both.
+pub(super) async fn was_adopted(cx: &Context, bucket: &str, key: &ObjectKey, replica: &Object) -> bool {
+    let Some(publication) = cx.registry.publication(bucket).filter(|it| it.inventory().holds(key)) else {
+        return false;
+    };
+    // Folder markers, and objects that are written again in place of a server-side copy, get no flag. The catalog has no
+    // hash for a key that it lists as unreadable, as it does once an adoption is reported.
+    let published = publication.inventory().get(key).map(|known| known.hash());
+    let has_same_content = published.is_none_or(|hash| Some(hash) == origin_hash(replica));
+    let is_subscribed = cx.store.has_destination(bucket, |prefix| key.as_str().starts_with(prefix));
+    // A failed request counts as an adoption, which is checked again after a backoff.
+    (has_same_content && !is_subscribed) || publication.bucket.is_adopted(key).await.unwrap_or(true)
 }
 
 /// Whether the original rhio fetched this content from another node.
