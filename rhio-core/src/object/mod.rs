@@ -213,10 +213,11 @@ impl Attributes {
     }
 }
 
-/// Removes `aws-chunked` from a `Content-Encoding`. Returns `None` if no encoding remains.
+/// Removes `aws-chunked` from a `Content-Encoding`, and leaves the rest as written. A tab, which no attribute may
+/// contain, becomes a space. Returns `None` if no encoding remains.
 fn strip_transfer_encoding(value: &str) -> Option<String> {
-    let own: Vec<_> = value.split(',').map(str::trim).filter(|word| !word.eq_ignore_ascii_case(AWS_CHUNKED)).collect();
-    (!own.is_empty()).then(|| own.join(","))
+    let own: Vec<_> = value.split(',').filter(|word| !word.trim().eq_ignore_ascii_case(AWS_CHUNKED)).collect();
+    (!own.is_empty()).then(|| own.join(",").trim().replace('\t', " "))
 }
 
 /// Percent-encodes a tag's name or value.
@@ -284,6 +285,9 @@ mod tests {
         assert_eq!(kept("gzip, AWS-Chunked").as_deref(), Some("gzip"));
         assert_eq!(kept("aws-chunked,gzip,br").as_deref(), Some("gzip,br"));
         assert_eq!(kept(" gzip ").as_deref(), Some("gzip"));
+        for written in ["deflate, gzip", "aws-chunked, deflate, gzip", "deflate,\tgzip,aws-chunked"] {
+            assert_eq!(kept(written).as_deref(), Some("deflate, gzip"));
+        }
     }
 
     #[test]
