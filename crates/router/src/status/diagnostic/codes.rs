@@ -287,6 +287,10 @@ error_codes! {
     OverlapBehind: "overlap-behind" =>
         "An overlapping subscription writes some of this one's messages, and is paused, blocked or catching up.",
         "resume the subscription that the message names, or fix what it waits for; no action is needed while it catches up";
+    HistoryUnverified: "history-unverified" =>
+        "Subjects have moved to another author, and nothing is left to confirm which of its messages the previous one \
+         delivered.",
+        "set the subscription's 'start' as the message says (docs/guides/scaling-out.md)";
     NotPublished: "not-published-for-us" =>
         "The author does not publish this data, or denies this node access to it.",
         "on the author, add it to 'publish', and add this node's public key to 'nodes' or the publication's 'allow'; \
@@ -411,11 +415,12 @@ error_codes! {
         "rename the object at the source, or subscribe into a bucket that supports it (docs/reference/s3.md)";
     NotAnObject: "not-an-object" =>
         "A directory bucket contains a link, pipe, socket or other special file.",
-        "replace it with a regular file if it should be replicated";
+        "replace it with a regular file or folder if it should be replicated, or add it to the publication's 'exclude'";
     ObjectUnreadable: "object-unread" =>
         "The author cannot read the object.",
         "on the author, fix the cause that the error names: grant rhio read access to the object, restore it from the \
-         archive, finish writing it, or free space in 'blobs_dir'; rhio resumes automatically";
+         archive, finish writing it, lower 's3.settle' if it is replaced more often than that, or free space in \
+         'blobs_dir'; rhio resumes automatically";
     ContentFailed: "object-content-failed" =>
         "The object's content was truncated or could not be read.",
         "rhio retries automatically; if this repeats, check the logs of rhio and the S3 server";
@@ -429,6 +434,10 @@ error_codes! {
     PrefixUnmatched: "prefix-matches-nothing" =>
         "No object of the author has the prefix of a subscription or publication.",
         "check the entry's 'prefix' against the author's keys; no action needed if such objects are yet to be written";
+    ReceiptTruncated: "receipt-truncated" =>
+        "A bucket's receipt has reached its size limit and leaves out the newest objects, so waits for them fail.",
+        "upgrade the author, which then compacts its catalog; if the subscriber stores only a scattered part of \
+         millions of objects, split the bucket into several";
     PinsLost: "pins-lost" =>
         "An on-demand subscription's bucket has replicated objects, but the state stream has no record of them or of any pins.",
         "pin the prefixes again with 'rhio pin'; to go on without pins, run 'rhio unpin NODE/BUCKET'";
