@@ -11,6 +11,10 @@ pub fn requests() -> Vec<Vec<u8>> {
         "/lake/?list-type=2&prefix=%C3%A9&delimiter=%2F&max-keys=5&encoding-type=url&continuation-token=r1.YQ&start-after=a",
         "/lake?marker=%3C%26%0D&prefix=a+b",
         "/lake?location&acl",
+        "/lake?list-type=2&metadata=true&fetch-owner=true",
+        "/lake/k?partNumber=1\nrange:bytes=0-1",
+        "/?max-buckets=1&prefix=l&bucket-region=us-east-1&continuation-token=r1.YQ",
+        "Friday, 24-May-13 00:00:00 GMT",
         "Fri, 24 May 2013 00:00:00 GMT",
     ]
     .map(Vec::from)

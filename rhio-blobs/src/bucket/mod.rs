@@ -165,6 +165,16 @@ pub enum Unfit {
     Unreadable(String),
 }
 
+impl Unfit {
+    /// Whether objects may exist below the entry. They cannot below a special file or a link to a file.
+    pub fn may_be_folder(&self) -> bool {
+        !matches!(self, Self::Kind(what) if *what != SYMLINK)
+    }
+}
+
+/// The [`Unfit::Kind`] of a link that may lead to a folder: any but one to a file in the same bucket.
+const SYMLINK: &str = "a symbolic link";
+
 /// A change notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {

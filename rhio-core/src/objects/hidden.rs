@@ -7,6 +7,10 @@ use crate::log::catalog::CatalogEntry;
 use crate::log::catalog::scope::ScopeMark;
 use crate::object::SIDE_FILE_FOLDER;
 
+/// The reason of a place that has no keys below it: a link to a file, or a special file. The entry only keeps
+/// `Complete` from deleting an older object of that name. Nodes that predate this reason treat it as a hidden folder.
+pub const REASON_NOT_A_FOLDER: &str = "it is neither a regular file nor a folder";
+
 /// The hidden folders of one catalog epoch, each with a trailing slash.
 #[derive(Debug, Default)]
 pub struct HiddenFolders(BTreeSet<String>);
@@ -15,9 +19,12 @@ impl HiddenFolders {
     /// Applies the epoch's next entry.
     pub fn apply(&mut self, entry: &CatalogEntry) {
         let Some(key) = entry.key() else { return };
-        let is_place = matches!(entry, CatalogEntry::Unread(unread) if unread.place().is_some());
+        let is_folder = matches!(
+            entry,
+            CatalogEntry::Unread(unread) if unread.place().is_some() && unread.reason != REASON_NOT_A_FOLDER
+        );
         // Scope marks and the folder of side files have the same encoding, but hide no published object.
-        if is_place && ScopeMark::of(entry).is_none() && key.as_str() != SIDE_FILE_FOLDER {
+        if is_folder && ScopeMark::of(entry).is_none() && key.as_str() != SIDE_FILE_FOLDER {
             self.0.insert(key.as_str().to_owned());
         } else {
             self.0.remove(key.as_str());
@@ -28,9 +35,13 @@ impl HiddenFolders {
         self.0.is_empty()
     }
 
-    /// Whether all keys with this prefix are in a hidden folder.
-    pub fn covers(&self, prefix: &str) -> bool {
-        prefix.match_indices('/').any(|(slash, _)| self.0.contains(&prefix[..=slash]))
+    pub fn contains(&self, folder: &str) -> bool {
+        self.0.contains(folder)
+    }
+
+    /// The hidden folder that has all keys with this prefix.
+    pub fn covering<'a>(&self, prefix: &'a str) -> Option<&'a str> {
+        prefix.match_indices('/').map(|(slash, _)| &prefix[..=slash]).find(|folder| self.contains(folder))
     }
 
     /// The folders that are not less than `from`, in order.

@@ -63,20 +63,23 @@ impl<T> Page<T> {
         }
     }
 
-    /// Adds hidden folders as common prefixes. Returns `false` if the listing would need their contents.
-    #[must_use]
-    pub fn fill_hidden(&mut self, hidden: &HiddenFolders) -> bool {
+    /// Adds hidden folders as common prefixes.
+    ///
+    /// # Errors
+    /// With the first hidden folder whose contents the listing would need.
+    pub fn fill_hidden(&mut self, hidden: &HiddenFolders) -> Result<(), String> {
         let Filter { prefix, delimiter, .. } = &self.filter;
-        if hidden.covers(prefix) {
-            return false;
+        if let Some(folder) = hidden.covering(prefix) {
+            return Err(folder.to_owned());
         }
         if delimiter.as_deref() != Some("/") {
-            return hidden.iter_from(prefix).next().is_none_or(|folder| !folder.starts_with(prefix));
+            let inside = hidden.iter_from(prefix).next().filter(|folder| folder.starts_with(prefix));
+            return inside.map_or(Ok(()), |folder| Err(folder.to_owned()));
         }
         let mut folders = Page::new(self.filter.clone(), self.limit);
         folders.fill(|from| hidden.iter_from(from).map(|folder| (folder, ())), Some);
         folders.items.into_keys().for_each(|name| self.insert(name, None));
-        true
+        Ok(())
     }
 
     fn insert(&mut self, name: String, object: Option<T>) {
@@ -114,6 +117,7 @@ mod tests {
     use crate::log::catalog::scope::ScopeMark;
     use crate::log::catalog::{CatalogEntry, Unread};
     use crate::object::ObjectKey;
+    use crate::objects::hidden::REASON_NOT_A_FOLDER;
 
     const KEYS: [&str; 7] = ["d/z.txt", "b.csv", "d/e/y.csv", "a.txt", "d/x.csv", "d0", "c/w.txt"];
 
@@ -178,23 +182,24 @@ mod tests {
     fn a_hidden_folder_is_listed_but_its_contents_are_unknown() {
         let mut hidden = HiddenFolders::default();
         hidden.apply(&ScopeMark::Begin("scope").entry());
-        for name in ["a/b", ".rhio", "readable"] {
+        for name in ["a/b", ".rhio", "readable", "link"] {
             hidden.apply(&CatalogEntry::Unread(Unread::hidden(name, "denied").unwrap()));
         }
         hidden.apply(&CatalogEntry::Delete(ObjectKey::new("readable/").unwrap()));
+        hidden.apply(&CatalogEntry::Unread(Unread::hidden("link", REASON_NOT_A_FOLDER).unwrap()));
         for (prefix, delimiter, expected) in [
-            ("", Some("/"), Some("a/")),
-            ("a/", Some("/"), Some("a/b/")),
-            ("a/b/", Some("/"), None),
-            ("a/b/c", None, None),
-            ("a", None, None),
-            ("a/bc", None, Some("")),
+            ("", Some("/"), Ok("a/")),
+            ("a/", Some("/"), Ok("a/b/")),
+            ("a/b/", Some("/"), Err("a/b/")),
+            ("a/b/c", None, Err("a/b/")),
+            ("a", None, Err("a/b/")),
+            ("a/bc", None, Ok("")),
+            ("l", None, Ok("")),
         ] {
             let filter = Filter { prefix: prefix.into(), delimiter: delimiter.map(String::from), ..Filter::default() };
             let mut page = Page::<()>::new(filter, 10);
-            let is_known = page.fill_hidden(&hidden);
-            let names: String = page.into_items().into_keys().collect();
-            assert_eq!(is_known.then_some(names.as_str()), expected, "{prefix}");
+            let names = page.fill_hidden(&hidden).map(|()| page.into_items().into_keys().collect::<String>());
+            assert_eq!(names.as_deref().map_err(String::as_str), expected, "{prefix}");
         }
     }
 }

@@ -10,7 +10,7 @@ use std::fs::{self, FileType, ReadDir};
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
-use std::path::Path;
+use std::path::{Component, Path};
 
 use rhio_core::object::{MAX_KEY_LEN, ObjectKey};
 use rhio_core::text::visible;
@@ -19,7 +19,7 @@ use super::BucketDir;
 use super::names::{Name, Prefix, path_of};
 use super::read::{etag, is_absent, modified};
 use super::write::unique_id;
-use crate::bucket::{BucketError, Listed, Page, Skipped, Unfit};
+use crate::bucket::{BucketError, Listed, Page, SYMLINK, Skipped, Unfit};
 
 /// The maximum number of objects and skipped entries in a page.
 const PAGE_SIZE: usize = 1000;
@@ -138,6 +138,29 @@ impl BucketDir {
         BucketError::Unavailable { bucket: self.name.clone(), reason: reason.into() }
     }
 
+    /// Whether a link leads directly to a file in the bucket. No path outside is accessed, because a dead network drive
+    /// would block the listing.
+    fn leads_to_file(&self, link: &Path) -> bool {
+        let bucket = self.folder();
+        let (Ok(target), Some(parent)) = (fs::read_link(link), link.parent()) else { return false };
+        let target = parent.join(target);
+        let Ok(relative) = target.strip_prefix(&bucket) else { return false };
+        let mut path = bucket.clone();
+        let mut is_file = false;
+        for component in relative.components() {
+            match component {
+                Component::Normal(name) => path.push(name),
+                Component::ParentDir if path != bucket => _ = path.pop(),
+                _ => return false,
+            }
+            match fs::symlink_metadata(&path) {
+                Ok(found) if !found.is_symlink() => is_file = !found.is_dir(),
+                _ => return false,
+            }
+        }
+        is_file
+    }
+
     /// Processes one directory entry. Returns `false` at the end of the walk.
     fn step(&self, walk: &mut Walk, page: &mut Page) -> Result<bool, BucketError> {
         let Some((folder, prefix)) = walk.folders.last_mut() else { return Ok(false) };
@@ -176,8 +199,9 @@ impl BucketDir {
         };
         let name = prefix.name(&entry.file_name());
         if let Some(what) = special_file_kind(kind) {
+            let is_link_to_file = kind.is_symlink() && self.leads_to_file(&path);
             mark_hidden(page, name);
-            skip(page, below_bucket, Unfit::Kind(what));
+            skip(page, below_bucket, Unfit::Kind(if is_link_to_file { "a symbolic link to a file" } else { what }));
             return Ok(true);
         }
         if kind.is_dir() {
@@ -234,7 +258,7 @@ fn unreadable(error: &io::Error) -> Unfit {
 /// Describes a file type other than a regular file or a directory.
 fn special_file_kind(kind: FileType) -> Option<&'static str> {
     let kinds = [
-        (kind.is_symlink(), "a symbolic link"),
+        (kind.is_symlink(), SYMLINK),
         (kind.is_fifo(), "a named pipe"),
         (kind.is_socket(), "a socket"),
         (kind.is_block_device() || kind.is_char_device(), "a device"),

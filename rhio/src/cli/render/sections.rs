@@ -102,14 +102,21 @@ fn error_notes(status: &NodeStatus, blocker: &Blocker, errors: &EntryErrors) -> 
         .collect()
 }
 
-/// The errors of the first failed objects, and how many more there are.
-fn failed_objects(errors: &EntryErrors, notes: &mut Vec<(Tone, String)>) {
+/// The errors of the first failed objects, how many more there are, and the remedies that the problems do not show.
+fn failed_objects(status: &NodeStatus, errors: &EntryErrors, notes: &mut Vec<(Tone, String)>) {
     let EntryErrors { obstacle_count: count, obstacles: first, .. } = errors;
     notes.extend(first.iter().take(MAX_FAILED_OBJECTS).map(|one| (Tone::Warning, one.problem.clone())));
     let shown = first.len().min(MAX_FAILED_OBJECTS) as u64;
     if *count > shown {
         let place = if *count > first.len() as u64 { "/api/v1/obstacles" } else { "`rhio status --json`" };
         notes.push((Tone::Dim, format!("and {} more; see {place}", count - shown)));
+    }
+    let mut printed: Vec<_> = status.health.problems.iter().map(|problem| &problem.remedy).collect();
+    for Obstacle { remedy, .. } in first.iter().take(MAX_FAILED_OBJECTS) {
+        if !remedy.is_empty() && !printed.contains(&remedy) {
+            notes.push((Tone::Plain, format!("→ {remedy}")));
+            printed.push(remedy);
+        }
     }
 }
 
@@ -215,7 +222,7 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
             let invalid = count(held.invalid);
             notes.push((Tone::Warning, format!("objects held back: {undecided} undecided, {invalid} invalid")));
         }
-        failed_objects(&entry.errors, &mut notes);
+        failed_objects(status, &entry.errors, &mut notes);
         notices(&entry.notices, &mut notes);
         for reason in entry.handover.iter().flat_map(|handover| &handover.reasons) {
             notes.push((Tone::Warning, format!("copies awaiting handover: {}; {}", reason.count, reason.problem)));
@@ -283,7 +290,7 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
             notes.push((Tone::Warning, format!("{what} discarded before signing; raise the stream's limits")));
         }
         notes.extend(possible_losses(entry.losses, "the stream discarded"));
-        failed_objects(&entry.errors, &mut notes);
+        failed_objects(status, &entry.errors, &mut notes);
         notices(&entry.notices, &mut notes);
         let left = time_left(status, entry.forwardable_until.as_deref());
         notes.extend(left.map(|left| (Tone::Dim, format!("forwarding grant expires in {left}"))));

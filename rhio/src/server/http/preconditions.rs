@@ -1,5 +1,6 @@
 //! Evaluates the conditional and range headers of a GET or HEAD, in the order of RFC 9110, section 13.2.2. No IO.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use axum::http::{HeaderMap, HeaderName, Method, header};
@@ -18,42 +19,50 @@ pub enum Selection {
     BadRange(String),
 }
 
+/// The times that dates are compared with, in Unix milliseconds.
+#[derive(Clone, Copy)]
+pub struct Times {
+    pub modified: u64,
+    pub now: u64,
+}
+
 /// `etag` is the object's strong entity tag, with its quotes. There is no `Last-Modified`, so no date matches.
 pub fn select(method: &Method, headers: &HeaderMap, etag: &str, size: u64) -> Selection {
     let is_etag = |tag: &[u8]| tag == etag.as_bytes();
-    match failed_condition(headers, is_etag, None) {
-        Some(selection) => selection,
-        None if method == Method::GET => part(headers, is_etag, size),
-        None => Selection::Whole,
-    }
+    failed_condition(headers, is_etag, None).unwrap_or_else(|| match requested_range(headers, is_etag) {
+        Some(value) if method == Method::GET => range(&value, size),
+        _ => Selection::Whole,
+    })
 }
 
-/// As S3 does it: dates count, a tag may lack its quotes, and HEAD has ranges too. `modified` is in Unix milliseconds.
-pub fn select_s3(headers: &HeaderMap, etag: &str, modified: u64, size: u64) -> Selection {
+/// As S3 does it: dates count, a tag may lack its quotes, HEAD has ranges too, and anything but one well-formed range
+/// is ignored.
+pub fn select_s3(headers: &HeaderMap, etag: &str, times: Times, size: u64) -> Selection {
     let is_etag = |tag: &[u8]| tag == etag.as_bytes() || tag == etag.trim_matches('"').as_bytes();
-    failed_condition(headers, is_etag, Some(modified)).unwrap_or_else(|| part(headers, is_etag, size))
+    failed_condition(headers, is_etag, Some(times)).unwrap_or_else(|| match requested_range(headers, is_etag) {
+        Some(value) if parse_range_header(&value).is_ok_and(|ranges| ranges.len() == 1) => range(&value, size),
+        _ => Selection::Whole,
+    })
 }
 
-/// A tag takes precedence over a date. Dates have whole seconds, and an invalid one is ignored.
-fn failed_condition(headers: &HeaderMap, is_etag: impl Fn(&[u8]) -> bool, modified: Option<u64>) -> Option<Selection> {
-    let is_unmodified = |name: HeaderName| -> Option<bool> {
-        Some(modified? / 1000 <= parse_http_date(headers.get(name)?.to_str().ok()?)? / 1000)
-    };
+/// A tag takes precedence over a date. Dates have whole seconds. An invalid one is ignored, and so is an
+/// `If-Modified-Since` in the future, which would hide every change until then.
+fn failed_condition(headers: &HeaderMap, is_etag: impl Fn(&[u8]) -> bool, times: Option<Times>) -> Option<Selection> {
+    let date = |name: HeaderName| parse_http_date(headers.get(name)?.to_str().ok()?);
+    let is_unmodified = |date: Option<u64>| Some(times?.modified / 1000 <= date? / 1000);
     let is_expected = any_tag(headers, header::IF_MATCH, &is_etag);
-    if is_expected.or_else(|| is_unmodified(header::IF_UNMODIFIED_SINCE)) == Some(false) {
+    if is_expected.or_else(|| is_unmodified(date(header::IF_UNMODIFIED_SINCE))) == Some(false) {
         return Some(Selection::PreconditionFailed);
     }
     let is_cached = any_tag(headers, header::IF_NONE_MATCH, |tag| is_etag(tag.strip_prefix(b"W/").unwrap_or(tag)));
-    is_cached.or_else(|| is_unmodified(header::IF_MODIFIED_SINCE))?.then_some(Selection::NotModified)
+    let since = date(header::IF_MODIFIED_SINCE).filter(|since| times.is_some_and(|times| *since <= times.now));
+    is_cached.or_else(|| is_unmodified(since))?.then_some(Selection::NotModified)
 }
 
-/// A date in `If-Range` never matches, because two versions can share a second.
-fn part(headers: &HeaderMap, is_etag: impl Fn(&[u8]) -> bool, size: u64) -> Selection {
+/// The `Range`, unless `If-Range` names another version. A date never matches, because two versions can share a second.
+fn requested_range(headers: &HeaderMap, is_etag: impl Fn(&[u8]) -> bool) -> Option<Cow<'_, str>> {
     let is_current = headers.get(header::IF_RANGE).is_none_or(|tag| is_etag(tag.as_bytes()));
-    match headers.get(header::RANGE) {
-        Some(value) if is_current => range(&String::from_utf8_lossy(value.as_bytes()), size),
-        _ => Selection::Whole,
-    }
+    headers.get(header::RANGE).filter(|_| is_current).map(|value| String::from_utf8_lossy(value.as_bytes()))
 }
 
 /// Whether the header lists `*` or a matching tag; `None` without the header.
@@ -90,7 +99,7 @@ mod tests {
 
     fn s3(pairs: &[(&'static str, &'static str)]) -> Selection {
         let headers = pairs.iter().map(|&(name, text)| (HeaderName::from_static(name), HeaderValue::from_static(text)));
-        select_s3(&headers.collect(), "\"v1\"", 10_500, 100)
+        select_s3(&headers.collect(), "\"v1\"", Times { modified: 10_500, now: 20_000 }, 100)
     }
 
     #[test]
@@ -100,6 +109,7 @@ mod tests {
         assert_eq!(s3(&[("if-unmodified-since", EARLIER)]), Selection::PreconditionFailed);
         assert_eq!(s3(&[("if-unmodified-since", SAME_SECOND)]), Selection::Whole);
         assert_eq!(s3(&[("if-unmodified-since", "yesterday")]), Selection::Whole);
+        assert_eq!(s3(&[("if-modified-since", "Thu, 01 Jan 1970 00:00:21 GMT")]), Selection::Whole);
     }
 
     #[test]

@@ -66,6 +66,12 @@ pub async fn send(method: Method, url: &str, headers: &[(&str, &str)]) -> reqwes
     headers.iter().fold(request, |request, (name, value)| request.header(*name, *value)).send().await
 }
 
+/// The raw contents of each XML element with this name.
+pub fn elements<'a>(xml: &'a str, name: &str) -> Vec<&'a str> {
+    let end = format!("</{name}>");
+    xml.split(&format!("<{name}>")).skip(1).map(|rest| rest.split_once(&end).unwrap().0).collect()
+}
+
 pub async fn assert_body(response: Response, status: u16, expected: &[u8]) {
     let (actual, body) = (response.status(), response.bytes().await.unwrap());
     assert_eq!(actual, status, "{:.500}", String::from_utf8_lossy(&body));

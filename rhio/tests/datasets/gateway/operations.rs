@@ -6,7 +6,7 @@ use rhio_blobs::bucket::s3::{S3Config, S3Credentials, S3Login, S3Server};
 use rhio_core::object::ObjectKey;
 use testkit::gateway::{ACCESS_KEY, Listing, Method, SECRET_KEY};
 
-use super::fixture::{Lake, assert_body, assert_error, send};
+use super::fixture::{Lake, assert_body, assert_error, elements, send};
 
 const ODD_KEY: &str = "odd/a b+c&d=é.txt";
 const KEYS: [&str; 7] = ["a", "d.txt", "d/1", "d/2", "d/e/3", "large", ODD_KEY];
@@ -20,11 +20,19 @@ async fn a_light_node_lists_reads_and_refuses_as_s3_does() {
     }
     put(&lake.author, "out", "a", "").await;
     put(&lake.author, "out", "large", large.clone()).await;
+    lake.light.rhio.rewrite_config(|config| {
+        let buckets = &mut config.s3_gateway.as_mut().unwrap()["buckets"];
+        for name in ["pond", "pool"] {
+            buckets[name] = buckets["lake"].clone();
+        }
+    });
     lake.start().await;
 
     check_buckets(&lake).await;
     check_paging(&lake).await;
+    check_listed_fields(&lake).await;
     check_refusals(&lake).await;
+    check_parts(&lake, &large).await;
     check_ranges(&lake, &large).await;
     check_conditions(&lake).await;
     check_signed_headers(&lake).await;
@@ -40,7 +48,16 @@ async fn text(lake: &Lake, path: &str, query: &[(&str, &str)]) -> String {
 
 async fn check_buckets(lake: &Lake) {
     let buckets = text(lake, "", &[]).await;
-    assert!(buckets.contains("<Name>lake</Name>") && buckets.matches("<Name>").count() == 1, "{buckets}");
+    assert_eq!(elements(&buckets, "Name"), ["lake", "pond", "pool"]);
+    let first = text(lake, "", &[("max-buckets", "1"), ("prefix", "po")]).await;
+    assert_eq!(
+        ["Name", "Prefix", "BucketRegion"].map(|name| elements(&first, name)),
+        [["pond"], ["po"], ["us-east-1"]]
+    );
+    let token = elements(&first, "ContinuationToken")[0];
+    let last = text(lake, "", &[("max-buckets", "1"), ("prefix", "po"), ("continuation-token", token)]).await;
+    assert!(elements(&last, "Name") == ["pool"] && !last.contains("ContinuationToken"), "{last}");
+    assert!(!text(lake, "", &[("bucket-region", "eu-west-3")]).await.contains("<Name>"));
     assert!(text(lake, "lake", &[("location", "")]).await.contains("<LocationConstraint"));
     assert_eq!(lake.request(Method::Head, "lake", &[]).await.status(), 200);
     assert_eq!(lake.request(Method::Head, "out", &[]).await.status(), 404);
@@ -82,6 +99,30 @@ async fn check_paging(lake: &Lake) {
     }
 }
 
+async fn check_listed_fields(lake: &Lake) {
+    for (query, element, count) in [
+        (vec![], "Owner", KEYS.len()),
+        (vec![("list-type", "2")], "Owner", 0),
+        (vec![("list-type", "2"), ("fetch-owner", "true")], "Owner", KEYS.len()),
+        (vec![("list-type", "2")], "UserMetadata", 0),
+        (vec![("list-type", "2"), ("metadata", "true")], "X-Amz-Meta-Mtime", KEYS.len()),
+    ] {
+        assert_eq!(elements(&text(lake, "lake", &query).await, element).len(), count, "{element} with {query:?}");
+    }
+}
+
+/// The Java SDKs request part 1 of every object, and take the number of parts from the response.
+async fn check_parts(lake: &Lake, large: &[u8]) {
+    for (method, body) in [(Method::Head, &large[..0]), (Method::Get, large)] {
+        let response = lake.request(method, "lake/large", &[("partNumber", "1")]).await;
+        let headers = ["x-amz-mp-parts-count", "content-range", "content-length"].map(|name| &response.headers()[name]);
+        assert_eq!(headers, ["1", "bytes 0-99999/100000", "100000"]);
+        assert_body(response, 206, body).await;
+    }
+    assert_body(lake.request(Method::Get, "lake/a", &[("partNumber", "1")]).await, 200, b"").await;
+    assert_error(lake.request(Method::Get, "lake/large", &[("partNumber", "2")]).await, 416, "InvalidPartNumber").await;
+}
+
 async fn check_refusals(lake: &Lake) {
     let signed = lake.gateway.presign_get("lake", "d/1");
     for (url, code) in [
@@ -118,6 +159,12 @@ async fn check_ranges(lake: &Lake, large: &[u8]) {
         assert_eq!(headers["content-range"], format!("bytes {first}-{last}/100000"));
     }
     assert_error(lake.get("large", &[("range", "bytes=100000-")]).await, 416, "InvalidRange").await;
+    for ignored in ["bytes=9-5", "bytes=a-b", "0-5", "bytes=0-1,200000-"] {
+        assert_body(lake.get("large", &[("range", ignored)]).await, 200, large).await;
+    }
+    let refusal = lake.get("a", &[("range", "bytes=0-9")]).await.text().await.unwrap();
+    assert_eq!(["RangeRequested", "ActualObjectSize"].map(|name| elements(&refusal, name)), [["bytes=0-9"], ["0"]]);
+    assert_body(lake.get("a", &[("range", "bytes=-8")]).await, 200, b"").await;
     assert_body(lake.get("large", &[]).await, 200, large).await;
     assert_body(lake.get("a", &[]).await, 200, b"").await;
     assert_body(lake.get(ODD_KEY, &[]).await, 200, ODD_KEY.as_bytes()).await;
@@ -135,6 +182,7 @@ async fn check_conditions(lake: &Lake) {
         (vec![("if-none-match", etag)], 304),
         (vec![("if-modified-since", modified)], 304),
         (vec![("if-modified-since", LONG_AGO)], 200),
+        (vec![("if-modified-since", "Fri, 01 Jan 2100 00:00:00 GMT")], 200),
         (vec![("if-unmodified-since", modified)], 200),
         (vec![("if-unmodified-since", LONG_AGO)], 412),
         (vec![("if-match", etag), ("if-unmodified-since", LONG_AGO)], 200),

@@ -3,9 +3,13 @@
 //!
 //! A page's `hidden` names are links and unreadable folders, below which absent keys must not count as deleted.
 
-use rhio_blobs::bucket::{Listed, Page};
+use std::collections::BTreeSet;
+
+use rhio_blobs::bucket::{Listed, Page, Skipped};
 use rhio_core::object::{SIDE_FILE_FOLDER, is_side_file};
 use rhio_core::objects::keys::KeyFilter;
+use rhio_core::objects::publisher::inventory::Inventory;
+use rhio_core::objects::publisher::scan::ScanScheduler;
 
 use crate::objects::bucket::probe::is_probe;
 
@@ -41,6 +45,14 @@ pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
     page.skipped.retain(|skipped| !filter.exclude.matches(&skipped.name) && !unpublished.contains(&skipped.name));
     page.skipped.retain(|skipped| !is_side_file(&skipped.name));
     page
+}
+
+/// Records a page's hidden paths. One whose name `skipped` has truncated or escaped counts as a folder.
+pub(super) fn hide(scheduler: &mut ScanScheduler, inventory: &mut Inventory, hidden: &[String], skipped: &[Skipped]) {
+    let files: BTreeSet<_> = skipped.iter().filter(|entry| !entry.why.may_be_folder()).map(|file| &file.name).collect();
+    for name in hidden {
+        scheduler.hide_path(inventory, name, !files.contains(name));
+    }
 }
 
 /// The id by which the catalog names a filter; `None` for one that admits every key. It is a keyed hash, so that

@@ -26,6 +26,7 @@ use crate::router::Router;
 pub use bucket::{BucketPage, BucketQuery};
 
 mod bucket;
+mod unavailable;
 
 /// How long a subscription may take to load its catalog.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);

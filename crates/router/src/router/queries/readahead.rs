@@ -89,6 +89,7 @@ impl Router {
             after: Some(key.to_owned()),
             // Each file may have a checksum file beside it.
             limit: 2 * WINDOW,
+            with_attributes: false,
         };
         let router = Arc::clone(self);
         self.tasks.spawn_cancellable(async move {

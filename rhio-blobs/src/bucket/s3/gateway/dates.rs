@@ -17,8 +17,13 @@ pub fn http_date(millis: u64) -> String {
     utc(millis).format(&Rfc2822).unwrap_or_default().replace("+0000", "GMT")
 }
 
+/// Also parses HTTP's two obsolete formats: `Friday, 24-May-13 00:00:00 GMT` and `Fri May 24 00:00:00 2013`.
 pub fn parse_http_date(text: &str) -> Option<u64> {
-    timestamp(text)
+    timestamp(text).or_else(|| {
+        let fields: Vec<_> = text.split([' ', '-']).filter(|field| !field.is_empty()).take(7).collect();
+        let ([_, day, month, year, time, "GMT"] | [_, month, day, time, year]) = fields[..] else { return None };
+        timestamp(&format!("{day} {month} {year} {time} GMT"))
+    })
 }
 
 /// In whole seconds, so that a listing agrees with `Last-Modified`.

@@ -20,6 +20,7 @@ pub enum Code {
     NoSuchKey,
     PreconditionFailed,
     InvalidRange,
+    InvalidPartNumber,
     MethodNotAllowed,
     NotImplemented,
     SlowDown,
@@ -42,7 +43,7 @@ impl Code {
             | Self::InvalidUri => StatusCode::BAD_REQUEST,
             Self::NoSuchBucket | Self::NoSuchKey => StatusCode::NOT_FOUND,
             Self::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
-            Self::InvalidRange => StatusCode::RANGE_NOT_SATISFIABLE,
+            Self::InvalidRange | Self::InvalidPartNumber => StatusCode::RANGE_NOT_SATISFIABLE,
             Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             Self::NotImplemented => StatusCode::NOT_IMPLEMENTED,
             Self::SlowDown | Self::ServiceUnavailable => StatusCode::SERVICE_UNAVAILABLE,
@@ -66,6 +67,7 @@ impl Code {
             Self::NoSuchKey => "NoSuchKey",
             Self::PreconditionFailed => "PreconditionFailed",
             Self::InvalidRange => "InvalidRange",
+            Self::InvalidPartNumber => "InvalidPartNumber",
             Self::MethodNotAllowed => "MethodNotAllowed",
             Self::NotImplemented => "NotImplemented",
             Self::SlowDown => "SlowDown",
@@ -80,12 +82,21 @@ impl Code {
 pub struct S3Error {
     pub code: Code,
     pub message: String,
+    /// Further elements of the document, by name.
+    details: Vec<(&'static str, String)>,
 }
 
 impl S3Error {
     /// The message must contain no secret.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
+        Self { code, message: message.into(), details: Vec::new() }
+    }
+
+    /// Adds an element that S3 sends with this code.
+    #[must_use]
+    pub fn with(mut self, name: &'static str, text: impl Into<String>) -> Self {
+        self.details.push((name, text.into()));
+        self
     }
 
     /// The response body. `resource` is the request's path, without its query.
@@ -95,6 +106,7 @@ impl S3Error {
         Document::write("Error", "", |error| {
             error.text("Code", self.code.as_str());
             error.text("Message", &printable(&self.message));
+            self.details.iter().for_each(|(name, text)| error.text(name, &printable(text)));
             error.text("Resource", &printable(resource));
             error.text("RequestId", request_id);
         })

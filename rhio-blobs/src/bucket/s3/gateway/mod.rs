@@ -14,5 +14,5 @@ pub use auth::authenticate;
 pub use dates::{http_date, parse_http_date};
 pub use error::{Code, S3Error};
 pub use head::{RequestHead, without_signature};
-pub use operation::{ListRequest, ObjectRequest, Operation, parse};
+pub use operation::{BucketsRequest, ListRequest, ObjectRequest, Operation, parse};
 pub use response::{ListedObject, REGION, buckets_xml, etag, location_xml, object_headers, objects_xml};

@@ -108,6 +108,13 @@ fn requests_map_to_an_operation_or_a_refusal() {
         ("GET /b/?list-type=2&fetch-owner=true&continuation-token=", Ok("ListObjects")),
         ("HEAD /b/k?versionId=null", Ok("HeadObject")),
         ("GET /b/k?X-Amz-Date=1", Ok("GetObject")),
+        ("GET /?max-buckets=10000&prefix=&bucket-region=r", Ok("ListBuckets")),
+        ("HEAD /b/k?partNumber=10000", Ok("HeadObject")),
+        ("GET /?max-buckets=0", Err(Code::InvalidArgument)),
+        ("GET /?max-buckets=10001", Err(Code::InvalidArgument)),
+        ("GET /?continuation-token=YQ", Err(Code::InvalidArgument)),
+        ("GET /b/k?partNumber=0", Err(Code::InvalidArgument)),
+        ("GET /b/k?partNumber=1\nrange:bytes=0-1", Err(Code::InvalidRequest)),
         ("PUT /b/k", Err(Code::AccessDenied)),
         ("POST /b?delete", Err(Code::AccessDenied)),
         ("DELETE /b", Err(Code::AccessDenied)),
@@ -138,7 +145,7 @@ fn keys_are_decoded_once_and_never_normalized() {
 #[test]
 fn odd_keys_and_tokens_survive_a_listing() {
     let key = "a +%20<&\"\r\né";
-    let objects = [ListedObject { key: key.into(), size: 3, modified: 1_500, hash: None }];
+    let objects = [ListedObject { key: key.into(), size: 3, modified: 1_500, hash: None, attributes: None }];
     for query in ["list-type=2", "list-type=2&encoding-type=url"] {
         let text = objects_xml(&listing(query), &objects, &["0/".to_owned()], Some(key));
         assert!(text.contains("<KeyCount>2</KeyCount>") && text.contains("<CommonPrefixes><Prefix>0/</Prefix>"));
@@ -149,8 +156,17 @@ fn odd_keys_and_tokens_survive_a_listing() {
     }
     let request = listing("marker=a+b&delimiter=&max-keys=5000&encoding-type=url");
     assert_eq!((request.delimiter.as_deref(), request.max_keys), (None, 1000));
+    assert_eq!(listing("list-type=2&metadata=true").max_keys, 100);
     let text = objects_xml(&request, &[], &[], Some("c+/"));
     assert!(text.contains("<Marker>a%20b</Marker><NextMarker>c%2B/</NextMarker>"), "{text}");
+}
+
+#[test]
+fn all_three_http_date_formats_are_parsed() {
+    for text in ["Sun, 06 Nov 1994 08:49:37 GMT", "Sunday, 06-Nov-94 08:49:37 GMT", "Sun Nov  6 08:49:37 1994"] {
+        assert_eq!(parse_http_date(text), Some(784_111_777_000), "{text}");
+    }
+    assert_eq!(parse_http_date("one two three four five"), None);
 }
 
 #[test]

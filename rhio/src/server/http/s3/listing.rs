@@ -3,6 +3,7 @@
 use axum::response::Response;
 use rhio_blobs::bucket::s3::gateway::{ListRequest, ListedObject, S3Error, objects_xml};
 use rhio_config::GatewayBucket;
+use rhio_core::object::Attributes;
 use rhio_router::{BucketQuery, CatalogObject, Router};
 
 use super::response::{from_router, xml};
@@ -22,17 +23,20 @@ pub async fn list(router: &Router, source: &GatewayBucket, request: &ListRequest
         delimiter: request.delimiter.clone(),
         after: request.after.clone(),
         limit: request.max_keys,
+        with_attributes: request.with_metadata,
     };
-    let page = router.list_bucket(query).await.map_err(from_router)?;
-    let objects: Vec<_> = page.objects.iter().map(listed).collect();
+    let mut page = router.list_bucket(query).await.map_err(from_router)?;
+    let objects: Vec<_> =
+        page.objects.iter().map(|object| listed(object, page.attributes.remove(&object.key))).collect();
     Ok(xml(objects_xml(request, &objects, &page.prefixes, page.next.as_deref())))
 }
 
-fn listed(object: &CatalogObject) -> ListedObject {
+fn listed(object: &CatalogObject, attributes: Option<Attributes>) -> ListedObject {
     ListedObject {
         key: object.key.as_str().to_owned(),
         size: object.size,
         modified: object.modified,
         hash: object.hash,
+        attributes,
     }
 }

@@ -3,11 +3,11 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::TryStreamExt;
 use rhio_blobs::bucket::s3::gateway::{self, Code, ObjectRequest, S3Error};
@@ -19,11 +19,12 @@ use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use super::response::{from_router, unavailable};
-use crate::server::http::preconditions::{self, Selection};
+use crate::server::http::preconditions::{self, Selection, Times};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 /// How long the catalog may take to list a new version.
 const MAX_LAG: Duration = Duration::from_secs(10);
+const PARTS_COUNT: HeaderName = HeaderName::from_static("x-amz-mp-parts-count");
 
 /// Serves the key's version in the catalog. If the author no longer has that one, waits for the catalog to catch up.
 pub async fn get(
@@ -41,7 +42,7 @@ pub async fn get(
             outcome => return outcome,
         };
         if failing_since.get_or_insert_with(Instant::now).elapsed() >= MAX_LAG {
-            return Err(error);
+            return Err(explained(router, &object, error).await);
         }
         let failed = object.hash;
         let may_be_stale =
@@ -52,9 +53,19 @@ pub async fn get(
         (object, attributes) = stat(router, source, &request.key).await?;
         // A stale version is retried even with the same hash: the key may have been rewritten with the same content.
         if !may_be_stale && object.hash == failed {
-            return Err(error);
+            return Err(explained(router, &object, error).await);
         }
     }
+}
+
+/// Adds the cause and remedy, if they are at the author.
+async fn explained(router: &Router, object: &CatalogObject, mut error: S3Error) -> S3Error {
+    if error.code == Code::ServiceUnavailable
+        && let Some(explanation) = router.explain_unavailable(object).await
+    {
+        error.message = format!("{}; {explanation}", error.message);
+    }
+    error
 }
 
 async fn stat(router: &Router, source: &GatewayBucket, key: &str) -> Result<(CatalogObject, Attributes), S3Error> {
@@ -69,19 +80,10 @@ async fn get_version(
     request: &ObjectRequest,
     parts: &Parts,
 ) -> Result<Response, S3Error> {
-    let hash = object.hash.ok_or_else(|| unavailable("the author cannot read this object; run `rhio status` there"))?;
+    let hash = object.hash.ok_or_else(|| unavailable("the author cannot read this object"))?;
     let etag = gateway::etag(&hash);
     let size = object.size;
-    let selection = preconditions::select_s3(&parts.headers, &etag, object.modified, size);
-    let (status, range) = match selection {
-        Selection::Whole => (StatusCode::OK, 0..size),
-        Selection::Part(range) => (StatusCode::PARTIAL_CONTENT, range),
-        Selection::NotModified => (StatusCode::NOT_MODIFIED, 0..size),
-        Selection::PreconditionFailed => {
-            return Err(S3Error::new(Code::PreconditionFailed, "If-Match or If-Unmodified-Since does not hold"));
-        }
-        Selection::BadRange(reason) => return Err(S3Error::new(Code::InvalidRange, reason)),
-    };
+    let (status, range) = select(object, &etag, request.part_number, &parts.headers)?;
     let mut metadata = gateway::object_headers(attributes);
     metadata.extend(request.overrides.clone());
     let representation = [
@@ -92,9 +94,44 @@ async fn get_version(
     ];
     let content_range = (status == StatusCode::PARTIAL_CONTENT)
         .then(|| [(header::CONTENT_RANGE, format!("bytes {}-{}/{size}", range.start, range.end - 1))]);
+    let parts_count = request.part_number.map(|_| [(PARTS_COUNT, "1")]);
     let has_body = parts.method == Method::GET && status != StatusCode::NOT_MODIFIED;
     let body = if has_body { content(router, object, range).await? } else { Body::empty() };
-    Ok((status, metadata, representation, content_range, body).into_response())
+    Ok((status, metadata, representation, content_range, parts_count, body).into_response())
+}
+
+/// The response's status, and the bytes that it describes. Every object has one part, as its ETag says.
+fn select(
+    object: &CatalogObject,
+    etag: &str,
+    part_number: Option<usize>,
+    headers: &HeaderMap,
+) -> Result<(StatusCode, Range<u64>), S3Error> {
+    let CatalogObject { size, modified, .. } = *object;
+    let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+    match preconditions::select_s3(headers, etag, Times { modified, now }, size) {
+        Selection::Whole => match part_number {
+            Some(number @ 2..) => Err(S3Error::new(Code::InvalidPartNumber, "the object has one part")
+                .with("PartNumberRequested", number.to_string())
+                .with("ActualPartCount", "1")),
+            // `Content-Range` cannot describe an empty part.
+            Some(_) if size > 0 => Ok((StatusCode::PARTIAL_CONTENT, 0..size)),
+            _ => Ok((StatusCode::OK, 0..size)),
+        },
+        Selection::Part(range) => Ok((StatusCode::PARTIAL_CONTENT, range)),
+        Selection::NotModified => Ok((StatusCode::NOT_MODIFIED, 0..size)),
+        Selection::PreconditionFailed => {
+            let condition = if headers.contains_key(header::IF_MATCH) { "If-Match" } else { "If-Unmodified-Since" };
+            let error = S3Error::new(Code::PreconditionFailed, format!("{condition} does not hold"));
+            Err(error.with("Condition", condition))
+        }
+        Selection::BadRange(reason) => {
+            let requested = headers.get(header::RANGE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+            // The AWS Common Runtime recognizes an empty object by `ActualObjectSize`.
+            let error = S3Error::new(Code::InvalidRange, reason).with("RangeRequested", requested);
+            Err(error.with("ActualObjectSize", size.to_string()))
+        }
+    }
 }
 
 /// Returns once the first bytes are verified. A later error aborts the connection short of `Content-Length`.

@@ -123,9 +123,9 @@ impl Server {
         let router = command::router(&self.overview).map_err(from_router);
         let target = source.and_then(|source| Ok((router?, source)));
         match operation {
-            Operation::ListBuckets => {
+            Operation::ListBuckets(request) => {
                 let names: Vec<_> = settings.buckets.keys().map(String::as_str).collect();
-                Ok(xml(gateway::buckets_xml(&names)))
+                Ok(xml(gateway::buckets_xml(request, &names)))
             }
             Operation::GetBucketLocation { .. } => target.map(|_| xml(gateway::location_xml())),
             Operation::HeadBucket { .. } => {

@@ -2,8 +2,9 @@
 //! [`Source`] is this node's own publication of the bucket, or a subscription to it.
 //!
 //! S3 clients take a missing key as proof that it does not exist. So it is an error here if the catalog has not fully
-//! arrived, or if the key may be in a hidden folder: one that the author cannot list. An error string completes "the
-//! catalog …".
+//! arrived, or if the key may be in a hidden folder: one that the author cannot list.
+
+use std::collections::BTreeMap;
 
 use rhio_api::CommandError;
 use rhio_core::object::{Attributes, ObjectKey};
@@ -18,7 +19,27 @@ use super::{CatalogInfo, CatalogObject, INCOMPLETE, MAX_LIMIT, Router, Source, o
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::queries::Entry;
 
-const HIDDEN: &str = "is incomplete here: its author cannot read a folder, or does not follow a link";
+/// Why a catalog cannot respond.
+enum Gap {
+    /// Completes the sentence "the catalog …".
+    Catalog(&'static str),
+    /// The response depends on the contents of this hidden folder.
+    Hidden(String),
+}
+
+impl CatalogInfo {
+    fn gap_error(&self, source: &Source, gap: Gap) -> CommandError {
+        let Self { node, bucket, .. } = self;
+        match gap {
+            Gap::Catalog(reason) => self.unavailable(source, reason),
+            Gap::Hidden(folder) => CommandError::unavailable(format!(
+                "the contents of '{folder}' in '{node}/{bucket}' are unknown: it is a symbolic link, or a folder that \
+                 the author cannot read; replace it with a regular file or a readable folder, or add it to the \
+                 publication's 'exclude'; see `rhio status` on node '{node}'"
+            )),
+        }
+    }
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct BucketQuery {
@@ -34,6 +55,8 @@ pub struct BucketQuery {
     /// The maximum number of objects and prefixes, capped at 10,000. With 0, the query only checks that the catalog is
     /// complete.
     pub limit: usize,
+    /// Fills [`BucketPage::attributes`].
+    pub with_attributes: bool,
 }
 
 /// One page of a bucket, sorted by key.
@@ -41,6 +64,8 @@ pub struct BucketQuery {
 pub struct BucketPage {
     /// The objects, including those that the author cannot read.
     pub objects: Vec<CatalogObject>,
+    /// The metadata and tags of the readable objects, if the query requests them.
+    pub attributes: BTreeMap<ObjectKey, Attributes>,
     pub prefixes: Vec<String>,
     /// The page's last name, if more follow.
     pub next: Option<String>,
@@ -50,28 +75,28 @@ fn unreadable(key: &ObjectKey, size: u64) -> Entry {
     Entry { key: key.clone(), known: None, size, is_stored: false }
 }
 
-fn require(condition: bool, otherwise: &'static str) -> Result<(), &'static str> {
-    if condition { Ok(()) } else { Err(otherwise) }
+fn require(condition: bool, otherwise: &'static str) -> Result<(), Gap> {
+    if condition { Ok(()) } else { Err(Gap::Catalog(otherwise)) }
 }
 
 /// Reads a subscription's catalog. Whether the author refuses this node is known only once that has loaded.
 async fn read<T: Send + 'static>(
     subscription: &BucketSubscription,
     query: impl FnOnce(&CatalogReplica<RecordHandle>) -> T + Send + 'static,
-) -> Result<T, &'static str> {
-    let response = super::read(subscription, query).await?;
+) -> Result<T, Gap> {
+    let response = super::read(subscription, query).await.map_err(Gap::Catalog)?;
     require(!subscription.status.is_denied(), "is not published to this node").map(|()| response)
 }
 
 /// Fails unless a key that the catalog lacks is certain not to exist.
-fn confirm_absent(key: &ObjectKey, is_complete: bool, hidden: &HiddenFolders) -> Result<(), &'static str> {
+fn confirm_absent(key: &ObjectKey, is_complete: bool, hidden: &HiddenFolders) -> Result<(), Gap> {
     require(is_complete, INCOMPLETE)?;
     // A hidden path may be a file as well as a folder.
-    require(!hidden.covers(&format!("{key}/")), HIDDEN)
+    hidden.covering(&format!("{key}/")).map_or(Ok(()), |folder| Err(Gap::Hidden(folder.to_owned())))
 }
 
 impl Source {
-    async fn check_complete(&self) -> Result<(), &'static str> {
+    async fn check_complete(&self) -> Result<(), Gap> {
         let is_complete = match self {
             Self::Own(publication) => publication.inventory().is_complete(),
             Self::Subscribed(subscription) => read(subscription, CatalogReplica::<RecordHandle>::is_complete).await?,
@@ -80,20 +105,20 @@ impl Source {
     }
 
     /// Adds this source's objects to the page. `fill_hidden` fails if the page would need a hidden folder's contents.
-    async fn list_complete(&self, mut page: Page<Entry>) -> Result<Page<Entry>, &'static str> {
+    async fn list_complete(&self, mut page: Page<Entry>) -> Result<Page<Entry>, Gap> {
         match self {
             Self::Own(publication) => {
                 let inventory = publication.inventory();
                 require(inventory.is_complete(), INCOMPLETE)?;
-                require(page.fill_hidden(inventory.hidden()), HIDDEN)?;
+                page.fill_hidden(inventory.hidden()).map_err(Gap::Hidden)?;
                 inventory.list(&mut page, own_entry);
                 inventory.list_unread(&mut page, unreadable);
                 Ok(page)
             }
             Self::Subscribed(subscription) => {
-                let list = move |replica: &CatalogReplica<RecordHandle>| -> Result<Page<Entry>, &'static str> {
+                let list = move |replica: &CatalogReplica<RecordHandle>| -> Result<Page<Entry>, Gap> {
                     require(replica.is_complete(), INCOMPLETE)?;
-                    require(page.fill_hidden(replica.hidden()), HIDDEN)?;
+                    page.fill_hidden(replica.hidden()).map_err(Gap::Hidden)?;
                     replica.plan.list(&mut page, |object| object.into());
                     Ok(page)
                 };
@@ -102,7 +127,7 @@ impl Source {
         }
     }
 
-    async fn get_or_confirm_absent(&self, key: ObjectKey) -> Result<Option<Entry>, &'static str> {
+    async fn get_or_confirm_absent(&self, key: ObjectKey) -> Result<Option<Entry>, Gap> {
         match self {
             Self::Own(publication) => {
                 let inventory = publication.inventory();
@@ -146,7 +171,7 @@ impl Router {
     /// Fails with `NotFound` for an unknown node or bucket, `Unavailable` if the page could lack an object, and
     /// `Forbidden` if the author refuses this node.
     pub async fn list_bucket(&self, query: BucketQuery) -> Result<BucketPage, CommandError> {
-        let BucketQuery { node, bucket, prefix, delimiter, after, limit } = query;
+        let BucketQuery { node, bucket, prefix, delimiter, after, limit, with_attributes } = query;
         let (info, sources) = self.bucket_sources(&node, &bucket, |covered| overlap(covered, &prefix))?;
         let limit = limit.min(MAX_LIMIT);
         let delimiter = delimiter.filter(|delimiter| !delimiter.is_empty());
@@ -154,9 +179,9 @@ impl Router {
         let mut page = Page::new(Filter { prefix, glob: None, delimiter, after }, limit + 1);
         for source in &sources {
             if limit == 0 {
-                source.check_complete().await.map_err(|reason| info.unavailable(source, reason))?;
+                source.check_complete().await.map_err(|gap| info.gap_error(source, gap))?;
             } else {
-                page = source.list_complete(page).await.map_err(|reason| info.unavailable(source, reason))?;
+                page = source.list_complete(page).await.map_err(|gap| info.gap_error(source, gap))?;
             }
         }
         let mut items = page.into_items();
@@ -167,7 +192,12 @@ impl Router {
         }
         for (name, entry) in items {
             match entry {
-                Some(entry) => result.objects.push(info.object(entry)),
+                Some(entry) => {
+                    if with_attributes && let Some(known) = &entry.known {
+                        result.attributes.insert(entry.key.clone(), known.attributes());
+                    }
+                    result.objects.push(info.object(entry));
+                }
                 None => result.prefixes.push(name),
             }
         }
@@ -192,7 +222,7 @@ impl Router {
                     return Ok(Some((info.object(entry), attributes)));
                 }
                 Ok(None) => {}
-                Err(reason) => absent = Err(info.unavailable(source, reason)),
+                Err(gap) => absent = Err(info.gap_error(source, gap)),
             }
         }
         absent
