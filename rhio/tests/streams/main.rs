@@ -24,6 +24,7 @@ mod identity;
 mod keys;
 mod local_subject;
 mod migration;
+mod moves;
 mod order;
 mod overlaps;
 mod queue_consumers;

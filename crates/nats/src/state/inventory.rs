@@ -31,6 +31,8 @@ pub struct Checkpoint {
     pub author: PublicKey,
     /// `None` if the log's descriptor is missing or in another format.
     pub descriptor: Option<LogDescriptor>,
+    /// The subject of the log's commits.
+    pub subject: LogSubject,
     pub stored: StoredCommit,
 }
 
@@ -106,17 +108,30 @@ impl StateStore {
 
     /// The checkpoints under a subscription's id: of every author and log, and under every node key.
     pub async fn checkpoints(&self, subscription: &str) -> Result<Vec<Checkpoint>, StateError> {
+        self.select_checkpoints(subscription, |_, _| true).await
+    }
+
+    /// Like [`Self::checkpoints`], but reads only those for whose node and author `is_wanted` holds.
+    pub async fn select_checkpoints(
+        &self,
+        subscription: &str,
+        is_wanted: impl Fn(PublicKey, PublicKey) -> bool,
+    ) -> Result<Vec<Checkpoint>, StateError> {
         let mut checkpoints = Vec::new();
         for (node, subject) in self.matching(&StatePattern::Checkpoints(subscription.to_owned()).of("*")).await? {
             let StateSubject::Operations { author, log, .. } = subject else { continue };
-            let stored = match self.last(&LogSubject(subject.of(node))).await {
+            if !is_wanted(node, author) {
+                continue;
+            }
+            let subject = LogSubject(subject.of(node));
+            let stored = match self.last(&subject).await {
                 Ok(Some(stored)) => stored,
                 Ok(None) | Err(StateError::Format { .. }) => continue,
                 Err(error) => return Err(error),
             };
             let message = self.stream.last_message(&StateSubject::Descriptor { author, log }.of(node)).await?;
             let descriptor = message.and_then(|message| LogDescriptor::read(&mut Decoder::new(message.payload)).ok());
-            checkpoints.push(Checkpoint { is_own: node == self.node, author, descriptor, stored });
+            checkpoints.push(Checkpoint { is_own: node == self.node, author, descriptor, subject, stored });
         }
         Ok(checkpoints)
     }

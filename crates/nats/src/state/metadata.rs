@@ -42,11 +42,23 @@ impl StateStore {
 
     /// The filters of all subscriptions that have ever written to this incarnation of a destination stream, oldest first.
     pub async fn filters(&self, stream: &str, created: u64) -> Result<Vec<SubscriptionScope>, StateError> {
+        let filters = self.filters_of_all_nodes(stream, created).await?;
+        Ok(filters.into_iter().filter(|(node, _)| *node == self.node).map(|(_, scope)| scope).collect())
+    }
+
+    /// Like [`Self::filters`], under every node key. Each comes with its node.
+    pub async fn filters_of_all_nodes(
+        &self,
+        stream: &str,
+        created: u64,
+    ) -> Result<Vec<(PublicKey, SubscriptionScope)>, StateError> {
         let pattern = StatePattern::Filters { stream: stream.to_owned(), created };
-        let mut messages = self.stream.messages(&pattern.of(self.node), 1).await?;
+        let mut messages = self.stream.messages(&pattern.of("*"), 1).await?;
         let mut filters = Vec::new();
         while let Some(message) = messages.next().await? {
-            filters.extend(std::str::from_utf8(&message.payload).ok().and_then(SubscriptionScope::parse));
+            let subject = std::str::from_utf8(&message.subject).ok();
+            let node = subject.and_then(|subject| subject.split('.').nth(1)?.parse::<PublicKey>().ok());
+            filters.extend(node.zip(std::str::from_utf8(&message.payload).ok().and_then(SubscriptionScope::parse)));
         }
         Ok(filters)
     }

@@ -111,6 +111,14 @@ pub enum ApplyError {
         "the overlapping subscription to '{0}' writes the messages that both match, and has not reached the next ones"
     )]
     PrimaryBehind(Filter),
+    /// An earlier author's checkpoint covers the next messages, if both authors read the same stream.
+    #[error(
+        "another author has delivered '{filter}' up to source sequence {through} from a stream with the same name and \
+         creation time, and no message is left to confirm that it is this one; if it is, set 'start: {}' on a \
+         subscription to no other subjects, otherwise set 'start: 1'",
+        .through.0.saturating_add(1)
+    )]
+    HistoryUnverified { filter: Filter, through: SourceSeq },
     /// The log has to be compared with the destination again.
     #[error("the destination stream may already contain the next messages; checking for duplicates")]
     Recheck(Recheck),
@@ -217,6 +225,7 @@ impl From<&ApplyError> for ErrorCode {
             ApplyError::Leaderless => Self::StreamLeaderless,
             ApplyError::IngestOverflow => Self::NatsOverrun,
             ApplyError::PrimaryBehind(_) => Self::OverlapBehind,
+            ApplyError::HistoryUnverified { .. } => Self::HistoryUnverified,
             ApplyError::OtherWriter
             | ApplyError::DestinationChanged
             | ApplyError::ControlChanged

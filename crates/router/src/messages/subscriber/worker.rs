@@ -204,6 +204,7 @@ impl LogConsumer for MessageSubscriber<'_> {
             | ApplyError::Unacknowledged
             | ApplyError::Leaderless
             | ApplyError::PrimaryBehind(_)
+            | ApplyError::HistoryUnverified { .. }
             | ApplyError::Recreated => Fault::Other,
         }
     }

@@ -22,6 +22,7 @@ use tracing::{info, warn};
 
 use super::early;
 use super::identity::DestinationIdentity;
+use super::other_logs::{OtherLog, Scopes};
 use super::retry::RetryState;
 use crate::messages::records::{self, StoredPosition};
 use crate::messages::subscriber::error::{ApplyError, SETTLE_DELAY};
@@ -29,8 +30,6 @@ use crate::messages::{Context, Subscription};
 use crate::replication::logs::format1;
 use crate::runtime::clock::now_millis;
 
-/// How many of a subscription's latest previous filters are searched for checkpoints.
-const MAX_EARLIER: usize = 16;
 /// The longest range of other writers' messages that recovery scans for a removed one.
 const MAX_CONTIGUITY_SCAN: u64 = 65_536;
 /// A commit of this age survives a power cut: NATS syncs every two minutes.
@@ -41,8 +40,11 @@ pub struct Recovery<'a> {
     pub subscription: &'a Subscription,
     /// The subscription's id in the state stream.
     pub id: &'a str,
-    /// Its previous ids and scopes: see [`earlier`].
-    pub earlier: &'a [(String, SubscriptionScope)],
+    pub scopes: &'a Scopes,
+    /// The checkpoints of the subscriptions from which its subjects may have moved. Empty once it has passed them all.
+    pub predecessors: &'a [OtherLog],
+    /// Another node's checkpoint, which is read in place of those under `id` and never changed.
+    pub inherited: Option<&'a OtherLog>,
     pub descriptor: &'a LogDescriptor,
     pub sink: &'a Sink,
     pub destination: DestinationIdentity,
@@ -51,21 +53,28 @@ pub struct Recovery<'a> {
     pub has_intents: bool,
 }
 
-impl Recovery<'_> {
+impl<'a> Recovery<'a> {
     fn subject(&self, log: &LogDescriptor) -> LogSubject {
         self.cx.state.copy_subject(self.subscription.author, log.id(), self.id)
     }
 
-    /// The same log's checkpoints under the subscription's previous ids.
+    /// Other nodes' checkpoints in the same author's logs of the same source stream.
+    pub fn inherited_logs(&self) -> impl Iterator<Item = &'a OtherLog> {
+        self.predecessors.iter().filter(|other| other.descriptor.same_origin(self.descriptor))
+    }
+
+    /// The same messages' checkpoints under the subscription's previous ids, and under other node keys.
     fn earlier_subscriptions(&self) -> Vec<EarlierSubscription<Self>> {
         let wanted = &self.subscription.filter;
-        let earlier = self.earlier.iter().filter_map(|(id, SubscriptionScope { filter, primaries })| {
+        let own = self.scopes.earlier.iter().map(|(id, scope)| (scope, Recovery { id, ..*self }));
+        let inherited = self.inherited_logs().map(|log| (&log.scope, Recovery { inherited: Some(log), ..*self }));
+        let earlier = own.chain(inherited).filter_map(|(SubscriptionScope { filter, primaries }, copies)| {
             // The earlier scope is wider if it wrote subjects that this one does not, and narrower in the reverse case.
             // Subjects that are left to primaries count, because another scope may need their checkpoint later.
             let is_wider = !wanted.covers(filter) || !self.subscription.scope.primaries.is_empty();
             let is_narrower = !filter.covers(wanted) || !primaries.is_empty();
             let filter = filter.intersection(wanted)?;
-            Some(EarlierSubscription { filter, is_wider, is_narrower, copies: Recovery { id, ..*self } })
+            Some(EarlierSubscription { filter, is_wider, is_narrower, copies })
         });
         earlier.collect()
     }
@@ -76,11 +85,21 @@ impl Copies for Recovery<'_> {
 
     /// The author's logs that this node knows of, oldest first, including those that the first release stored.
     async fn known(&self) -> Result<Vec<LogDescriptor>, ApplyError> {
-        Ok(self.cx.state.descriptors_with_format1(self.subscription.author).await?)
+        let mut known = self.cx.state.descriptors_with_format1(self.subscription.author).await?;
+        for OtherLog { descriptor, .. } in self.inherited_logs() {
+            if !known.contains(descriptor) {
+                known.insert(known.partition_point(|log| log.epoch <= descriptor.epoch), descriptor.clone());
+            }
+        }
+        Ok(known)
     }
 
     async fn last(&self, log: &LogDescriptor) -> Result<Option<Committed>, ApplyError> {
-        let last = self.cx.state.last(&self.subject(log)).await?;
+        let last = match self.inherited {
+            None => self.cx.state.last(&self.subject(log)).await?,
+            Some(other) if other.descriptor == *log => self.cx.state.last(&other.subject).await?,
+            Some(_) => None,
+        };
         last.map(|stored| read_commit(&self.cx.state, &stored)).transpose()
     }
 
@@ -88,6 +107,10 @@ impl Copies for Recovery<'_> {
     async fn all(&self, log: &LogDescriptor) -> Result<Vec<Committed>, ApplyError> {
         let state = &self.cx.state;
         let mut commits = Vec::new();
+        // Another node's checkpoint cannot be rolled back. The scan of the destination finds what is left.
+        if self.inherited.is_some() {
+            return Ok(commits);
+        }
         let mut reader = state.read(&self.subject(log), 1).await?;
         while let Some(stored) = reader.next().await? {
             commits.push(read_commit(state, &stored)?);
@@ -116,8 +139,10 @@ impl Copies for Recovery<'_> {
 
     /// Deletes the commits up to state sequence `end`, none of which the destination confirms.
     async fn forget(&self, log: &LogDescriptor, end: u64) -> Result<(), ApplyError> {
-        self.cx.state.prune(&self.subject(log), end + 1).await?;
-        failpoint::hit("cursor-forgotten");
+        if self.inherited.is_none() {
+            self.cx.state.prune(&self.subject(log), end + 1).await?;
+            failpoint::hit("cursor-forgotten");
+        }
         Ok(())
     }
 
@@ -125,7 +150,8 @@ impl Copies for Recovery<'_> {
     async fn retire(&self, log: &LogDescriptor, end: u64) -> Result<(), ApplyError> {
         let state = &self.cx.state;
         let subject = self.subject(log);
-        if state.last(&subject).await?.is_some_and(|last| is_durable(&last))
+        if self.inherited.is_none()
+            && state.last(&subject).await?.is_some_and(|last| is_durable(&last))
             && state.first(&subject, 1).await?.is_some_and(|first| first.seq <= end)
         {
             state.prune(&subject, end + 1).await?;
@@ -208,7 +234,7 @@ impl LocalStream for Recovery<'_> {
     /// Where uncommitted messages lie before the checkpoint, because missing ones were appended after them.
     async fn early_records(&self, log: &LogDescriptor) -> Result<Vec<EarlyRecords>, ApplyError> {
         let mut ranges = Vec::from_iter(Box::pin(early::load(&self.cx.state, log, self.id)).await?);
-        for (id, _) in self.earlier {
+        for (id, _) in &self.scopes.earlier {
             ranges.extend(Box::pin(early::load(&self.cx.state, log, id)).await?);
         }
         Ok(ranges)
@@ -233,18 +259,6 @@ impl LocalStream for Recovery<'_> {
         }
         Ok(true)
     }
-}
-
-/// The ids and scopes under which the subscription's subjects were written before, oldest first. None of them still runs.
-pub async fn earlier(
-    cx: &Context,
-    subscription: &Subscription,
-    local_created: u64,
-) -> Result<Vec<(String, SubscriptionScope)>, ApplyError> {
-    let mut scopes = cx.state.filters(&subscription.stream, local_created).await?;
-    scopes.retain(|scope| *scope != subscription.scope && scope.shares_subjects(&subscription.scope));
-    let latest = scopes.split_off(scopes.len().saturating_sub(MAX_EARLIER));
-    Ok(latest.into_iter().map(|scope| (subscription.checkpoint_id_under(&scope, local_created), scope)).collect())
 }
 
 /// Takes over from earlier logs of the same messages, which have a lower `epoch`. Waits until the last one's writes in

@@ -6,7 +6,6 @@
 //! result is a *watermark* ([`Floor`]) in the request to the peer, up to which no payloads are transferred. A *rival*
 //! is another author's subscription that writes the same subjects.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::id::{LocalSeq, OpSeq};
@@ -16,16 +15,18 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::identity::prefix::TwinPrefix;
 use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::applier::Cursor;
+use rhio_core::messages::subscriber::start::Start;
 use rhio_core::wire::{Batch, Floor, LogState, Slot};
 use rhio_net::connection::Connection;
 use tokio::sync::watch;
 use tracing::info;
 
 use super::checkpoint::Recovery;
+use super::other_logs::rivals;
 use crate::messages::subscriber::error::{ApplyError, Recheck};
 use crate::messages::subscriber::manifests::ManifestReader;
 use crate::messages::{Context, Subscription, records};
-use twins::Twins;
+use twins::{Twins, Watermarks};
 
 mod twins;
 
@@ -45,17 +46,10 @@ pub struct DedupGuard {
     horizon: Option<u64>,
     /// The timestamp up to which the subscriber had the log's messages, if the destination was scanned only from there.
     scanned_from: Option<u64>,
-}
-
-/// Other authors' subscriptions that can write the same messages into the same stream.
-fn rivals(cx: &Context, subscription: &Subscription) -> Vec<Arc<Subscription>> {
-    let mut all = cx.registry.subscriptions();
-    all.retain(|other| {
-        other.author != subscription.author
-            && other.writes_to(&subscription.stream, &subscription.local_filter)
-            && !other.stop.is_cancelled()
-    });
-    all
+    /// The checkpoints of earlier authors that name the same source stream, and that no twin confirms or refutes.
+    unverified: Vec<Floor>,
+    /// The session's watermarks, if there are such checkpoints.
+    floors: Vec<Floor>,
 }
 
 /// When a log began, in nanoseconds since the Unix epoch.
@@ -88,12 +82,32 @@ pub async fn compare(
         rivals.iter().flat_map(|rival| rival.replicas.all()).map(|replica| start_time(&replica.descriptor));
     let last_copy = rival_logs.chain([start_time(descriptor), recovery.destination.since]).max().unwrap_or_default();
     let has_passed = cursor.local > LocalSeq(0) && reached >= last_copy && recheck.seen.is_none();
-    if has_passed || recovery.subscription.scope.is_covered() {
+    if recovery.subscription.scope.is_covered() {
         return Ok(None);
     }
+    // Later copies exist only if another author delivered the subjects before they moved back to this one.
+    let other_authors = recovery.predecessors.iter().filter(|other| !other.descriptor.same_origin(descriptor));
+    let ahead = other_authors.map(|other| other.through.time).max().filter(|time| *time > reached);
+    // With a checkpoint from another node, this one has never looked at the stream.
+    let is_inherited = recovery.inherited_logs().next().is_some()
+        && recovery.subscription.replicas.all().iter().all(|replica| replica.end().borrow().head.is_none());
+    let mut guard = DedupGuard {
+        descriptor: descriptor.clone(),
+        recheck,
+        compared: cursor.next(),
+        horizon: ahead,
+        scanned_from: None,
+        unverified: Vec::new(),
+        floors: Vec::new(),
+    };
+    if has_passed && !is_inherited {
+        // Nothing is scanned until a message arrives that is older than that author's checkpoint.
+        return Ok(ahead.map(|_| guard));
+    }
 
-    // A widened filter inherits a checkpoint, but its new subjects were never scanned.
-    let is_unscanned = reached == 0 || reached < recovery.destination.since;
+    // A widened filter inherits a checkpoint, but its new subjects were never scanned. Nor need another author's
+    // messages follow the checkpoint, which other subjects may have advanced.
+    let is_unscanned = reached == 0 || reached < recovery.destination.since || is_inherited || ahead.is_some();
     let after = if recheck.full_scan || is_unscanned { LocalSeq(0) } else { cursor.local };
     let mut twins = Twins::scan(recovery, &rivals, after).await?;
     // The earlier rhio implementation has delivered messages here. Those are matched separately, not as twins.
@@ -104,8 +118,8 @@ pub async fn compare(
     }
     let horizon = twins.newest();
     let scanned_from = (after > LocalSeq(0)).then_some(reached);
-    let mut guard =
-        DedupGuard { descriptor: descriptor.clone(), recheck, compared: cursor.next(), horizon, scanned_from };
+    guard.horizon = horizon;
+    guard.scanned_from = scanned_from;
     // Nothing is compared if no twin is possible, or if a partial scan found no candidate later than `reached`.
     let Some(horizon) = horizon.filter(|horizon| *horizon > reached || scanned_from.is_none()) else {
         return Ok(Some(DedupGuard { horizon: None, ..guard }));
@@ -137,7 +151,16 @@ pub async fn compare(
         }
     }
     drop(manifests);
-    for floor in twins.floors(prefix).await? {
+    let Watermarks { mut verified, unverified } = twins.watermarks(prefix).await?;
+    // Where no message can decide, the operator does with `start`.
+    for floor in unverified {
+        match recovery.subscription.start {
+            Start::Sequence(1) => {}
+            Start::Sequence(first) if first > floor.through.seq.0 => verified.push(floor),
+            _ => guard.unverified.push(floor),
+        }
+    }
+    for floor in verified {
         info!(
             parent: recovery.subscription.status.span(),
             code = "history_already_present",
@@ -150,6 +173,11 @@ pub async fn compare(
 }
 
 impl DedupGuard {
+    /// Sets the watermarks below which the session writes nothing.
+    pub fn with_floors(self, floors: &[Floor]) -> Self {
+        if self.unverified.is_empty() { self } else { Self { floors: floors.to_vec(), ..self } }
+    }
+
     /// Checks a batch before it is applied. Returns whether later ones need checking too.
     /// Fails with [`ApplyError::Recheck`] if the log has to be compared again first.
     pub fn check(&self, cx: &Context, subscription: &Subscription, batch: &Batch) -> Result<bool, ApplyError> {
@@ -166,7 +194,25 @@ impl DedupGuard {
             let full_scan = self.recheck.full_scan || needs_full_scan;
             return Err(ApplyError::Recheck(Recheck { exclusive: is_copied, full_scan, seen: Some(operation.seq()) }));
         }
-        Ok(self.recheck.exclusive || time < start_time(&self.descriptor).max(self.horizon.unwrap_or_default()))
+        self.check_unverified(&operation, batch)?;
+        Ok(self.recheck.exclusive
+            || time < start_time(&self.descriptor).max(self.horizon.unwrap_or_default())
+            || self.unverified.iter().any(|floor| time <= floor.through.time))
+    }
+
+    /// Refuses a message that an earlier author has probably delivered. Skipping it could lose it, because two streams
+    /// can have one id, and writing it could repeat it.
+    fn check_unverified(&self, operation: &Operation, batch: &Batch) -> Result<(), ApplyError> {
+        for (entry, slot) in operation.records().iter().zip(&batch.slots) {
+            let Slot::Present(record, _) = slot else { continue };
+            let holds = |floor: &&Floor| floor.holds(entry.position, record.subject());
+            if let Some(floor) = self.unverified.iter().filter(holds).max_by_key(|floor| floor.through.seq)
+                && !self.floors.iter().any(|floor| holds(&floor))
+            {
+                return Err(ApplyError::HistoryUnverified { filter: floor.filter.clone(), through: floor.through.seq });
+            }
+        }
+        Ok(())
     }
 
     /// Whether the other subscriptions of the destination wait for this one.

@@ -8,6 +8,7 @@ pub mod dedup;
 pub mod early;
 pub mod identity;
 pub mod original;
+pub mod other_logs;
 pub mod peaks;
 pub mod retry;
 pub mod start;

@@ -97,6 +97,8 @@ pub struct RetryState {
     pub partial_batches: Option<(LogId, PartialOperations)>,
     /// Recognises the messages that the earlier rhio implementation has delivered.
     pub delivered: OriginalDeliveries,
+    /// The checkpoint is past those of the subscriptions that had these subjects before, so they are not read again.
+    pub has_passed_predecessors: bool,
 }
 
 fn server_id(sink: &Sink) -> String {

@@ -19,6 +19,7 @@ use super::Opening;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::recovery::checkpoint;
 use crate::messages::subscriber::recovery::identity::DestinationIdentity;
+use crate::messages::subscriber::recovery::other_logs::Scopes;
 use crate::messages::subscriber::recovery::retry::RetryState;
 use crate::messages::subscriber::writer::exclusive::Exclusive;
 use crate::messages::{Context, Subscription};
@@ -33,8 +34,8 @@ pub(super) struct Fenced {
     pub sink: Sink,
     /// The write-ahead log of writes to a stream that only rhio writes (`exclusive`). `None` for any other stream.
     pub exclusive: Option<Arc<Exclusive>>,
-    /// The ids and filters under which the subscription has stored checkpoints before, oldest first.
-    pub earlier: Vec<(String, SubscriptionScope)>,
+    /// The ids and filters under which checkpoints of the subscription's subjects are stored.
+    pub scopes: Scopes,
     /// An earlier connection has just ended, so its writes may still be in flight.
     pub is_interrupted: bool,
 }
@@ -80,17 +81,17 @@ pub async fn claim(cx: &Context, sink: &mut Sink, replica: &LogSubject) -> Resul
 pub(super) async fn fence(opening: Opening<'_>, mut sink: Sink) -> Result<Fenced, ApplyError> {
     let Opening { cx, subscription, assignment, descriptor, halt, .. } = opening;
     let destination = assignment.destination.id;
-    let earlier = checkpoint::earlier(cx, subscription, destination).await?;
+    let scopes = Scopes::load(cx, subscription, destination).await?;
     let mut logs = assignment.logs.clone();
     let is_interrupted = tokio::select! {
-        waited = outlive_writers(opening, &earlier, &mut sink) => waited?,
+        waited = outlive_writers(opening, &scopes.earlier, &mut sink) => waited?,
         () = halt.cancelled() => return Err(ApplyError::Halted),
         // The channel closes when the subscription's worker stops, or loses the peer that sends the log.
         () = async { while logs.changed().await.is_ok() {} } => return Err(StreamError::Closed(CloseCode::Done).into()),
     };
     let resolving = Box::pin(Exclusive::open(cx, subscription, descriptor, destination, &mut sink));
     let exclusive = halt.run_until_cancelled(resolving).await.ok_or(ApplyError::Halted)??;
-    Ok(Fenced { sink, exclusive, earlier, is_interrupted })
+    Ok(Fenced { sink, exclusive, scopes, is_interrupted })
 }
 
 /// Waits for the connections that write this log, under this id or a previous one, or the log before it. Returns

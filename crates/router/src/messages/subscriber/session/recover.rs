@@ -5,6 +5,7 @@
 //! (the log's author, or a *replica* that forwards it) sends.
 
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::applier::{Applier, Cursor, LossBounds};
 use rhio_core::messages::subscriber::resume::ResumePoint;
 use rhio_core::peers::grant::{Admission, Offer, RetainedRange};
@@ -19,8 +20,8 @@ use crate::messages::context::Context;
 use crate::messages::subscriber::error::{ApplyError, Recheck};
 use crate::messages::subscriber::recovery::checkpoint::{self, Recovery};
 use crate::messages::subscriber::recovery::dedup::{self, DedupGuard};
-use crate::messages::subscriber::recovery::peaks;
 use crate::messages::subscriber::recovery::retry::RetryState;
+use crate::messages::subscriber::recovery::{other_logs, peaks};
 use crate::messages::subscriber::writer::count_writers;
 use crate::status::AbsenceRule;
 
@@ -59,11 +60,27 @@ pub(super) async fn recover(
     recheck: Recheck,
 ) -> Result<Recovered, ApplyError> {
     let Opening { cx, subscription, assignment, descriptor, id, .. } = opening;
-    let Fenced { sink, exclusive, earlier, is_interrupted } = fenced;
+    let Fenced { sink, exclusive, scopes, is_interrupted } = fenced;
     let log = descriptor.id();
     let destination = assignment.destination;
     let has_intents = exclusive.as_ref().is_some_and(|exclusive| !exclusive.stored.is_empty());
-    let recovery = Recovery { cx, subscription, id, earlier, descriptor, sink, destination, retry, has_intents };
+    let predecessors = match retry.has_passed_predecessors {
+        true => Vec::new(),
+        false => Box::pin(other_logs::predecessors(cx, subscription, scopes, descriptor, sink)).await?,
+    };
+    let recovery = Recovery {
+        cx,
+        subscription,
+        id,
+        scopes,
+        predecessors: &predecessors,
+        inherited: None,
+        descriptor,
+        sink,
+        destination,
+        retry,
+        has_intents,
+    };
     if let Some(end) = checkpoint::completed(&recovery, state).await? {
         return Ok(Recovered::Complete(end));
     }
@@ -71,6 +88,7 @@ pub(super) async fn recover(
     let ResumePoint { cursor: checkpoint, state_seq, found, mut floors, .. } = point;
     // Recovery has now rewound to before any committed message of this log that a restore had replaced.
     retry.overwritten.take_if(|(of, _)| *of == log);
+    retry.has_passed_predecessors = predecessors.iter().all(|other| precedes(other.through, checkpoint.through));
 
     // The previous session's writes that NATS acknowledged and that no checkpoint covers.
     let acknowledged = retry.acknowledged(log, sink);
@@ -88,6 +106,7 @@ pub(super) async fn recover(
     let skipped = assignment.start.map(|through| Floor { filter: subscription.filter.clone(), through });
     let unwanted: Vec<Floor> = skipped.into_iter().chain(subscription.scope.watermarks()).collect();
     floors.splice(..0, unwanted.iter().cloned());
+    let guard = guard.map(|guard| guard.with_floors(&floors));
 
     cx.state.put_descriptor(descriptor).await?;
     failpoint::hit("descriptor-stored");

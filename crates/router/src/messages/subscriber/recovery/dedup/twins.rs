@@ -8,26 +8,24 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rhio_core::id::{Digest, LocalSeq, PublicKey};
+use rhio_core::id::{Digest, LocalSeq};
 use rhio_core::log::manifest::ManifestEntry;
 use rhio_core::log::record::{CanonicalRecord, Position};
 use rhio_core::messages::headers;
 use rhio_core::messages::identity::index::{DestinationIndex, IndexLookup, IndexedMessage};
 use rhio_core::messages::identity::prefix::{TwinPrefix, TwinWriter};
+use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::original;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
 use rhio_nats::read::ScannedMessage;
-use rhio_nats::sink::{Presence, SinkError};
+use rhio_nats::sink::SinkError;
 
 use crate::messages::provenance::source_header;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::recovery::checkpoint::Recovery;
+use crate::messages::subscriber::recovery::other_logs::{self, OtherLog};
 use crate::messages::subscription::Subscription;
-use crate::replication::logs::format1;
-
-/// How many of the last messages that each checkpoint lists (its anchors) are compared.
-const ANCHORS: usize = 64;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Twin {
@@ -37,14 +35,10 @@ pub(super) enum Twin {
     Checkpoint(usize, Digest),
 }
 
-/// Another log's checkpoint in the same destination, at sequence `local`. It was stored at the time `committed`.
-struct OtherLog {
-    author: PublicKey,
-    incarnation: String,
-    /// The subjects that were replicated from it.
-    filter: Filter,
-    local: LocalSeq,
-    committed: u64,
+pub(super) struct Watermarks {
+    pub verified: Vec<Floor>,
+    /// The checkpoints in a source stream with the same id that list no record which the log could be compared with.
+    pub unverified: Vec<Floor>,
 }
 
 pub(super) struct Twins<'a> {
@@ -53,8 +47,10 @@ pub(super) struct Twins<'a> {
     /// The keys of the other authors that write the same subjects, in header format.
     rivals: Vec<String>,
     logs: Vec<OtherLog>,
-    /// The last records of `logs`, each with its log's index.
-    anchors: BTreeMap<Position, (usize, Digest)>,
+    /// The last records of `logs`, each with its log's index. Subscriptions to different subjects can list the same.
+    anchors: BTreeMap<Position, Vec<(usize, Digest)>>,
+    /// The indexes of earlier authors' `logs` with the same source id, each with the last record before its checkpoint.
+    same_source: Vec<(usize, Option<ManifestEntry>)>,
     /// The writers of twins, and the subjects that each replicated.
     origins: Vec<(TwinWriter, Filter)>,
     index: DestinationIndex,
@@ -76,6 +72,7 @@ impl<'a> Twins<'a> {
             rivals: rivals.iter().map(|rival| rival.author.to_string()).collect(),
             logs: Vec::new(),
             anchors: BTreeMap::new(),
+            same_source: Vec::new(),
             origins: Vec::new(),
             index: DestinationIndex::default(),
             has_original: false,
@@ -84,10 +81,7 @@ impl<'a> Twins<'a> {
         if last == LocalSeq(0) {
             return Ok(twins);
         }
-        twins.read_checkpoints(recovery.id, &recovery.subscription.filter).await?;
-        for (id, scope) in recovery.earlier {
-            twins.read_checkpoints(id, &scope.filter).await?;
-        }
+        twins.read_checkpoints().await?;
         let author = recovery.subscription.author.to_string();
         let mut walk = recovery.sink.read_headers(&recovery.subscription.local_filter, after.next(), last);
         while let Some(message) = walk.next().await.map_err(SinkError::from)? {
@@ -100,22 +94,20 @@ impl<'a> Twins<'a> {
         Ok(twins)
     }
 
-    async fn read_checkpoints(&mut self, id: &str, subscribed: &Filter) -> Result<(), ApplyError> {
-        let state = &self.recovery.cx.state;
-        for checkpoint in state.checkpoints(id).await? {
-            let Some(log) = checkpoint.descriptor else { continue };
-            let Some(filter) = log.filter().and_then(|published| published.intersection(subscribed)) else { continue };
-            let incarnation = log.incarnation();
-            if checkpoint.is_own && incarnation == self.incarnation {
-                continue;
+    async fn read_checkpoints(&mut self) -> Result<(), ApplyError> {
+        let Recovery { cx, scopes, descriptor, .. } = *self.recovery;
+        self.logs = other_logs::read(&cx.state, scopes, descriptor, |_, _| true).await?;
+        for (index, log) in self.logs.iter().enumerate() {
+            for record in &log.anchors {
+                self.anchors.entry(record.position).or_default().push((index, record.digest));
             }
-            let Some(last) = format1::last_operation(state, &checkpoint.stored)? else { continue };
-            for record in last.records().iter().rev().take(ANCHORS) {
-                self.anchors.insert(record.position, (self.logs.len(), record.digest));
+            let author = log.descriptor.author;
+            if log.has_source_id_of(descriptor)
+                && author != descriptor.author
+                && !self.rivals.contains(&author.to_string())
+            {
+                self.same_source.push((index, None));
             }
-            let local = checkpoint.stored.commit.local;
-            let committed = checkpoint.stored.time;
-            self.logs.push(OtherLog { author: log.author, incarnation, filter, local, committed });
         }
         Ok(())
     }
@@ -151,26 +143,44 @@ impl<'a> Twins<'a> {
         self.recovery.subscription.subjects.to_source(&message.subject).unwrap_or_default()
     }
 
-    /// A message's index in `origins`. It is evidence only for the subjects that its log replicated.
+    /// A message's index in `origins`.
     fn origin_of(&mut self, message: &ScannedMessage) -> usize {
-        let incarnation = source_header(message).map(|(incarnation, _)| incarnation);
-        let subject = self.source_subject(message);
-        let is_origin =
-            |log: &&OtherLog| Some(log.incarnation.as_bytes()) == incarnation && log.filter.matches(&subject);
-        let filter =
-            self.logs.iter().find(is_origin).map_or(&self.recovery.subscription.filter, |log| &log.filter).clone();
+        let filter = self.replicated_with(message);
         self.origin(headers::get(&message.headers, headers::PUBLIC_KEY), &filter)
     }
 
-    /// The twin at a position, and its origin. The scan noted only each block's time range, so blocks are loaded here.
-    async fn find(&mut self, position: Position) -> Result<Option<(usize, Twin)>, ApplyError> {
-        if let Some(&(index, digest)) = self.anchors.get(&position)
-            && let Some(log) = self.logs.get(index)
-        {
-            let author = log.author.to_string();
-            let filter = log.filter.clone();
-            return Ok(Some((self.origin(Some(author.as_bytes()), &filter), Twin::Checkpoint(index, digest))));
+    /// The subjects that were replicated in order with a message. It is no evidence for others, which another
+    /// subscription may not have delivered yet.
+    fn replicated_with(&self, message: &ScannedMessage) -> Filter {
+        let wanted = &self.recovery.subscription.filter;
+        let Some((incarnation, position)) = source_header(message) else { return wanted.clone() };
+        let subject = self.source_subject(message);
+        let logs =
+            || self.logs.iter().filter(|log| log.incarnation.as_bytes() == incarnation && log.filter.matches(&subject));
+        let committed = logs().filter(|log| precedes(position, log.through)).map(|log| &log.filter);
+        if let Some(widest) = committed.reduce(|one, other| if other.covers(one) { other } else { one }) {
+            return widest.clone();
         }
+        // No checkpoint covers it, so any subscription that matches it may have written it.
+        let scopes = self.recovery.scopes.all.iter().map(|(_, scope)| &scope.filter);
+        let filters = scopes.filter(|filter| filter.matches(&subject)).chain(logs().map(|log| &log.filter));
+        filters.fold(wanted.clone(), |common, filter| common.intersection(filter).unwrap_or(common))
+    }
+
+    /// The twins at a position, each with its origin.
+    async fn find(&mut self, position: Position) -> Result<Vec<(usize, Twin)>, ApplyError> {
+        let mut twins = Vec::from_iter(self.find_message(position).await?);
+        for (index, digest) in self.anchors.get(&position).cloned().unwrap_or_default() {
+            let Some(log) = self.logs.get(index) else { continue };
+            let author = log.descriptor.author.to_string();
+            let filter = log.filter.clone();
+            twins.push((self.origin(Some(author.as_bytes()), &filter), Twin::Checkpoint(index, digest)));
+        }
+        Ok(twins)
+    }
+
+    /// The twin in the destination. The scan noted only each block's time range, so blocks are loaded here.
+    async fn find_message(&mut self, position: Position) -> Result<Option<(usize, Twin)>, ApplyError> {
         loop {
             let (first, last) = match self.index.lookup(position) {
                 IndexLookup::Found(IndexedMessage { local, origin }) => {
@@ -194,14 +204,23 @@ impl<'a> Twins<'a> {
     /// `accepts` refuses it once any record has lacked a twin. The exception is a record that is older than its source
     /// stream, which the log's author has itself copied from elsewhere.
     pub async fn compare(&mut self, record: &ManifestEntry, prefix: &mut TwinPrefix<Twin>) -> Result<(), ApplyError> {
-        if let Some((origin, twin)) = self.find(record.position).await?
-            && let Some(&(writer, _)) = self.origins.get(origin)
-            && prefix.accepts(record, writer)
-            && (!prefix.is_exact(record, writer) || self.has_digest(twin, record.digest).await?)
-        {
-            prefix.twin(*record, origin, writer, twin);
-        } else {
+        let mut has_twin = false;
+        for (origin, twin) in self.find(record.position).await? {
+            if let Some(&(writer, _)) = self.origins.get(origin)
+                && prefix.accepts(record, writer)
+                && (!prefix.is_exact(record, writer) || self.has_digest(twin, record.digest).await?)
+            {
+                prefix.twin(*record, origin, writer, twin);
+                has_twin = true;
+            }
+        }
+        if !has_twin {
             prefix.miss();
+        }
+        for (index, last) in &mut self.same_source {
+            if self.logs.get(*index).is_some_and(|log| precedes(record.position, log.through)) {
+                *last = Some(*record);
+            }
         }
         Ok(())
     }
@@ -222,14 +241,11 @@ impl<'a> Twins<'a> {
     async fn is_held(&self, twin: Twin) -> Result<bool, ApplyError> {
         let Twin::Checkpoint(index, _) = twin else { return Ok(true) };
         let Some(log) = self.logs.get(index) else { return Ok(false) };
-        // Any record of that log may be at `log.local`. One that has expired or was consumed counts as present too.
-        let any = Position { seq: rhio_core::id::SourceSeq(u64::MAX), time: u64::MAX };
-        Ok(self.recovery.sink.check_presence(log.local, &log.incarnation, any, log.committed).await?
-            == Presence::Present)
+        log.is_held(self.recovery.sink).await
     }
 
     /// The watermark of each origin: the latest of its candidate twins that passes verification and is still held.
-    pub async fn floors(&self, prefix: TwinPrefix<Twin>) -> Result<Vec<Floor>, ApplyError> {
+    async fn floors(&self, prefix: TwinPrefix<Twin>) -> Result<Vec<Floor>, ApplyError> {
         let mut floors = Vec::new();
         for (origin, candidates) in prefix.finish() {
             let Some((_, filter)) = self.origins.get(origin) else { continue };
@@ -243,5 +259,27 @@ impl<'a> Twins<'a> {
             }
         }
         Ok(floors)
+    }
+
+    /// The watermarks of all twins. A checkpoint's last records may all have other subjects than this log's, so its
+    /// earlier commits are searched for the last record that it should cover.
+    pub async fn watermarks(&self, prefix: TwinPrefix<Twin>) -> Result<Watermarks, ApplyError> {
+        let mut verified = self.floors(prefix).await?;
+        let mut unverified = Vec::new();
+        for &(index, last) in &self.same_source {
+            let Some((log, last)) = self.logs.get(index).zip(last) else { continue };
+            let covers = |floor: &Floor| floor.filter.covers(&log.filter) && precedes(last.position, floor.through);
+            if verified.iter().any(covers) || !log.is_held(self.recovery.sink).await? {
+                continue;
+            }
+            let filter = log.filter.clone();
+            match log.record(&self.recovery.cx.state, last.position.seq).await? {
+                Some(listed) if listed == last => verified.push(Floor { filter, through: last.position }),
+                // The two streams have diverged.
+                Some(_) => {}
+                None => unverified.push(Floor { filter, through: log.through }),
+            }
+        }
+        Ok(Watermarks { verified, unverified })
     }
 }

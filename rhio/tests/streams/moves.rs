@@ -1,0 +1,180 @@
+//! Subjects that move between the authors of one stream, and between the subscribers of one destination.
+
+use common::admin::{info, work_off};
+use common::{SOON, expect_restarts, publish, records, texts, wait_for_commits, waits_with};
+use testkit::{Cluster, Rhio, eventually};
+
+const ALL: &str = "s.>";
+const NORTH: &str = "s.north";
+const SOUTH: &str = "s.south";
+
+/// Two sites with a stream `S`. The source's own node does not run, and the destination's is the first subscriber.
+struct Sites {
+    authors: Vec<Rhio>,
+    /// The destination's second subscriber.
+    second: Rhio,
+    a: Cluster,
+    b: Cluster,
+}
+
+/// Starts an author for each filter.
+async fn sites(published: &[&str]) -> Sites {
+    let (a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
+    tokio::join!(a.create_stream("S", &[ALL]), b.create_stream("S", &[ALL]));
+    expect_restarts(&mut b);
+    let mut second = Rhio::builder("second").nats(&b.nats).allow_any_log().build();
+    let mut authors = Vec::new();
+    for (number, filter) in published.iter().enumerate() {
+        let author = Rhio::builder(&format!("author{number}")).nats(&a.nats).publish(filter, "S").allow_any_log();
+        let author = author.node(b.rhio.as_node()).node(second.as_node()).start().await;
+        for subscriber in [&mut b.rhio, &mut second] {
+            subscriber.rewrite_config(|config| config.nodes.push(author.as_node()));
+        }
+        authors.push(author);
+    }
+    Sites { authors, second, a, b }
+}
+
+/// Restarts a node with one subscription. Further settings may follow the subject.
+async fn subscribe(node: &mut Rhio, author: &Rhio, subject: &str) {
+    if node.is_running() {
+        node.terminate().await;
+    }
+    let entry = format!("{{ stream: S, public_key: '{}', subject: {subject} }}", author.public_key());
+    node.rewrite_config(|config| config.extra = format!("subscribe:\n  nats_subjects: [{entry}]\n"));
+    node.start().await;
+}
+
+/// Publishes one message on each subject.
+async fn send(a: &Cluster, round: u32, subjects: &[&str]) {
+    for subject in subjects {
+        publish(a, subject, &[], format!("{subject} {round}")).await;
+    }
+}
+
+/// Waits until the destination has stored this many messages, and the node has committed its own.
+async fn delivered(b: &Cluster, node: &Rhio, total: u64) {
+    eventually!(SOON, format!("{total} messages"), info(b, "S").await["state"]["last_seq"].as_u64() >= Some(total));
+    eventually!(SOON, "no lag", node.get("/api/v1/subscriptions").await.json()[0]["lag"]["messages"] == 0);
+}
+
+/// Waits for the last of these rounds on a subject, and expects exactly these.
+async fn holds(b: &Cluster, subject: &str, rounds: &[u32]) {
+    let expected: Vec<_> = rounds.iter().map(|round| format!("{subject} {round}")).collect();
+    let found = eventually!(SOON, format!("{expected:?}"), {
+        let mut found = texts(&records(b, "S").await);
+        found.retain(|text| text.starts_with(subject));
+        if found.contains(expected.last().unwrap()) { Ok(found) } else { Err(format!("{found:?}")) }
+    });
+    assert_eq!(found, expected);
+}
+
+/// The northern share is behind when one subscription replaces both. The destination has consumed the first two rounds.
+/// The numbers are the indexes of the authors.
+async fn merge(published: &[&str], north: usize, south: usize, merged: usize) {
+    let Sites { authors, mut second, a, mut b } = sites(published).await;
+    send(&a, 0, &[NORTH, SOUTH]).await;
+    tokio::join!(subscribe(&mut b.rhio, &authors[north], NORTH), subscribe(&mut second, &authors[south], SOUTH));
+    delivered(&b, &b.rhio, 2).await;
+    b.rhio.terminate().await;
+    work_off(&b, 2).await;
+    send(&a, 1, &[NORTH, SOUTH]).await;
+    delivered(&b, &second, 3).await;
+    work_off(&b, 3).await;
+    send(&a, 2, &[NORTH, SOUTH]).await;
+    delivered(&b, &second, 4).await;
+    second.terminate().await;
+
+    subscribe(&mut b.rhio, &authors[merged], ALL).await;
+    send(&a, 3, &[NORTH, SOUTH]).await;
+    holds(&b, NORTH, &[1, 2, 3]).await;
+    holds(&b, SOUTH, &[2, 3]).await;
+    b.rhio.finish().await;
+}
+
+#[tokio::test]
+async fn merged_shares_of_two_authors_lose_no_backlog() {
+    merge(&[NORTH, SOUTH, ALL], 0, 1, 2).await;
+}
+
+#[tokio::test]
+async fn merged_shares_of_one_author_lose_no_backlog() {
+    merge(&[ALL], 0, 0, 0).await;
+}
+
+#[tokio::test]
+async fn subjects_that_move_back_to_an_author_are_not_repeated() {
+    let Sites { authors, a, mut b, .. } = sites(&[SOUTH, SOUTH]).await;
+    for (round, author) in (0..).zip([0, 1, 0, 1]) {
+        subscribe(&mut b.rhio, &authors[author], SOUTH).await;
+        send(&a, round, &[SOUTH]).await;
+        holds(&b, SOUTH, &Vec::from_iter(0..=round)).await;
+        delivered(&b, &b.rhio, u64::from(round) + 1).await;
+    }
+    b.rhio.finish().await;
+}
+
+#[tokio::test]
+async fn subjects_that_move_back_to_a_subscriber_are_not_repeated_once_consumed() {
+    let Sites { authors, mut second, a, mut b } = sites(&[ALL]).await;
+    subscribe(&mut b.rhio, &authors[0], ALL).await;
+    send(&a, 0, &[NORTH, SOUTH]).await;
+    delivered(&b, &b.rhio, 2).await;
+    b.rhio.terminate().await;
+    work_off(&b, 2).await;
+
+    subscribe(&mut second, &authors[0], SOUTH).await;
+    send(&a, 1, &[NORTH, SOUTH]).await;
+    delivered(&b, &second, 3).await;
+    second.terminate().await;
+    work_off(&b, 3).await;
+
+    subscribe(&mut b.rhio, &authors[0], ALL).await;
+    send(&a, 2, &[NORTH, SOUTH]).await;
+    holds(&b, NORTH, &[1, 2]).await;
+    holds(&b, SOUTH, &[2]).await;
+    b.rhio.finish().await;
+}
+
+/// Replicates and consumes four messages. The last two commits list none of the southern share.
+async fn consume_before_a_split(sites: &mut Sites) {
+    let Sites { authors, a, b, .. } = sites;
+    subscribe(&mut b.rhio, &authors[0], ALL).await;
+    for (round, subject) in (0..).zip([SOUTH, SOUTH, NORTH, NORTH]) {
+        send(a, round, &[subject]).await;
+        wait_for_commits(b, round + 1).await;
+    }
+    work_off(b, 4).await;
+}
+
+#[tokio::test]
+async fn a_share_that_is_split_off_is_not_repeated_once_consumed() {
+    let mut sites = sites(&[ALL, SOUTH]).await;
+    consume_before_a_split(&mut sites).await;
+    let Sites { authors, mut second, a, mut b } = sites;
+    subscribe(&mut b.rhio, &authors[0], NORTH).await;
+    subscribe(&mut second, &authors[1], SOUTH).await;
+    send(&a, 4, &[NORTH, SOUTH]).await;
+    holds(&b, NORTH, &[4]).await;
+    holds(&b, SOUTH, &[4]).await;
+    b.rhio.finish().await;
+}
+
+#[tokio::test]
+async fn a_share_whose_commits_are_pruned_waits_for_a_start() {
+    let mut sites = sites(&[ALL, SOUTH]).await;
+    sites.b.rhio.set_env("RHIO_TEST_PRUNE_SECONDS", "1");
+    sites.b.rhio.allow_event("history-unverified");
+    consume_before_a_split(&mut sites).await;
+    let Sites { authors, a, mut b, .. } = sites;
+    eventually!(SOON, "the commits to be pruned", b.rhio.get("/api/v1/operations/count").await.json()["count"] == 2);
+
+    subscribe(&mut b.rhio, &authors[1], SOUTH).await;
+    send(&a, 4, &[SOUTH]).await;
+    let entry = waits_with(&b, "history-unverified", "'start'").await;
+    assert!(entry.to_string().contains("'start: 5'"), "{entry}");
+    assert_eq!(b.stream_len("S").await, 0);
+    subscribe(&mut b.rhio, &authors[1], "s.south, start: 5").await;
+    holds(&b, SOUTH, &[4]).await;
+    b.rhio.finish().await;
+}
