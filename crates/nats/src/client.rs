@@ -16,6 +16,7 @@ use rhio_core::messages::subscriber::writer::LeaderWait;
 use rhio_core::settings::nats::Credentials;
 use rhio_core::subject::Filter;
 use thiserror::Error;
+use tokio::sync::Notify;
 
 use crate::connection::listener::shared::{Messages, SharedListener};
 use crate::connection::pool::Pool;
@@ -83,6 +84,13 @@ pub struct Message {
 /// A core NATS subscription, which ends when it is dropped.
 #[derive(Debug)]
 pub struct Subscription(pub(crate) Messages);
+
+impl Subscription {
+    /// Is signalled after a reconnect and when a full queue drops a message, so whenever some may have been missed.
+    pub fn gaps(&self) -> Arc<Notify> {
+        Arc::clone(&self.0.gaps)
+    }
+}
 
 impl Stream for Subscription {
     type Item = Message;

@@ -5,6 +5,7 @@
 //! | [`single`] | single messages, with one request each |
 //! | `ordered` | without end, through a temporary consumer whose deliveries are checked for gaps |
 //! | [`scan`] | the same, up to the stream's end |
+//! | [`durable`] | new messages at least once, through a durable consumer |
 //! | [`range`] | a range of any stream: by a scan, or singly where the stream allows no further consumer |
 
 use bytes::Bytes;
@@ -18,6 +19,7 @@ use crate::fault::{Limit, ServerFault};
 use crate::jetstream::wire::{Delivery, ResponseError, StoredMessage};
 use crate::jetstream::{self, ErrorKind};
 
+pub mod durable;
 pub(crate) mod limits;
 mod ordered;
 pub(crate) mod puller;

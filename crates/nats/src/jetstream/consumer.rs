@@ -1,4 +1,5 @@
-//! Requests about the consumers of applications. Configurations stay JSON, so that no unknown field is lost.
+//! Requests about the consumers of applications, and the names that set rhio's own apart. Configurations stay JSON, so
+//! that no unknown field is lost.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -40,6 +41,11 @@ pub(crate) struct Sequences {
     pub stream_seq: u64,
     #[serde(default)]
     pub consumer_seq: u64,
+}
+
+/// The name of one of rhio's own consumers.
+pub(crate) fn hashed_name(identity: &str) -> String {
+    format!("rhio-{}", &blake3::hash(identity.as_bytes()).to_hex()[..16])
 }
 
 impl JetStream {

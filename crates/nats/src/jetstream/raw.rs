@@ -11,7 +11,7 @@ use serde_json::json;
 use super::Error;
 use super::consumer::ConsumerPage;
 use super::stream_info::StreamSummary;
-use super::types::Account;
+use super::types::{Account, ConsumerConfig, ConsumerInfo, IntoConsumerConfig};
 use super::wire::{self, Api, GetRequest, PurgeRequest, StoredMessage, StreamNames};
 use crate::connection::{AskError, Exchange, Message, Publish};
 
@@ -116,6 +116,17 @@ impl<'a> RawRequests<'a> {
             Err(AskError::Denied(_)) => Ok(None),
             Err(error) => Err(error.into()),
         }
+    }
+
+    /// Creates a pull consumer, or updates the one with this name.
+    pub async fn create_consumer(
+        &mut self,
+        stream: &str,
+        name: &str,
+        config: ConsumerConfig,
+    ) -> Result<ConsumerInfo, Error> {
+        let body = encode(&json!({ "stream_name": stream, "config": config.into_consumer_config() }));
+        self.request(&format!("CONSUMER.CREATE.{stream}.{name}"), body).await
     }
 
     /// The first page of a stream's consumers.

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
-use super::types::{ClusterInfo, RetentionPolicy};
+use super::types::{ClusterInfo, DiscardPolicy, RetentionPolicy};
 use super::wire::{self, ResponseError};
 
 /// The fields of a response that rhio needs on raw connections, and those that async-nats's type lacks.
@@ -35,6 +36,19 @@ pub(crate) struct Config {
     pub max_bytes: i64,
     pub max_msgs: i64,
     pub max_msg_size: i64,
+    pub max_msgs_per_subject: i64,
+    pub max_consumers: i64,
+    pub discard: DiscardPolicy,
+    pub subjects: Vec<String>,
+    pub subject_transform: Option<IgnoredAny>,
+    pub consumer_limits: ConsumerLimits,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct ConsumerLimits {
+    /// In nanoseconds.
+    pub inactive_threshold: i64,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -73,7 +73,7 @@ pub(crate) struct Puller {
     reply_id: u64,
     /// When the current wait started. Unset while messages are buffered, which saves a clock read for each.
     waiting_since: Option<Instant>,
-    /// For a temporary consumer, the subject that deletes it when this is dropped.
+    /// For a temporary or unusable consumer, the subject that deletes it when this is dropped.
     pub(super) delete_subject: Option<String>,
 }
 
@@ -135,6 +135,13 @@ impl Puller {
             self.pooled.pool.pull_size.shrink(self.bytes, self.received);
         }
         next
+    }
+
+    /// Acknowledges a delivery on this connection, so that a denial fails a later [`Self::next`].
+    pub async fn acknowledge(&mut self, delivery: &Delivery) -> Result<(), ReadError> {
+        let Some(subject) = &delivery.ack else { return Ok(()) };
+        let payload = Bytes::from_static(b"+ACK");
+        Ok(self.pooled.writer.publish(&Publish { subject, reply: None, headers: &[], payload: &payload }).await?)
     }
 
     /// Each caller up the stack copies this future for every message, so its waits are boxed.

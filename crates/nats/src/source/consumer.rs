@@ -14,6 +14,7 @@ use tracing::info;
 use super::{SourceError, SourceStream};
 use crate::client::Ack;
 use crate::jetstream;
+use crate::jetstream::consumer::hashed_name;
 use crate::jetstream::types::{AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy, ErrorCode};
 use crate::read::limits;
 
@@ -64,10 +65,6 @@ pub(super) fn name(node: PublicKey, filter: &Filter) -> String {
 pub(super) fn reader_names(node: PublicKey, filter: Option<&Filter>) -> Vec<String> {
     let filter = filter.map_or("", Filter::as_str);
     ["", " 1", " 2", " 3"].map(|slot| format!("reader-{}", hashed_name(&format!("{node} {filter}{slot}")))).into()
-}
-
-fn hashed_name(identity: &str) -> String {
-    format!("rhio-{}", &blake3::hash(identity.as_bytes()).to_hex()[..16])
 }
 
 impl SourceStream {

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rhio_core::backoff::Backoff;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 
@@ -45,12 +45,18 @@ enum Command {
     Subscribe {
         sid: u64,
         interest: Interest,
-        queue: mpsc::Sender<Message>,
+        queue: Queue,
     },
     Unsubscribe(u64),
     /// Completes when the server has read the preceding commands.
     Confirm(oneshot::Sender<()>),
     Reconnect,
+}
+
+#[derive(Clone, Debug)]
+struct Queue {
+    messages: mpsc::Sender<Message>,
+    gaps: Arc<Notify>,
 }
 
 /// The messages of some subscriptions, which end when it is dropped.
@@ -59,6 +65,8 @@ pub(crate) struct Messages {
     listener: Arc<SharedListener>,
     sids: Vec<u64>,
     pub receiver: mpsc::Receiver<Message>,
+    /// Is signalled if messages may have been missed.
+    pub gaps: Arc<Notify>,
 }
 
 impl Drop for Messages {
@@ -95,12 +103,14 @@ impl SharedListener {
 
     pub(crate) fn subscribe(self: &Arc<Self>, subjects: Vec<String>, group: Option<&'static str>) -> Messages {
         let (messages, receiver) = mpsc::channel(self.capacity);
+        let queue = Queue { messages, gaps: Arc::default() };
         let subscribe = |subject| {
             let sid = self.last_sid.fetch_add(1, Ordering::Relaxed) + 1;
-            self.send(Command::Subscribe { sid, interest: Interest { subject, group }, queue: messages.clone() });
+            self.send(Command::Subscribe { sid, interest: Interest { subject, group }, queue: queue.clone() });
             sid
         };
-        Messages { listener: Arc::clone(self), sids: subjects.into_iter().map(subscribe).collect(), receiver }
+        let sids = subjects.into_iter().map(subscribe).collect();
+        Messages { listener: Arc::clone(self), sids, receiver, gaps: queue.gaps }
     }
 
     /// Waits until the server has the subscriptions. Without a connection it gives up: they are sent with the next one.
@@ -137,7 +147,7 @@ struct Worker {
     /// The latest connection, for replies.
     current: watch::Sender<Option<WriteHalf>>,
     /// By subscription id.
-    queues: BTreeMap<u64, mpsc::Sender<Message>>,
+    queues: BTreeMap<u64, Queue>,
 }
 
 impl Worker {
@@ -183,6 +193,9 @@ impl Worker {
 
     async fn serve(&mut self, writer: WriteHalf) -> Result<(), AskError> {
         self.current.send_replace(Some(writer.clone()));
+        if !self.queues.is_empty() {
+            self.confirm(writer.clone(), None);
+        }
         loop {
             tokio::select! {
                 command = self.commands.recv() => match command {
@@ -196,11 +209,7 @@ impl Worker {
                         self.listener.interests.remove(&sid);
                         writer.unsubscribe_now(sid);
                     }
-                    Some(Command::Confirm(confirmed)) => {
-                        // The PONG follows messages, which this loop has to read meanwhile.
-                        let writer = writer.clone();
-                        tokio::spawn(async move { writer.round_trip().await.map(|()| confirmed.send(())) });
-                    }
+                    Some(Command::Confirm(confirmed)) => self.confirm(writer.clone(), Some(confirmed)),
                     Some(Command::Reconnect) | None => return Ok(()),
                 },
                 received = self.listener.receive() => match received {
@@ -212,11 +221,24 @@ impl Worker {
         }
     }
 
+    /// Signals `confirmed` once the server has the subscriptions. If no caller is waiting for that, as after a
+    /// reconnect, they have been missing while in use, which is a gap.
+    fn confirm(&self, writer: WriteHalf, confirmed: Option<oneshot::Sender<()>>) {
+        let gaps: Vec<_> = self.queues.values().map(|queue| Arc::clone(&queue.gaps)).collect();
+        // The PONG follows messages, which `serve` has to read meanwhile.
+        tokio::spawn(async move {
+            if writer.round_trip().await.is_ok() && confirmed.is_none_or(|confirmed| confirmed.send(()).is_err()) {
+                gaps.iter().for_each(|gaps| gaps.notify_one());
+            }
+        });
+    }
+
     fn deliver(&self, message: Message) {
         let sid = message.sid();
-        if let Some(queue) = self.queues.get(&sid)
-            && let Err(mpsc::error::TrySendError::Full(_)) = queue.try_send(message)
-            && let Some(Interest { subject, .. }) = self.listener.interests.get(&sid)
+        let Some(queue) = self.queues.get(&sid) else { return };
+        let Err(mpsc::error::TrySendError::Full(_)) = queue.messages.try_send(message) else { return };
+        queue.gaps.notify_one();
+        if let Some(Interest { subject, .. }) = self.listener.interests.get(&sid)
             && let Some(again) = self.listener.servers.throttle(&format!("slow consumer on {subject}"))
         {
             warn!(
