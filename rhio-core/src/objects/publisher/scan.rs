@@ -9,11 +9,14 @@
 //! all objects of the first listing, and until each older key is either logged again or confirmed deleted. A key that
 //! cannot be checked is logged with its previous version.
 
+mod attributes;
 mod barriers;
 mod deletes;
 mod failures;
+mod hidden;
 mod mismatches;
 mod missing;
+mod notifications;
 mod recent;
 mod request;
 mod withdrawals;
@@ -23,13 +26,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::inventory::{Inventory, ListingOutcome, Observed};
 use crate::backoff::Backoff;
 use crate::log::catalog::{Catalog, CatalogEntry, Put, Unread};
-use crate::object::{Attributes, ObjectKey, SIDE_FILE_FOLDER};
+use crate::object::ObjectKey;
 use crate::objects::ObjectVersion;
 use barriers::Barriers;
 use deletes::HeldDeletes;
 use failures::{Failure, Failures};
 use mismatches::{MTIME_STABLE_MS, Mismatches};
 use missing::{Missing, Next};
+use notifications::Notifications;
+#[cfg(feature = "unstable")]
+pub use notifications::NotifiedChange;
 use recent::Recent;
 pub use request::{ScanRequest, ScanResult, ScannedObject};
 use withdrawals::Withdrawals;
@@ -46,8 +52,9 @@ const REASON_CHANGING: &str = "it is written to all the time";
 /// The logged reason for a missing object that is still listed, or whose whole bucket appears empty.
 const REASON_ABSENT: &str = "the bucket lacks what it has just listed";
 
-/// The logged reason for an inaccessible path.
-const REASON_INACCESSIBLE: &str = "its author can't look behind this name";
+/// The listing is suspended while this many entries wait to be signed.
+#[cfg(feature = "unstable")]
+const MAX_WAITING: usize = 10_000;
 
 /// An object that is waiting out its quiet period.
 #[derive(Debug)]
@@ -86,6 +93,7 @@ pub struct ScanScheduler {
     /// The timers of `debounced`, by deadline.
     timers: BTreeSet<(u64, ObjectKey)>,
     recent: Recent,
+    notifications: Notifications,
     mismatches: Mismatches,
     /// Keys whose deletion awaits confirmation. They are busy.
     missing: Missing,
@@ -109,24 +117,20 @@ impl ScanScheduler {
         &self.previous
     }
 
+    /// Whether listings may continue. A new epoch queues unchanged objects without a request, faster than they are signed.
+    #[cfg(feature = "unstable")]
+    pub fn has_capacity(&self) -> bool {
+        self.waiting.len() < MAX_WAITING
+    }
+
     /// Records a listed object. `held` means that this node is writing it and will [announce](Self::announce) it.
     pub fn see(&mut self, inventory: &mut Inventory, seen: ScannedObject, held: bool, now_ms: u64) {
         let observed = inventory.observe(&seen.key, seen.size, seen.modified, &seen.etag);
         self.missing.sample(&seen.key);
         if !held {
+            let changed = (!matches!(observed, Observed::Same | Observed::Foreign)).then(|| seen.key.clone());
             self.on_observed(inventory, seen, observed, now_ms);
-        }
-    }
-
-    /// Records a path that the listing could not enter. Subscribers may hold objects below it from older epochs, so the
-    /// path is logged before `Complete`, which then does not delete them. A later one is logged too, so that no listing
-    /// of the catalog passes for complete.
-    pub fn hide(&mut self, inventory: &mut Inventory, name: &str) {
-        let Some(unread) = Unread::hidden(name, REASON_INACCESSIBLE) else { return };
-        // Side files are never published, so their folder matters only to `Complete`.
-        let is_needed = !self.complete || unread.key.as_str() != SIDE_FILE_FOLDER;
-        if !inventory.see_unread(&unread.key) && is_needed && !self.busy.contains(&unread.key) {
-            self.queue_entry(inventory, CatalogEntry::Unread(unread));
+            changed.iter().for_each(|key| self.on_listed_change(key));
         }
     }
 
@@ -233,10 +237,12 @@ impl ScanScheduler {
         self.enqueue(ScanRequest::Read { seen: ScannedObject { key: key.clone(), size, modified, etag }, exact });
     }
 
-    /// Schedules the HEAD for a hint that arrived while the key was busy.
+    /// Once a key is idle, schedules the HEAD for a hint that arrived while it was busy, or its notification's retry.
     fn flush_hint(&mut self, key: &ObjectKey) {
-        if !self.busy.contains(key) && self.hinted.remove(key) {
-            self.enqueue(ScanRequest::Glance(key.clone()));
+        match self.busy.contains(key) {
+            true => {}
+            false if self.hinted.remove(key) => self.enqueue(ScanRequest::Glance(key.clone())),
+            false => self.follow_up(key),
         }
     }
 
@@ -244,10 +250,14 @@ impl ScanScheduler {
     pub fn end_listing(&mut self, inventory: &mut Inventory, complete: bool, now_ms: u64) -> ListingOutcome {
         let ended = inventory.end_listing(complete);
         self.missing.end_listing(matches!(ended, ListingOutcome::Gone(_)));
+        if matches!(ended, ListingOutcome::Empty { .. }) {
+            self.notifications.on_empty_listing();
+        }
         let ListingOutcome::Gone(gone) = &ended else { return ended };
         self.deletes.prune_tables();
         for key in gone {
             self.find(key.clone());
+            self.on_listed_change(key);
         }
         self.retry_failures(inventory, now_ms);
         self.review_all(inventory);
@@ -265,6 +275,7 @@ impl ScanScheduler {
                 self.unresolved.insert(key);
             }
         }
+        self.on_listed(now_ms);
         ended
     }
 
@@ -336,6 +347,7 @@ impl ScanScheduler {
             }
             self.hint(key);
         }
+        self.retry_notified(now_ms);
         let request = self.queue.pop_front();
         match &request {
             Some(ScanRequest::Witness(_)) => self.missing.begin_witness(),
@@ -348,7 +360,7 @@ impl ScanScheduler {
     /// When the next timer expires, and [`ScanScheduler::next`] should be called again.
     pub fn next_due(&self) -> Option<u64> {
         let timer = self.timers.first().map(|(due, _)| *due);
-        timer.into_iter().chain(self.recent.next_due()).min()
+        timer.into_iter().chain(self.recent.next_due()).chain(self.notifications.next_due()).min()
     }
 
     /// Handles a request's result. The start time and the current time are in milliseconds since the Unix epoch.
@@ -370,6 +382,7 @@ impl ScanScheduler {
             let key = request.key().clone();
             self.mark_idle(&key);
             self.end_check(inventory, &key, &result);
+            self.check_notified(&key, &result, now_ms);
             self.apply_result(inventory, request, result, now_ms);
             self.flush_hint(&key);
             self.review(inventory, &key, false);
@@ -380,6 +393,7 @@ impl ScanScheduler {
             Next::Unknown(keys) => {
                 for key in keys {
                     self.mark_idle(&key);
+                    self.notifications.on_unconfirmed(&key);
                     self.back_off(inventory, &ScanRequest::Find(key.clone()), REASON_ABSENT, now_ms);
                     self.flush_hint(&key);
                 }
@@ -409,26 +423,23 @@ impl ScanScheduler {
                 self.queue_delete(inventory, key);
             }
             ScanResult::Gone => match &request {
-                ScanRequest::Glance(_) => {}
+                ScanRequest::Glance(_) if !self.on_glance_absent(inventory, &key) => {}
                 ScanRequest::Read { seen, .. } => self.on_vanished(inventory, &request, seen, now_ms),
-                ScanRequest::Find(_) | ScanRequest::Witness(_) => {
+                ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => {
                     if self.is_tracked(inventory, &key) && !self.missing.add(key.clone()) {
                         return self.mark_busy(key);
                     }
+                    self.missing.remove(&key);
                     self.resolve(&key);
                     self.queue_delete(inventory, key);
                 }
             },
-            ScanResult::Described(seen, attributes) => match attribute_update(inventory, &seen, attributes) {
-                Some(put) => {
-                    self.resolve(&key);
-                    self.queue_entry(inventory, CatalogEntry::Put(put));
-                }
-                None => {
+            ScanResult::Described(seen, attributes) => {
+                if !self.update_attributes(inventory, &seen, attributes) {
                     inventory.include(&key);
                     self.apply_result(inventory, request, ScanResult::There(seen), now_ms);
                 }
-            },
+            }
             ScanResult::There(seen) => {
                 let observed = inventory.compare(&key, seen.size, seen.modified, &seen.etag);
                 self.on_observed(inventory, seen, observed, now_ms);
@@ -552,6 +563,9 @@ impl ScanScheduler {
             self.submit(inventory, entry);
             self.busy.insert(key.clone());
         }
+        if failure.is_pending() {
+            self.notifications.on_pending_failure(key);
+        }
         self.failing.insert(key.clone(), failure);
     }
 
@@ -671,14 +685,6 @@ impl ScanScheduler {
         let known = self.busy.len() - self.rechecking.len() + self.debounced.len() + self.failing.pending();
         self.listed.then_some(known as u64)
     }
-}
-
-/// The put to log if size and ETag match the catalog but the attributes differ. A changed mtime is left to the next
-/// listing.
-fn attribute_update(inventory: &Inventory, seen: &ScannedObject, attributes: Attributes) -> Option<Put> {
-    let known = inventory.get(&seen.key).filter(|known| known.is_version_at_any_time(seen.size, &seen.etag))?;
-    let put = known.put(seen.key.clone());
-    (put.attributes != attributes).then_some(Put { attributes, ..put })
 }
 
 #[cfg(test)]

@@ -2,7 +2,8 @@
 //!
 //! A bucket with an unmounted disk or a lost backend responds like an empty one. If that starts during or just after a
 //! listing, all remaining objects appear deleted. So a delete needs three results in order: the object is absent, a
-//! witness exists, and the object is still absent. A witness is any object from the last listing.
+//! witness exists, and the object is still absent. A witness is any object from the last listing, or else the one
+//! that was notified last: listings may be hours apart, and their objects deleted since.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +30,8 @@ pub(super) struct Missing {
     is_witness_queued: bool,
     /// A sample of the last listing's keys.
     witnesses: Vec<ObjectKey>,
+    /// The witness to use after those.
+    spare: Option<ObjectKey>,
     /// The sample and object count of the listing in progress.
     listing: (Vec<ObjectKey>, u64),
 }
@@ -41,6 +44,11 @@ impl Missing {
         if count.is_power_of_two() {
             sample.push(key.clone());
         }
+    }
+
+    /// Offers a notified key whose object exists as a witness.
+    pub fn offer(&mut self, key: &ObjectKey) {
+        self.spare = Some(key.clone());
     }
 
     /// Ends the listing. Its sample replaces the witnesses if it is `useful`: complete, and not unexpectedly empty.
@@ -70,14 +78,13 @@ impl Missing {
         if self.is_witness_queued || !self.in_flight.is_empty() || self.absent.is_empty() {
             return Next::Nothing;
         }
-        while let Some(witness) = self.witnesses.last() {
-            if !self.absent.contains(witness) {
-                self.is_witness_queued = true;
-                return Next::CheckWitness(witness.clone());
-            }
-            self.witnesses.pop();
+        while self.witnesses.pop_if(|witness| self.absent.contains(witness)).is_some() {}
+        if self.witnesses.is_empty() {
+            self.witnesses.extend(self.spare.take().filter(|spare| !self.absent.contains(spare)));
         }
-        Next::Unknown(std::mem::take(&mut self.absent))
+        let Some(witness) = self.witnesses.last() else { return Next::Unknown(std::mem::take(&mut self.absent)) };
+        self.is_witness_queued = true;
+        Next::CheckWitness(witness.clone())
     }
 
     /// Starts the witness request, which covers the keys that were absent so far.

@@ -36,8 +36,8 @@ pub enum ScanRequest {
     },
     /// Check whether the object exists.
     Find(ObjectKey),
-    /// Fetch the version and attributes after a hint. Absence does not prove a delete, as the whole bucket may be
-    /// unavailable.
+    /// Fetch the version and attributes after a hint or a notification. Absence does not prove a delete, as the whole
+    /// bucket may be unavailable.
     Glance(ObjectKey),
     /// Check a recently listed object, to prove that the bucket is available. If the HEAD fails, any listed object will
     /// do.

@@ -1,11 +1,14 @@
 use std::cell::Cell;
 
+use super::hidden::REASON_INACCESSIBLE;
 use super::*;
 use crate::id::BlobHash;
 use crate::object::Attributes;
 
 mod barriers;
 mod deletes;
+#[cfg(feature = "unstable")]
+mod notifications;
 
 const QUIET_PERIOD_MS: u64 = 2_000;
 
