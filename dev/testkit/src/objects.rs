@@ -32,6 +32,31 @@ pub struct ObjectServer {
 impl ObjectServer {
     /// Starts a MinIO, which can encrypt objects with a key of its own.
     pub async fn minio() -> Self {
+        Self::minio_with(&[]).await
+    }
+
+    /// Starts a MinIO with a notification target for this NATS address and subject. A bucket uses it once it is named in
+    /// [`enable_notifications`](Self::enable_notifications).
+    pub async fn minio_notifying(nats: &str, subject: &str) -> Self {
+        Self::minio_with(&[
+            ("MINIO_NOTIFY_NATS_ENABLE_RHIO", "on"),
+            ("MINIO_NOTIFY_NATS_ADDRESS_RHIO", nats),
+            ("MINIO_NOTIFY_NATS_SUBJECT_RHIO", subject),
+        ])
+        .await
+    }
+
+    /// Has such a MinIO report the writes, deletes and reads of a bucket.
+    pub async fn enable_notifications(bucket: &Bucket) {
+        let events = ["Created", "Removed", "Accessed"].map(|kind| format!("<Event>s3:Object{kind}:*</Event>"));
+        let rule = format!("{}<Queue>arn:minio:sqs:{REGION}:RHIO:nats</Queue>", events.concat());
+        let rule = format!("<QueueConfiguration>{rule}</QueueConfiguration>");
+        bucket
+            .set(None, "notification", &format!("<NotificationConfiguration>{rule}</NotificationConfiguration>"))
+            .await;
+    }
+
+    async fn minio_with(environment: &[(&str, &str)]) -> Self {
         let console = PortLease::take();
         let command = |binary: &Path, folder: &Path, address: String| {
             let mut command = Command::new(binary);
@@ -44,6 +69,7 @@ impl ObjectServer {
                 .env("MINIO_UPDATE", "off")
                 .env("MINIO_BROWSER", "off")
                 .env("MINIO_CI_CD", "1")
+                .envs(environment.iter().copied())
                 .args(["server", "--quiet", "--anonymous", "--address", &address])
                 .arg("--console-address")
                 .arg(format!("127.0.0.1:{}", console.port()))

@@ -4,7 +4,7 @@
 //! stream. An epoch is one generation of that log. The inventory is the set of objects that results from it. An import
 //! is a write by rhio itself into the bucket, as for `rhio put` or a request to `rhio.import`.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -27,7 +27,7 @@ use rhio_nats::state::LogSubject;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::{error_span, warn};
+use tracing::error_span;
 
 use super::failures::ObjectFailures;
 use super::validation::Candidate;
@@ -37,15 +37,15 @@ use crate::replication::server::readership::Readership;
 use crate::runtime::supervisor::Supervised;
 use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
+use notified::NotifiedKeys;
 use read_failures::ReadFailures;
 use source_folder::SourceFolder;
 
+pub mod notified;
 pub mod read_failures;
 pub mod source_folder;
 
 const QUEUE_LEN: usize = 64;
-/// The most pending tag change notifications. Further ones are logged and dropped.
-const MAX_HINTS: usize = 10_000;
 /// How long an import waits for its catalog entry to be durable.
 pub const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -116,9 +116,8 @@ pub struct BucketPublication {
     complete: AtomicBool,
     requests: mpsc::Sender<Request>,
     importing: Mutex<HashSet<ObjectKey>>,
-    hints: Mutex<BTreeSet<ObjectKey>>,
-    /// Signalled when [`Self::take_hints`] has keys whose tags may have changed.
-    pub hinted: Notify,
+    /// The keys that bucket notifications have reported, until the scanner takes them.
+    pub notified: NotifiedKeys,
     /// A subscriber has operations that this node has lost, so a new epoch must start.
     pub log_lost: Notify,
     /// The allowed and the connected subscribers.
@@ -154,8 +153,7 @@ impl BucketPublication {
             complete: AtomicBool::new(false),
             requests,
             importing: Mutex::default(),
-            hints: Mutex::default(),
-            hinted: Notify::new(),
+            notified: NotifiedKeys::default(),
             log_lost: Notify::new(),
             readership: Readership::new(readers),
             redirects: Redirector::default(),
@@ -275,30 +273,6 @@ impl BucketPublication {
         if self.read_failures.remove(key.as_str()) {
             self.failures.clear(key.as_str());
         }
-    }
-
-    /// Schedules a metadata check, even if the ETag is unchanged. Only some servers encode the key in a notification,
-    /// so `keys` has its possible spellings. If the inventory has one of them, only that is checked.
-    pub fn hint(&self, mut keys: Vec<ObjectKey>) {
-        keys.retain(|key| self.filter.admits(key.as_str()));
-        let known = keys.iter().find(|key| self.inventory().holds(key)).cloned();
-        keys = known.map_or(keys, |known| vec![known]);
-        let mut hints = self.hints.lock();
-        if hints.len() + keys.len() > MAX_HINTS {
-            return warn!(
-                parent: self.status.span(),
-                code = "s3_events_overflow",
-                ?keys,
-                "too many tag change notifications are pending; the new tags of these keys may not be replicated \
-                 until the objects are next written"
-            );
-        }
-        hints.extend(keys);
-        self.hinted.notify_one();
-    }
-
-    pub fn take_hints(&self) -> BTreeSet<ObjectKey> {
-        std::mem::take(&mut *self.hints.lock())
     }
 
     /// Keeps the worker from reading a key that is being imported. `None` if another import has the key.

@@ -11,6 +11,7 @@ use std::time::Duration;
 use rhio_blobs::bucket::BucketError;
 use rhio_blobs::serve::{self, BlobLocation, BlobRequest, Encoding, ServeError};
 use rhio_core::id::{BlobHash, PublicKey};
+use rhio_core::objects::publisher::scan::NotifiedChange;
 use rhio_core::wire::CloseCode;
 use rhio_net::connection::ResponseScheduler;
 use rhio_net::links::Incoming;
@@ -323,8 +324,12 @@ pub async fn handle_read_error(
             BlobError::Unreadable(error.to_string())
         }
         Some(false) => {
-            // A listing finds the new version or the delete.
-            publication.request_listing();
+            // A check or a listing finds the new version or the delete.
+            if cx.has_notifications {
+                publication.notified.add(location.key.clone(), NotifiedChange::Unknown);
+            } else {
+                publication.request_listing();
+            }
             BlobError::Gone
         }
         None => {

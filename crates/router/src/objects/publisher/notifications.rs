@@ -1,166 +1,208 @@
-//! Receives bucket notifications over NATS, in MinIO's format.
+//! Receives bucket notifications over NATS, and queues their keys for the publications' scanners.
 //!
-//! A notification only triggers an early listing or check. The next periodic listing finds whatever notifications miss
-//! or get wrong, except changes of tags alone, which no listing shows.
+//! A core subscription always runs, because a stream may reject or expire messages. If a stream captures the subject, a
+//! durable consumer reads it too, and delivers what the subscription misses during a restart or a disconnect. A gap
+//! that the consumer cannot fill causes a listing. The periodic listings find whatever else is lost, except changes of
+//! tags alone, which no listing shows.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use percent_encoding::percent_decode_str;
+use parking_lot::Mutex;
+use rhio_core::backoff::Backoff;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::publisher::scan::NotifiedChange;
 use rhio_core::subject::Filter;
-use serde::Deserialize;
+use rhio_core::throttle::Throttle;
+use rhio_nats::client::Subscription;
+use rhio_nats::read::durable::{DurableConsumer, DurableError};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
+use crate::objects::bucket::probe::is_probe;
 use crate::objects::context::Context;
+use crate::objects::publication::BucketPublication;
 use crate::runtime::supervisor::BoxedTask;
+use duplicates::{Duplicates, Source};
+use format::Change;
 
-/// The size limit in bytes. A notification about one object has about 1 KiB.
-const MAX_LEN: usize = 256 * 1024;
-/// The delay before subscribing again, and the interval of checks for a reconnect.
+mod duplicates;
+mod format;
+
+/// The delay before subscribing again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-
-#[derive(Debug, Deserialize)]
-struct Notification {
-    #[serde(rename = "Records", default)]
-    records: Vec<Record>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Record {
-    #[serde(rename = "eventName", default)]
-    event: String,
-    s3: Entity,
-}
-
-#[derive(Debug, Deserialize)]
-struct Entity {
-    bucket: Name,
-    object: Option<Key>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Name {
-    name: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct Key {
-    key: String,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-struct Change {
-    bucket: String,
-    /// The object's key, if any. Only some servers form-encode it, so both the decoded and the literal form are kept.
-    keys: Vec<String>,
-    /// Only the tags have changed. No listing shows that, so `hint` schedules a check of the object's metadata.
-    is_tagging: bool,
-}
-
-impl From<Record> for Change {
-    fn from(record: Record) -> Self {
-        let key = record.s3.object.map(|object| object.key);
-        let mut keys: Vec<String> = key.iter().filter_map(|key| decoded(key)).chain(key.clone()).collect();
-        keys.dedup();
-        // `ObjectTagging:Put` or `ObjectCreated:PutTagging`, and the same with `Delete`.
-        Self { bucket: record.s3.bucket.name, keys, is_tagging: record.event.contains("Tagging") }
-    }
-}
-
-/// Decodes a form-encoded key.
-fn decoded(key: &str) -> Option<String> {
-    let key = key.replace('+', " ");
-    percent_decode_str(&key).decode_utf8().ok().map(|key| key.into_owned())
-}
-
-fn parse(payload: &[u8]) -> Result<Vec<Change>, String> {
-    if payload.len() > MAX_LEN {
-        return Err(format!("the notification exceeds {MAX_LEN} bytes"));
-    }
-    let notification: Notification = serde_json::from_slice(payload).map_err(|error| error.to_string())?;
-    let mut changes: Vec<Change> = notification.records.into_iter().map(Change::from).collect();
-    changes.dedup();
-    Ok(changes)
-}
+/// The delay before the consumer is opened again. Its maximum is also the interval of checks for a new stream.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(60));
+/// The same after a denial, which appears in the server's log.
+const DENIED_INTERVAL: Duration = Duration::from_secs(3600);
+/// The minimum interval between two warnings about dropped changes of tags.
+const OVERFLOW_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 pub fn run(cx: Arc<Context>, subject: Filter, stop: CancellationToken) -> BoxedTask {
-    Box::pin(async move { _ = stop.run_until_cancelled(listen(&cx, &subject)).await })
+    Box::pin(async move {
+        let overflows = Mutex::new(Throttle::new(OVERFLOW_LOG_INTERVAL));
+        let listener = Listener { cx, subject, duplicates: Mutex::default(), overflows };
+        stop.run_until_cancelled(listener.run()).await;
+    })
 }
 
-async fn listen(cx: &Context, subject: &Filter) {
-    let mut connects = cx.client.connects();
-    loop {
-        match cx.client.subscribe(subject.as_str().to_owned()).await {
-            Ok(mut messages) => {
-                let mut tick = tokio::time::interval(RETRY_INTERVAL);
-                loop {
+struct Listener {
+    cx: Arc<Context>,
+    subject: Filter,
+    duplicates: Mutex<Duplicates>,
+    overflows: Mutex<Throttle<Instant>>,
+}
+
+impl Listener {
+    async fn run(&self) {
+        loop {
+            match self.cx.client.subscribe(self.subject.as_str().to_owned()).await {
+                Ok(subscription) => {
+                    // This costs nothing unless a first listing has started before the subscription.
+                    self.request_listings();
+                    let gaps = subscription.gaps();
                     tokio::select! {
-                        message = messages.next() => match message {
-                            Some(message) => handle(cx, &message.payload),
-                            None => break,
-                        },
-                        _ = tick.tick() => {
-                            // Notifications sent while disconnected are lost, and the next listing may be hours away.
-                            if std::mem::replace(&mut connects, cx.client.connects()) != connects {
-                                cx.registry.publications().iter().for_each(|publication| publication.request_listing());
-                            }
-                        }
+                        () = self.read_subscription(subscription) => {}
+                        () = self.read_stream(&gaps) => {}
                     }
                 }
+                Err(error) => warn!(
+                    code = "s3_events_subscribe_failed",
+                    %error,
+                    subject = self.subject.as_str(),
+                    "failed to subscribe to bucket notifications; retrying in 5s"
+                ),
             }
-            Err(error) => warn!(
-                code = "s3_events_subscribe_failed",
-                %error,
-                subject = subject.as_str(),
-                "failed to subscribe to bucket notifications; retrying in 5s"
-            ),
-        }
-        tokio::time::sleep(RETRY_INTERVAL).await;
-    }
-}
-
-fn handle(cx: &Context, payload: &[u8]) {
-    let changes = match parse(payload) {
-        Ok(changes) => changes,
-        Err(error) => return debug!(%error, "ignoring an invalid bucket notification"),
-    };
-    for Change { bucket, keys, is_tagging } in changes {
-        let Some(publication) = cx.registry.publication(&bucket) else { continue };
-        if is_tagging && !keys.is_empty() {
-            publication.hint(keys.into_iter().filter_map(|key| ObjectKey::new(key).ok()).collect());
-        } else if keys.is_empty() || keys.iter().any(|key| publication.filter.admits(key)) {
-            publication.request_listing();
+            sleep(RETRY_INTERVAL).await;
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn event(name: &str) -> String {
-        let start = format!(r#"{{"EventName": "{name}", "Key": "out/a/b c.txt", "Records": [{{"eventVersion": "2.0","#);
-        let about = r#"{"s3SchemaVersion": "1.0", "bucket": {"name": "out", "arn": "arn:aws:s3:::out"},
-            "object": {"key": "a%2Fb+c.txt", "size": 6, "eTag": "5a105e8b9d40e1329780d62ea2265d8a"}}"#;
-        format!(r#"{start} "eventSource": "minio:s3", "eventName": "{name}", "s3": {about}}}]}}"#)
+    async fn read_subscription(&self, mut subscription: Subscription) {
+        while let Some(message) = subscription.next().await {
+            self.handle(&message.payload, Source::Subscription);
+        }
     }
 
-    fn expected(keys: &[&str], is_tagging: bool) -> Result<Vec<Change>, String> {
-        let keys = keys.iter().map(|key| (*key).to_owned()).collect();
-        Ok(vec![Change { bucket: "out".to_owned(), keys, is_tagging }])
+    /// Reads the stream whenever there is one, and fills the subscription's gaps from it or by a listing. Never returns.
+    async fn read_stream(&self, gaps: &Notify) {
+        let mut consumer = DurableConsumer::new(self.cx.client.clone(), self.cx.me, self.subject.clone());
+        let mut backoff = BACKOFF.start();
+        let mut has_gap = false;
+        let mut is_first = true;
+        let mut is_reported = false;
+        loop {
+            let opened_at = Instant::now();
+            let read = self.read_until_gap(&mut consumer, gaps, &mut has_gap, std::mem::take(&mut is_first)).await;
+            let Err(error) = read else { continue };
+            if opened_at.elapsed() > BACKOFF.max {
+                backoff.reset();
+            }
+            if std::mem::take(&mut has_gap) {
+                self.request_listings();
+            }
+            let delay = match error {
+                DurableError::Denied(_) => DENIED_INTERVAL,
+                DurableError::NoStream | DurableError::Unsuitable { .. } => BACKOFF.max,
+                DurableError::Failed(_) => backoff.next_delay(),
+            };
+            // A single failure is usually an outage, which the connection reports.
+            if delay >= BACKOFF.max && !std::mem::replace(&mut is_reported, true) {
+                info!(
+                    code = "s3_events_not_durable",
+                    subject = self.subject.as_str(),
+                    reason = %error,
+                    "not reading bucket notifications from a stream; a listing follows each NATS reconnect"
+                );
+            } else {
+                debug!(%error, "not reading bucket notifications from a stream");
+            }
+            let deadline = Instant::now() + delay;
+            while !has_gap && timeout_at(deadline, gaps.notified()).await.is_ok() {
+                has_gap = consumer.may_resume();
+                if !has_gap {
+                    self.request_listings();
+                }
+            }
+        }
     }
 
-    #[test]
-    fn a_notification_yields_its_bucket_keys_and_whether_tags_changed() {
-        let either = ["a/b c.txt", "a%2Fb+c.txt"];
-        assert_eq!(parse(event("s3:ObjectCreated:Put").as_bytes()), expected(&either, false));
-        assert_eq!(parse(event("s3:ObjectCreated:PutTagging").as_bytes()), expected(&either, true));
-        assert_eq!(parse(event("ObjectTagging:Delete").as_bytes()), expected(&either, true));
-        let plain = event("s3:ObjectTagging:Put").replace("a%2Fb+c.txt", "a/b");
-        assert_eq!(parse(plain.as_bytes()), expected(&["a/b"], true));
-        assert!(parse(b"hello").is_err());
+    /// `has_gap`: the subscription has missed notifications, and the consumer has not delivered them yet. After a new
+    /// gap the consumer must be opened again, which shows whether its stream still has them.
+    async fn read_until_gap(
+        &self,
+        consumer: &mut DurableConsumer,
+        gaps: &Notify,
+        has_gap: &mut bool,
+        is_first: bool,
+    ) -> Result<(), DurableError> {
+        let is_resumed = consumer.may_resume();
+        let mut reader = consumer.open().await?;
+        if !is_resumed {
+            info!(
+                code = "s3_events_durable",
+                subject = self.subject.as_str(),
+                stream = reader.stream(),
+                "reading bucket notifications from a stream with a durable consumer"
+            );
+        }
+        // The subscription may report its gap only later, when the consumer counts as contiguous again.
+        if !reader.is_contiguous() && !is_first {
+            *has_gap = false;
+            self.request_listings();
+        }
+        loop {
+            *has_gap &= reader.pending() > 0;
+            tokio::select! {
+                payload = reader.next() => self.handle(&payload?, Source::Stream),
+                () = gaps.notified() => {
+                    *has_gap = true;
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    fn request_listings(&self) {
+        self.cx.registry.publications().iter().for_each(|publication| publication.notified.request_listing());
+    }
+
+    fn handle(&self, payload: &[u8], source: Source) {
+        if self.duplicates.lock().is_duplicate(payload, source) {
+            return;
+        }
+        let changes = match format::parse(payload) {
+            Ok(changes) => changes,
+            Err(error) => return debug!(%error, "ignoring an invalid bucket notification"),
+        };
+        for Change { bucket, keys, change } in changes {
+            let Some(publication) = self.cx.registry.publication(&bucket) else { continue };
+            if keys.is_empty() {
+                publication.notified.request_listing();
+            }
+            for key in keys.into_iter().filter_map(|key| ObjectKey::new(key).ok()) {
+                self.queue(&publication, key, change.clone());
+            }
+        }
+    }
+
+    /// Queues a key, unless it is not published, or is one of rhio's probe objects or backups.
+    fn queue(&self, publication: &BucketPublication, key: ObjectKey, change: NotifiedChange) {
+        let is_backup = self.cx.store.is_backup(publication.bucket.name(), key.as_str());
+        if !publication.filter.admits(key.as_str()) || is_probe(&key) || is_backup {
+            return;
+        }
+        let is_tagged = change == NotifiedChange::Tagged;
+        if !publication.notified.add(key.clone(), change) && is_tagged && self.overflows.lock().allow(Instant::now()) {
+            warn!(
+                parent: publication.status.span(),
+                code = "s3_events_overflow",
+                %key,
+                "too many tag change notifications are pending; the new tags of these keys may not be replicated \
+                 until the objects are next written"
+            );
+        }
     }
 }

@@ -64,6 +64,11 @@ impl Lanes {
         [&mut self.heads, &mut self.small, &mut self.large].into_iter().find_map(Lane::next)
     }
 
+    /// Whether any lane is halfway to suspending the listing.
+    pub fn is_half_full(&self) -> bool {
+        [&self.heads, &self.small, &self.large].into_iter().any(|lane| lane.waiting.len() >= lane.max_waiting / 2)
+    }
+
     /// Whether the listing may continue.
     pub fn has_capacity(&self) -> bool {
         [&self.heads, &self.small, &self.large].into_iter().all(|lane| lane.waiting.len() < lane.max_waiting)
