@@ -229,29 +229,29 @@ broken_rules! {
         omit_truncated_range: OmitTruncatedRange violates Delivered, seed 84;
     }
     buckets: Buckets {
-        unverified: Unverified violates SignedContent, seed 4;
-        release_early: ReleaseEarly violates NoFork, seed 8;
-        continue_in_doubt: ContinueInDoubt violates NoFork, seed 3;
+        unverified: Unverified violates SignedContent, seed 6;
+        release_early: ReleaseEarly violates NoFork, seed 112;
+        continue_in_doubt: ContinueInDoubt violates NoFork, seed 40;
         no_compare_and_set: NoCompareAndSet violates NoFork, seed 3;
         settle_early: SettleEarly violates Delivered, seed 2;
-        trust_write: TrustWrite violates Delivered, seed 35;
+        trust_write: TrustWrite violates Delivered, seed 114;
         acknowledge_before_commit: AcknowledgeBeforeCommit violates CheckpointBeforeAck, seed 0;
-        act_before_stored: ActBeforeStored violates DeletesFollowed, seed 3;
-        skip_succeed: SkipSucceed violates DeletesFollowed, seed 8;
+        act_before_stored: ActBeforeStored violates DeletesFollowed, seed 231;
+        skip_succeed: SkipSucceed violates DeletesFollowed, seed 14;
         unconditional: Unconditional violates ForeignObjectKept, seed 6;
         overwrite: Overwrite violates ForeignObjectKept, seed 6;
-        follow_always: FollowAlways violates DeletesIgnored, seed 2;
+        follow_always: FollowAlways violates DeletesIgnored, seed 6;
         trust_empty: TrustEmpty violates NoFalseDelete, seed 4;
         trust_listing: TrustListing violates NoFalseDelete, seed 34;
-        skip_witness: SkipWitness violates NoFalseDelete, seed 84;
+        skip_witness: SkipWitness violates NoFalseDelete, seed 87;
         adopt_own: AdoptOwn violates NoFalseDelete, seed 13;
-        wait_for_unread: WaitForUnread violates DeletesFollowed, seed 25;
-        unread_is_gone: UnreadIsGone violates NoFalseDelete, seed 205;
-        skip_again: SkipAgain violates Delivered, seed 153;
+        wait_for_unread: WaitForUnread violates DeletesFollowed, seed 23;
+        unread_is_gone: UnreadIsGone violates NoFalseDelete, seed 82;
+        skip_again: SkipAgain violates Delivered, seed 402;
         echo: Echo violates NoEcho, seed 6;
     }
     replica_buckets: ReplicaBuckets {
         trust_replica: TrustReplica violates Delivered, seed 9;
-        skip_freshness_check: SkipFreshnessCheck violates NoFalseDelete, seed 67;
+        skip_freshness_check: SkipFreshnessCheck violates NoFalseDelete, seed 45;
     }
 }

@@ -52,7 +52,7 @@ impl Writer {
     /// Signs the next operation; `None` if one is already staged. `now` is in microseconds since the Unix epoch.
     ///
     /// The caller appends it to the state stream and calls [`Writer::appended`]. If the append fails, the caller must
-    /// drop this writer and recover the log.
+    /// append the same operation again, or drop this writer and recover the log.
     pub fn stage(&mut self, content: impl Into<BodyContent>, now: u64) -> Option<&Operation> {
         if self.staged.is_some() {
             return None;

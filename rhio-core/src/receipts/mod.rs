@@ -1,5 +1,6 @@
 //! What a subscriber may sign for, and when a wait is satisfied. When in doubt, both say less.
 
+pub mod capacity;
 pub mod coverage;
 pub mod format;
 pub mod messages;

@@ -34,6 +34,8 @@ struct Need {
     modified: u64,
     /// The entries that satisfy it.
     entries: Vec<u64>,
+    /// The last version that satisfied it. A new epoch repeats that version under another number.
+    accepted: Option<Version>,
     /// The key's newest entry, if that is not known to satisfy it.
     other: Option<(Version, u64)>,
     /// The version of the key's newest put, and the start of its hash.
@@ -52,6 +54,7 @@ impl Need {
             self.entries.remove(0);
         }
         self.entries.push(entry);
+        self.accepted = Some(version);
         self.is_replaced |= version != self.listed;
         (self.other, self.deleted) = (None, None);
     }
@@ -70,7 +73,7 @@ impl Need {
             false => put.modified.saturating_add(TIME_PRECISION) > self.modified,
         };
         self.is_unreadable = false;
-        if version == self.listed || is_new && is_later {
+        if version == self.listed || self.accepted == Some(version) || is_new && is_later {
             self.accept(entry, version);
         } else {
             self.entries.clear();
@@ -279,6 +282,17 @@ mod tests {
         barrier.apply((3, 3), &put("later", 11_000), true);
         assert_eq!(reason(&mut barrier, Receipt(&[2], 2)), Some(Reason::NoReceipt));
         assert_eq!(reason(&mut barrier, Receipt(&[3], 3)), None);
+    }
+
+    #[test]
+    fn a_compacted_catalog_satisfies_only_with_a_version_that_did_before() {
+        for (is_new, expected) in [(true, None), (false, Some(Reason::Unsigned))] {
+            let mut barrier = barrier();
+            barrier.apply((7, 7), &put("later", 11_000), is_new);
+            barrier.restart();
+            barrier.apply((0, 0), &put("later", 11_000), false);
+            assert_eq!(reason(&mut barrier, Receipt(&[0], 0)), expected);
+        }
     }
 
     #[test]

@@ -33,6 +33,14 @@ const TABLES: [&[&str]; 3] = [
     ],
 ];
 
+/// An author that starts after a restart of NATS cannot know where its catalog ended.
+async fn start_epoch(a: &mut Cluster) {
+    a.rhio.terminate().await;
+    a.nats.restart().await;
+    a.start().await;
+    eventually!(SOON, "a new epoch", lines_with(a, "catalog_complete") == 2);
+}
+
 async fn write(a: &Cluster, keys: &[&str]) {
     for key in keys {
         put(a, "out", key, *key).await;
@@ -131,8 +139,7 @@ async fn markers_wait_visibly_for_stuck_data_across_a_restart_and_a_new_epoch() 
             b.rhio.kill();
             b.start().await;
         } else if phase == "epoch" {
-            a.nats.restart().await;
-            eventually!(SOON, "a new epoch", lines_with(&a, "catalog_complete") == 2);
+            start_epoch(&mut a).await;
         }
         commit_other_table(&a, &b, phase).await;
         eventually!(SOON, "the markers to be listed", problems(&b, "commit-marker-held").await == expected);
@@ -309,8 +316,7 @@ async fn an_identical_marker_is_written_again(deletes: &str, overwrites: [usize;
     b.rhio.terminate().await;
     b.start().await;
     b.rhio.cli_ok(&["resync", "inbox"]).await;
-    a.nats.restart().await;
-    eventually!(SOON, "a new epoch", lines_with(&a, "catalog_complete") == 2);
+    start_epoch(&mut a).await;
     commit_other_table(&a, &b, "other").await;
     assert_eq!((marker_arrivals(&events), writes.load(Ordering::Relaxed)), (3, overwrites[2]));
     finish(a, b).await;

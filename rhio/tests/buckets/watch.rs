@@ -331,7 +331,7 @@ async fn restarts_rehash_and_fetch_nothing_in_folders() {
     restarts_rehash_and_fetch_nothing(Kind::Folder).await;
 }
 
-/// A new catalog epoch starts, because the server may have lost the end of the old one.
+/// The author is stopped too, so it starts a new catalog epoch: the server may have lost the end of the old one.
 #[tokio::test]
 async fn a_nats_restart_rehashes_and_fetches_nothing() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
@@ -347,8 +347,10 @@ async fn a_nats_restart_rehashes_and_fetches_nothing() {
     // A locally deleted replica is not fetched again, and the author's deletes in the meantime are applied.
     delete(&b, "inbox", "two").await;
     forget_outboards(&a);
+    a.rhio.terminate().await;
     a.nats.restart().await;
     delete(&a, "out", "gone").await;
+    a.start().await;
     wait_until_gone(&b, "inbox", "gone").await;
     sync(&a, &b, "source").await;
     b.nats.restart().await;

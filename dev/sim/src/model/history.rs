@@ -13,7 +13,7 @@ use rhio_core::log::operation::{Head, Operation};
 use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
 
-use crate::base::{NodeId, name};
+use crate::base::{NodeId, ProcId, name};
 use crate::config::Config;
 use crate::invariant::{Invariant, Problem};
 use crate::model::site::Site;
@@ -53,6 +53,8 @@ pub struct History {
     /// Logs, by the site of their authors.
     pub logs: BTreeMap<LogId, (NodeId, LogDescriptor)>,
     operations: BTreeMap<(LogId, u64), Vec<(NodeId, OpHash)>>,
+    /// Authors of catalogs that have run beside another process with their key.
+    pub twins: BTreeSet<ProcId>,
     /// Messages that were removed from a reader's stream by others than rhio.
     pub removed: BTreeSet<(NodeId, usize)>,
     /// Readers whose state stream has once lost commits. If it was all of them, what came before the first record that
@@ -98,6 +100,7 @@ impl History {
             places: BTreeMap::new(),
             logs: BTreeMap::new(),
             operations: BTreeMap::new(),
+            twins: BTreeSet::new(),
             removed: BTreeSet::new(),
             lost_commits: BTreeSet::new(),
             most_gone: BTreeMap::new(),

@@ -18,6 +18,8 @@ use crate::objects::index::ObjectTable;
 use crate::objects::known::{AttributePool, Etag, ObjectVersion};
 #[cfg(feature = "unstable")]
 pub use numbering::CatalogPosition;
+#[cfg(feature = "unstable")]
+pub use snapshot::Snapshot;
 
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
@@ -25,13 +27,16 @@ mod listing;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
 mod numbering;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+mod snapshot;
 
-/// Entries that a log may have beyond twice its live objects before a new epoch compacts it.
+/// Entries that a log may have beyond twice its snapshot before a new epoch compacts it.
 const COMPACTION_SLACK: u64 = 10_000;
 /// In place of an entry number that is not known yet, or too large.
-const UNNUMBERED: u32 = u32::MAX;
-/// In place of an entry number, if consecutive entries of the key have the same size and ETag.
-const REPEATED: u32 = u32::MAX - 1;
+const UNNUMBERED: u32 = REPEATED - 1;
+/// A flag in an entry number: the key's previous entry had the same size and ETag.
+const REPEATED: u32 = 1 << 31;
 
 /// How a listed object compares with the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +81,8 @@ struct Object {
 #[derive(Debug)]
 struct Unreadable {
     size: u64,
+    #[cfg(feature = "unstable")]
+    reason: Box<str>,
     /// The generation of the last listing that contained the object.
     seen: u32,
 }
@@ -130,7 +137,7 @@ impl Inventory {
                 let slot = self.objects.slot(&put.key);
                 let old = slot.and_then(|slot| self.objects.get(slot));
                 let is_repeated = old.is_some_and(|(_, old)| old.known.is_version_at_any_time(put.size, &put.etag));
-                let entry = if is_repeated { REPEATED } else { UNNUMBERED };
+                let entry = if is_repeated { REPEATED | UNNUMBERED } else { UNNUMBERED };
                 let object = Object { known: ObjectVersion::new(put, &mut self.pool), seen: self.generation, entry };
                 self.bytes = self.bytes.saturating_add(put.size);
                 // A version is published only after a check has shown that it is not foreign.
@@ -160,7 +167,13 @@ impl Inventory {
                 Some(ScopeMark::End(_)) => self.apply(&CatalogEntry::Complete),
                 None => {
                     self.forget(&unread.key);
-                    self.unread.insert(unread.key.clone(), Unreadable { size: unread.size, seen: self.generation });
+                    let unreadable = Unreadable {
+                        size: unread.size,
+                        #[cfg(feature = "unstable")]
+                        reason: unread.reason.as_str().into(),
+                        seen: self.generation,
+                    };
+                    self.unread.insert(unread.key.clone(), unreadable);
                 }
             },
             CatalogEntry::Complete => (self.complete, self.expected) = (true, 0),
@@ -358,8 +371,14 @@ impl Inventory {
 
     /// Whether a log with these totals has enough obsolete entries to be compacted into a new epoch.
     pub fn worth_new_epoch(&self, logged: &Total) -> bool {
-        logged.items.saturating_sub(self.tombstones)
-            > (self.len() as u64).saturating_mul(2).saturating_add(COMPACTION_SLACK)
+        self.excess_entries(logged) > COMPACTION_SLACK
+    }
+
+    /// The log's entries beyond twice those that a new epoch would begin with. Compacting only then keeps the cost per
+    /// change constant.
+    fn excess_entries(&self, logged: &Total) -> u64 {
+        let snapshot = (self.objects.len() + self.unread.len()) as u64 + self.tombstones;
+        logged.items.saturating_sub(snapshot.saturating_mul(2))
     }
 }
 

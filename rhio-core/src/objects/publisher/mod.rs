@@ -3,5 +3,8 @@
 pub mod inventory;
 #[cfg(feature = "unstable")]
 pub mod polling;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+pub mod reconnect;
 pub mod resume;
 pub mod scan;

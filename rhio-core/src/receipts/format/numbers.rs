@@ -193,14 +193,16 @@ impl NumberSet {
         self.blocks.iter().map(Block::hash).collect()
     }
 
-    /// Drops the highest blocks until the format's limit holds and the encoding takes at most `max_len` bytes.
-    pub(crate) fn truncate(&mut self, max_len: usize) {
+    /// Drops the highest blocks until the format's limit holds and the encoding takes at most `max_len` bytes. Returns how
+    /// many numbers were dropped.
+    pub fn truncate(&mut self, max_len: usize) -> u64 {
         let mut len = 0;
         let fitting = self.blocks.iter().take(MAX_BLOCKS).take_while(|block| {
             len += block.encode().len();
             len <= max_len
         });
-        self.blocks.truncate(fitting.count());
+        let kept = fitting.count();
+        Self { blocks: self.blocks.split_off(kept) }.count()
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut) {

@@ -2,8 +2,8 @@
 //! operation holds a batch of entries. It is appended by compare-and-set, and leaves the node only once that is
 //! acknowledged. The scheduler queues the entries, by comparing the bucket with the inventory of announced objects.
 //!
-//! If the log's end is in doubt, because NATS restarted or a subscriber has more, or if the key filter has changed, a
-//! new epoch (generation) of the log announces every object again. It reuses the old hashes for unchanged objects.
+//! If the log's end is lost or in doubt, or if the key filter has changed, a new epoch (generation) of the log announces
+//! every object again. It reuses the old hashes for unchanged objects. [`compaction`] starts an epoch too.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -14,8 +14,9 @@ use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::log::catalog::{Catalog, CatalogEntry, Put};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::Operation;
 use rhio_core::log::writer::Writer;
-use rhio_core::objects::publisher::inventory::Inventory;
+use rhio_core::objects::publisher::inventory::{Inventory, Snapshot};
 use rhio_core::objects::publisher::resume::{Resumed, WantedCatalog};
 use rhio_core::objects::publisher::scan::ScanScheduler;
 use rhio_nats::state::StateError;
@@ -28,10 +29,13 @@ use crate::objects::publication::{BucketPublication, CatalogEnd};
 use crate::runtime::clock::now_micros;
 use crate::status::Count;
 use crate::status::diagnostic::ErrorCode;
+use compaction::CompactionSchedule;
 use epochs::Recovered;
 use scope_marks::ScopeMarks;
 
+mod compaction;
 mod epochs;
+mod reconnect;
 mod scope_marks;
 
 #[derive(Debug, Error)]
@@ -40,6 +44,8 @@ pub enum PublishError {
     State(#[from] StateError),
     #[error("{0}; starting a new catalog epoch")]
     LogUncertain(&'static str),
+    #[error("another process has written to the catalog; loading it again")]
+    Superseded,
 }
 
 impl From<&PublishError> for ErrorCode {
@@ -47,25 +53,30 @@ impl From<&PublishError> for ErrorCode {
         match error {
             PublishError::State(error) => error.into(),
             PublishError::LogUncertain(_) => Self::StateFailed,
+            PublishError::Superseded => Self::PrivateKeyInUse,
         }
     }
 }
 
-/// Where an operation's entries come from: the scheduler's changes, or `CatalogWriter::marks`.
+/// Where an operation's entries come from: the scheduler's changes, or the [`CatalogWriter`] field of that name.
 #[derive(Clone, Copy)]
 enum Source {
     Scan,
     Marks,
+    Snapshot,
 }
 
-pub struct CatalogWriter<'a> {
-    cx: &'a Context,
-    publication: &'a BucketPublication,
-    /// Identifies the run of the NATS server that the log was recovered from.
+pub struct CatalogWriter {
+    cx: Arc<Context>,
+    publication: Arc<BucketPublication>,
+    /// Identifies the run of the NATS server that is known to have the whole log.
     server: String,
     /// The append that waits for the state stream's acknowledgement. Changes collect in the scheduler meanwhile.
     appending: Option<BoxFuture<'static, Result<u64, StateError>>>,
+    /// The epoch that is being written.
+    descriptor: LogDescriptor,
     log: Writer,
+    /// The epoch that is served. During a compaction, that is still the previous one.
     view: CatalogEnd,
     /// The state stream's sequence of the last operation.
     state_seq: u64,
@@ -74,6 +85,11 @@ pub struct CatalogWriter<'a> {
     /// The extra entries that begin and end the initial listing of a catalog with a key filter. `None` without a
     /// filter.
     marks: Option<ScopeMarks>,
+    compaction: CompactionSchedule,
+    /// The epoch of a compaction that failed to start. Its descriptor may be stored.
+    unused_epoch: Option<LogDescriptor>,
+    /// The remaining entries of a compaction. The scheduler's changes wait until all of them are durable.
+    snapshot: Option<Snapshot>,
     /// The source of the last operation that was signed.
     source: Source,
     /// Entries taken from the scheduler.
@@ -82,11 +98,11 @@ pub struct CatalogWriter<'a> {
     waiters: VecDeque<(u64, oneshot::Sender<()>)>,
 }
 
-impl<'a> CatalogWriter<'a> {
+impl CatalogWriter {
     /// Recovers the log or starts an epoch. Also returns the scan state that follows from it.
     pub async fn recover(
-        cx: &'a Context,
-        publication: &'a BucketPublication,
+        cx: &Arc<Context>,
+        publication: &Arc<BucketPublication>,
         needs_new_epoch: bool,
     ) -> Result<(Self, ScanScheduler), PublishError> {
         cx.state.ensure().await?;
@@ -107,37 +123,39 @@ impl<'a> CatalogWriter<'a> {
             debug!(parent: span, log = %log.short(), "resuming catalog");
         }
         *publication.inventory_mut() = inventory;
-        if end.complete {
-            publication.set_complete();
+        // Older epochs remain beside a complete one if the process ended before it had deleted them.
+        let remembered = if end.complete { Inventory::default() } else { remembered };
+        // A replay that spans a restart may have read a truncated log. `ensure` refreshes a remote server's id.
+        cx.state.ensure().await?;
+        if cx.state_server() != server {
+            return Err(PublishError::LogUncertain("the NATS server restarted while the catalog was loaded"));
         }
         let subject = cx.state.own_subject(log);
-        let writer = Self {
-            cx,
-            publication,
+        let mut writer = Self {
+            cx: Arc::clone(cx),
+            publication: Arc::clone(publication),
             server,
             appending: None,
+            descriptor: descriptor.clone(),
             log: Writer::new(cx.key.clone(), log, end.head, end.total),
             view: CatalogEnd { subject, descriptor, log, head: end.head, total: end.total, pending: None },
             state_seq: end.state_seq,
             old_epochs: older,
             marks,
+            compaction: CompactionSchedule::new(),
+            unused_epoch: None,
+            snapshot: None,
             source: Source::Scan,
             taken: 0,
             waiters: VecDeque::new(),
         };
-        writer.check_server()?;
+        writer.retire_old_epochs().await?;
         let min_age = u64::try_from(cx.settle.as_millis()).unwrap_or(u64::MAX);
         Ok((writer, ScanScheduler::new(remembered, end.complete, min_age)))
     }
 
     pub fn oldest_epoch(&self) -> u64 {
         self.old_epochs.first().unwrap_or(&self.view.descriptor).epoch
-    }
-
-    /// Fails if the server has restarted, and may have lost acknowledged writes.
-    pub fn check_server(&self) -> Result<(), PublishError> {
-        let is_same = self.cx.state_server() == self.server;
-        if is_same { Ok(()) } else { Err(PublishError::LogUncertain("the NATS server restarted")) }
     }
 
     /// Adds an object that this node wrote into the bucket itself. `done` is signalled once its entry is durable, or
@@ -151,6 +169,9 @@ impl<'a> CatalogWriter<'a> {
     /// The entries of the next operation. All earlier ones must be committed. Queued marks go first. `intercept`
     /// removes the scheduler's `Complete` entry, which ends the initial listing, and queues the end mark in its place.
     fn next_entries(&mut self, scheduler: &mut ScanScheduler) -> Option<(Source, Catalog)> {
+        if let Some(snapshot) = &mut self.snapshot {
+            return snapshot.take(&self.publication.inventory()).map(|entries| (Source::Snapshot, entries));
+        }
         loop {
             if let Some(marks) = &mut self.marks
                 && let Some(entries) = marks.take(&self.publication.inventory(), scheduler.remembered())
@@ -169,23 +190,30 @@ impl<'a> CatalogWriter<'a> {
         }
     }
 
-    /// Signs and appends the collected changes, unless an append is in flight.
+    /// Signs and appends the collected changes, unless an operation is not durable yet.
     pub fn flush(&mut self, scheduler: &mut ScanScheduler) {
-        if self.appending.is_none()
+        if self.log.staged().is_none()
             && let Some((source, changes)) = self.next_entries(scheduler)
-            && let Some(operation) = self.log.stage(changes, now_micros())
         {
-            let commit = Commit::own(operation.raw().clone());
-            let expected = self.state_seq;
-            let state = Arc::clone(&self.cx.state);
-            let CatalogEnd { descriptor, subject, .. } = self.view.clone();
-            let append = async move { state.append_own(&descriptor, &subject, &commit, expected).await };
-            self.appending = Some(Box::pin(append));
+            self.log.stage(changes, now_micros());
             self.source = source;
+            self.append_staged();
         }
     }
 
-    /// The result of the append in flight, for [`commit`](Self::commit). Cancel-safe.
+    fn append_staged(&mut self) {
+        let Some(operation) = self.log.staged() else { return };
+        let commit = Commit::own(operation.raw().clone());
+        let expected = self.state_seq;
+        let state = Arc::clone(&self.cx.state);
+        let descriptor = self.descriptor.clone();
+        let subject = state.own_subject(self.log.log());
+        let append = async move { state.append_own(&descriptor, &subject, &commit, expected).await };
+        self.appending = Some(Box::pin(append));
+    }
+
+    /// The state stream's sequence of the append in flight, for [`commit`](Self::commit). After an error, only
+    /// [`reconnect`](Self::reconnect) continues the log. Cancel-safe.
     pub async fn appended(&mut self) -> Result<u64, StateError> {
         let Some(append) = &mut self.appending else { return pending().await };
         let result = append.await;
@@ -193,36 +221,49 @@ impl<'a> CatalogWriter<'a> {
         result
     }
 
-    /// Applies the appended operation, now that it is durable.
-    pub async fn commit(
-        &mut self,
-        appended: Result<u64, StateError>,
-        scheduler: &mut ScanScheduler,
-    ) -> Result<(), PublishError> {
-        if matches!(appended, Err(StateError::Conflict { .. })) {
-            // A server that has lost the end of the log rejects the append too.
-            self.check_server()?;
-        }
-        self.state_seq = appended?;
+    /// Applies the staged operation, now that it is durable.
+    pub async fn commit(&mut self, state_seq: u64, scheduler: &mut ScanScheduler) -> Result<(), StateError> {
+        self.state_seq = state_seq;
         failpoint::hit("catalog-stored");
         let Some(operation) = self.log.appended() else { return Ok(()) };
-        let publication = self.publication;
         let entries = operation.entries();
+        self.publication.status.count_operation();
+        if let Some(marks) = &mut self.marks {
+            marks.on_committed(entries);
+        }
         let is_end = |entry| matches!(ScopeMark::of(entry), Some(ScopeMark::End(_)));
         // A filtered catalog has an end mark in place of the scheduler's `Complete` entry, so that is translated back.
         let changes = match self.source {
             Source::Scan => entries,
             Source::Marks if entries.iter().any(is_end) => &[CatalogEntry::Complete],
             Source::Marks => &[],
+            Source::Snapshot => return self.commit_snapshot(&operation).await,
         };
+        if self.apply(&operation, changes, scheduler) {
+            self.retire_old_epochs().await?;
+            let inventory = self.publication.inventory();
+            info!(
+                parent: self.publication.status.span(),
+                code = "catalog_complete",
+                objects = inventory.len(),
+                bytes = inventory.bytes(),
+                "initial scan of the bucket is complete"
+            );
+        }
+        Ok(())
+    }
+
+    /// Applies a durable operation's changes. Returns whether they complete the epoch.
+    fn apply(&mut self, operation: &Operation, changes: &[CatalogEntry], scheduler: &mut ScanScheduler) -> bool {
+        let publication = &self.publication;
         let is_complete = {
             let mut inventory = publication.inventory_mut();
             let is_complete = scheduler.on_committed(&mut inventory, changes);
             // Receipts refer to objects by the numbers of their entries.
-            inventory.number(&operation, self.state_seq);
+            inventory.number(operation, self.state_seq);
             is_complete
         };
-        entries.iter().filter_map(|entry| entry.key()).for_each(|key| publication.clear_read_failure(key));
+        operation.entries().iter().filter_map(|entry| entry.key()).for_each(|key| publication.clear_read_failure(key));
         // Offer the new objects to content validation, in which nodes vote on whether an object is valid.
         self.cx.validation.report(changes.iter().filter_map(|entry| publication.candidate(self.cx.me, entry)));
         self.view.total = self.log.total();
@@ -230,25 +271,23 @@ impl<'a> CatalogWriter<'a> {
         let bytes = operation.body().content.amount().bytes;
         let messages = changes.iter().filter(|entry| entry.key().is_some()).count() as u64;
         publication.status.count_done(Count { messages, bytes });
-        publication.status.count_operation();
         while let Some((_, done)) = self.waiters.pop_front_if(|(after, _)| *after <= self.taken) {
             let _ = done.send(());
         }
-        if is_complete {
-            for descriptor in std::mem::take(&mut self.old_epochs) {
-                // `None`: there is no progress record to purge along with the log.
-                self.cx.state.delete_log(&descriptor, &self.cx.state.own_subject(descriptor.id()), None).await?;
-            }
-            publication.set_complete();
-            let inventory = publication.inventory();
-            info!(
-                parent: publication.status.span(),
-                code = "catalog_complete",
-                objects = inventory.len(),
-                bytes = inventory.bytes(),
-                "initial scan of the bucket is complete"
-            );
+        is_complete
+    }
+
+    /// If this epoch is complete, deletes the earlier ones and lets the forwarding grant name it.
+    async fn retire_old_epochs(&mut self) -> Result<(), StateError> {
+        if self.snapshot.is_some() || !self.publication.inventory().is_complete() {
+            return Ok(());
         }
+        // After a failure, `reconnect` finds the remaining ones again.
+        for descriptor in std::mem::take(&mut self.old_epochs) {
+            // `None`: there is no progress record to purge along with the log.
+            self.cx.state.delete_log(&descriptor, &self.cx.state.own_subject(descriptor.id()), None).await?;
+        }
+        self.publication.set_complete();
         Ok(())
     }
 

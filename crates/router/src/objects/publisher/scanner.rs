@@ -39,6 +39,7 @@ use metadata_rescan::MetadataRescan;
 mod lanes;
 mod listings;
 mod metadata_rescan;
+mod notified;
 mod requests;
 
 /// The longest sleep. The scheduler counts wall-clock time, which may jump.
@@ -58,9 +59,9 @@ struct Skipped {
     has_side_files: bool,
 }
 
-pub struct Scanner<'a> {
-    cx: &'a Arc<Context>,
-    publication: &'a Arc<BucketPublication>,
+pub struct Scanner {
+    cx: Arc<Context>,
+    publication: Arc<BucketPublication>,
     pub scheduler: ScanScheduler,
     pub listings: Listings,
     table: Option<TableListing>,
@@ -81,12 +82,12 @@ pub struct Scanner<'a> {
     has_logged_replicas: bool,
 }
 
-impl<'a> Scanner<'a> {
-    pub fn new(cx: &'a Arc<Context>, publication: &'a Arc<BucketPublication>, mut scheduler: ScanScheduler) -> Self {
+impl Scanner {
+    pub fn new(cx: &Arc<Context>, publication: &Arc<BucketPublication>, mut scheduler: ScanScheduler) -> Self {
         scheduler.set_markers(commit_markers(publication.commit_markers.as_ref()));
         Self {
-            cx,
-            publication,
+            cx: Arc::clone(cx),
+            publication: Arc::clone(publication),
             scheduler,
             listings: Listings::new(Polling::new(cx.poll_interval).with_notifications(cx.has_notifications)),
             table: None,
@@ -126,7 +127,7 @@ impl<'a> Scanner<'a> {
     /// that only subscribers had, once it is published again.
     pub fn on_tick(&mut self) {
         if self.requests.is_empty() {
-            self.rescan.start_batch(self.publication);
+            self.rescan.start_batch(&self.publication);
         }
         let folder = &self.publication.folder;
         if folder.missing_file().is_some_and(|key| self.publication.inventory().holds(&key)) {
@@ -136,13 +137,14 @@ impl<'a> Scanner<'a> {
     }
 
     pub fn start_reads(&mut self) {
+        self.take_notifications();
         let now = now_millis();
         while let Some(request) = self.scheduler.next(&self.publication.inventory(), now) {
             self.lanes.add(request);
         }
         while let Some((request, slot)) = self.lanes.next() {
-            let cx = Arc::clone(self.cx);
-            let publication = Arc::clone(self.publication);
+            let cx = Arc::clone(&self.cx);
+            let publication = Arc::clone(&self.publication);
             let side_files = Arc::clone(&self.side_files);
             let key = request.key();
             let is_tagged =
@@ -167,13 +169,34 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Requests the next listing page, if it is due and the lanes have capacity.
-    pub async fn start_listing(&mut self) {
-        if self.scheduler.pending().is_some_and(|pending| pending > 0) {
-            self.listings.on_change();
+    /// Whether listings may continue: few enough requests wait to run, and few enough entries wait to be signed.
+    fn has_capacity(&self) -> bool {
+        self.lanes.has_capacity() && self.scheduler.has_capacity()
+    }
+
+    /// Cancels the running listings, because the scanner is not polled for a while. They restart afterwards.
+    pub fn suspend(&mut self) {
+        if self.listings.is_running() {
+            self.scheduler.end_listing(&mut self.publication.inventory_mut(), false, now_millis());
         }
+        self.listings.restart();
+        if let Some(table) = &mut self.table {
+            table.restart();
+        }
+    }
+
+    /// Handles the requests that ended meanwhile. Their results are older than the imports that wait to be announced.
+    pub fn resume(&mut self) {
+        while let Some(Ok((request, result, started))) = self.requests.try_join_next() {
+            self.on_result(request, result, started);
+        }
+    }
+
+    /// Requests the next listing page, if it is due and there is capacity.
+    pub async fn start_listing(&mut self) {
+        self.schedule_listing();
         self.start_table_listing();
-        if !self.lanes.has_capacity() || !self.listings.is_due() {
+        if !self.has_capacity() || !self.listings.is_due() {
             return;
         }
         if !self.listings.is_running() {
@@ -196,14 +219,14 @@ impl<'a> Scanner<'a> {
 
     /// Starts the listing that held commit markers and deletes wait for.
     fn start_table_listing(&mut self) {
-        let BucketPublication { bucket, filter, .. } = &**self.publication;
+        let BucketPublication { bucket, filter, .. } = &*self.publication;
         let Some(table) = self.scheduler.begin_table_listing(&self.publication.inventory()) else { return };
         let narrowed = (table.len() > filter.prefix.len()).then(|| self.cx.store.bucket_in(bucket.name(), &table));
         self.table = Some(TableListing::new(narrowed.flatten().unwrap_or_else(|| Arc::clone(bucket))));
     }
 
     fn on_table_page(&mut self, page: Result<Page, BucketError>) {
-        let publication = self.publication;
+        let publication = &self.publication;
         let page = match page {
             Ok(page) => filter::page(&publication.filter, page),
             Err(error) => {
@@ -226,7 +249,7 @@ impl<'a> Scanner<'a> {
     /// Handles the next response, or returns when something is due. Cancel-safe.
     pub async fn advance(&mut self) {
         let delay = self.scheduler.next_due().map_or(MAX_SLEEP_MS, |due| due.saturating_sub(now_millis()));
-        let has_capacity = self.lanes.has_capacity();
+        let has_capacity = self.has_capacity();
         tokio::select! {
             biased;
             Some(Ok((request, result, started))) = self.requests.join_next() => self.on_result(request, result, started),
@@ -244,7 +267,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn on_page(&mut self, page: Result<Page, BucketError>) {
-        let publication = self.publication;
+        let publication = Arc::clone(&self.publication);
         let now = now_millis();
         let page = match page {
             Ok(page) => page,
@@ -278,7 +301,7 @@ impl<'a> Scanner<'a> {
             self.scheduler.see(&mut inventory, requests::listed(listed), is_held, now);
         }
         // Record the paths that the listing could not enter, so that subscribers do not delete what is below them.
-        page.hidden.iter().for_each(|name| self.scheduler.hide(&mut inventory, name));
+        filter::hide(&mut self.scheduler, &mut inventory, &page.hidden, &page.skipped);
         drop(inventory);
         if page.next.is_none() {
             self.finish_listing();
@@ -286,7 +309,7 @@ impl<'a> Scanner<'a> {
     }
 
     fn finish_listing(&mut self) {
-        let BucketPublication { status, failures, read_failures, .. } = &**self.publication;
+        let BucketPublication { status, failures, read_failures, .. } = &*self.publication;
         let volumes = self.volumes.take();
         let is_complete = self.publication.folder.allows_snapshot(volumes.as_ref());
         let ended = self.scheduler.end_listing(&mut self.publication.inventory_mut(), is_complete, now_millis());
@@ -321,12 +344,7 @@ impl<'a> Scanner<'a> {
             reasons.insert(key.to_string(), Diagnostic::new(ErrorCode::ObjectChanging, message));
         }
         for (key, reason) in self.scheduler.unread().filter(|(_, reason)| *reason != REASON_REPLACED) {
-            let diagnostic = if self.uncached.contains(key) {
-                Diagnostic::new(ErrorCode::BlobsDir, format!("cannot publish '{key}': {reason}"))
-            } else {
-                Diagnostic::new(ErrorCode::ObjectUnreadable, format!("failed to read '{key}': {reason}"))
-            };
-            reasons.insert(key.to_string(), diagnostic);
+            reasons.insert(key.to_string(), self.unread_diagnostic(key, reason));
         }
         let replicas = self.publication.inventory().foreign_count();
         if replicas > 0 && !std::mem::replace(&mut self.has_logged_replicas, true) {
@@ -352,8 +370,16 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    fn unread_diagnostic(&self, key: &ObjectKey, reason: &str) -> Diagnostic {
+        if self.uncached.contains(key) {
+            Diagnostic::new(ErrorCode::BlobsDir, format!("cannot publish '{key}': {reason}"))
+        } else {
+            Diagnostic::new(ErrorCode::ObjectUnreadable, format!("failed to read '{key}': {reason}"))
+        }
+    }
+
     fn report_replaced(&self) {
-        let BucketPublication { bucket, folder, .. } = &**self.publication;
+        let BucketPublication { bucket, folder, .. } = &*self.publication;
         let message = match folder.missing_file() {
             Some(key) => format!(
                 "folder '{}/' lacks '{key}', which it published before this node lost its state; deletes of such files are \
@@ -382,7 +408,9 @@ impl<'a> Scanner<'a> {
             ScanResult::Changed(_) | ScanResult::There(_) | ScanResult::Hidden(_) => false,
             // A read that finds a listed object gone may be the reported failure itself, so it clears nothing.
             ScanResult::Gone => !matches!(request, ScanRequest::Read { .. }),
-            ScanResult::Put(_) | ScanResult::Foreign(_) | ScanResult::Described(..) | ScanResult::Failed(_) => true,
+            // A HEAD also succeeds for an object that is never unchanged for long enough to be read.
+            ScanResult::Described(..) => !self.publication.inventory().is_unread(key),
+            ScanResult::Put(_) | ScanResult::Foreign(_) | ScanResult::Failed(_) => true,
         });
         if is_resolved {
             self.publication.failures.clear(key.as_str());

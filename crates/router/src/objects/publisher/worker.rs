@@ -1,6 +1,6 @@
 //! The task that publishes one bucket. The [`Scanner`] detects changes, and the [`CatalogWriter`] signs them into the
-//! catalog, the log that subscribers follow. The supervisor restarts both after a failure. If the stored log may have
-//! lost entries, the next attempt starts a new epoch (generation) of it.
+//! catalog, the log that subscribers follow. Both outlive a NATS restart or a failed request, if the stored log is still
+//! the one in memory. If it has lost entries, the next attempt starts a new epoch (generation) of it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,20 +17,128 @@ use crate::objects::publication::{BucketPublication, Request};
 use crate::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worker, WriteConflicts};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
-/// How often the metadata rescan advances, and the NATS server is checked for a restart, which may lose entries.
+/// How often the metadata rescan advances, the NATS server is checked for a restart, and the catalog for compaction.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>, requests: mpsc::Receiver<Request>) -> BoxedTask {
-    let conflicts = WriteConflicts::default();
-    Box::pin(supervisor::run(BucketPublisher { cx, publication, requests, needs_new_epoch: false, conflicts }))
+    Box::pin(supervisor::run(BucketPublisher {
+        cx,
+        publication,
+        requests,
+        session: None,
+        needs_new_epoch: false,
+        is_key_shared: false,
+        conflicts: WriteConflicts::default(),
+    }))
+}
+
+/// A catalog in memory, with its scan.
+struct Session {
+    cx: Arc<Context>,
+    publication: Arc<BucketPublication>,
+    catalog: CatalogWriter,
+    scanner: Scanner,
+    /// The publication was active before the state stream failed.
+    was_active: bool,
+}
+
+impl Session {
+    async fn recover(
+        cx: &Arc<Context>,
+        publication: &Arc<BucketPublication>,
+        needs_new_epoch: bool,
+    ) -> Result<Self, PublishError> {
+        let (catalog, scheduler) = CatalogWriter::recover(cx, publication, needs_new_epoch).await?;
+        let scanner = Scanner::new(cx, publication, scheduler);
+        let mut session =
+            Self { cx: Arc::clone(cx), publication: Arc::clone(publication), catalog, scanner, was_active: false };
+        session.load_folder().await?;
+        // Makes content validation, in which nodes vote on objects, scan for the objects that need a vote.
+        cx.validation.catalog_loaded();
+        Ok(session)
+    }
+
+    /// A bucket that is a directory has a record of its drives, so that an unmount is not taken for a mass delete.
+    async fn load_folder(&mut self) -> Result<(), StateError> {
+        let oldest_epoch = self.catalog.oldest_epoch();
+        let cx = &self.cx;
+        let publication = &self.publication;
+        let Some(folder) = cx.store.buckets().folder(publication.bucket.name()) else { return Ok(()) };
+        let folder = folder.with_prefix(&publication.filter.prefix);
+        publication.folder.load(&cx.state, folder, cx.store.outboards.dir(), oldest_epoch).await?;
+        publication.folder.save(&cx.state, &publication.status).await
+    }
+
+    fn suspend(&mut self) {
+        self.was_active |= !self.publication.status.is_waiting() && self.scanner.pending().is_some();
+        self.scanner.suspend();
+    }
+
+    async fn reconnect(&mut self, is_key_shared: bool) -> Result<(), PublishError> {
+        self.catalog.reconnect(&mut self.scanner.scheduler, is_key_shared).await?;
+        self.load_folder().await?;
+        if std::mem::take(&mut self.was_active) {
+            self.publication.status.set_active();
+        }
+        self.scanner.resume();
+        Ok(())
+    }
+
+    /// Publishes changes until the NATS server has restarted.
+    async fn run(&mut self, requests: &mut mpsc::Receiver<Request>) -> Result<(), PublishError> {
+        let Self { cx, publication, catalog, scanner, .. } = self;
+        let mut tick = tokio::time::interval(TICK_INTERVAL);
+        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            publication.folder.save(&cx.state, &publication.status).await?;
+            catalog.update_view(scanner.pending());
+            scanner.start_reads();
+            catalog.start_compaction().await?;
+            catalog.flush(&mut scanner.scheduler);
+            scanner.start_listing().await;
+            tokio::select! {
+                biased;
+                // First, so that a busy bucket does not postpone its compaction.
+                _ = tick.tick() => {
+                    if catalog.has_server_changed() {
+                        return Ok(());
+                    }
+                    catalog.on_tick();
+                    cx.store.content_cache.sweep();
+                    scanner.on_tick();
+                }
+                appended = catalog.appended() => match appended {
+                    // A server that has lost the end of the log rejects the append too.
+                    Err(StateError::Conflict { .. }) if catalog.has_server_changed() => return Ok(()),
+                    appended => catalog.commit(appended?, &mut scanner.scheduler).await?,
+                },
+                () = publication.log_lost.notified() => {
+                    return Err(PublishError::LogUncertain("a subscriber has catalog entries that this node has lost"));
+                }
+                Some(request) = requests.recv() => match request {
+                    Request::Announce(put, done) => catalog.announce(&mut scanner.scheduler, put, done),
+                    Request::List => scanner.listings.list_now(),
+                    Request::Check(keys) => scanner.hint(keys),
+                    Request::Rehash(key) => scanner.scheduler.rehash(&publication.inventory(), &key),
+                },
+                () = scanner.advance() => {}
+                // `start_reads` takes the keys that bucket notifications have reported.
+                () = publication.notified.added() => {}
+            }
+        }
+    }
 }
 
 struct BucketPublisher {
     cx: Arc<Context>,
     publication: Arc<BucketPublication>,
     requests: mpsc::Receiver<Request>,
-    /// The next attempt must not continue the stored catalog.
+    /// `None` if the next attempt has to load the catalog.
+    session: Option<Session>,
+    /// That attempt must not continue the stored catalog.
     needs_new_epoch: bool,
+    /// Another process has written to the catalog.
+    is_key_shared: bool,
     conflicts: WriteConflicts,
 }
 
@@ -42,46 +150,16 @@ impl Worker for BucketPublisher {
     }
 
     async fn attempt(&mut self) -> Result<Infallible, PublishError> {
-        let cx = &self.cx;
-        let publication = &self.publication;
-        let (mut catalog, scheduler) = CatalogWriter::recover(cx, publication, self.needs_new_epoch).await?;
-        // A bucket that is a directory has a record of its drives, so that an unmount is not taken for a mass delete.
-        if let Some(folder) = cx.store.buckets().folder(publication.bucket.name()) {
-            let folder = folder.with_prefix(&publication.filter.prefix);
-            publication.folder.load(&cx.state, folder, cx.store.outboards.dir(), catalog.oldest_epoch()).await?;
-        }
-        // Makes content validation, in which nodes vote on objects, scan for the objects that need a vote.
-        cx.validation.catalog_loaded();
-        let mut scanner = Scanner::new(cx, publication, scheduler);
-        let mut tick = tokio::time::interval(TICK_INTERVAL);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            publication.folder.save(&cx.state, &publication.status).await?;
-            catalog.update_view(scanner.pending());
-            scanner.start_reads();
-            catalog.flush(&mut scanner.scheduler);
-            scanner.start_listing().await;
-            tokio::select! {
-                biased;
-                appended = catalog.appended() => catalog.commit(appended, &mut scanner.scheduler).await?,
-                () = publication.log_lost.notified() => {
-                    return Err(PublishError::LogUncertain("a subscriber has catalog entries that this node has lost"));
+            let session = match &mut self.session {
+                Some(session) => {
+                    session.reconnect(self.is_key_shared).await?;
+                    session
                 }
-                // A hint is a key that an S3 event notification has reported as changed. The scanner checks it.
-                () = publication.hinted.notified() => scanner.hint(publication.take_hints()),
-                Some(request) = self.requests.recv() => match request {
-                    Request::Announce(put, done) => catalog.announce(&mut scanner.scheduler, put, done),
-                    Request::List => scanner.listings.list_now(),
-                    Request::Check(keys) => scanner.hint(keys),
-                    Request::Rehash(key) => scanner.scheduler.rehash(&publication.inventory(), &key),
-                },
-                () = scanner.advance() => {}
-                _ = tick.tick() => {
-                    catalog.check_server()?;
-                    cx.store.content_cache.sweep();
-                    scanner.on_tick();
-                }
-            }
+                none => none.insert(Session::recover(&self.cx, &self.publication, self.needs_new_epoch).await?),
+            };
+            self.needs_new_epoch = false;
+            session.run(&mut self.requests).await?;
         }
     }
 
@@ -91,7 +169,10 @@ impl Worker for BucketPublisher {
     }
 
     fn classify_error(&mut self, failure: &PublishError) -> RetryAction {
-        self.needs_new_epoch = false;
+        match (failure, &mut self.session) {
+            (PublishError::State(_), Some(session)) => session.suspend(),
+            (_, session) => *session = None,
+        }
         match failure {
             PublishError::LogUncertain(reason) => {
                 info!(
@@ -102,6 +183,10 @@ impl Worker for BucketPublisher {
                 );
                 self.needs_new_epoch = true;
                 RetryAction::Immediately
+            }
+            PublishError::Superseded => {
+                self.is_key_shared = true;
+                RetryAction::Soon
             }
             PublishError::State(StateError::Conflict { .. }) => self.conflicts.classify_error(Diagnostic::new(
                 ErrorCode::PrivateKeyInUse,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rhio_core::object::ObjectKey;
-use rhio_core::receipts::format::ReceiptScope;
+use rhio_core::receipts::format::{NumberSet, ReceiptScope};
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
 use tokio::sync::Mutex;
@@ -21,7 +21,8 @@ use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::queries::StoredEntries;
 use crate::objects::writer::same_bucket;
 use crate::replication::audit_queue::respond;
-use crate::replication::receipt_store::board::{DEBOUNCE, Posting, RECOVERY_GRACE, Statement};
+use crate::replication::receipt_store::board::{DEBOUNCE, Posting, RECOVERY_GRACE, Statement, max_numbers_len};
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// The pause after a scan of the changed objects, as a multiple of its duration. Replication waits during a scan.
 const SCAN_PAUSE: u32 = 20;
@@ -31,6 +32,8 @@ const MAX_AUDIT_PAUSE: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How many lost keys the record names. Their content is checked after a restart.
 const MAX_RECORDED: usize = 100;
+/// The name under which a truncated receipt is listed among the notices.
+const NOTICE: &str = "receipt";
 
 pub fn run(cx: &Arc<Context>, subscription: Arc<BucketSubscription>) -> impl Future<Output = ()> + Send + use<> {
     let cx = Arc::clone(cx);
@@ -108,13 +111,29 @@ impl ReceiptTask<'_> {
             log,
             head: Some(head),
             scope: ReceiptScope::Objects,
-            numbers: entries.iter().filter(|_| is_copy).collect(),
+            numbers: self.fit(entries.iter().filter(|_| is_copy).collect()),
         };
         // A timeout withdraws the receipts. Signalling a change causes another post.
         if held.is_err() {
             subscription.queries.notify();
         }
         posting.post(held.ok().flatten().map(statement).into_iter().collect())
+    }
+
+    /// Drops the highest entries that a receipt cannot hold, and reports that.
+    fn fit(&self, mut numbers: NumberSet) -> NumberSet {
+        let BucketSubscription { notices, status, .. } = self.subscription;
+        let dropped = numbers.truncate(max_numbers_len());
+        if dropped == 0 {
+            notices.clear(NOTICE);
+            return numbers;
+        }
+        let message = format!("the receipt is at its size limit, and leaves out the newest {dropped} stored objects");
+        let diagnostic = Diagnostic::new(ErrorCode::ReceiptTruncated, message);
+        if notices.record(NOTICE, &diagnostic) {
+            status.report_error(&diagnostic);
+        }
+        numbers
     }
 
     async fn follow_changes(&self) {

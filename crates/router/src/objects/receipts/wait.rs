@@ -14,6 +14,7 @@ use rhio_blobs::bucket::{Bucket, Listed, Page, Unfit};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::object::{ObjectKey, is_side_file};
 use rhio_core::objects::publisher::inventory::{CatalogPosition, Observed};
+use rhio_core::receipts::capacity::may_be_truncated;
 use rhio_core::receipts::format::{NumberSet, Receipt};
 use rhio_core::receipts::missing::{MissingItems, Reason};
 use rhio_core::receipts::objects::{NodeReceipts, ObjectBarrier};
@@ -27,6 +28,7 @@ use crate::objects::publication::{BucketPublication, CatalogEnd};
 use crate::objects::writer::inspect::has_content;
 use crate::replication::receipts::audit::Audits;
 use crate::replication::receipts::chain::ChainCheck;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// Most objects that all waits of a node track together. Each takes about 300 bytes.
 pub const MAX_OBJECTS: usize = 1_000_000;
@@ -76,6 +78,7 @@ pub struct BucketWait {
     /// entry up to there. The earlier part of the catalog then need not be read.
     seeded: Option<CatalogPosition>,
     has_requested_listing: bool,
+    has_reported_truncation: bool,
     /// Checks that each receipt refers to this catalog.
     chain: ChainCheck,
     listed_at: Instant,
@@ -118,6 +121,7 @@ impl BucketWait {
             cursor,
             seeded,
             has_requested_listing: false,
+            has_reported_truncation: false,
             chain: Default::default(),
             listed_at: now,
             probed_at: now,
@@ -263,7 +267,21 @@ impl BucketWait {
         let of =
             |node: &PublicKey| Receipts(receipts.iter().filter(|receipt| receipt.signer() == *node).cloned().collect());
         let by_node: Vec<_> = nodes.iter().map(of).collect();
-        Ok(self.barrier.evaluate(&by_node, copies, self.listed_at.elapsed() >= RETRY_GRACE))
+        let missing = self.barrier.evaluate(&by_node, copies, self.listed_at.elapsed() >= RETRY_GRACE);
+        let lacks =
+            |signer: PublicKey| missing.0.iter().any(|gap| gap.node.and_then(|node| nodes.get(node)) == Some(&signer));
+        if let Some(receipt) = receipts.iter().find(|receipt| may_be_truncated(receipt) && lacks(receipt.signer())) {
+            self.report_truncation(&publication, receipt.signer());
+        }
+        Ok(missing)
+    }
+
+    /// Subscribers report a truncated receipt themselves, except for older releases.
+    fn report_truncation(&mut self, publication: &BucketPublication, signer: PublicKey) {
+        if !std::mem::replace(&mut self.has_reported_truncation, true) {
+            let message = format!("the receipt of {signer} is at its size limit, and may leave out awaited objects");
+            publication.status.report_error(&Diagnostic::new(ErrorCode::ReceiptTruncated, message));
+        }
     }
 
     /// Applies the catalog's new entries.
@@ -272,9 +290,8 @@ impl BucketWait {
             Some(cursor) if cursor.log == view.log => cursor,
             other => {
                 self.barrier.restart();
-                // If another catalog has replaced the one at the call, all of its entries count as new.
-                let first_new = if other.is_some() { 0 } else { view.total.items };
-                other.insert(Cursor { log: view.log, state_seq: 0, entries: 0, first_new })
+                // A compacted catalog repeats versions from before the call, so its entries so far do not count as new.
+                other.insert(Cursor { log: view.log, state_seq: 0, entries: 0, first_new: view.total.items })
             }
         };
         if cursor.entries >= view.total.items {

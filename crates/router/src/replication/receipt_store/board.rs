@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::operation::Head;
+use rhio_core::receipts::capacity::MAX_NUMBERS_LEN;
 use rhio_core::receipts::format::{NumberSet, ReceiptScope};
 use tokio::sync::watch;
 
@@ -20,6 +21,11 @@ pub const DEBOUNCE: Duration = Duration::from_millis(50);
 /// The shortest time between two receipts of a subscription.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The bytes that a bucket's receipt has for entry numbers.
+pub fn max_numbers_len() -> usize {
+    failpoint::setting("RHIO_TEST_RECEIPT_BYTES").map_or(MAX_NUMBERS_LEN, |bytes| bytes as usize)
+}
 
 /// What a subscription stores of one log.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,11 +6,12 @@ use std::rc::Rc;
 use rhio_core::log::append::to_own;
 use rhio_core::log::commit::Commit;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::publisher::reconnect::StoredEnd;
 
 use super::commits::{CatalogCommit, Unappended};
 use super::publishing::Publishing;
-use super::recover::recover;
-use super::serve::{self, Shared, View};
+use super::recover::{begin_next_epoch, record_server, recover, stored_end};
+use super::serve::{self, Shared};
 use crate::base::{MS, SECOND};
 use crate::broken::Broken;
 use crate::bucket::client::{self, Failed};
@@ -26,8 +27,10 @@ const STAND_BACK: u64 = 2 * SECOND;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     Nats,
-    /// A reader knows more of the catalog than this node.
+    /// The state stream lacks operations that a reader has, or may have.
     Doubt,
+    /// Another process has written to the catalog.
+    Superseded,
     /// Another process with this key is at work.
     StandBack,
 }
@@ -50,15 +53,23 @@ impl From<Unappended> for End {
 pub async fn run(cx: Cx) {
     let shared = Rc::new(RefCell::new(Shared::default()));
     cx.spawn(serve::accept(cx.clone(), Rc::clone(&shared)));
+    cx.with(|w| {
+        let running: Vec<_> = w.procs.iter().filter(|(_, node)| **node == cx.node).map(|(proc, _)| *proc).collect();
+        if running.len() > 1 {
+            w.history.twins.extend(running);
+        }
+    });
     let mut doubted = false;
+    let mut kept = None;
     loop {
         let nats = Nats::connect(&cx).await;
-        let end = publish(&cx, &nats, &shared, doubted).await.err();
+        let end = publish(&cx, &nats, &shared, &mut kept, &mut doubted).await.err();
         nats.close();
         shared.borrow_mut().hide();
         cx.note(|| format!("catalog's author stops: {end:?}"));
         cx.touch();
-        doubted = end == Some(End::Doubt);
+        doubted |= end == Some(End::Doubt);
+        kept.take_if(|_| matches!(end, Some(End::Doubt | End::Superseded)));
         let rest = if end == Some(End::StandBack) { STAND_BACK + cx.between(0, SECOND) } else { 0 };
         cx.sleep(rest + cx.between(5 * MS, 200 * MS)).await;
     }
@@ -86,7 +97,7 @@ impl Listing {
 
     /// Goes on. Returns whether anything happened.
     fn step(&mut self, cx: &Cx, publishing: &mut Publishing) -> bool {
-        if self.page.is_none() && (self.behind.is_some() || cx.now() >= self.due) {
+        if self.page.is_none() && publishing.census.has_capacity() && (self.behind.is_some() || cx.now() >= self.due) {
             if self.behind.is_none() {
                 publishing.inventory.begin_listing();
             }
@@ -110,10 +121,54 @@ impl Listing {
     }
 }
 
-async fn publish(cx: &Cx, nats: &Nats, shared: &Rc<RefCell<Shared>>, doubted: bool) -> Result<(), End> {
-    let broken = cx.with(|w| w.config.broken);
-    let mut publishing = Publishing::new(cx, recover(cx, nats, doubted).await?);
-    let (author, log) = (publishing.descriptor.author, publishing.descriptor.id());
+/// Fails unless the stored log ends where the writer does. Returns the state sequence of the staged operation, if that
+/// is stored.
+async fn check_stored(cx: &Cx, nats: &Nats, publishing: &mut Publishing) -> Result<Option<u64>, End> {
+    match stored_end(nats, publishing).await? {
+        StoredEnd::Same => Ok(None),
+        StoredEnd::Staged(state_seq) => Ok(Some(state_seq)),
+        StoredEnd::Lost if !cx.breaks(Broken::ContinueInDoubt) => Err(End::Doubt),
+        StoredEnd::Lost | StoredEnd::Superseded => Err(End::Superseded),
+    }
+}
+
+/// Continues the catalog in memory on a new connection.
+async fn reconnect(cx: &Cx, nats: &Nats, publishing: &mut Publishing) -> Result<(), End> {
+    publishing.end_listing(false);
+    let stored = check_stored(cx, nats, publishing).await?;
+    let log = publishing.writer.log();
+    if publishing.server != nats.server {
+        // The restart may have lost the other process's operations. The daemon knows of that process from its lease or
+        // from a write conflict.
+        if cx.with(|w| w.history.twins.contains(&cx.proc)) {
+            return Err(End::Doubt);
+        }
+        record_server(nats, log).await?;
+        publishing.server = nats.server;
+    }
+    cx.note(|| format!("author continues catalog {log:?}"));
+    if let Some(state_seq) = stored {
+        publishing.appended(state_seq);
+    }
+    Ok(())
+}
+
+/// `kept` is the catalog in memory, if there is one. `doubted`: otherwise a new epoch must start.
+async fn publish(
+    cx: &Cx,
+    nats: &Nats,
+    shared: &Rc<RefCell<Shared>>,
+    kept: &mut Option<Publishing>,
+    doubted: &mut bool,
+) -> Result<(), End> {
+    let publishing = match kept {
+        Some(publishing) => {
+            reconnect(cx, nats, publishing).await?;
+            publishing
+        }
+        none => none.insert(Publishing::new(cx, recover(cx, nats, *doubted).await?, nats.server)),
+    };
+    *doubted = false;
     let mut listing = Listing::new(cx);
     let mut appending = None;
     loop {
@@ -121,43 +176,49 @@ async fn publish(cx: &Cx, nats: &Nats, shared: &Rc<RefCell<Shared>>, doubted: bo
         if std::mem::take(&mut shared.borrow_mut().doubted) {
             return Err(End::Doubt);
         }
+        if publishing.needs_compaction() {
+            check_stored(cx, nats, publishing).await?;
+            let descriptor = begin_next_epoch(cx, nats, &publishing.descriptor).await?;
+            publishing.start_compaction(descriptor);
+        }
         publishing.fill();
-        if appending.is_none() && publishing.stage().is_some() {
-            appending = append(nats, &publishing, broken, shared);
+        if appending.is_none() {
+            publishing.stage();
+            appending = append(cx, nats, publishing, shared);
         }
         let mut moved = false;
         if let Some(answer) = ended(&mut appending) {
             moved = true;
-            publishing.state_seq = answer?;
-            for old in publishing.appended() {
-                for subject in
-                    [ops_subject(author, old.id()), server_subject(old.id()), descriptor_subject(author, old.id())]
-                {
-                    nats.purge(&subject, u64::MAX).await?;
-                }
-            }
+            publishing.appended(answer?);
         }
         while let Some((look, found, begun)) = first_ended(&mut publishing.running) {
             publishing.found(look, found, begun);
             moved = true;
         }
-        moved |= listing.step(cx, &mut publishing);
-        show(cx, nats, shared, &publishing);
+        moved |= listing.step(cx, publishing);
+        show(cx, nats, shared, publishing);
+        for old in publishing.take_obsolete_epochs() {
+            let log = old.id();
+            for subject in [ops_subject(old.author, log), server_subject(log), descriptor_subject(old.author, log)] {
+                nats.purge(&subject, u64::MAX).await?;
+            }
+            moved = true;
+        }
         if !moved {
             cx.changed().await;
         }
-        debug_assert_eq!(log, publishing.writer.log());
     }
 }
 
 /// Appends what is staged.
 fn append(
+    cx: &Cx,
     nats: &Nats,
     publishing: &Publishing,
-    broken: Option<Broken>,
     shared: &Rc<RefCell<Shared>>,
 ) -> Option<Job<Result<u64, Unappended>>> {
     let operation = publishing.writer.staged()?;
+    let broken = cx.with(|w| w.config.broken);
     if broken == Some(Broken::ReleaseEarly) {
         shared.borrow_mut().early.push(operation.clone());
     }
@@ -169,12 +230,11 @@ fn append(
 
 /// Lets sessions see what is durable.
 fn show(cx: &Cx, nats: &Nats, shared: &Rc<RefCell<Shared>>, publishing: &Publishing) {
-    let (mut head, total) = (publishing.writer.head(), publishing.writer.total());
+    let mut view = publishing.view();
     let mut open = shared.borrow_mut();
-    if let Some(early) = open.early.iter().rfind(|operation| operation.log() == publishing.writer.log()) {
-        head = Some(early.head());
+    if let Some(early) = open.early.iter().rfind(|operation| operation.log() == view.descriptor.id()) {
+        view.head = Some(early.head());
     }
-    let view = View { descriptor: publishing.descriptor.clone(), head, total, pending: publishing.census.pending() };
     if open.show(nats, view) {
         drop(open);
         cx.touch();

@@ -1,14 +1,16 @@
 //! What the author of a catalog has to say: listings in, entries out. [`ScanScheduler`] decides, this looks for it.
 
-use rhio_core::log::catalog::{CatalogEntry, Put};
+use rhio_core::log::catalog::Put;
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::log::operation::Operation;
+use rhio_core::log::total::Total;
 use rhio_core::log::writer::Writer;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::inventory::{Inventory, ListingOutcome};
+use rhio_core::objects::markers::CommitMarkers;
+use rhio_core::objects::publisher::inventory::{Inventory, ListingOutcome, Snapshot};
 use rhio_core::objects::publisher::resume::Resumed;
 use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScanScheduler, ScannedObject};
 
+use super::serve::View;
 use crate::base::MS;
 use crate::broken::Broken;
 use crate::bucket::client;
@@ -17,6 +19,15 @@ use crate::model::bucket::Object;
 
 /// Maximum concurrent HEADs and reads of objects.
 const MAX_RUNNING: usize = 3;
+/// So small that most runs compact their catalog.
+const COMPACTION_SLACK: u64 = 12;
+
+/// A new epoch that is being written from the inventory.
+struct Compaction {
+    snapshot: Snapshot,
+    /// The previous epoch, which is served meanwhile.
+    served: View,
+}
 
 /// The catalog's state, and the changes to sign.
 pub struct Publishing {
@@ -24,10 +35,13 @@ pub struct Publishing {
     broken: Option<Broken>,
     pub descriptor: LogDescriptor,
     pub state_seq: u64,
+    /// The run of the NATS server that is known to have the whole log.
+    pub server: u64,
     pub inventory: Inventory,
     pub census: ScanScheduler,
     pub writer: Writer,
-    older: Vec<LogDescriptor>,
+    pub older: Vec<LogDescriptor>,
+    compaction: Option<Compaction>,
     /// Looks that are being taken, each with when it was begun.
     pub running: Vec<Job<(ScanRequest, ScanResult, u64)>>,
     /// When it looks again whether an object is still.
@@ -66,20 +80,23 @@ async fn take(cx: &Cx, look: &ScanRequest, broken: Option<Broken>) -> ScanResult
 }
 
 impl Publishing {
-    pub fn new(cx: &Cx, found: Resumed) -> Self {
+    pub fn new(cx: &Cx, found: Resumed, server: u64) -> Self {
         let (key, broken) = cx.with(|w| (w.key(cx.node), w.config.broken));
         let settle = cx.with(|w| w.config.buckets.as_ref().map_or(0, |buckets| buckets.settle));
         let Resumed { descriptor, end, inventory, remembered, older, .. } = found;
+        let remembered = if end.complete { Inventory::default() } else { remembered };
         let writer = Writer::new(key, descriptor.id(), end.head, end.total);
         Self {
             cx: cx.clone(),
             broken,
             descriptor,
             state_seq: end.state_seq,
+            server,
             inventory,
             census: ScanScheduler::new(remembered, end.complete, settle),
             writer,
             older,
+            compaction: None,
             running: Vec::new(),
             alarm: 0,
         }
@@ -144,23 +161,59 @@ impl Publishing {
         self.census.on_result(&mut self.inventory, look, found, (begun, now));
     }
 
-    /// Signs the next operation, if there are changes and no append is in flight.
-    pub fn stage(&mut self) -> Option<&Operation> {
-        if self.writer.staged().is_some() {
-            return None;
-        }
-        let catalog = self.census.take()?;
-        self.writer.stage(catalog, self.cx.now() / 1000)
+    /// Whether a compaction is due, and can start.
+    pub fn needs_compaction(&self) -> bool {
+        self.compaction.is_none()
+            && self.writer.staged().is_none()
+            && self.inventory.needs_compaction(&self.writer.total(), Some(COMPACTION_SLACK))
     }
 
-    /// The staged operation is stored. Returns the obsolete epochs.
-    pub fn appended(&mut self) -> Vec<LogDescriptor> {
-        let Some(operation) = self.writer.appended() else { return Vec::new() };
-        let entries: &[CatalogEntry] = operation.entries();
-        if self.census.on_committed(&mut self.inventory, entries) {
-            std::mem::take(&mut self.older)
-        } else {
-            Vec::new()
+    /// Starts to write the inventory to this new epoch.
+    pub fn start_compaction(&mut self, descriptor: LogDescriptor) {
+        self.compaction = Some(Compaction { snapshot: Snapshot::new(CommitMarkers::default()), served: self.view() });
+        self.writer = Writer::new(self.cx.with(|w| w.key(self.cx.node)), descriptor.id(), None, Total::default());
+        self.state_seq = 0;
+        self.older.push(std::mem::replace(&mut self.descriptor, descriptor));
+    }
+
+    /// The durable end of the epoch that is served.
+    pub fn view(&self) -> View {
+        let pending = self.census.pending();
+        if let Some(compaction) = &self.compaction {
+            return View { pending, ..compaction.served.clone() };
         }
+        View { descriptor: self.descriptor.clone(), head: self.writer.head(), total: self.writer.total(), pending }
+    }
+
+    /// Signs the next operation, if there are changes and all earlier ones are stored.
+    pub fn stage(&mut self) {
+        if self.writer.staged().is_some() {
+            return;
+        }
+        let entries = match &mut self.compaction {
+            Some(compaction) => compaction.snapshot.take(&self.inventory),
+            None => self.census.take(),
+        };
+        if let Some(entries) = entries {
+            self.writer.stage(entries, self.cx.now() / 1000);
+        }
+    }
+
+    /// The staged operation is stored.
+    pub fn appended(&mut self, state_seq: u64) {
+        self.state_seq = state_seq;
+        let Some(operation) = self.writer.appended() else { return };
+        if self.compaction.is_some() {
+            self.inventory.renumber(&operation, state_seq);
+            self.compaction.take_if(|compaction| compaction.snapshot.is_done());
+        } else {
+            self.census.on_committed(&mut self.inventory, operation.entries());
+        }
+    }
+
+    /// The earlier epochs, once this one is complete.
+    pub fn take_obsolete_epochs(&mut self) -> Vec<LogDescriptor> {
+        let is_complete = self.compaction.is_none() && self.inventory.is_complete();
+        if is_complete { std::mem::take(&mut self.older) } else { Vec::new() }
     }
 }

@@ -2,15 +2,18 @@
 
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::start::next_epoch;
+use rhio_core::objects::publisher::reconnect::{LastCommit, StoredEnd, compare};
 use rhio_core::objects::publisher::resume::{Catalogs, Resumed, WantedCatalog, resume};
 
 use super::BUCKET;
 use super::commits::CommitReader;
+use super::publishing::Publishing;
 use crate::base::MS;
 use crate::broken::Broken;
 use crate::exec::Cx;
 use crate::nats::{Lost, Nats};
-use crate::node::store::{catalogs_of, descriptor_subject, ops_subject, server_subject};
+use crate::node::store::{Stored, catalogs_of, descriptor_subject, ops_subject, server_subject};
 
 /// Finds the catalog to go on with.
 pub async fn recover(cx: &Cx, nats: &Nats, doubted: bool) -> Result<Resumed, Lost> {
@@ -19,6 +22,33 @@ pub async fn recover(cx: &Cx, nats: &Nats, doubted: bool) -> Result<Resumed, Los
     let found = resume(&own, WantedCatalog { author, bucket: BUCKET, doubted, now: cx.now() / MS }).await?;
     cx.note(|| format!("author writes catalog {:?}, begun {}", found.descriptor.id(), found.begun));
     Ok(found)
+}
+
+/// Compares the stored catalog with the one in memory, and finds its older epochs.
+pub async fn stored_end(nats: &Nats, publishing: &mut Publishing) -> Result<StoredEnd, Lost> {
+    let author = publishing.descriptor.author;
+    let stored = nats.state(Some(ops_subject(author, publishing.writer.log()))).await?.last().map(Stored::read);
+    let last =
+        stored.and_then(|stored| Some(LastCommit { state_seq: stored.seq, head: stored.operations.last()?.head() }));
+    let mut known = catalogs_of(&nats.state(None).await?, author);
+    let end = compare(&publishing.descriptor, &publishing.writer, last, &known);
+    known.pop();
+    publishing.older = known;
+    Ok(end)
+}
+
+/// Stores the descriptor of the epoch that compacts `current`.
+pub async fn begin_next_epoch(cx: &Cx, nats: &Nats, current: &LogDescriptor) -> Result<LogDescriptor, Lost> {
+    let author = current.author;
+    let descriptor = LogDescriptor::bucket(author, next_epoch(cx.now() / MS, Some(current.epoch)), BUCKET);
+    Own { nats, author, trusting: false }.begin(&descriptor).await?;
+    cx.note(|| format!("author compacts into catalog {:?}", descriptor.id()));
+    Ok(descriptor)
+}
+
+/// Records that this run of the server has the whole log.
+pub async fn record_server(nats: &Nats, log: LogId) -> Result<(), Lost> {
+    nats.put(&server_subject(log), nats.server.to_string().into(), None).await.map(drop)
 }
 
 /// This node's catalogs in its state stream.
@@ -50,7 +80,6 @@ impl Catalogs for Own<'_> {
         let subject = descriptor_subject(self.author, log.id());
         // Refused when it is there: as good.
         self.nats.put(&subject, log.encode(), Some(0)).await?;
-        self.nats.put(&server_subject(log.id()), self.nats.server.to_string().into(), None).await?;
-        Ok(())
+        record_server(self.nats, log.id()).await
     }
 }

@@ -155,6 +155,27 @@ fn missing_operations_start_a_new_epoch() {
 
 #[cfg(feature = "unstable")]
 #[test]
+fn a_new_epoch_suspends_its_listing_until_entries_are_signed() {
+    use crate::objects::publisher::scan::{ScanScheduler, ScannedObject};
+
+    let entries: Vec<_> = (0..10_000).map(|number| put_entry(&format!("{number}"))).collect();
+    let node = Node::default().with(2, &entries.chunks(100).collect::<Vec<_>>());
+    let Resumed { mut inventory, remembered, .. } = node.resume(false);
+    let mut scheduler = ScanScheduler::new(remembered, false, 0);
+    inventory.begin_listing();
+    for entry in entries {
+        assert!(scheduler.has_capacity());
+        let CatalogEntry::Put(put) = entry else { unreachable!() };
+        let seen = ScannedObject { key: put.key, size: put.size, modified: put.modified, etag: put.etag };
+        scheduler.see(&mut inventory, seen, false, 0);
+    }
+    assert!(!scheduler.has_capacity());
+    scheduler.take().unwrap();
+    assert!(scheduler.has_capacity());
+}
+
+#[cfg(feature = "unstable")]
+#[test]
 fn only_the_resumed_epoch_has_entry_numbers() {
     let (a, b) = (put_entry("a"), put_entry("b"));
     let node = Node::default()

@@ -58,10 +58,15 @@ pub(super) async fn recover(
 
     let same_scope = older.iter().rev().take_while(|log| !other_scope.contains(&log.epoch));
     let oldest_epoch = same_scope.last().unwrap_or(descriptor).epoch;
-    // An epoch that has completed its initial listing has already repeated the earlier deletes.
-    let tombstones = if end.complete { Tombstones::default() } else { tombstones };
     let marks = Some(ScopeMarks::new(scope, tombstones, end.head.is_none()));
     Ok(Recovered { resumed, marks, oldest_epoch })
+}
+
+/// Stores a new log's descriptor, and records the run of the NATS server that has it.
+pub(super) async fn begin(cx: &Context, server: &str, log: &LogDescriptor) -> Result<(), StateError> {
+    cx.state.put_descriptor(log).await?;
+    failpoint::hit("catalog-described");
+    cx.state.put_log_storage(log.id(), server, Position::default()).await
 }
 
 /// What the stored catalogs mean for the current filter.
@@ -111,7 +116,7 @@ impl<'a> Catalogs for OwnCatalogs<'a> {
         self.cx.state.bucket_logs(self.cx.me, self.bucket).await
     }
 
-    /// Whether the current run of the NATS server has acknowledged all of the log, so that no restart has lost its end.
+    /// Whether the current run of the NATS server is known to have all of the log, so that no restart has lost its end.
     async fn is_certain(&self, log: LogId) -> Result<bool, StateError> {
         Ok(self.cx.state.log_storage(log).await?.is_some_and(|(noted, _)| noted == self.server))
     }
@@ -125,10 +130,7 @@ impl<'a> Catalogs for OwnCatalogs<'a> {
         CatalogReader::begin(state, log.id(), &state.own_subject(log.id()), Box::new(observe)).await
     }
 
-    /// Stores a new log's descriptor, and records the server run for `is_certain`.
     async fn begin(&self, log: &LogDescriptor) -> Result<(), StateError> {
-        self.cx.state.put_descriptor(log).await?;
-        failpoint::hit("catalog-described");
-        self.cx.state.put_log_storage(log.id(), self.server, Position::default()).await
+        begin(self.cx, self.server, log).await
     }
 }

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::log::catalog::{Catalog, CatalogEntry};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::publisher::inventory::Inventory;
+use rhio_core::objects::markers::CommitMarkers;
+use rhio_core::objects::publisher::inventory::{Inventory, Snapshot};
 
 /// The most deletes of older epochs that a new one repeats, for subscribers that missed them.
 const MAX_TOMBSTONES: usize = 100_000;
@@ -82,6 +83,22 @@ impl ScopeMarks {
             self.queue.push_back(ScopeMark::End(&self.scope).entry());
         }
         Catalog::take(&mut self.queue)
+    }
+
+    /// The entries of a compacted epoch.
+    pub fn snapshot(&mut self, inventory: &Inventory, markers: CommitMarkers) -> Snapshot {
+        let deletes = self.tombstones.take(|key| inventory.holds(key)).map(CatalogEntry::Delete);
+        let end = deletes.chain([ScopeMark::End(&self.scope).entry()]).collect();
+        Snapshot::between(markers, Some(ScopeMark::Begin(&self.scope).entry()), end)
+    }
+
+    /// Records the deletes among durable entries, for the next epoch.
+    pub fn on_committed(&mut self, entries: &[CatalogEntry]) {
+        for entry in entries {
+            if let CatalogEntry::Delete(key) = entry {
+                self.tombstones.insert(key.clone());
+            }
+        }
     }
 
     pub fn pending(&self) -> u64 {

@@ -102,6 +102,12 @@ impl Listings {
         self.is_notified = true;
     }
 
+    /// Cancels the running listing, and makes another one due.
+    pub fn restart(&mut self) {
+        self.state = State::Idle;
+        self.next = Instant::now();
+    }
+
     /// The bucket is changing, so the backoff is reset.
     pub fn on_change(&mut self) {
         self.polling.on_change();
@@ -153,7 +159,7 @@ impl Listings {
         self.state = State::Requesting(list(token), Instant::now());
     }
 
-    /// Cancel-safe. No listing becomes due without capacity, which is room in the scanner's queues of HEADs and reads.
+    /// Cancel-safe. No listing becomes due without capacity, which is room in the scanner's queues.
     pub async fn next_event(&mut self, has_capacity: bool) -> Event {
         let progress = async {
             match &mut self.state {
@@ -229,7 +235,8 @@ impl Listings {
         self.next = self.next.min(self.ended + self.delay(EXPEDITED_DELAY));
     }
 
-    /// A HEAD has found an object deleted. Only a listing confirms that, and a watched bucket is listed rarely.
+    /// A HEAD after a file system event has found an object deleted. Only a listing confirms that, and a watched bucket is
+    /// listed rarely.
     pub fn on_deleted(&mut self) {
         if self.is_watched() {
             self.expedite();
@@ -253,6 +260,12 @@ pub(super) struct TableListing {
 impl TableListing {
     pub fn new(bucket: Arc<dyn Bucket>) -> Self {
         Self { bucket, token: None, request: None, backoff: Duration::ZERO }
+    }
+
+    /// Cancels the request in flight. The next one is for the first page.
+    pub fn restart(&mut self) {
+        self.request = None;
+        self.token = None;
     }
 
     /// The next page, which is requested only if the scanner has capacity. After an error it starts over. Cancel-safe.
