@@ -2,10 +2,11 @@
 
 use super::state::{Certainty, Change, ChangeKind, Object};
 use super::{DELETE_DEBOUNCE_MS, Deletes, TransferPlan};
+use crate::id::BlobHash;
 use crate::log::catalog::scope::ScopeMark;
 use crate::log::catalog::{CatalogEntry, Put, Unread};
 use crate::log::operation::Operation;
-use crate::object::ObjectKey;
+use crate::object::{Attributes, ObjectKey};
 use crate::objects::ObjectVersion;
 
 impl TransferPlan {
@@ -140,6 +141,9 @@ impl TransferPlan {
         }
         let (slot, change) =
             self.replace_change(&unread.key, index, ChangeKind::Unread(unread.size, unread.reason.as_str().into()));
+        if self.replaying && self.complete.is_none() {
+            self.assume_copy(slot, &unread.key);
+        }
         let was_settled = self.was_settled(index);
         let epoch = self.epoch;
         let Some(object) = self.objects.get_mut(slot) else { return };
@@ -155,6 +159,17 @@ impl TransferPlan {
             self.set_certainty(slot, Certainty::MaybeChanged);
         }
         self.add_change(slot, change);
+    }
+
+    /// An unreadable key in a replayed snapshot may have a copy from an epoch that was dropped. A later delete must remove it.
+    fn assume_copy(&mut self, slot: usize, key: &ObjectKey) {
+        if self.objects.get(slot).is_some_and(|(_, object)| object.stored.is_none()) {
+            let hash = BlobHash::from_bytes([0; 32]);
+            let attributes = Attributes::default();
+            let unknown = Put { key: key.clone(), hash, size: 0, modified: 0, etag: String::new(), attributes };
+            let unknown = ObjectVersion::new(&unknown, &mut self.pool);
+            self.set_stored(slot, Some(unknown), Certainty::MaybeWritten);
+        }
     }
 
     fn receive_delete(&mut self, index: u64, key: &ObjectKey, now_ms: u64) {

@@ -16,6 +16,24 @@ fn unchanged_snapshot_needs_no_tasks() {
 }
 
 #[test]
+fn the_copy_of_an_unreadable_object_is_deleted_after_its_epoch_was_dropped() {
+    for is_explicit in [true, false] {
+        let mut plan = follow();
+        plan.restore(Progress::default());
+        receive(&mut plan, &[unread("a"), CatalogEntry::Complete]);
+        plan.start();
+        assert_eq!((plan.next(u64::MAX), plan.stored_objects()), (None, 0));
+        if is_explicit {
+            receive(&mut plan, &[delete("a")]);
+        } else {
+            plan = TransferPlan::next_epoch(plan);
+            receive(&mut plan, &[CatalogEntry::Complete]);
+        }
+        assert!(matches!(work(&mut plan, QUIET)[..], [Task::Remove { .. }]), "{is_explicit}");
+    }
+}
+
+#[test]
 fn omitted_keys_are_deleted_at_complete() {
     let mut plan = TransferPlan::next_epoch(filled(4));
     receive(&mut plan, &[put("3", 1), put("2", 2), delete("1")]);
