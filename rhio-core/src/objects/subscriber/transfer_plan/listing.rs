@@ -63,7 +63,7 @@ impl TransferPlan {
     }
 
     fn live_remote<'a>(&self, key: &'a ObjectKey, remote: &'a Remote) -> LiveObject<'a> {
-        let size = remote.listed.as_ref().map_or_else(|size| *size, ObjectVersion::size);
+        let size = remote.listed.as_ref().map_or_else(|unread| unread.size, ObjectVersion::size);
         let known = remote.listed.as_ref().ok();
         let entry = (remote.epoch == self.epoch).then_some(remote.entry);
         LiveObject { key, known, size, entry, is_stored: remote.is_stored(), is_selected: false }
@@ -111,6 +111,18 @@ impl TransferPlan {
         match remote.slot(key).and_then(|slot| remote.get(slot)) {
             Some((key, remote)) => Some(self.live_remote(key, remote)),
             None => self.objects.get(self.objects.slot(key)?).and_then(|(key, object)| self.live(key, object)),
+        }
+    }
+
+    /// Why the author cannot read this object.
+    pub fn unread_reason(&self, key: &ObjectKey) -> Option<&str> {
+        let remote = &self.selection.remote;
+        if let Some((_, remote)) = remote.slot(key).and_then(|slot| remote.get(slot)) {
+            return remote.listed.as_ref().err().map(|unread| unread.reason.as_str());
+        }
+        match &self.change(self.objects.slot(key)?)?.kind {
+            ChangeKind::Unread(_, reason) => Some(reason),
+            ChangeKind::Put(_) | ChangeKind::Delete => None,
         }
     }
 

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use super::state::{Certainty, Object, Usage};
 use super::{Deletes, TransferPlan};
 use crate::id::BlobHash;
-use crate::log::catalog::CatalogEntry;
 use crate::log::catalog::progress::Progress;
+use crate::log::catalog::{CatalogEntry, Unread};
 use crate::object::ObjectKey;
 use crate::objects::ObjectVersion;
 use crate::objects::index::ObjectTable;
@@ -36,8 +36,8 @@ pub trait Selector: Debug + Send + Sync {
 /// An unselected key.
 #[derive(Debug)]
 pub(super) struct Remote {
-    /// The size alone, if the author cannot read it.
-    pub listed: Result<ObjectVersion, u64>,
+    /// An error if the author cannot read it.
+    pub listed: Result<ObjectVersion, Box<Unread>>,
     pub entry: u64,
     pub epoch: u32,
     copy: Option<Box<Leftover>>,
@@ -181,7 +181,7 @@ impl TransferPlan {
                 let known = ObjectVersion::new(put, &mut self.pool);
                 self.list_remote(key, index, Ok(known), was_stored);
             }
-            CatalogEntry::Unread(unread) => self.list_remote(key, index, Err(unread.size), false),
+            CatalogEntry::Unread(unread) => self.list_remote(key, index, Err(Box::new(unread.clone())), false),
             CatalogEntry::Delete(_) | CatalogEntry::Complete => {
                 let slot = self.selection.remote.slot(key);
                 let was_settled = self.was_settled(index);
@@ -213,7 +213,13 @@ impl TransferPlan {
         self.set_stored(slot, Some(known), Certainty::MaybeChanged);
     }
 
-    fn list_remote(&mut self, key: &ObjectKey, index: u64, listed: Result<ObjectVersion, u64>, was_stored: bool) {
+    fn list_remote(
+        &mut self,
+        key: &ObjectKey,
+        index: u64,
+        listed: Result<ObjectVersion, Box<Unread>>,
+        was_stored: bool,
+    ) {
         let is_new = !self.was_settled(index);
         let epoch = self.epoch;
         let selection = &mut self.selection;
