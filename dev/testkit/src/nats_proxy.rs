@@ -3,7 +3,7 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -68,6 +68,7 @@ struct Shared {
     ack_fault: Mutex<Option<(String, u64, AckFault)>>,
     release: Notify,
     connections: AtomicUsize,
+    delivered_bytes: AtomicU64,
 }
 
 impl NatsProxy {
@@ -113,6 +114,11 @@ impl NatsProxy {
     /// Open connections. That of a dead client counts until the server has read all of its data.
     pub fn connections(&self) -> usize {
         self.shared.connections.load(Ordering::SeqCst)
+    }
+
+    /// How many bytes the server has sent to all clients.
+    pub fn delivered_bytes(&self) -> u64 {
+        self.shared.delivered_bytes.load(Ordering::SeqCst)
     }
 }
 
@@ -181,6 +187,7 @@ async fn forward_replies(server: OwnedReadHalf, mut client: OwnedWriteHalf, shar
             Some(AckFault::Disconnect) => return Ok(()),
             None => {}
         }
+        shared.delivered_bytes.fetch_add(frame.bytes.len() as u64, Ordering::SeqCst);
         // The server may still be reading what a dead client has sent.
         let _ = client.write_all(&frame.bytes).await;
     }

@@ -153,6 +153,11 @@ impl StateStore {
         message.map(|message| StoredCommit::decode(&self.stream, message)).transpose()
     }
 
+    /// The number of a log's stored commits.
+    pub async fn count_commits(&self, subject: &LogSubject) -> Result<u64, StateError> {
+        self.stream.count(&subject.0).await
+    }
+
     /// The commit that holds operation `wanted`, or the first later one if that was pruned.
     pub async fn find(&self, subject: &LogSubject, wanted: OpSeq) -> Result<Option<StoredCommit>, StateError> {
         self.find_by(subject, |last| last.seq() >= wanted).await

@@ -25,10 +25,14 @@ use crate::wire::{LogState, Pull, Want};
 use checkpoint::Checkpoint;
 #[cfg(feature = "unstable")]
 use completeness::Completeness;
+#[cfg(feature = "unstable")]
+pub use resume::StoredCopy;
 
 mod checkpoint;
 #[cfg(feature = "unstable")]
 mod completeness;
+#[cfg(feature = "unstable")]
+mod resume;
 
 /// The number of buffered operations at which the caller should stop receiving.
 pub const MAX_UNSTORED: usize = 1024;
@@ -67,12 +71,18 @@ pub struct CatalogCopy {
     pub chain: Chain,
     /// Sequence number of the copy's last message in the state stream; 0 for none.
     state_seq: u64,
+    /// The number of the copy's messages in the state stream.
+    #[cfg_attr(not(feature = "unstable"), allow(dead_code))]
+    commits: u64,
+    /// The last checkpoint that was read or acknowledged.
+    #[cfg_attr(not(feature = "unstable"), allow(dead_code))]
+    checkpoint: Option<Bytes>,
 }
 
 impl CatalogCopy {
     fn new(descriptor: LogDescriptor) -> Self {
         let chain = Chain::new(descriptor.author, descriptor.id(), Kind::Bucket);
-        Self { descriptor, chain, state_seq: 0 }
+        Self { descriptor, chain, state_seq: 0, commits: 0, checkpoint: None }
     }
 
     /// The log's id.
@@ -111,8 +121,7 @@ pub struct Append {
     pub expected: u64,
 }
 
-/// A subscription's catalog state, from loading the state stream until its connection ends. `N` is the checkpoint
-/// handle, [`CatalogCopies::Note`].
+/// A subscription's catalog state. `N` is the checkpoint handle, [`CatalogCopies::Note`].
 #[derive(Debug)]
 pub struct CatalogReplica<N> {
     /// The outstanding transfers and deletes.
@@ -122,8 +131,8 @@ pub struct CatalogReplica<N> {
     older: Vec<CatalogCopy>,
     /// The handle for the next checkpoint; `None` while a write has it.
     handle: Option<N>,
-    /// The log whose checkpoint write is in flight.
-    checkpointing: Option<LogId>,
+    /// The checkpoint write in flight, with its log.
+    checkpointing: Option<(LogId, Bytes)>,
     /// The plan's progress has changed since the last checkpoint.
     is_dirty: bool,
     /// For each unsettled operation of the newest catalog: the entry count at its end, and its signing time in
@@ -205,7 +214,7 @@ impl<N> CatalogReplica<N> {
             let is_known = plan.restore_selection(&checkpoint.selection, checkpoint.stored_unselected);
             plan.restore(if is_known { checkpoint.progress } else { Progress::default() });
             let mut commits = copies.read(&descriptor).await?;
-            let mut copy = CatalogCopy::new(descriptor);
+            let mut copy = CatalogCopy { checkpoint: payload, ..CatalogCopy::new(descriptor) };
             let mut chain_error = None;
             while !dropped.contains(&copy.log())
                 && let Some((seq, operations)) = commits.next().await?
@@ -221,6 +230,7 @@ impl<N> CatalogReplica<N> {
                     unsettled.push_back(end_of(operation));
                 }
                 copy.state_seq = seq;
+                copy.commits += 1;
             }
             if let Some(why) = chain_error {
                 copies.discard(copy.log(), copy.state_seq, why).await?;
@@ -364,6 +374,7 @@ impl<N> CatalogReplica<N> {
     pub fn stored(&mut self, seq: u64, now_ms: u64) -> Vec<Operation> {
         if let Some(copy) = &mut self.copy {
             copy.state_seq = seq;
+            copy.commits += 1;
         }
         let stored: Vec<_> = self.unstored.drain(..std::mem::take(&mut self.storing)).collect();
         for operation in &stored {
@@ -395,14 +406,20 @@ impl<N> CatalogReplica<N> {
             return None;
         }
         let handle = self.handle.take()?;
-        (self.is_dirty, self.checkpointing) = (false, self.copy.as_ref().map(CatalogCopy::log));
-        Some((handle, Checkpoint::of(&self.plan)))
+        let payload = Checkpoint::of(&self.plan);
+        self.is_dirty = false;
+        self.checkpointing = self.copy.as_ref().map(|copy| (copy.log(), payload.clone()));
+        Some((handle, payload))
     }
 
     /// Ends a checkpoint write. The handle is dropped if a new epoch, which has its own, has started meanwhile.
     pub fn end_checkpoint(&mut self, handle: N) {
-        if self.checkpointing.take() == self.copy.as_ref().map(CatalogCopy::log) {
+        let Some((log, payload)) = self.checkpointing.take() else { return };
+        if self.copy.as_ref().is_some_and(|copy| copy.log() == log) {
             self.handle = Some(handle);
+        }
+        if let Some(copy) = self.older.iter_mut().chain(&mut self.copy).find(|copy| copy.log() == log) {
+            copy.checkpoint = Some(payload);
         }
     }
 

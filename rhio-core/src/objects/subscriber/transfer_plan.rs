@@ -70,6 +70,8 @@ mod receive;
 mod recent_deletes;
 mod refused;
 mod renames;
+#[cfg(feature = "unstable")]
+mod resume;
 #[allow(missing_docs)]
 mod screening;
 #[allow(missing_docs)]

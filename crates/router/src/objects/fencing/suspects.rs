@@ -36,6 +36,8 @@ pub struct Fence {
 pub struct JournalVersion {
     subscription: String,
     journal: RecordHandle,
+    /// The suspects at that time.
+    suspects: Suspects,
 }
 
 impl Fence {
@@ -43,15 +45,31 @@ impl Fence {
         Self { journal: Arc::default(), store, lease, local_prefix, rechecks: Mutex::default() }
     }
 
-    /// Turns what was in flight into suspects. It must run before the catalog is loaded, which calls `observe`.
-    pub async fn open(&self, subscription: String, follows_deletes: bool) -> Result<JournalVersion, StateError> {
+    /// Turns what was in flight into suspects. It must run before the stored catalog is read.
+    pub async fn open(&self, subscription: String) -> Result<JournalVersion, StateError> {
         let (journal, record) = self.store.record::<Record>(&StateSubject::InFlight(subscription.clone())).await?;
         let mut in_flight = self.journal.recorded();
         in_flight.extend(record.unwrap_or_default().in_flight);
         let suspects = report(&self.store, &subscription, &in_flight).await?;
         self.journal.clear();
-        *self.rechecks.lock() = RecheckSchedule::new(&suspects, follows_deletes);
-        Ok(JournalVersion { subscription, journal })
+        Ok(JournalVersion { subscription, journal, suspects })
+    }
+
+    /// Starts a new schedule, which has to `observe` the whole catalog.
+    pub fn reset(&self, opened: &JournalVersion, follows_deletes: bool) {
+        *self.rechecks.lock() = RecheckSchedule::new(&opened.suspects, follows_deletes);
+    }
+
+    /// Updates the schedule from the stored suspects, and removes the finished ones from them. Returns `false` if one is
+    /// new: only loading the catalog shows what its key should hold.
+    pub async fn merge(&self, subscription: &str) -> Result<bool, StateError> {
+        let (handle, stored) = self.store.record::<Suspects>(&StateSubject::Suspects(subscription.to_owned())).await?;
+        let stored = stored.unwrap_or_default();
+        let Some(merged) = self.rechecks.lock().merge(&stored, now_millis()) else { return Ok(false) };
+        if merged != stored {
+            self.store.write_record(handle, &merged).await?;
+        }
+        Ok(true)
     }
 
     /// Passes the catalog's operations, in order, to the rechecks, which learn what each suspect should contain.
@@ -69,7 +87,7 @@ impl Fence {
     pub async fn run(&self, opened: JournalVersion) -> Result<(), StateError> {
         let outcome = tokio::select! {
             failed = self.journal.run(&self.store, &self.lease, opened.journal) => failed.map(|never| match never {}),
-            outcome = self.poll(StateSubject::Suspects(opened.subscription)) => outcome,
+            outcome = self.poll(&opened.subscription) => outcome,
         };
         match outcome {
             Err(StateError::Conflict { .. }) => Ok(()),
@@ -77,15 +95,11 @@ impl Fence {
         }
     }
 
-    async fn poll(&self, subject: StateSubject) -> Result<(), StateError> {
+    async fn poll(&self, subscription: &str) -> Result<(), StateError> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let (handle, stored) = self.store.record::<Suspects>(&subject).await?;
-            let stored = stored.unwrap_or_default();
-            // `None`: a former leader has reported a new key, and only reloading the catalog shows what it should hold.
-            let Some(merged) = self.rechecks.lock().merge(&stored, now_millis()) else { return Ok(()) };
-            if merged != stored {
-                self.store.write_record(handle, &merged).await?;
+            if !self.merge(subscription).await? {
+                return Ok(());
             }
         }
     }

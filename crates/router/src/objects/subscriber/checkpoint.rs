@@ -3,6 +3,9 @@
 //! That state is a copy of the author's catalog, the signed log of the bucket's changes, and a checkpoint of the
 //! entries that are settled (applied or skipped). The plan of outstanding transfers follows from both. Subscriptions
 //! that share a bucket and local prefix each keep their state under a numbered slot.
+//!
+//! The plan stays in memory between attempts. It is loaded again only if the stored state is no longer what it was built
+//! from.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
@@ -13,12 +16,12 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Operation, OperationError};
 use rhio_core::log::record::Position;
 use rhio_core::messages::publisher::signer::Tail;
-use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogCopy, CatalogReplica};
+use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogCopy, CatalogReplica, StoredCopy};
 use rhio_core::objects::subscriber::slots;
 use rhio_core::settings::router::Deletes;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{LogSubject, RecordHandle};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::error::SubscribeError;
 use crate::objects::catalog_reader::CatalogReader;
@@ -59,6 +62,41 @@ impl<'a> StoredCatalogs<'a> {
             let end = Tail { head: copy.chain.head(), through: Position::default(), total: copy.chain.total() };
             self.subscription.catalog_copies.register(&copy.descriptor, &self.subject(copy.log()), end);
         }
+    }
+
+    /// Describes a stored copy. Of its commits, this reads only the last.
+    async fn inspect(&self, log: LogId) -> Result<StoredCopy<RecordHandle>, SubscribeError> {
+        let state = &self.cx.state;
+        let subject = self.subject(log);
+        let (handle, checkpoint) = self.settled(log).await?;
+        let commits = state.count_commits(&subject).await?;
+        let last = state.last(&subject).await?;
+        let state_seq = last.as_ref().map_or(0, |last| last.seq);
+        let head = match last.filter(|_| !state.is_format1(log)) {
+            Some(last) => last.operations(state)?.last().map(Operation::head),
+            None => None,
+        };
+        Ok(StoredCopy { log, commits, state_seq, head, checkpoint, handle })
+    }
+
+    /// Takes the catalog that the previous attempt has parked, if it is still valid. After an error it stays parked, and
+    /// otherwise it does not.
+    async fn resume(&self) -> Result<Option<LocalCatalog>, SubscribeError> {
+        let subscription = self.subscription;
+        if !subscription.queries.is_parked() {
+            return Ok(None);
+        }
+        let has_new_suspects = match self.fence {
+            Some(fence) => !fence.merge(&self.id).await?,
+            None => false,
+        };
+        let mut copies = Vec::new();
+        for descriptor in self.known().await? {
+            copies.push(self.inspect(descriptor.id()).await?);
+        }
+        let parked = subscription.queries.unpark();
+        let usable = parked.filter(|catalog| !has_new_suspects && !subscription.is_outdated(&catalog.plan));
+        Ok(usable.and_then(|catalog| catalog.resume(copies, now_millis())))
     }
 }
 
@@ -144,24 +182,43 @@ async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
     Ok(is_new)
 }
 
-/// Recovers the catalog and its checkpoint, and advertises the catalog to peers. With high availability, it also
-/// schedules rechecks of the writes that were recorded as in flight, and returns the version of that record, which the
-/// caller replaces by compare-and-set to fence a former leader. Pins name what an on-demand subscription stores.
-pub async fn load(destination: &Destination) -> Result<(LocalCatalog, Option<JournalVersion>), SubscribeError> {
-    let Destination { cx, subscription, fence, .. } = destination;
-    // `freshness` detects a second writer by state stream sequences, which a re-created state stream would reuse.
-    destination.freshness.reset().await;
+/// Loads the pins, which name what an on-demand subscription stores, and claims a slot. Returns whether the subscription
+/// has never run. It must precede the other functions here.
+pub async fn open(destination: &Destination) -> Result<bool, SubscribeError> {
+    let Destination { cx, subscription, .. } = destination;
     if subscription.takes_pins() {
         subscription.pins.load(&cx.state).await?;
     }
-    let is_new = subscription.has_bucket() && claim_slot(destination).await?;
+    Ok(subscription.has_bucket() && claim_slot(destination).await?)
+}
+
+/// Resumes the parked catalog or loads the stored one, and advertises it to peers. With high availability, it also
+/// schedules rechecks of the writes that were recorded as in flight, and returns the version of that record, which the
+/// caller replaces by compare-and-set to fence a former leader. `is_new` is the result of [`open`].
+pub async fn recover(
+    destination: &Destination,
+    is_new: bool,
+) -> Result<(LocalCatalog, Option<JournalVersion>), SubscribeError> {
+    let Destination { cx, subscription, fence, .. } = destination;
+    // `freshness` detects a second writer by state stream sequences, which a re-created state stream would reuse.
+    destination.freshness.reset().await;
     let opened = match fence {
-        Some(fence) => Some(fence.open(subscription.id(), subscription.deletes == Deletes::Follow).await?),
+        Some(fence) => Some(fence.open(subscription.id()).await?),
         None => None,
     };
     let stored = StoredCatalogs { is_new, fence: fence.as_ref(), ..StoredCatalogs::new(cx, subscription) };
-    let mut catalog = LocalCatalog::load_with(&stored, || subscription.plan(), now_millis()).await?;
-    // A changed selection of objects is stored first, or the previous checkpoint would count evicted ones as stored.
+    let mut catalog = match stored.resume().await? {
+        Some(catalog) => catalog,
+        None => {
+            debug!(parent: subscription.status.span(), "loading the stored catalog");
+            if let Some((fence, opened)) = fence.as_ref().zip(opened.as_ref()) {
+                fence.reset(opened, subscription.deletes == Deletes::Follow);
+            }
+            LocalCatalog::load_with(&stored, || subscription.plan(), now_millis()).await?
+        }
+    };
+    // A changed selection of objects is stored first, or the previous checkpoint would count evicted ones as stored. So
+    // is the progress since the previous session's last checkpoint.
     if let Some((mut handle, payload)) = catalog.begin_checkpoint() {
         cx.state.update_raw_record(&mut handle, payload).await?;
         catalog.end_checkpoint(handle);

@@ -403,9 +403,10 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Aborts all transfers, and only then releases the permit.
-    pub async fn shutdown(mut self) {
+    pub async fn shutdown(&mut self) {
         self.transfers.shutdown().await;
         self.repairs.shutdown().await;
+        self.state = State::Paused;
     }
 }
 

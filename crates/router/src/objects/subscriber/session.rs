@@ -163,9 +163,7 @@ impl<'a> Session<'a> {
                 Some(durable) = self.writes.next() => match durable? {
                     Durable::Operations(seq) => self.on_stored(seq).await?,
                     Durable::Checkpoint(handle, resynced) => {
-                        self.catalog.end_checkpoint(handle);
-                        failpoint::hit("landing-noted");
-                        resynced.into_iter().for_each(|(id, missing)| subscription.resync.complete(id, missing));
+                        self.on_checkpoint(handle, resynced);
                         self.drop_old_epochs().await?;
                     }
                 },
@@ -203,11 +201,19 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Stops the transfers. Writes to the state stream must have an outcome before the next session reads it.
-    pub async fn close(self) -> LocalCatalog {
+    /// Stops the transfers, and awaits the writes to the state stream. The next attempt has to load the catalog if one
+    /// takes effect without an acknowledgement.
+    pub async fn close(mut self) -> LocalCatalog {
         self.scheduler.shutdown().await;
         self.subscription.sources.end();
-        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.writes.count()).await;
+        let deadline = Instant::now() + FLUSH_TIMEOUT;
+        while let Ok(Some(durable)) = tokio::time::timeout_at(deadline, self.writes.next()).await {
+            match durable {
+                Ok(Durable::Operations(seq)) => drop(self.apply_stored(seq)),
+                Ok(Durable::Checkpoint(handle, resynced)) => self.on_checkpoint(handle, resynced),
+                Err(error) => debug!(parent: self.subscription.status.span(), %error, "failed to store the state"),
+            }
+        }
         if let Feed::Open { mut acks, .. } = self.feed {
             acks.reset(CloseCode::Done);
         }
@@ -297,9 +303,27 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Applies the received operations, now durable, to the plan and to the list of failed objects (`missing`).
+    fn on_checkpoint(&mut self, handle: RecordHandle, resynced: Option<(u64, u64)>) {
+        self.catalog.end_checkpoint(handle);
+        failpoint::hit("landing-noted");
+        resynced.into_iter().for_each(|(id, missing)| self.subscription.resync.complete(id, missing));
+    }
+
+    /// Applies and acknowledges the received operations, which are now durable.
     async fn on_stored(&mut self, seq: u64) -> Result<(), SubscribeError> {
         failpoint::hit("catalog-copied");
+        let stored = self.apply_stored(seq);
+        let Some(last) = stored.last() else { return Ok(()) };
+        self.scheduler.cancel_superseded(&self.catalog.plan);
+        self.update_lag();
+        if let Feed::Open { acks, .. } = &mut self.feed {
+            client::acknowledge::<SubscribeError>(acks, last.head()).await?;
+        }
+        Ok(())
+    }
+
+    /// Passes the operations of an acknowledged append to the plan and to the list of failed objects (`missing`).
+    fn apply_stored(&mut self, seq: u64) -> Vec<Operation> {
         // An epoch begins by listing the whole bucket. Only later entries are live, and may overtake that backlog.
         let is_live = self.catalog.plan.is_complete();
         let stored = self.catalog.stored(seq, now_millis());
@@ -312,17 +336,12 @@ impl<'a> Session<'a> {
         for entry in stored.iter().flat_map(Operation::entries) {
             missing::apply_entry(self.subscription, entry, &self.catalog.plan);
         }
-        let Some(last) = stored.last() else { return Ok(()) };
-        if let Some(replica) = self.catalog.copy().and_then(|copy| self.subscription.catalog_copies.find(copy.log())) {
+        let replica = self.catalog.copy().and_then(|copy| self.subscription.catalog_copies.find(copy.log()));
+        if let Some((replica, last)) = replica.zip(stored.last()) {
             replica.advance(Tail::after(last));
         }
         self.subscription.queries.notify();
-        self.scheduler.cancel_superseded(&self.catalog.plan);
-        self.update_lag();
-        if let Feed::Open { acks, .. } = &mut self.feed {
-            client::acknowledge::<SubscribeError>(acks, last.head()).await?;
-        }
-        Ok(())
+        stored
     }
 
     /// Deletes the copies of superseded epochs, except one that a forwarding grant still names.

@@ -3,7 +3,7 @@
 //!
 //! An entry is checkpointed only after the bucket has its object whole. After a crash, the entries since the last
 //! checkpoint are applied again and find their objects. Between sessions the catalog is *parked*: it is left in
-//! `queries`, so that the API can still read it.
+//! `queries`, so that the API can still read it and the next attempt need not load it.
 //!
 //! The author's denial of access is persisted. The node serves reads from its stored catalog, so otherwise a restart
 //! would make a revoked bucket readable while the author is offline.
@@ -23,7 +23,7 @@ use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
 use tracing::debug;
 
-use super::checkpoint::{LocalCatalog, bind_generation, load, publish_progress, reset};
+use super::checkpoint::{LocalCatalog, bind_generation, open, publish_progress, recover, reset};
 use super::error::SubscribeError;
 use super::scheduler::abort_obsolete_uploads;
 use super::session::Session;
@@ -95,6 +95,8 @@ struct Recovered {
     catalog: LocalCatalog,
     /// `None` without high availability.
     opened: Option<JournalVersion>,
+    /// A reload has started and not finished. It may have reset the fence, so this catalog only answers queries.
+    is_superseded: bool,
 }
 
 struct BucketSubscriber {
@@ -106,8 +108,8 @@ struct BucketSubscriber {
 
 impl BucketSubscriber {
     /// Checks the destination bucket. One whose generation differs from the stored one was re-created, so it loses its
-    /// checkpoints and counts as missing once. Obsolete uploads are aborted unless a pause denies the `permit`.
-    async fn open_bucket(&self, catalog: &LocalCatalog) -> Result<(), SubscribeError> {
+    /// checkpoints and counts as missing once.
+    async fn check_bucket(&self) -> Result<(), SubscribeError> {
         let destination = &self.destination;
         let bucket = self.destination.bucket();
         bucket.check().await?;
@@ -119,8 +121,13 @@ impl BucketSubscriber {
         }
         bucket.record_generation().await;
         *self.generation.lock() = generation;
+        Ok(())
+    }
+
+    /// Aborts obsolete multipart uploads, unless a pause denies the `permit`.
+    async fn abort_uploads(&self, catalog: &LocalCatalog) -> Result<(), SubscribeError> {
         if let Some(permit) = self.subscription.control.permit().filter(|_| self.subscription.has_bucket()) {
-            abort_obsolete_uploads(destination, &catalog.plan, &permit).await?;
+            abort_obsolete_uploads(&self.destination, &catalog.plan, &permit).await?;
         }
         Ok(())
     }
@@ -150,21 +157,24 @@ impl LogConsumer for BucketSubscriber {
         &self.subscription.catalog_copies
     }
 
-    /// Starts each attempt, before a peer is selected: loads the stored catalog and checks the destination bucket.
+    /// Starts each attempt, before a peer is selected: checks the destination bucket and recovers the catalog.
     async fn prepare(&self) -> Result<Self::Recovered, SubscribeError> {
         let subscription = &self.subscription;
         let destination = &self.destination;
-        subscription.queries.park(None);
         load_denial(&destination.cx.state, &subscription.status).await?;
-        let (mut catalog, opened) = load(destination).await?;
+        let is_new = open(destination).await?;
+        let mut outcome = self.check_bucket().await;
+        if matches!(outcome, Err(SubscribeError::Bucket(BucketError::Missing(_)))) {
+            reset(destination).await?;
+        }
+        // Reads on demand need the catalog even while the bucket fails.
+        let (mut catalog, opened) = recover(destination, is_new).await?;
         subscription.queries.notify();
-        if let Err(error) = self.open_bucket(&catalog).await {
-            if matches!(error, SubscribeError::Bucket(BucketError::Missing(_))) {
-                reset(destination).await?;
-                drop(catalog);
-                (catalog, _) = load(destination).await?;
-            }
-            subscription.queries.park(Some(catalog));
+        if outcome.is_ok() {
+            outcome = self.abort_uploads(&catalog).await;
+        }
+        if let Err(error) = outcome {
+            subscription.queries.park(catalog);
             return Err(error);
         }
         if subscription.fetch == Fetch::OnDemand {
@@ -173,7 +183,7 @@ impl LogConsumer for BucketSubscriber {
         catalog.plan.unread().for_each(|(key, reason)| missing::report_unreadable(subscription, key, reason));
         publish_progress(subscription, &mut catalog);
         destination.cx.validation.catalog_loaded();
-        Ok(Recovered { catalog, opened })
+        Ok(Recovered { catalog, opened, is_superseded: false })
     }
 
     /// Answers queries and applies changed pins (the key prefixes to store) until a peer is found.
@@ -186,8 +196,9 @@ impl LogConsumer for BucketSubscriber {
             tokio::select! {
                 Some(query) = queries.recv() => query(&mut recovered.catalog),
                 Ok(()) = pins.changed() => {
-                    // Reloads the catalog if its pins are outdated. After a failure, the next session applies them.
-                    if subscription.is_outdated(&recovered.catalog.plan) {
+                    // Reloads the catalog if its pins are outdated. After a failure, the next attempt applies them.
+                    if recovered.is_superseded || subscription.is_outdated(&recovered.catalog.plan) {
+                        recovered.is_superseded = true;
                         match self.prepare().await {
                             Ok(reloaded) => *recovered = reloaded,
                             Err(error) => subscription.status.report_error(&Diagnostic::from(&error)),
@@ -200,7 +211,9 @@ impl LogConsumer for BucketSubscriber {
 
     /// Takes the catalog back, because the selected peer has refused the request.
     fn abandon(&self, recovered: Recovered) {
-        self.subscription.queries.park(Some(recovered.catalog));
+        if !recovered.is_superseded {
+            self.subscription.queries.park(recovered.catalog);
+        }
     }
 
     /// Replicates from the selected peer until something fails. `watch` delivers the end of its catalog as that grows.
@@ -212,12 +225,21 @@ impl LogConsumer for BucketSubscriber {
     ) -> Result<Infallible, SubscribeError> {
         let cx = &self.destination.cx;
         let subscription = &self.subscription;
-        let Recovered { catalog, opened } = recovered;
+        let Recovered { catalog, opened, is_superseded } = recovered;
         subscription.status.set_denied(false);
+        if is_superseded {
+            return Err(SubscribeError::Reselected);
+        }
         // Tells the author that this node stores only part of the bucket, so that it redirects no reader here.
         let _notice = match subscription.is_full_replica() || provider.is_replica() {
             true => None,
-            false => partial_readers::notify(&provider.connection, &subscription.remote).await?,
+            false => match partial_readers::notify(&provider.connection, &subscription.remote).await {
+                Ok(notice) => notice,
+                Err(error) => {
+                    subscription.queries.park(catalog);
+                    return Err(error.into());
+                }
+            },
         };
         // Makes this peer the only source of content, until `replicas::run` finds other subscribers that have it.
         subscription.sources.begin(provider.peer, provider.connection.clone(), !provider.is_replica());
@@ -236,7 +258,7 @@ impl LogConsumer for BucketSubscriber {
             never = rechecking => match never {},
             error = deleted(cx, &*subscription.bucket, generation) => Err(error.into()),
         };
-        subscription.queries.park(Some(session.close().await));
+        subscription.queries.park(session.close().await);
         outcome
     }
 

@@ -68,10 +68,19 @@ impl Default for QueryHandle {
 }
 
 impl QueryHandle {
-    /// Responds from this catalog until the next call. The worker must not hold the receiver.
-    pub fn park(&self, catalog: Option<CatalogReplica<RecordHandle>>) {
-        *self.parked.lock() = catalog;
+    /// Responds from this catalog until it is taken back. The worker must not hold the receiver.
+    pub fn park(&self, catalog: CatalogReplica<RecordHandle>) {
+        *self.parked.lock() = Some(catalog);
         self.respond_if_parked();
+    }
+
+    pub fn is_parked(&self) -> bool {
+        self.parked.lock().is_some()
+    }
+
+    /// Takes the parked catalog back. Queries wait until the worker responds to them or parks it again.
+    pub fn unpark(&self) -> Option<CatalogReplica<RecordHandle>> {
+        self.parked.lock().take()
     }
 
     fn respond_if_parked(&self) {

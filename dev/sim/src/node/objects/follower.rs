@@ -15,7 +15,7 @@ use rhio_core::wire::{Frame, Interest, LogState};
 use super::BUCKET;
 use super::commits::{CatalogCommit, Unappended};
 use super::fetcher::Fetcher;
-use super::held::{Copied, Unread, load, rule};
+use super::held::{Copied, Unread, recover, rule};
 use crate::base::{MS, NodeId, SECOND};
 use crate::broken::Broken;
 use crate::bucket::client::Failed;
@@ -30,7 +30,7 @@ const TICK: u64 = SECOND / 2;
 /// How long the operator takes to confirm deletes that are held.
 const CONFIRM: u64 = 3 * SECOND;
 
-/// Why a session ended. Whatever it was, the next one begins with what is stored.
+/// Why a session ended. Whatever it was, the next one begins with a check of what is stored.
 #[derive(Debug)]
 enum End {
     Nats,
@@ -70,9 +70,10 @@ impl From<Unappended> for End {
 }
 
 pub async fn run(cx: Cx, author: NodeId) {
+    let mut kept = None;
     loop {
         let nats = Nats::connect(&cx).await;
-        let end = session(&cx, &nats, author).await.err();
+        let end = session(&cx, &nats, author, &mut kept).await.err();
         nats.close();
         cx.note(|| format!("catalog's follower ends: {end:?}"));
         let rest = if matches!(end, Some(End::StandBack)) { 2 * SECOND } else { 0 };
@@ -84,12 +85,19 @@ fn copied(nats: &Nats, author: PublicKey, broken: Option<Broken>) -> Copied<'_> 
     Copied { nats, author, newest: broken == Some(Broken::SkipSucceed) }
 }
 
-async fn session(cx: &Cx, nats: &Nats, author: NodeId) -> Result<(), End> {
+/// `kept` passes the replica from one session to the next.
+async fn session(cx: &Cx, nats: &Nats, author: NodeId, kept: &mut Option<CatalogReplica<u64>>) -> Result<(), End> {
     let (key, broken) = cx.with(|w| (w.public_key(author), w.config.broken));
     let parallel = cx.with(|w| w.config.buckets.as_ref().map_or(1, |buckets| buckets.parallel));
-    let held = load(cx, &copied(nats, key, broken)).await?;
+    let held = recover(cx, &copied(nats, key, broken), kept).await?;
     let provider = cx.with(|w| w.config.catalog_provider(cx.node, author));
-    let conn = Connection::dial(cx, provider).await?;
+    let conn = match Connection::dial(cx, provider).await {
+        Ok(conn) => conn,
+        Err(closed) => {
+            *kept = Some(held);
+            return Err(closed.into());
+        }
+    };
     let fetcher = Fetcher { cx: cx.clone(), conn: conn.clone(), author: key, broken, received: Rc::default() };
     let mut run = FollowRun {
         cx: cx.clone(),
@@ -109,6 +117,7 @@ async fn session(cx: &Cx, nats: &Nats, author: NodeId) -> Result<(), End> {
     };
     let result = run.follow(&conn).await;
     conn.close();
+    *kept = Some(run.held);
     result
 }
 

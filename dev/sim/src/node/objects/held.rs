@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::OperationError;
-use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogReplica};
+use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogReplica, StoredCopy};
 use rhio_core::objects::subscriber::transfer_plan::Deletes;
 
 use super::commits::CommitReader;
@@ -13,7 +13,7 @@ use crate::broken::Broken;
 use crate::exec::Cx;
 use crate::invariant::Invariant;
 use crate::nats::{Lost, Nats};
-use crate::node::store::{catalog_copy_subject, catalogs_of, descriptor_subject, settled_subject};
+use crate::node::store::{Stored, catalog_copy_subject, catalogs_of, descriptor_subject, settled_subject};
 
 /// Why what is stored can't be read.
 #[derive(Debug)]
@@ -79,8 +79,36 @@ impl CatalogCopies for Copied<'_> {
     }
 }
 
+/// Continues with the previous session's replica if that is still valid, and loads it otherwise.
+pub async fn recover(
+    cx: &Cx,
+    copies: &Copied<'_>,
+    kept: &mut Option<CatalogReplica<u64>>,
+) -> Result<CatalogReplica<u64>, Unread> {
+    if kept.is_some() {
+        let mut stored = Vec::new();
+        for descriptor in copies.known().await? {
+            stored.push(inspect(copies, descriptor.id()).await?);
+        }
+        if let Some(resumed) = kept.take().and_then(|kept| kept.resume(stored, cx.now() / MS)) {
+            cx.note(|| "the catalog's follower keeps its plan".to_owned());
+            return Ok(resumed);
+        }
+    }
+    load(cx, copies).await
+}
+
+async fn inspect(copies: &Copied<'_>, log: LogId) -> Result<StoredCopy<u64>, Unread> {
+    let (handle, checkpoint) = copies.settled(log).await?;
+    let messages = copies.nats.state(Some(catalog_copy_subject(copies.author, log))).await?;
+    let last = messages.last().map(Stored::read);
+    let state_seq = last.as_ref().map_or(0, |last| last.seq);
+    let head = last.map(|last| last.last().head());
+    Ok(StoredCopy { log, commits: messages.len() as u64, state_seq, head, checkpoint, handle })
+}
+
 /// Reads what is stored. An honest copy is a chain; one that is not is noted as a failure.
-pub async fn load(cx: &Cx, copies: &Copied<'_>) -> Result<CatalogReplica<u64>, Unread> {
+async fn load(cx: &Cx, copies: &Copied<'_>) -> Result<CatalogReplica<u64>, Unread> {
     let held = CatalogReplica::load(copies, rule(cx), cx.now() / MS).await;
     if let Err(Unread::Broken(error)) = &held {
         let node = cx.node;

@@ -12,6 +12,8 @@ use crate::log::record::Position;
 use crate::log::writer::Writer;
 
 #[cfg(feature = "unstable")]
+mod resume;
+#[cfg(feature = "unstable")]
 mod selection;
 
 /// Signs a catalog with one operation for each list of entries.

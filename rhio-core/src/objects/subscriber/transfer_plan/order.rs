@@ -58,6 +58,11 @@ impl Order {
         self.replayed_unread.entry(key_prefix(key)).or_insert(entry);
     }
 
+    #[cfg(feature = "unstable")]
+    pub fn restart_timeouts(&mut self, now_ms: u64) {
+        self.unplaced.values_mut().for_each(|deadline| *deadline = now_ms.saturating_add(BACKLOG_TIMEOUT_MS));
+    }
+
     pub fn end_prefetch(&mut self, slot: usize) {
         self.prefetches.remove(&slot);
     }

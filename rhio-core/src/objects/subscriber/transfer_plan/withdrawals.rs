@@ -20,6 +20,11 @@ pub struct Withdrawals {
 }
 
 impl Withdrawals {
+    #[cfg(feature = "unstable")]
+    pub fn has_successor(&self, key: &ObjectKey) -> bool {
+        self.successors.contains_key(key)
+    }
+
     pub fn take_successor(&mut self, key: &ObjectKey) -> Option<(u64, Put)> {
         self.successors.remove(key)
     }
