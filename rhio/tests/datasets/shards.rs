@@ -3,7 +3,7 @@
 use common::SOON;
 use common::buckets::{Heard, Kind, cluster, delete, get, keys, put, wait_for_object};
 use common::peer::Peer;
-use common::s3_proxy::{Fate, S3Proxy};
+use common::s3_proxy::{Asked, Fate, Response, S3Proxy};
 use rhio_core::id::PublicKey;
 use rhio_core::objects::shard::Shard;
 use rhio_core::wire::CloseCode;
@@ -280,6 +280,38 @@ async fn hand_over(a: &mut Cluster, b: &mut Cluster, c: &mut Cluster) {
     configure(c, &successor);
     c.start().await;
     configure(b, &successor);
+}
+
+#[tokio::test]
+async fn a_copy_that_is_overwritten_during_its_handover_does_not_count_as_deleted() {
+    let [mut a, mut b, mut c] = group([("a", Kind::Folder), ("b", Kind::S3), ("c", Kind::Folder)]).await;
+    let proxy = S3Proxy::of(&mut b).await;
+    let is_delete = |asked: &Asked| asked.method == "DELETE" && asked.path == "/inbox/key";
+    proxy.set(move |asked| if is_delete(asked) { Fate::Hold } else { Fate::Pass });
+    let objects = ["key", "other"].map(str::to_owned);
+    for key in &objects {
+        put(&a, "out", key, text(key)).await;
+    }
+    let alone = Shard::new([key_of(&b)], 1);
+    configure(&mut b, &alone);
+    tokio::join!(a.start(), b.start());
+    stores(&b, &alone, &objects, &[]).await;
+    let successor = Shard::new([key_of(&c)], 1);
+    configure(&mut c, &successor);
+    c.start().await;
+    configure(&mut b, &successor);
+    eventually!(SOON, "the delete", proxy.count(is_delete) > 0);
+    put(&b, "inbox", "key", "an application's").await;
+    // Not every server enforces `If-Match` on a DELETE, so the proxy diverts the request and rejects it.
+    let rejected = Fate::edit(
+        |asked| asked.path.push_str("-absent"),
+        |response| *response = Response::error(412, "PreconditionFailed"),
+    );
+    proxy.set(move |asked| if is_delete(asked) { rejected.clone() } else { Fate::Pass });
+    let complete = b.rhio.wait_for_event("shard_handover_complete", SOON).await;
+    assert_eq!(complete.field("deleted"), Some(&json!(1)));
+    assert_eq!(keys(&b, "inbox").await, ["key"]);
+    tokio::join!(a.rhio.finish(), b.rhio.finish(), c.rhio.finish());
 }
 
 #[tokio::test]

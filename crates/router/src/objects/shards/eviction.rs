@@ -132,7 +132,9 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Handove
             forget(&current, key, hash).await;
         }
     }
-    deleted.map(|()| true)
+    deleted?;
+    // An object that an application has overwritten meanwhile is kept, without an error.
+    Ok(!matches!(destination.bucket().head(&local).await, Ok(Some(_))))
 }
 
 /// Removes the copy from the subscription's plan, its table of objects. After a timeout, [`forget_absent`] catches up.
