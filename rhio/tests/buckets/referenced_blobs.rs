@@ -1,5 +1,7 @@
 //! Blobs that a message references with `Rhio-Blob` are fetched into the subscriber's import bucket.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use common::blob_peer::{Answer, Author, Blob, Manner, Then};
 use common::buckets::{
     Kind, ask, cluster, content, delete, get, keys, lines_with, linked, put, wait_for_keys, wait_for_object,
@@ -161,6 +163,51 @@ async fn a_foreign_object_under_a_blobs_key_is_left_alone() {
         wait_for_problems(&b, &[]).await;
         finish(a, b).await;
     }
+}
+
+#[tokio::test]
+async fn a_blob_without_its_metadata_is_deleted_only_if_the_bucket_has_dropped_that() {
+    const ORIGIN: &[&str] = &["x-amz-meta-rhio-hash", "x-amz-meta-rhio-author", "x-amz-meta-rhio-for"];
+    let (mut a, mut b) = pair(Kind::Folder, Kind::S3).await;
+    b.publish_bucket("landing");
+    let proxy = S3Proxy::of(&mut b).await;
+    let small = content(1, 1000);
+    let large = content(2, (16 << 20) + 1);
+    put(&a, "out", "small", small.clone()).await;
+    put(&a, "out", "large", large.clone()).await;
+    put(&a, "out", "late", "late").await;
+    start(&mut a, &mut b).await;
+    a.rhio.wait_for_event("catalog_complete", SOON).await;
+
+    // An application writes the same content between rhio's PUT and the HEAD that verifies it.
+    let is_written = AtomicBool::new(false);
+    proxy.set(move |asked| {
+        let was_written =
+            is_written.fetch_or(asked.is_write() && !asked.path.contains(".rhio-probe"), Ordering::Relaxed);
+        if was_written && asked.method == "HEAD" { Fate::Hold } else { Fate::Pass }
+    });
+    let hash = name(&a, &small).await;
+    wait_for_object(&b, "landing", &hash, &small).await;
+    b.s3().bucket("landing").put_with(&hash, small.clone(), &[("x-amz-meta-writer", "app")]).await;
+    proxy.heal();
+    wait_for(&b, &hash, "stored").await;
+    let (headers, _) = b.s3().bucket("landing").head(&hash).await.expect("the application's object");
+    assert_eq!(headers.get("x-amz-meta-writer").map(String::as_str), Some("app"));
+    assert_eq!(keys(&b, "landing").await, [hash.as_str()]);
+
+    // A server that drops the metadata of multipart uploads gets no large blob.
+    proxy.set(|asked| if asked.is_creation() { Fate::without(ORIGIN) } else { Fate::Pass });
+    let refused = name(&a, &large).await;
+    wait_for_problems(&b, &["blob-refused"]).await;
+    assert_eq!(proxy.count(|asked| asked.is_creation() && asked.path == format!("/landing/{refused}")), 0);
+
+    // It starts to drop that of every PUT, although it has passed the probe.
+    proxy.set(|asked| if asked.is_creation() || asked.is_write() { Fate::without(ORIGIN) } else { Fate::Pass });
+    let dropped = name(&a, b"late").await;
+    let path = format!("/landing/{dropped}");
+    eventually!(SOON, "the blob's delete", proxy.count(|asked| asked.method == "DELETE" && asked.path == path) > 0);
+    wait_for_keys(&b, "landing", &[&hash]).await;
+    finish(a, b).await;
 }
 
 #[tokio::test]

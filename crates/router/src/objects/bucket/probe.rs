@@ -39,6 +39,11 @@ pub fn marker_name(subscriber: &PublicKey, subscription: &str) -> String {
     format!("{PREFIX}shared-{}-{subscription}", subscriber.short())
 }
 
+/// The name of the object with which the import of a blob tests whether its bucket preserves metadata.
+pub fn origin_name(blob: &ObjectKey) -> String {
+    format!("{PREFIX}origin-{blob}")
+}
+
 /// Whether a key is any subscriber's probe. It is never published.
 pub fn is_probe(key: &ObjectKey) -> bool {
     file_name(key).starts_with(PREFIX)

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::blob_download;
+use super::origin_probe::PassedProbes;
 use super::target::{self, ImportTarget};
 use crate::objects::blob_requests::BlobRequest;
 use crate::objects::context::Context;
@@ -62,6 +63,7 @@ struct StoredBlob {
 pub fn run(cx: Arc<Context>, import: Import, stop: CancellationToken) -> BoxedTask {
     Box::pin(async move {
         let import = Arc::new(import);
+        let probes = Arc::new(PassedProbes::default());
         let loading = retry("failed to load pending blob requests", MAX_BACKOFF, || cx.blob_requests.load());
         if stop.run_until_cancelled(loading).await.is_none() {
             return;
@@ -73,7 +75,8 @@ pub fn run(cx: Arc<Context>, import: Import, stop: CancellationToken) -> BoxedTa
             {
                 let cx = Arc::clone(&cx);
                 let import = Arc::clone(&import);
-                running.spawn(async move { attempt(&cx, &import, request).await });
+                let probes = Arc::clone(&probes);
+                running.spawn(async move { attempt(&cx, &import, &probes, request).await });
             }
             let due = cx.blob_requests.next_due().filter(|_| running.len() < MAX_CONCURRENT);
             let wait = due.map_or(IDLE_INTERVAL, |due| Duration::from_millis(due.saturating_sub(now_millis()).max(1)));
@@ -88,10 +91,10 @@ pub fn run(cx: Arc<Context>, import: Import, stop: CancellationToken) -> BoxedTa
 }
 
 /// Makes one attempt, publishes its outcome, and then removes the request or schedules a retry.
-async fn attempt(cx: &Context, import: &Import, request: BlobRequest) {
+async fn attempt(cx: &Context, import: &Import, probes: &PassedProbes, request: BlobRequest) {
     let target = import_target(cx, import);
     let fetched = match &target {
-        Ok(target) => fetch(cx, target, &request).await.map_err(|failure| {
+        Ok(target) => fetch(cx, target, probes, &request).await.map_err(|failure| {
             let cause =
                 if failure.kind == ErrorKind::Conflict { ErrorCode::BlobRefused } else { ErrorCode::BlobUnavailable };
             Diagnostic::new(cause, failure.reason)
@@ -173,7 +176,12 @@ fn import_target(cx: &Context, import: &Import) -> Result<ImportTarget, Diagnost
     }
 }
 
-async fn fetch(cx: &Context, target: &ImportTarget, request: &BlobRequest) -> Result<StoredBlob, CommandError> {
+async fn fetch(
+    cx: &Context,
+    target: &ImportTarget,
+    probes: &PassedProbes,
+    request: &BlobRequest,
+) -> Result<StoredBlob, CommandError> {
     let key = ObjectKey::new(request.hash.to_string())
         .map_err(|error| CommandError::new(ErrorKind::Internal, error.to_string()))?;
     if let Some(stored) = find_existing(target, request, &key).await? {
@@ -185,6 +193,9 @@ async fn fetch(cx: &Context, target: &ImportTarget, request: &BlobRequest) -> Re
     let progress = cx.store.transfers.begin(Direction::Receive, target.bucket.name(), &key, size, peer);
     let (to, source) = blob_download::source(request.hash, size);
     let labels = Labels::of_author(Attributes::default(), request.hash.to_string(), request.author.to_string());
+    if target.publication.is_some() {
+        probes.require(cx, &*target.bucket, &key, size, &labels).await?;
+    }
     // An application may write the key during the download.
     let is_conditional = cx.blob_requests.attempts(&request.hash) < CONDITIONAL_ATTEMPTS;
     let condition = if is_conditional { Condition::Absent } else { Condition::None };

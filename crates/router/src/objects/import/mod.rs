@@ -3,6 +3,7 @@
 pub mod blob_download;
 pub mod blob_worker;
 pub mod file;
+mod origin_probe;
 pub mod put;
 mod source;
 mod target;

@@ -11,7 +11,7 @@ use rhio_core::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey, is_side_file};
 use rhio_core::settings::router::Import;
 
 use super::source::{Source, cache_error};
-use super::upload;
+use super::{origin_probe, upload};
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
 use crate::objects::publisher::hashing;
@@ -79,14 +79,12 @@ pub(crate) async fn store(
     if catalog.is_some() {
         hash_tree.keep(hash, size).map_err(cache_error)?;
     }
-    if target.publication.is_some() && labels.origin.is_some() && object.own_origin().is_none() {
-        // The bucket has dropped the origin metadata, so the next listing would publish the object as this node's own.
+    let lacks_origin = target.publication.is_some() && labels.origin.is_some() && object.own_origin().is_none();
+    // The bucket has passed a probe, so the object is another client's, unless a new probe shows that it has changed.
+    if lacks_origin && matches!(origin_probe::keeps_origin(cx, &**bucket, key, size, labels).await, Ok(false)) {
+        // The next listing would publish the object as this node's own.
         bucket.delete_version(key, &object.etag).await.map_err(|error| CommandError::unavailable(error.to_string()))?;
-        let message = format!(
-            "published bucket '{name}' does not preserve the metadata that marks an object as replicated; set \
-             'import.bucket' to a bucket that is not published"
-        );
-        return Err(CommandError::conflict(message));
+        return Err(origin_probe::refusal(&**bucket));
     }
     let put = hashing::put(key, &object, hash);
     failpoint::hit("import-stored");
