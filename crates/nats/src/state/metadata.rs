@@ -42,8 +42,8 @@ impl StateStore {
 
     /// The filters of all subscriptions that have ever written to this incarnation of a destination stream, oldest first.
     pub async fn filters(&self, stream: &str, created: u64) -> Result<Vec<SubscriptionScope>, StateError> {
-        let filters = self.filters_of_all_nodes(stream, created).await?;
-        Ok(filters.into_iter().filter(|(node, _)| *node == self.node).map(|(_, scope)| scope).collect())
+        let pattern = StatePattern::Filters { stream: stream.to_owned(), created };
+        Ok(self.read_filters(&pattern.of(self.node)).await?.into_iter().map(|(_, scope)| scope).collect())
     }
 
     /// Like [`Self::filters`], under every node key. Each comes with its node.
@@ -53,7 +53,11 @@ impl StateStore {
         created: u64,
     ) -> Result<Vec<(PublicKey, SubscriptionScope)>, StateError> {
         let pattern = StatePattern::Filters { stream: stream.to_owned(), created };
-        let mut messages = self.stream.messages(&pattern.of("*"), 1).await?;
+        self.read_filters(&pattern.of("*")).await
+    }
+
+    async fn read_filters(&self, subjects: &str) -> Result<Vec<(PublicKey, SubscriptionScope)>, StateError> {
+        let mut messages = self.stream.messages(subjects, 1).await?;
         let mut filters = Vec::new();
         while let Some(message) = messages.next().await? {
             let subject = std::str::from_utf8(&message.subject).ok();
