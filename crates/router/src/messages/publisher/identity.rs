@@ -1,7 +1,8 @@
 //! Recognises a source stream whose `Created` time has changed, as after a restore, so that its signed log can continue.
 //!
 //! A stream's *id* is the first `Created` time under which it was published. When a publication starts, samples of the
-//! stream are compared with this node's logs. On a match, an *alias* from the new time to the id is stored.
+//! stream are compared with this node's logs. On a match, an *alias* from the new time to the id is stored. Otherwise
+//! another node's alias counts, so that the authors of one stream agree on its id.
 
 use std::cmp::Reverse;
 
@@ -96,7 +97,7 @@ pub(super) async fn subscribers_logs(cx: &Context, publication: &Publication) ->
     logs
 }
 
-/// Gives the stream the id under which `logs`, this node's [own](own_logs), know it.
+/// Gives the stream the id under which `logs`, this node's [own](own_logs), know it, or else another node's.
 pub(super) async fn resolve(
     cx: &Context,
     publication: &Publication,
@@ -127,7 +128,10 @@ pub(super) async fn resolve(
             return Ok(source.with_id(alias.id));
         }
     }
-    Ok(source)
+    match cx.state.inherited_record::<Alias>(&subject).await? {
+        Some(alias) => Ok(source.with_id(alias.store(&cx.state, &subject, handle).await?.id)),
+        None => Ok(source),
+    }
 }
 
 /// Collects evidence of whether `log` was made from this stream. It suffices that the stream holds the log's last or

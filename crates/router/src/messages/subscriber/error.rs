@@ -113,12 +113,19 @@ pub enum ApplyError {
     PrimaryBehind(Filter),
     /// An earlier author's checkpoint covers the next messages, if both authors read the same stream.
     #[error(
-        "another author has delivered '{filter}' up to source sequence {through} from a stream with the same name and \
-         creation time, and no message is left to confirm that it is this one; if it is, set 'start: {}' on a \
+        "another author has delivered '{filter}' up to source sequence {through} from a stream that may be this \
+         one, and no message is left to confirm that; if it is, set 'start: {}' on a \
          subscription to no other subjects, otherwise set 'start: 1'",
         .through.0.saturating_add(1)
     )]
     HistoryUnverified { filter: Filter, through: SourceSeq },
+    /// A widened subscription has found messages of its new subjects, and no checkpoint of them.
+    #[error(
+        "the destination stream has messages of the added subjects, up to source sequence {0}, from a subscriber that \
+         this state stream does not know, so messages could be skipped or repeated; subscribe to that subscriber's \
+         subjects alone until they are synced, then widen the subscription; or set 'start: 1' to accept duplicates"
+    )]
+    HistoryUnrecorded(SourceSeq),
     /// The log has to be compared with the destination again.
     #[error("the destination stream may already contain the next messages; checking for duplicates")]
     Recheck(Recheck),
@@ -225,7 +232,7 @@ impl From<&ApplyError> for ErrorCode {
             ApplyError::Leaderless => Self::StreamLeaderless,
             ApplyError::IngestOverflow => Self::NatsOverrun,
             ApplyError::PrimaryBehind(_) => Self::OverlapBehind,
-            ApplyError::HistoryUnverified { .. } => Self::HistoryUnverified,
+            ApplyError::HistoryUnverified { .. } | ApplyError::HistoryUnrecorded(_) => Self::HistoryUnverified,
             ApplyError::OtherWriter
             | ApplyError::DestinationChanged
             | ApplyError::ControlChanged

@@ -205,6 +205,7 @@ impl LogConsumer for MessageSubscriber<'_> {
             | ApplyError::Leaderless
             | ApplyError::PrimaryBehind(_)
             | ApplyError::HistoryUnverified { .. }
+            | ApplyError::HistoryUnrecorded(_)
             | ApplyError::Recreated => Fault::Other,
         }
     }

@@ -22,12 +22,13 @@ use tokio::sync::watch;
 use tracing::info;
 
 use super::checkpoint::Recovery;
-use super::other_logs::rivals;
+use super::other_logs::{OtherLog, rivals};
 use crate::messages::subscriber::error::{ApplyError, Recheck};
 use crate::messages::subscriber::manifests::ManifestReader;
 use crate::messages::{Context, Subscription, records};
 use twins::{Twins, Watermarks};
 
+mod same_source;
 mod twins;
 
 /// How long to wait for more manifests while the author may still be signing history.
@@ -46,7 +47,7 @@ pub struct DedupGuard {
     horizon: Option<u64>,
     /// The timestamp up to which the subscriber had the log's messages, if the destination was scanned only from there.
     scanned_from: Option<u64>,
-    /// The checkpoints of earlier authors that name the same source stream, and that no twin confirms or refutes.
+    /// The checkpoints of earlier authors that are probably in the same source stream, and that no twin confirms or refutes.
     unverified: Vec<Floor>,
     /// The session's watermarks, if there are such checkpoints.
     floors: Vec<Floor>,
@@ -86,8 +87,7 @@ pub async fn compare(
         return Ok(None);
     }
     // Later copies exist only if another author delivered the subjects before they moved back to this one.
-    let other_authors = recovery.predecessors.iter().filter(|other| !other.descriptor.same_origin(descriptor));
-    let ahead = other_authors.map(|other| other.through.time).max().filter(|time| *time > reached);
+    let ahead = Box::pin(delivered_ahead(recovery, reached, cursor, connection, logs)).await?;
     // With a checkpoint from another node, this one has never looked at the stream.
     let is_inherited = recovery.inherited_logs().next().is_some()
         && recovery.subscription.replicas.all().iter().all(|replica| replica.end().borrow().head.is_none());
@@ -109,7 +109,9 @@ pub async fn compare(
     // messages follow the checkpoint, which other subjects may have advanced.
     let is_unscanned = reached == 0 || reached < recovery.destination.since || is_inherited || ahead.is_some();
     let after = if recheck.full_scan || is_unscanned { LocalSeq(0) } else { cursor.local };
-    let mut twins = Twins::scan(recovery, &rivals, after).await?;
+    let mut twins = Twins::scan(recovery, &rivals, after, cursor.local).await?;
+    let start = recovery.subscription.start;
+    refuse_unrecorded(start, Vec::from_iter(twins.unrecorded()), floors)?;
     // The earlier rhio implementation has delivered messages here. Those are matched separately, not as twins.
     if twins.has_original {
         let Recovery { cx, subscription, destination, .. } = recovery;
@@ -151,15 +153,9 @@ pub async fn compare(
         }
     }
     drop(manifests);
-    let Watermarks { mut verified, unverified } = twins.watermarks(prefix).await?;
-    // Where no message can decide, the operator does with `start`.
-    for floor in unverified {
-        match recovery.subscription.start {
-            Start::Sequence(1) => {}
-            Start::Sequence(first) if first > floor.through.seq.0 => verified.push(floor),
-            _ => guard.unverified.push(floor),
-        }
-    }
+    let Watermarks { mut verified, unverified, unrecorded } = twins.watermarks(prefix).await?;
+    refuse_unrecorded(start, unrecorded, &mut verified)?;
+    guard.unverified = apply_start(start, unverified, &mut verified);
     for floor in verified {
         info!(
             parent: recovery.subscription.status.span(),
@@ -170,6 +166,48 @@ pub async fn compare(
         floors.push(floor);
     }
     Ok(Some(guard))
+}
+
+/// The latest source timestamp after `reached` up to which another author has delivered the log's subjects.
+async fn delivered_ahead(
+    recovery: &Recovery<'_>,
+    reached: u64,
+    cursor: &Cursor,
+    connection: &Connection,
+    logs: &watch::Receiver<Vec<LogState>>,
+) -> Result<Option<u64>, ApplyError> {
+    let descriptor = recovery.descriptor;
+    let (mut related, unconfirmed): (Vec<&OtherLog>, Vec<&OtherLog>) = recovery
+        .predecessors
+        .iter()
+        .filter(|other| !other.descriptor.same_origin(descriptor) && other.through.time > reached)
+        .partition(|other| other.is_own || other.has_source_id_of(descriptor));
+    // Without a checkpoint, everything is compared anyway.
+    if reached > 0 {
+        related.extend(same_source::confirm(recovery, unconfirmed, cursor, connection, logs).await?);
+    }
+    Ok(related.iter().map(|other| other.through.time).max())
+}
+
+/// Where no message can decide whether watermarks hold, the operator does with `start`. Adds those that it confirms to
+/// `floors`, and returns those that it leaves open.
+fn apply_start(start: Start, doubtful: Vec<Floor>, floors: &mut Vec<Floor>) -> Vec<Floor> {
+    let mut undecided = Vec::new();
+    for floor in doubtful {
+        match start {
+            Start::Sequence(1) => {}
+            Start::Sequence(first) if first > floor.through.seq.0 => floors.push(floor),
+            _ => undecided.push(floor),
+        }
+    }
+    undecided
+}
+
+/// Fails on the watermarks of an unknown subscriber, unless `start` decides. That must precede the first commit, after
+/// which its messages look like this subscription's.
+fn refuse_unrecorded(start: Start, unrecorded: Vec<Floor>, floors: &mut Vec<Floor>) -> Result<(), ApplyError> {
+    let through = apply_start(start, unrecorded, floors).iter().map(|floor| floor.through.seq).max();
+    through.map_or(Ok(()), |through| Err(ApplyError::HistoryUnrecorded(through)))
 }
 
 impl DedupGuard {

@@ -61,7 +61,7 @@ pub struct OtherLog {
     pub descriptor: LogDescriptor,
     pub incarnation: String,
     /// It is stored under this node's current key.
-    is_own: bool,
+    pub is_own: bool,
     pub scope: SubscriptionScope,
     /// The subjects that were replicated from the log. The checkpoint says nothing about any other.
     pub filter: Filter,
@@ -82,6 +82,13 @@ impl OtherLog {
     pub fn has_source_id_of(&self, log: &LogDescriptor) -> bool {
         let sources = self.descriptor.source().zip(log.source());
         sources.is_some_and(|(one, other)| one.stream == other.stream && one.created == other.created)
+    }
+
+    /// Whether it is another author's log of a stream with the same name. Two authors can know one stream under different
+    /// ids, if one of them first saw it after a restore.
+    pub fn may_share_source_with(&self, log: &LogDescriptor) -> bool {
+        let sources = self.descriptor.source().zip(log.source());
+        self.descriptor.author != log.author && sources.is_some_and(|(one, other)| one.stream == other.stream)
     }
 
     /// Whether the destination has not lost its messages, as it can when it is truncated.
@@ -152,8 +159,8 @@ pub async fn read(
     Ok(logs)
 }
 
-/// The checkpoints of the subscriptions from which the subjects of `log` may have moved to this one. Another node's
-/// counts only if it names the same source stream, because that node may still be replicating an unrelated author.
+/// The checkpoints of the subscriptions from which the subjects of `log` may have moved to this one. Another node
+/// may still be replicating an unrelated author, so one with another source id needs a confirmation.
 pub async fn predecessors(
     cx: &Context,
     subscription: &Subscription,
@@ -165,7 +172,8 @@ pub async fn predecessors(
     let is_running = |author| author == subscription.author || rivals.iter().any(|rival| rival.author == author);
     let mut logs = Vec::new();
     for other in read(&cx.state, scopes, log, |node, author| node != cx.replication.me || !is_running(author)).await? {
-        if (other.is_own || other.has_source_id_of(log)) && other.is_held(sink).await? {
+        let may_be_related = other.is_own || other.has_source_id_of(log) || other.may_share_source_with(log);
+        if may_be_related && other.is_held(sink).await? {
             logs.push(other);
         }
     }

@@ -37,8 +37,19 @@ pub(super) enum Twin {
 
 pub(super) struct Watermarks {
     pub verified: Vec<Floor>,
-    /// The checkpoints in a source stream with the same id that list no record which the log could be compared with.
+    /// The checkpoints that are probably in the same source stream, and list no record to compare the log with.
     pub unverified: Vec<Floor>,
+    /// Those of [unrecorded](Twins::is_unrecorded) twins. They may not hold for the subjects of an earlier filter.
+    pub unrecorded: Vec<Floor>,
+}
+
+/// A writer of twins.
+#[derive(PartialEq)]
+struct Origin {
+    writer: TwinWriter,
+    /// The subjects that it replicated.
+    filter: Filter,
+    is_unrecorded: bool,
 }
 
 pub(super) struct Twins<'a> {
@@ -49,10 +60,15 @@ pub(super) struct Twins<'a> {
     logs: Vec<OtherLog>,
     /// The last records of `logs`, each with its log's index. Subscriptions to different subjects can list the same.
     anchors: BTreeMap<Position, Vec<(usize, Digest)>>,
-    /// The indexes of earlier authors' `logs` with the same source id, each with the last record before its checkpoint.
+    /// The indexes of earlier authors' `logs` with the same stream name, each with the last record before its checkpoint.
     same_source: Vec<(usize, Option<ManifestEntry>)>,
-    /// The writers of twins, and the subjects that each replicated.
-    origins: Vec<(TwinWriter, Filter)>,
+    /// The timestamp of the first record that was compared.
+    oldest: Option<u64>,
+    origins: Vec<Origin>,
+    /// The subscription replaces another filter for the log's subjects, and has no checkpoint of its own yet.
+    has_new_filter: bool,
+    /// The last [unrecorded](Self::is_unrecorded) message from the log's own stream that recovery does not find.
+    last_unrecorded: Option<Position>,
     index: DestinationIndex,
     /// The earlier rhio implementation has delivered some of the author's messages. Those have no source position, so
     /// they are not twins.
@@ -60,12 +76,21 @@ pub(super) struct Twins<'a> {
 }
 
 impl<'a> Twins<'a> {
-    /// Reads the checkpoints of other logs, and scans the destination's headers after sequence `after`.
+    /// Reads the checkpoints of other logs, and scans the destination's headers after sequence `after`. Recovery finds
+    /// the log's own messages after sequence `checkpoint`.
     pub async fn scan(
         recovery: &'a Recovery<'a>,
         rivals: &[Arc<Subscription>],
         after: LocalSeq,
+        checkpoint: LocalSeq,
     ) -> Result<Self, ApplyError> {
+        let Recovery { subscription, scopes, descriptor, .. } = *recovery;
+        let is_published = |filter: &Filter| descriptor.filter().is_some_and(|published| published.overlaps(filter));
+        let has_checkpoint = subscription
+            .replicas
+            .all()
+            .iter()
+            .any(|replica| replica.descriptor.overlaps(descriptor) && replica.end().borrow().head.is_some());
         let mut twins = Self {
             recovery,
             incarnation: recovery.descriptor.incarnation(),
@@ -73,7 +98,10 @@ impl<'a> Twins<'a> {
             logs: Vec::new(),
             anchors: BTreeMap::new(),
             same_source: Vec::new(),
+            oldest: None,
             origins: Vec::new(),
+            has_new_filter: !has_checkpoint && scopes.earlier.iter().any(|(_, scope)| is_published(&scope.filter)),
+            last_unrecorded: None,
             index: DestinationIndex::default(),
             has_original: false,
         };
@@ -87,6 +115,8 @@ impl<'a> Twins<'a> {
         while let Some(message) = walk.next().await.map_err(SinkError::from)? {
             if let Some(position) = twins.position(&message) {
                 twins.index.add_to_zone_map(LocalSeq(message.seq), position);
+            } else if message.seq <= checkpoint.0 && twins.is_unrecorded(&message) {
+                twins.last_unrecorded = twins.last_unrecorded.max(source_header(&message).map(|(_, at)| at));
             } else if !twins.has_original {
                 twins.has_original = original::author(&message.headers) == Some(author.as_bytes());
             }
@@ -101,15 +131,29 @@ impl<'a> Twins<'a> {
             for record in &log.anchors {
                 self.anchors.entry(record.position).or_default().push((index, record.digest));
             }
-            let author = log.descriptor.author;
-            if log.has_source_id_of(descriptor)
-                && author != descriptor.author
-                && !self.rivals.contains(&author.to_string())
-            {
+            if log.may_share_source_with(descriptor) && !self.rivals.contains(&log.descriptor.author.to_string()) {
                 self.same_source.push((index, None));
             }
         }
         Ok(())
+    }
+
+    /// Whether a subscriber with another state stream has written a message: the filter is new, and no other one that is
+    /// known matches it. Without an earlier filter, it is taken for this subscription's, from before a loss of the state.
+    fn is_unrecorded(&self, message: &ScannedMessage) -> bool {
+        let Some((incarnation, _)) = source_header(message).filter(|_| self.has_new_filter) else { return false };
+        let Recovery { subscription, scopes, descriptor, .. } = *self.recovery;
+        let own = &subscription.scope;
+        let subject = self.source_subject(message);
+        let scopes = scopes.all.iter().filter(|(_, scope)| scope != own).map(|(_, scope)| &scope.filter);
+        let logs = self.logs.iter().filter(|log| log.incarnation.as_bytes() == incarnation).map(|log| &log.filter);
+        descriptor.filter().is_some_and(|published| published.matches(&subject))
+            && !scopes.chain(logs).chain(&own.primaries).any(|filter| filter.matches(&subject))
+    }
+
+    /// The watermark of the unrecorded messages from the log's own stream.
+    pub fn unrecorded(&self) -> Option<Floor> {
+        self.last_unrecorded.map(|through| Floor { filter: self.recovery.subscription.filter.clone(), through })
     }
 
     /// The greatest source timestamp that a twin can have.
@@ -127,14 +171,15 @@ impl<'a> Twins<'a> {
 
     /// The index in `origins` of this author and filter, which are added if they are new. A `Local` twin is from an
     /// application, restore or mirror. A `Predecessor` is the log's author, or one that is no longer subscribed.
-    fn origin(&mut self, author: Option<&[u8]>, filter: &Filter) -> usize {
+    fn origin(&mut self, author: Option<&[u8]>, filter: Filter, is_unrecorded: bool) -> usize {
         let writer = match author {
             None => TwinWriter::Local,
             Some(author) if self.rivals.iter().any(|rival| rival.as_bytes() == author) => TwinWriter::Rival,
             Some(_) => TwinWriter::Predecessor,
         };
-        self.origins.iter().position(|known| known.0 == writer && known.1 == *filter).unwrap_or_else(|| {
-            self.origins.push((writer, filter.clone()));
+        let origin = Origin { writer, filter, is_unrecorded: is_unrecorded && writer != TwinWriter::Rival };
+        self.origins.iter().position(|known| *known == origin).unwrap_or_else(|| {
+            self.origins.push(origin);
             self.origins.len() - 1
         })
     }
@@ -146,7 +191,8 @@ impl<'a> Twins<'a> {
     /// A message's index in `origins`.
     fn origin_of(&mut self, message: &ScannedMessage) -> usize {
         let filter = self.replicated_with(message);
-        self.origin(headers::get(&message.headers, headers::PUBLIC_KEY), &filter)
+        let is_unrecorded = self.is_unrecorded(message);
+        self.origin(headers::get(&message.headers, headers::PUBLIC_KEY), filter, is_unrecorded)
     }
 
     /// The subjects that were replicated in order with a message. It is no evidence for others, which another
@@ -174,7 +220,7 @@ impl<'a> Twins<'a> {
             let Some(log) = self.logs.get(index) else { continue };
             let author = log.descriptor.author.to_string();
             let filter = log.filter.clone();
-            twins.push((self.origin(Some(author.as_bytes()), &filter), Twin::Checkpoint(index, digest)));
+            twins.push((self.origin(Some(author.as_bytes()), filter, false), Twin::Checkpoint(index, digest)));
         }
         Ok(twins)
     }
@@ -204,9 +250,10 @@ impl<'a> Twins<'a> {
     /// `accepts` refuses it once any record has lacked a twin. The exception is a record that is older than its source
     /// stream, which the log's author has itself copied from elsewhere.
     pub async fn compare(&mut self, record: &ManifestEntry, prefix: &mut TwinPrefix<Twin>) -> Result<(), ApplyError> {
+        self.oldest.get_or_insert(record.position.time);
         let mut has_twin = false;
         for (origin, twin) in self.find(record.position).await? {
-            if let Some(&(writer, _)) = self.origins.get(origin)
+            if let Some(&Origin { writer, .. }) = self.origins.get(origin)
                 && prefix.accepts(record, writer)
                 && (!prefix.is_exact(record, writer) || self.has_digest(twin, record.digest).await?)
             {
@@ -245,10 +292,11 @@ impl<'a> Twins<'a> {
     }
 
     /// The watermark of each origin: the latest of its candidate twins that passes verification and is still held.
-    async fn floors(&self, prefix: TwinPrefix<Twin>) -> Result<Vec<Floor>, ApplyError> {
-        let mut floors = Vec::new();
+    async fn floors(&self, prefix: TwinPrefix<Twin>) -> Result<Watermarks, ApplyError> {
+        let mut watermarks = Watermarks { verified: Vec::new(), unverified: Vec::new(), unrecorded: Vec::new() };
         for (origin, candidates) in prefix.finish() {
-            let Some((_, filter)) = self.origins.get(origin) else { continue };
+            let Some(Origin { filter, is_unrecorded, .. }) = self.origins.get(origin) else { continue };
+            let floors = if *is_unrecorded { &mut watermarks.unrecorded } else { &mut watermarks.verified };
             for candidate in candidates {
                 if (!candidate.needs_verification || self.has_digest(candidate.twin, candidate.record.digest).await?)
                     && self.is_held(candidate.twin).await?
@@ -258,14 +306,22 @@ impl<'a> Twins<'a> {
                 }
             }
         }
-        Ok(floors)
+        Ok(watermarks)
+    }
+
+    /// Whether a log is probably of the same source stream, although none of its records is left to confirm that.
+    fn is_probably_same_source(&self, log: &OtherLog) -> bool {
+        let descriptor = self.recovery.descriptor;
+        let Some((theirs, ours)) = log.descriptor.source().zip(descriptor.source()) else { return false };
+        // This stream is a restored copy with messages from the other's lifetime, and could not list the other's last ones.
+        let is_copy = self.oldest.is_some_and(|oldest| (theirs.created..ours.created).contains(&oldest));
+        log.has_source_id_of(descriptor) || is_copy && !ours.filter.covers(&theirs.filter)
     }
 
     /// The watermarks of all twins. A checkpoint's last records may all have other subjects than this log's, so its
     /// earlier commits are searched for the last record that it should cover.
     pub async fn watermarks(&self, prefix: TwinPrefix<Twin>) -> Result<Watermarks, ApplyError> {
-        let mut verified = self.floors(prefix).await?;
-        let mut unverified = Vec::new();
+        let Watermarks { mut verified, mut unverified, unrecorded } = self.floors(prefix).await?;
         for &(index, last) in &self.same_source {
             let Some((log, last)) = self.logs.get(index).zip(last) else { continue };
             let covers = |floor: &Floor| floor.filter.covers(&log.filter) && precedes(last.position, floor.through);
@@ -275,11 +331,11 @@ impl<'a> Twins<'a> {
             let filter = log.filter.clone();
             match log.record(&self.recovery.cx.state, last.position.seq).await? {
                 Some(listed) if listed == last => verified.push(Floor { filter, through: last.position }),
-                // The two streams have diverged.
-                Some(_) => {}
-                None => unverified.push(Floor { filter, through: log.through }),
+                None if self.is_probably_same_source(log) => unverified.push(Floor { filter, through: log.through }),
+                // The two streams are unrelated, or have diverged.
+                Some(_) | None => {}
             }
         }
-        Ok(Watermarks { verified, unverified })
+        Ok(Watermarks { verified, unverified, unrecorded })
     }
 }
