@@ -9,7 +9,7 @@
 # RHIO_NODES='[{public_key: "…", endpoints: ["host:9102"]}]'.
 #
 # Changes apply within seconds or on SIGHUP. A restart is needed for ports, bind addresses, network_id, private_key_path,
-# blobs_dir, blobs_max_size, log_format, ha, and network.relays, relay_ca and compression.
+# blobs_dir, blobs_max_size, index_max_size, log_format, ha, and network.relays, relay_ca and compression.
 #
 # Durations: 500ms, 1m30s, 7d. Sizes: 512Mi, 1GB (2^30 bytes, as in NATS), 1G (10^9). Rates: 10Mbit/s, 100Mbps, 2MB/s, 10MiB/s.
 # Put secrets in single quotes, so that YAML does not interpret characters such as ! & * #. Every secret can be read from a
@@ -82,11 +82,15 @@
   # stops receiving from this node immediately, and from replicas within this time.
 #  valid_for: "7d"
 
-# Cache directory for the hash trees of objects over 16 KiB. Rebuilt if missing.
+# Cache directory for the hash trees of objects over 16 KiB, and for the index of each bucket. Rebuilt if missing.
 #blobs_dir: "blobs"
 
-# Size of that cache. A tree takes 0.4% of its object, and at least 4 KiB. The least recently used ones are evicted.
+# Size of the cached hash trees. A tree takes 0.4% of its object, and at least 4 KiB. The least recently used ones are evicted.
 #blobs_max_size: "10GiB"
+
+# Size of the indexes together. One that does not fit is kept in memory. Unset: a quarter of blobs_max_size if that is
+# below its default, else no limit.
+#index_max_size: "10GiB"
 
 # ---- Network ----------------------------------------------------------------------------------------------------------
 

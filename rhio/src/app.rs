@@ -33,7 +33,7 @@ use rhio_blobs::outboard::OutboardStore;
 use rhio_config::{Config, Loaded, Overrides};
 use rhio_core::id::PublicKey;
 use rhio_process::signals::Signals;
-use rhio_router::Metrics;
+use rhio_router::{IndexDir, Metrics};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
@@ -65,7 +65,9 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals:
     let outboards = OutboardStore::open_bounded(&config.blobs_dir, config.blobs_max_size)
         .with_context(|| format!("cannot use 'blobs_dir' {}", config.blobs_dir.display()))?;
     let overview = observe(config, me, &port)?;
-    let host = Host { key, network_id: config.network_id.clone(), outboards, overview: Arc::clone(&overview) };
+    let indexes = IndexDir::new(&config.blobs_dir, me, config.bind_port, config.index_max_size, &overview.metrics);
+    let network_id = config.network_id.clone();
+    let host = Host { key, network_id, outboards, indexes: indexes.clone(), overview: Arc::clone(&overview) };
     let identity = config.ha_enabled.then(|| replica::lease_record(port.number));
     let mut replica = Replica::new(host, port, identity);
 
@@ -74,6 +76,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals:
     let tasks = TaskTracker::new();
     listeners.spawn(&tasks, &overview, &stop);
     tasks.spawn(overview::record(Arc::clone(&overview), stop.clone()));
+    tasks.spawn(stop.clone().run_until_cancelled_owned(indexes.remove_unused()));
     tasks.close();
 
     let health = ReloadHealth::new(Arc::clone(&overview));

@@ -125,7 +125,7 @@ impl<T> Key<T> {
         self.decoder?.parse_item(item)
     }
 
-    fn default_value(&self) -> Option<T> {
+    pub(crate) fn default_value(&self) -> Option<T> {
         let text = self.info.default?.to_owned();
         let node = Node::new(Origin::File(0), Value::Text { text, plain: false });
         let value = self.decode(&Item::detached(&Notes::default(), &node));

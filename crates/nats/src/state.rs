@@ -24,6 +24,7 @@ use rhio_core::settings::nats;
 
 use crate::client::Client;
 
+pub mod catalog_sizes;
 mod descriptors;
 mod error;
 pub mod format1;

@@ -22,6 +22,7 @@ mod status;
 
 pub use objects::import::file::FileImport;
 pub use objects::import::put::{PutRequest, Stored};
+pub use objects::index::{INDEX_DIR, IndexDir, MAX_OBJECTS, memory_budget, memory_limit};
 pub use objects::reader::CacheStats;
 pub use objects::store::ObjectStore;
 pub use objects::store::buckets::{BucketUse, Buckets, server as s3_server};
@@ -29,8 +30,8 @@ pub use objects::validation::{Candidate, Verdict, Verdicts};
 pub use replication::services::PeerRequestError;
 pub use router::{
     BucketPage, BucketQuery, BucketStats, CandidateCursor, CatalogInfo, CatalogObject, CatalogPage, CatalogQuery,
-    Command, JobKind, ObjectPage, ObjectRef, PeerHandler, PeerRequests, ProofRequest, Reply, Resources, Router, Status,
-    WaitRequest, is_object_cursor,
+    Command, FollowerReport, IndexFollower, JobKind, ObjectPage, ObjectRef, PeerHandler, PeerRequests, ProofRequest,
+    Reply, Resources, Router, Status, WaitRequest, is_object_cursor,
 };
 pub use runtime::supervisor::backoff;
 pub use status::diagnostic::{Diagnostic, ErrorCode};

@@ -109,6 +109,12 @@ pub enum Broken {
     OmitTruncatedRange,
     /// A subscriber overwrites and deletes objects without checking for a newer stored catalog.
     SkipFreshnessCheck,
+    /// The author of a catalog signs what it has read from its index before it checks that for a failure.
+    SignFromFailedIndex,
+    /// A subscriber never checks its index for a failure.
+    IgnoreIndexFailure,
+    /// A saved index is used without a check that the state stream still has its last operation.
+    SkipHeadCheck,
     /// Fast ingest batches use the gap mode `ok`.
     AllowBatchGaps,
     /// The subscriber sends an ordered burst as single messages.

@@ -82,6 +82,41 @@ pub struct Buckets {
     pub severed: Vec<NodeId>,
 }
 
+/// The indexes of buckets. Rates are in thousandths of the files that are opened.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Indexes {
+    /// The seed of the disks' faults.
+    pub seed: u64,
+    /// The size of the row cache.
+    pub cache_rows: usize,
+    /// The shortest time between two saves.
+    pub save_interval: u64,
+    /// The time between a standby's rounds; 0 for no standby.
+    pub follow_interval: u64,
+    /// The file is gone.
+    pub deleted: u64,
+    /// The file holds an earlier commit, perhaps of the other volume.
+    pub rolled_back: u64,
+    /// Reads, writes or commits will fail.
+    pub failing: u64,
+}
+
+impl Indexes {
+    fn draw(rng: &mut Rng) -> Self {
+        let rate = |rng: &mut Rng, max| if rng.chance(600) { rng.between(1, max) } else { 0 };
+        let max_rows = 1 << rng.below(8);
+        Self {
+            seed: rng.bits(),
+            cache_rows: rng.between(1, max_rows) as usize,
+            save_interval: if rng.chance(500) { 0 } else { rng.below(3 * SECOND) },
+            follow_interval: if rng.chance(300) { rng.between(5, 30) * SECOND / 10 } else { 0 },
+            deleted: rate(rng, 200),
+            rolled_back: rate(rng, 800),
+            failing: rate(rng, 800),
+        }
+    }
+}
+
 /// The forwarding scenario: the first node publishes, and the others subscribe, also through each other.
 #[derive(Clone, Debug)]
 pub struct Replicas {
@@ -236,6 +271,8 @@ pub struct Config {
     pub max_closed: usize,
     /// What it has of buckets, if it is about those.
     pub buckets: Option<Buckets>,
+    /// The indexes of those buckets.
+    pub indexes: Indexes,
     /// What readers do for each other, if it is about that.
     pub replicas: Option<Replicas>,
     /// The source, if it is a work queue.
@@ -274,6 +311,7 @@ impl Config {
             prune: rng.chance(500),
             max_closed: if rng.chance(800) { MAX_CLOSED } else { rng.between(2, 6) as usize },
             buckets: None,
+            indexes: Indexes::default(),
             replicas: None,
             queue: None,
             destination: Destination::SHARED,
@@ -447,6 +485,7 @@ impl Config {
             prune: false,
             max_closed: MAX_CLOSED,
             buckets: Some(buckets),
+            indexes: Indexes::draw(rng),
             replicas: None,
             queue: None,
             destination: Destination::SHARED,
@@ -536,6 +575,18 @@ impl Config {
                 buckets.keys = 2;
                 buckets.mean_change = SECOND / 10;
                 self.faults.mean_twin = SECOND;
+            }
+            (Some(Broken::SignFromFailedIndex | Broken::IgnoreIndexFailure), Some(buckets)) => {
+                // The store must fail while a compaction or a task reads from it.
+                buckets.mean_change = SECOND / 10;
+                self.indexes = Indexes { cache_rows: 1, failing: 1000, ..self.indexes };
+            }
+            (Some(Broken::SkipHeadCheck), Some(buckets)) => {
+                // A short copy must be lost and stored again at other sequences, before an old index comes back.
+                *buckets = Buckets { keys: 2, mean_change: 3 * SECOND, mean_lose: 2 * SECOND, ..buckets.clone() };
+                self.faults = Faults { mean_kill: SECOND / 2, ..Faults::default() };
+                self.indexes = Indexes { save_interval: 0, deleted: 0, rolled_back: 700, failing: 0, ..self.indexes };
+                self.active = 5 * SECOND;
             }
             (Some(Broken::SkipProbe | Broken::IgnoreLease | Broken::SkipLeaderGate), _) => {
                 // Only a leader change may cause the failure.

@@ -63,6 +63,7 @@ impl World {
         self.faulty = false;
         self.net.parted.clear();
         self.revoked.clear();
+        self.disks.heal();
         self.sites.iter_mut().for_each(|site| site.bucket.hidden = false);
         let leaves = self.config.replicas.as_ref().is_some_and(|replicas| replicas.author_leaves);
         if leaves {

@@ -21,7 +21,7 @@ pub enum Invariant {
     NoFork,
     /// A subscriber accepts everything that an honest author sends.
     ValidFrames,
-    /// A checkpoint covers only messages that the destination has stored.
+    /// A checkpoint covers only messages and objects that the destination has stored.
     StoredBeforeCheckpoint,
     /// A checkpoint moves back only after a stream has lost data.
     NoFalseRollback,
@@ -43,6 +43,8 @@ pub enum Invariant {
     DeletesIgnored,
     /// A replica is deleted only if its source was.
     NoFalseDelete,
+    /// A compacted epoch lists the same objects and versions as the epoch before it.
+    CatalogPreserved,
 }
 
 impl Invariant {

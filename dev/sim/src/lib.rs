@@ -8,7 +8,7 @@
 //!
 //! | module | models |
 //! | --- | --- |
-//! | [`base`], [`model`] | times and names; streams, consumers, buckets, and the record of what happened |
+//! | [`base`], [`model`] | times and names; streams, consumers, buckets, disks, and the record of what happened |
 //! | [`world`], [`exec`] | the clock, the queue of events; processes as futures that a crash drops |
 //! | [`nats`] | JetStream, with elections and stale leaders; connections that lose requests and responses |
 //! | [`bucket`] | buckets, the apps that change them, and what must hold of them |

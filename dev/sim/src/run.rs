@@ -7,6 +7,7 @@ use crate::checker;
 use crate::config::Config;
 use crate::exec::Sim;
 use crate::invariant::Problem;
+use crate::model::disk::IndexCounts;
 use crate::node;
 use crate::rng::Rng;
 use crate::world::World;
@@ -102,6 +103,8 @@ pub struct Verdict {
     pub problems: Vec<Problem>,
     /// The event log, when it was wanted.
     pub trace: Vec<String>,
+    /// What became of the indexes of buckets.
+    pub indexes: IndexCounts,
 }
 
 fn problems(world: &World) -> Vec<Problem> {
@@ -141,5 +144,6 @@ fn simulate(config: Config, rng: Rng, timeout: u64, traced: bool) -> Verdict {
         at += SECOND / 4;
     }
     sim.run(at + STABLE_FOR, failed);
-    sim.with(|w| Verdict { problems: problems(w), trace: w.trace.take().unwrap_or_default() })
+    let indexes = sim.with(|w| w.disks.with_counts(|counts| *counts));
+    sim.with(|w| Verdict { problems: problems(w), trace: w.trace.take().unwrap_or_default(), indexes })
 }

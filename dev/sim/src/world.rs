@@ -12,6 +12,7 @@ use crate::config::Config;
 use crate::model::bucket::Bucket;
 use crate::model::clients::Clients;
 use crate::model::consumer::Consumer;
+use crate::model::disk::Disks;
 use crate::model::history::History;
 use crate::model::links::Network;
 use crate::model::objects::ObjectHistory;
@@ -45,6 +46,8 @@ pub struct World {
     pub forgetful: BTreeSet<NodeId>,
     /// The clusters' NATS servers.
     pub sites: Vec<Site>,
+    /// The nodes' disks.
+    pub disks: Disks,
     keys: Vec<SigningKey>,
     /// Processes that run, and whose they are.
     pub procs: BTreeMap<ProcId, NodeId>,
@@ -94,6 +97,7 @@ impl World {
             forgetful: BTreeSet::new(),
             revoked: BTreeMap::new(),
             sites: (0..count).map(site).collect(),
+            disks: Disks::new(config.indexes),
             keys,
             procs: BTreeMap::new(),
             next_proc: 0,

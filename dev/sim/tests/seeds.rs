@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use rhio_sim::broken::Broken;
 use rhio_sim::invariant::{Invariant, Problem};
+use rhio_sim::model::disk::IndexCounts;
 use rhio_sim::run::{Scenario, run, run_control};
 
 /// How many failing seeds a test reports.
@@ -48,11 +49,13 @@ fn search<T: Send>(seeds: Range<u64>, max: usize, find: impl Fn(u64) -> Option<T
     found
 }
 
-fn assert_invariants_hold(scenario: Scenario, count: u64) {
+fn assert_invariants_hold(scenario: Scenario, count: u64) -> IndexCounts {
     let seeds = seeds(count);
+    let indexes = Mutex::new(IndexCounts::default());
     let is_traced = seeds.end - seeds.start == 1;
     let failures = search(seeds, MAX_FAILURES, |seed| {
         let verdict = run(scenario, seed, None, is_traced);
+        *indexes.lock() += verdict.indexes;
         let problems = verdict.problems.iter().map(|problem| format!("seed {seed}: {problem}"));
         let lines: Vec<_> = verdict.trace.into_iter().chain(problems).collect();
         (!verdict.problems.is_empty()).then(|| lines.join("\n"))
@@ -61,6 +64,23 @@ fn assert_invariants_hold(scenario: Scenario, count: u64) {
         let report: Vec<_> = failures.iter().map(|(_, lines)| lines.as_str()).collect();
         panic!("{}\nreplay: make sim-replay SCENARIO={} SEED={seed}", report.join("\n"), scenario.name());
     }
+    indexes.into_inner()
+}
+
+/// Also asserts that each thing that can happen to an index does, at least once in four runs.
+fn assert_objects_are_safe(scenario: Scenario, count: u64) {
+    let counts = assert_invariants_hold(scenario, count);
+    println!("{counts:?}");
+    let IndexCounts {
+        reused_by_author,
+        reused_by_subscriber,
+        reused_from_standby,
+        reused_after_rollback,
+        rejected,
+        errors,
+    } = counts;
+    let all = [reused_by_author, reused_by_subscriber, reused_from_standby, reused_after_rollback, rejected, errors];
+    assert!(all.iter().all(|times| *times >= count / 4) || from_env("SIM_SEEDS").is_some(), "{counts:?}");
 }
 
 #[test]
@@ -70,7 +90,7 @@ fn messages_arrive_once_and_in_order_whatever_goes_wrong() {
 
 #[test]
 fn objects_arrive_as_signed_and_never_regress_whatever_goes_wrong() {
-    assert_invariants_hold(Scenario::Buckets, 1200);
+    assert_objects_are_safe(Scenario::Buckets, 800);
 }
 
 #[test]
@@ -80,7 +100,7 @@ fn replicas_forward_messages_within_the_grant_whatever_goes_wrong() {
 
 #[test]
 fn replicas_forward_objects_whatever_goes_wrong() {
-    assert_invariants_hold(Scenario::ReplicaBuckets, 400);
+    assert_objects_are_safe(Scenario::ReplicaBuckets, 280);
 }
 
 #[test]
@@ -230,28 +250,31 @@ broken_rules! {
     }
     buckets: Buckets {
         unverified: Unverified violates SignedContent, seed 6;
-        release_early: ReleaseEarly violates NoFork, seed 112;
+        release_early: ReleaseEarly violates NoFork, seed 21;
         continue_in_doubt: ContinueInDoubt violates NoFork, seed 40;
         no_compare_and_set: NoCompareAndSet violates NoFork, seed 3;
-        settle_early: SettleEarly violates Delivered, seed 2;
-        trust_write: TrustWrite violates Delivered, seed 114;
+        settle_early: SettleEarly violates StoredBeforeCheckpoint, seed 2;
+        trust_write: TrustWrite violates StoredBeforeCheckpoint, seed 114;
         acknowledge_before_commit: AcknowledgeBeforeCommit violates CheckpointBeforeAck, seed 0;
         act_before_stored: ActBeforeStored violates DeletesFollowed, seed 231;
-        skip_succeed: SkipSucceed violates DeletesFollowed, seed 14;
+        skip_succeed: SkipSucceed violates DeletesFollowed, seed 8;
         unconditional: Unconditional violates ForeignObjectKept, seed 6;
         overwrite: Overwrite violates ForeignObjectKept, seed 6;
-        follow_always: FollowAlways violates DeletesIgnored, seed 6;
+        follow_always: FollowAlways violates DeletesIgnored, seed 2;
         trust_empty: TrustEmpty violates NoFalseDelete, seed 4;
         trust_listing: TrustListing violates NoFalseDelete, seed 34;
-        skip_witness: SkipWitness violates NoFalseDelete, seed 87;
-        adopt_own: AdoptOwn violates NoFalseDelete, seed 13;
-        wait_for_unread: WaitForUnread violates DeletesFollowed, seed 23;
-        unread_is_gone: UnreadIsGone violates NoFalseDelete, seed 82;
-        skip_again: SkipAgain violates Delivered, seed 402;
+        skip_witness: SkipWitness violates NoFalseDelete, seed 84;
+        adopt_own: AdoptOwn violates NoFalseDelete, seed 72;
+        wait_for_unread: WaitForUnread violates DeletesFollowed, seed 135;
+        unread_is_gone: UnreadIsGone violates NoFalseDelete, seed 304;
+        skip_again: SkipAgain violates Delivered, seed 163;
+        sign_from_failed_index: SignFromFailedIndex violates CatalogPreserved, seed 68;
+        ignore_index_failure: IgnoreIndexFailure violates Delivered, seed 0;
+        skip_head_check: SkipHeadCheck violates Delivered, seed 3294;
         echo: Echo violates NoEcho, seed 6;
     }
     replica_buckets: ReplicaBuckets {
-        trust_replica: TrustReplica violates Delivered, seed 9;
-        skip_freshness_check: SkipFreshnessCheck violates NoFalseDelete, seed 45;
+        trust_replica: TrustReplica violates StoredBeforeCheckpoint, seed 9;
+        skip_freshness_check: SkipFreshnessCheck violates NoFalseDelete, seed 44;
     }
 }

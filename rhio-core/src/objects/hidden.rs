@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use serde::{Deserialize, Serialize};
+
 use crate::log::catalog::CatalogEntry;
 use crate::log::catalog::scope::ScopeMark;
 use crate::object::SIDE_FILE_FOLDER;
@@ -12,7 +14,7 @@ use crate::object::SIDE_FILE_FOLDER;
 pub const REASON_NOT_A_FOLDER: &str = "it is neither a regular file nor a folder";
 
 /// The hidden folders of one catalog epoch, each with a trailing slash.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct HiddenFolders(BTreeSet<String>);
 
 impl HiddenFolders {

@@ -1,15 +1,15 @@
-//! A compact representation of object versions. A node may hold millions in memory.
+//! A compact representation of object versions. An index stores one for each object.
 
 mod file_etag;
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
-use std::num::NonZeroU64;
-use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
 
 use crate::id::BlobHash;
 use crate::log::catalog::Put;
-use crate::object::{Attributes, MTIME_ATTRIBUTE, ObjectKey};
+use crate::object::{Attributes, ObjectKey};
+use crate::objects::index::repr::Repr;
 use file_etag::FileEtag;
 
 /// One version of an object: a compact [`Put`] without its key.
@@ -23,8 +23,8 @@ pub struct ObjectVersion {
 }
 
 impl ObjectVersion {
-    pub(super) fn new(put: &Put, pool: &mut AttributePool) -> Self {
-        let attributes = pool.intern(&put.attributes);
+    pub(super) fn new(put: &Put) -> Self {
+        let attributes = PackedAttributes::new(&put.attributes);
         Self { hash: put.hash, size: put.size, modified: put.modified, etag: Etag::new(&put.etag), attributes }
     }
 
@@ -87,8 +87,36 @@ impl ObjectVersion {
     }
 }
 
-/// A packed ETag. MD5 sums and the ETags of files, which are nearly all, need no allocation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+impl Repr for ObjectVersion {
+    type Stored = StoredVersion;
+
+    fn to_stored(&self) -> StoredVersion {
+        StoredVersion(self.hash.to_stored(), self.size, self.modified, self.etag.clone(), self.attributes.clone())
+    }
+
+    fn from_stored(stored: StoredVersion) -> Option<Self> {
+        let StoredVersion(hash, size, modified, etag, attributes) = stored;
+        Some(Self { hash: BlobHash::from_bytes(hash), size, modified, etag, attributes })
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct StoredVersion([u8; 32], u64, u64, Etag, PackedAttributes);
+
+impl Repr for Put {
+    type Stored = (String, StoredVersion);
+
+    fn to_stored(&self) -> Self::Stored {
+        (self.key.to_stored(), ObjectVersion::new(self).to_stored())
+    }
+
+    fn from_stored(stored: Self::Stored) -> Option<Self> {
+        Some(ObjectVersion::from_stored(stored.1)?.put(ObjectKey::from_stored(stored.0)?))
+    }
+}
+
+/// A packed ETag. MD5 sums and the ETags of files, which are nearly all, take half the space of their text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Etag {
     Md5([u8; 16]),
     File(FileEtag),
@@ -120,70 +148,19 @@ fn md5(text: &str) -> Option<[u8; 16]> {
     Some(bytes)
 }
 
-/// Attributes packed into one interned string, `name \n value \n`…. Names and values contain no line breaks.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct PackedAttributes {
-    /// A thin pointer, since there is one for each object.
-    text: Arc<Box<str>>,
-    /// The modification time in nanoseconds, whose value in `text` is then empty. It differs for each file, so a text
-    /// with it could not be shared.
-    mtime: Option<NonZeroU64>,
-}
-
-const NANOS_PER_SECOND: u64 = 1_000_000_000;
-
-fn format_mtime(nanos: NonZeroU64) -> String {
-    let text = format!("{}.{:09}", nanos.get() / NANOS_PER_SECOND, nanos.get() % NANOS_PER_SECOND);
-    text.trim_end_matches('0').trim_end_matches('.').to_owned()
-}
-
-/// `None` unless [`format_mtime`] reproduces the text.
-fn parse_mtime(text: &str) -> Option<NonZeroU64> {
-    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
-    format!("{seconds}{fraction:0<9}").parse().ok().filter(|nanos| format_mtime(*nanos) == text)
-}
+/// Attributes packed into one string, `name \n value \n`…. Names and values contain no line breaks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct PackedAttributes(Box<str>);
 
 impl PackedAttributes {
-    fn unpack(&self) -> Attributes {
-        let mut parts = self.text.split_terminator('\n').map(str::to_owned);
-        let pairs = std::iter::from_fn(|| parts.next().zip(parts.next())).map(|(name, value)| {
-            let mtime = self.mtime.filter(|_| name == MTIME_ATTRIBUTE);
-            (name, mtime.map_or(value, format_mtime))
-        });
-        // The attributes were validated before packing, so `keep` drops none.
-        Attributes::keep(pairs)
+    fn new(attributes: &Attributes) -> Self {
+        Self(attributes.iter().flat_map(|(name, value)| [name, "\n", value, "\n"]).collect())
     }
-}
 
-/// Interns the strings of packed attributes.
-#[derive(Debug, Default)]
-pub(super) struct AttributePool {
-    texts: BTreeSet<Arc<Box<str>>>,
-    sweep_at: usize,
-}
-
-impl AttributePool {
-    /// The smallest pool that is swept for unused strings.
-    const MIN_SWEEP_LEN: usize = 1024;
-
-    pub fn intern(&mut self, attributes: &Attributes) -> PackedAttributes {
-        let mtime = attributes.get(MTIME_ATTRIBUTE).and_then(parse_mtime);
-        let mut text = String::new();
-        for (name, value) in attributes.iter() {
-            let value = if mtime.is_some() && name == MTIME_ATTRIBUTE { "" } else { value };
-            text.extend([name, "\n", value, "\n"]);
-        }
-        let text = text.into_boxed_str();
-        if let Some(shared) = self.texts.get(&text) {
-            return PackedAttributes { text: Arc::clone(shared), mtime };
-        }
-        if self.texts.len() >= self.sweep_at.max(Self::MIN_SWEEP_LEN) {
-            self.texts.retain(|text| Arc::strong_count(text) > 1);
-            self.sweep_at = self.texts.len() * 2;
-        }
-        let text = Arc::new(text);
-        self.texts.insert(Arc::clone(&text));
-        PackedAttributes { text, mtime }
+    fn unpack(&self) -> Attributes {
+        let mut parts = self.0.split_terminator('\n').map(str::to_owned);
+        // The attributes were validated before packing, so `keep` drops none.
+        Attributes::keep(std::iter::from_fn(|| parts.next().zip(parts.next())))
     }
 }
 
@@ -204,44 +181,15 @@ mod tests {
             attributes(&[("content-type", "")]),
             attributes(&[("cache-control", ""), ("content-type", "a/b; c"), ("x-amz-meta-m", "")]),
         ];
-        let mut pool = AttributePool::default();
         for (etag, attributes) in etags.iter().flat_map(|etag| sets.iter().map(move |set| (etag, set))) {
             let key = ObjectKey::new("k").unwrap();
             let hash = BlobHash::from_bytes([7; 32]);
             let (etag, attributes) = ((*etag).to_owned(), attributes.clone());
             let put = Put { key: key.clone(), hash, size: 1, modified: 2, etag, attributes };
-            let known = ObjectVersion::new(&put, &mut pool);
+            let known = ObjectVersion::from_stored(ObjectVersion::new(&put).to_stored()).unwrap();
             assert_eq!(known.put(key), put);
             assert!(known.is_version(1, 2, &put.etag));
             assert!(!known.is_version(1, 2, "d41d8cd98f00b204e9800998ecf8427f"));
         }
-        assert_eq!(pool.texts.len(), sets.len());
-    }
-
-    #[test]
-    fn modification_times_round_trip_and_share_one_text() {
-        let mut pool = AttributePool::default();
-        let mut intern = |time: &str| {
-            let attributes = attributes(&[("content-type", "a/b"), (MTIME_ATTRIBUTE, time)]);
-            let packed = pool.intern(&attributes);
-            assert_eq!(packed.unpack(), attributes);
-            packed
-        };
-        let (first, second) = (intern("1546300800"), intern("1546300800.025"));
-        assert!(first != second && Arc::ptr_eq(&first.text, &second.text));
-        for odd in ["", "0", "-0.25", "+1", "1.50", "1.", "01", "1.0123456789", "99999999999", "2019-01-01T00:00:00Z"] {
-            assert_eq!(intern(odd).mtime, None, "{odd}");
-        }
-    }
-
-    #[test]
-    fn unused_attributes_are_swept() {
-        let mut pool = AttributePool::default();
-        let kept = pool.intern(&attributes(&[("content-type", "kept")]));
-        for n in 0..AttributePool::MIN_SWEEP_LEN * 20 {
-            pool.intern(&attributes(&[("content-type", &n.to_string())]));
-        }
-        assert!(pool.texts.len() <= AttributePool::MIN_SWEEP_LEN + 1, "{}", pool.texts.len());
-        assert!(Arc::ptr_eq(&pool.intern(&attributes(&[("content-type", "kept")])).text, &kept.text));
     }
 }

@@ -36,16 +36,17 @@ impl<T> Page<T> {
     ///
     /// `seek` returns the source's keys in order, from the first that is not less than its argument. `describe` returns
     /// `None` to skip a key. Apart from skipped keys and those that the glob rejects, one key is visited for each name.
-    pub fn fill<'a, V, I>(&mut self, seek: impl Fn(&str) -> I, describe: impl Fn(V) -> Option<T>)
+    pub fn fill<K: AsRef<str>, V, I>(&mut self, seek: impl Fn(&str) -> I, describe: impl Fn(V) -> Option<T>)
     where
-        I: Iterator<Item = (&'a str, V)>,
+        I: Iterator<Item = (K, V)>,
     {
         let Filter { prefix, glob, delimiter, after } = self.filter.clone();
         let past_after = after.as_ref().map(|after| format!("{after}\0")).unwrap_or_default();
         let mut keys = seek(prefix.as_str().max(past_after.as_str()));
         let mut room = self.limit;
         while room > 0 {
-            let Some((key, value)) = keys.next().filter(|(key, _)| key.starts_with(&prefix)) else { break };
+            let Some((key, value)) = keys.next().filter(|(key, _)| key.as_ref().starts_with(&prefix)) else { break };
+            let key = key.as_ref();
             if glob.as_ref().is_some_and(|glob| !glob.matches(key)) {
                 continue;
             }

@@ -6,6 +6,11 @@ pub mod hidden;
 #[cfg(not(feature = "unstable"))]
 #[allow(missing_docs)]
 mod hidden;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+pub mod index;
+#[cfg(not(feature = "unstable"))]
+#[allow(missing_docs, unused_imports)]
 mod index;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]

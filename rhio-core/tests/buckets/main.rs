@@ -13,6 +13,8 @@
 #![forbid(unsafe_code)]
 
 mod author;
+#[cfg(feature = "unstable")]
+mod indexed;
 mod random;
 mod subscriber;
 

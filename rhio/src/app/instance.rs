@@ -15,7 +15,7 @@ use rhio_nats::lease::Lease;
 use rhio_net::connection::Connection as PeerConnection;
 use rhio_net::endpoint::Network;
 use rhio_router::traces::Traces;
-use rhio_router::{Buckets, ObjectStore, Resources, Router};
+use rhio_router::{Buckets, IndexDir, ObjectStore, Resources, Router};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -39,6 +39,7 @@ pub struct Host {
     pub key: SigningKey,
     pub network_id: String,
     pub outboards: OutboardStore,
+    pub indexes: IndexDir,
     pub overview: Arc<Overview>,
 }
 
@@ -77,7 +78,12 @@ impl Instance {
             client: client.clone(),
             state: Arc::clone(&state),
             lease: lease.clone(),
-            store: ObjectStore::new(clients.buckets.clone(), host.outboards.clone(), Arc::clone(&overview.metrics)),
+            store: ObjectStore::new(
+                clients.buckets.clone(),
+                host.outboards.clone(),
+                host.indexes.clone(),
+                Arc::clone(&overview.metrics),
+            ),
             network: endpoint.network.clone(),
             connections,
             metrics: Arc::clone(&overview.metrics),

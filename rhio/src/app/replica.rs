@@ -1,6 +1,6 @@
 //! With `ha.enabled`, several processes (replicas) share one node's key and elect a leader through a lease in NATS. This runs
-//! the router while the process leads, and forwards peers' UDP packets to the leader while it stands by. A term is one
-//! uninterrupted period of holding the lease. Without `ha.enabled` the process always leads.
+//! the router while the process leads. While it stands by, it forwards peers' UDP packets to the leader, and keeps its bucket
+//! indexes current. A term is one uninterrupted period of holding the lease. Without `ha.enabled` the process always leads.
 
 use std::fs;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use futures_util::future::OptionFuture;
 use rhio_api::model::Role;
 use rhio_config::Config;
 use rhio_nats::lease::{Election, ElectionRole, Lease, Record};
+use rhio_router::IndexFollower;
 use tracing::warn;
 
 use super::collections;
@@ -28,6 +29,7 @@ pub struct Replica {
     identity: Option<Record>,
     election: Option<Election>,
     instance: Option<Instance>,
+    follower: Option<IndexFollower>,
     /// The term that the endpoint belongs to.
     term: Option<u64>,
 }
@@ -40,7 +42,7 @@ impl Replica {
                 (state.replica, state.replica_id) = (me.replica.clone(), me.replica_id.clone());
             });
         }
-        Self { host, port, identity, election: None, instance: None, term: None }
+        Self { host, port, identity, election: None, instance: None, follower: None, term: None }
     }
 
     /// The id under which this process's NATS connections can be fenced.
@@ -86,12 +88,13 @@ impl Replica {
         };
         let outcome = match role {
             ElectionRole::Leader(lease) => self.lead(lease, config, clients).await,
-            ElectionRole::Standby { leader, term } => self.stand_by(leader, term, clients).await,
+            ElectionRole::Standby { leader, term } => self.stand_by(leader, term, config, clients).await,
         };
         outcome.context("failed to change roles")
     }
 
     async fn lead(&mut self, lease: Lease, config: &Config, clients: &Clients) -> Result<()> {
+        self.stop_follower();
         if self.term.is_some_and(|term| term != lease.term()) {
             self.end_term().await;
         }
@@ -115,7 +118,7 @@ impl Replica {
         Ok(())
     }
 
-    async fn stand_by(&mut self, leader: Option<Record>, term: u64, clients: &Clients) -> Result<()> {
+    async fn stand_by(&mut self, leader: Option<Record>, term: u64, config: &Config, clients: &Clients) -> Result<()> {
         self.host.overview.set_standby(Some((clients.nats.client.clone(), self.host.key.clone())));
         self.host.overview.role.update(Lease::default(), |state| {
             (state.role, state.leader) = (Role::Standby, leader.as_ref().map(leader_of));
@@ -124,7 +127,26 @@ impl Replica {
         if self.term.is_some() {
             self.end_term().await;
         }
+        self.follow_catalogs(config, clients);
         Ok(self.port.forward_to(leader.map(|leader| leader.addresses).unwrap_or_default()).await?)
+    }
+
+    fn follow_catalogs(&mut self, config: &Config, clients: &Clients) {
+        let buckets = clients.buckets.clone();
+        if let Some(follower) = &self.follower {
+            return follower.configure(config.desired(), buckets);
+        }
+        let host = &self.host;
+        let state = Arc::clone(&clients.nats.state);
+        let follower = IndexFollower::start(host.key.clone(), state, host.indexes.clone(), config.desired(), buckets);
+        host.overview.indexes.attach(follower.report());
+        self.follower = Some(follower);
+    }
+
+    /// Does not wait. A task that needs an index waits until the follower has closed it.
+    fn stop_follower(&mut self) {
+        self.follower = None;
+        self.host.overview.indexes.detach();
     }
 
     /// Leaves the network at once, so that peers turn to the next leader.
@@ -140,6 +162,7 @@ impl Replica {
 
     /// Stops the router and leaves the election, before the NATS client is replaced. The next [`Self::sync`] joins it again.
     pub async fn leave(&mut self) {
+        self.stop_follower();
         let drained = stop_router(&self.host, &mut self.instance).await;
         if let Some(election) = self.election.take() {
             if self.term.take().is_some() {
@@ -170,7 +193,8 @@ impl Replica {
             tokio::time::sleep(grace).await;
             self.port.close().await;
         };
-        tokio::join!(leave, close);
+        let follower = OptionFuture::from(self.follower.take().map(IndexFollower::shut_down));
+        tokio::join!(leave, close, follower);
     }
 }
 

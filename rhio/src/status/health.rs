@@ -88,6 +88,21 @@ pub fn evaluate(inputs: &Inputs) -> Health {
     Health { status, ready, problems, nats, state, network, streams, buckets }
 }
 
+/// Makes a new standby unready, because it is still building its indexes.
+pub fn add_building_indexes(health: &mut Health) {
+    health.problems.push(Problem {
+        what: "bucket indexes".to_owned(),
+        problem: "still being built, so a takeover would be slow".to_owned(),
+        code: UNKNOWN_CODE.to_owned(),
+        remedy: "wait; large buckets take some minutes".to_owned(),
+        blocks_readiness: true,
+    });
+    health.ready = false;
+    if health.status == Verdict::Running {
+        health.status = Verdict::Degraded;
+    }
+}
+
 /// Whether there are subscriptions to this peer, and all of them keep up with it through replicas.
 pub fn is_reached_via_replica(peer: &Peer, subscriptions: &[Subscription]) -> bool {
     let mut to_peer = subscriptions.iter().filter(|entry| entry.author == peer.public_key).peekable();

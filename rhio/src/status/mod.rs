@@ -8,6 +8,7 @@ pub mod collection_status;
 pub mod conditions;
 pub mod health;
 pub mod history;
+pub mod indexes;
 pub mod metrics;
 pub mod operations;
 pub mod original;

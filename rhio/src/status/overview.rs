@@ -25,6 +25,7 @@ use super::collection_status;
 use super::conditions::ReloadStatus;
 use super::health::{self, Inputs};
 use super::history::{INTERVAL, Recorder, Sample};
+use super::indexes::IndexStatus;
 use super::operations;
 use super::progress::Progress;
 use super::redundancy::Redundancy;
@@ -46,6 +47,7 @@ pub struct Overview {
     pub checks: Checks,
     pub reload: ReloadStatus,
     pub role: RoleStatus,
+    pub indexes: IndexStatus,
     pub recorder: Recorder,
     pub metrics: Arc<Metrics>,
     /// A permit for each command that may run.
@@ -112,6 +114,7 @@ impl Overview {
             checks: Checks::default(),
             reload: ReloadStatus::default(),
             role: RoleStatus::default(),
+            indexes: IndexStatus::default(),
             recorder: Recorder::default(),
             metrics,
             commands: Arc::new(Semaphore::new(MAX_COMMANDS)),
@@ -267,14 +270,18 @@ impl Overview {
             let failure = error.map(|error| Diagnostic::new(ErrorCode::ValidatorFailed, error));
             conditions.extend(failure.map(|failure| ("validator".to_owned(), failure)));
         }
-        health::evaluate(&Inputs {
+        let mut health = health::evaluate(&Inputs {
             checks: &checks,
             publications: &status.publications,
             subscriptions: &status.subscriptions,
             peers: &status.peers,
             forks: &status.recent_forks,
             conditions: &conditions,
-        })
+        });
+        if self.indexes.delays_readiness(Instant::now()) {
+            health::add_building_indexes(&mut health);
+        }
+        health
     }
 
     /// The response of `/api/v1/status`.
@@ -294,7 +301,8 @@ impl Overview {
         };
         let now = SystemTime::now();
         let role = self.role.get();
-        let ha = model::Ha { replica: role.replica, leader: role.leader.map(|leader| leader.replica), term: role.term };
+        let leader = role.leader.map(|leader| leader.replica);
+        let ha = model::Ha { replica: role.replica, leader, term: role.term, indexes: self.indexes.get() };
         model::NodeStatus {
             role: role.role,
             ha: role.enabled.then_some(ha),

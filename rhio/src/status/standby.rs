@@ -1,6 +1,6 @@
 //! What a standby reports as its status and health: the leader's, combined with its own. No IO.
 
-use rhio_api::model::{Health, NodeStatus, Problem, Verdict};
+use rhio_api::model::{Ha, Health, NodeStatus, Problem, Verdict};
 use rhio_router::ErrorCode;
 use serde_json::{Value, json};
 
@@ -25,7 +25,7 @@ pub fn health(mut leader: Health, own: &Health, replica: &str) -> Health {
 
 /// The leader's status with the fields that describe the standby. It stays JSON, because a newer leader has more fields.
 pub fn status(mut leader: Value, own: &NodeStatus) -> Option<Value> {
-    let replica = &own.ha.as_ref()?.replica;
+    let Ha { replica, indexes, .. } = own.ha.as_ref()?;
     let health = health(serde_json::from_value(leader.get_mut("health")?.take()).ok()?, &own.health, replica);
     let fields = [
         ("/health", json!(health)),
@@ -37,6 +37,8 @@ pub fn status(mut leader: Value, own: &NodeStatus) -> Option<Value> {
     for (pointer, value) in fields {
         *leader.pointer_mut(pointer)? = value;
     }
+    // A leader of an earlier release lacks this field.
+    leader.get_mut("ha")?.as_object_mut()?.insert("indexes".to_owned(), json!(indexes));
     Some(leader)
 }
 

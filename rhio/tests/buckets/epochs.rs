@@ -190,6 +190,60 @@ async fn a_nats_restart_that_loses_the_catalogs_end_starts_an_epoch() {
     finish(a, b).await;
 }
 
+/// While the author is frozen, a second process with its key replicates an object. A power cut then erases what that
+/// process has signed. `has_own_epoch`: it started an epoch, and did not continue the author's.
+async fn erase_a_second_process(has_own_epoch: bool) {
+    let (mut a, mut b) = pair().await;
+    [&mut a, &mut b].into_iter().for_each(expect_nats_outage);
+    a.rhio.allow_event("subscriber_log_mismatch");
+    b.rhio.allow_events(["author-forked", "peer-violation", "peer_data_rejected"]);
+    start(&mut a, &mut b).await;
+    sync(&a, &b, "kept").await;
+    b.rhio.terminate().await;
+    let signed = operations(&a).await;
+    a.rhio.pause();
+    a.nats.pause();
+    let store = a.nats.snapshot_store();
+    a.nats.resume();
+
+    if has_own_epoch {
+        a.nats.restart().await;
+    }
+    let mut second = a.rhio.replica("second").allow_any_log().start().await;
+    b.rhio.rewrite_config(|config| config.nodes = vec![second.as_node()]);
+    b.start().await;
+    put(&a, "out", "erased", "erased").await;
+    wait_for_object(&b, "inbox", "erased", b"erased").await;
+    assert_eq!(subjects(&operations(&a).await) != subjects(&signed), has_own_epoch);
+    b.rhio.terminate().await;
+    second.kill();
+    a.nats.kill();
+    a.nats.restore_store(&store);
+    a.nats.restart().await;
+
+    // The first process signs these changes under the numbers that the second has used.
+    delete(&a, "out", "erased").await;
+    put(&a, "out", "later", "later").await;
+    a.rhio.resume();
+    a.rhio.wait_for_event("catalog_continued", SOON).await;
+    b.rhio.rewrite_config(|config| config.nodes = vec![a.rhio.as_node()]);
+    b.start().await;
+    wait_for_object(&b, "inbox", "later", b"later").await;
+    wait_for_new_epoch(&a, &signed).await;
+    eventually!(SOON, "equal buckets", keys(&b, "inbox").await == keys(&a, "out").await);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_catalog_that_a_power_cut_has_forked_is_replaced() {
+    erase_a_second_process(false).await;
+}
+
+#[tokio::test]
+async fn an_epoch_that_only_a_subscriber_has_is_replaced() {
+    erase_a_second_process(true).await;
+}
+
 #[tokio::test]
 async fn a_truncated_receipt_is_reported_until_compaction_closes_its_gaps() {
     const TRUNCATED: &str = "receipt-truncated";

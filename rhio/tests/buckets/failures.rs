@@ -458,6 +458,10 @@ async fn a_full_blobs_dir_at_the_author_is_reported() {
     a.rhio.allow_event("blobs-dir");
     b.rhio.allow_event("object-unread");
     a.rhio.rewrite_config(|config| config.blobs_dir = Some(disk.path().join("blobs").display().to_string()));
+    // On the same disk, the index would move to memory and leave its space to the hash tree.
+    let indexes = TempDir::new().expect("a folder");
+    std::fs::create_dir(disk.path().join("blobs")).expect("a folder");
+    std::os::unix::fs::symlink(indexes.path(), disk.path().join("blobs/index")).expect("a link");
     start(&mut a, &mut b).await;
     let ballast = disk.path().join("ballast");
     std::fs::write(&ballast, vec![0; 2 << 20]).expect_err("the disk is full");

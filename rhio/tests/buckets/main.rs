@@ -22,6 +22,7 @@ mod folders;
 mod formats;
 mod idle;
 mod imports;
+mod indexes;
 mod isolation;
 mod migration;
 mod ownership;

@@ -74,6 +74,48 @@ async fn identical_objects_stay_when_other_nodes_subscribe_than_publish() {
     finish(a, b).await;
 }
 
+/// Another node's adoption of a folder marker has no flag, nor has one whose metadata could not be updated in place.
+#[tokio::test]
+async fn an_object_that_was_adopted_without_the_flag_is_not_deleted() {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some("follow")).await;
+    // The publisher subscribes to the same keys, from another author than the adopting node does.
+    b.create_bucket("other").await;
+    b.publish_bucket("other");
+    a.subscribe_bucket_with("other", "out", &b, Some("follow"));
+    for cluster in [&mut a, &mut b] {
+        common::expect_nats_outage(cluster);
+        cluster.rhio.allow_event("object-unread");
+    }
+    b.rhio.allow_text("but its bucket still has it");
+    let proxy = S3Proxy::of(&mut a).await;
+    for key in ["adopted", "deleted", "kept"] {
+        put(&a, "out", key, "content").await;
+    }
+    start(&mut a, &mut b).await;
+    wait_for_keys(&b, "inbox", &["adopted", "deleted", "kept"]).await;
+    let mut metadata = rhio_metadata(&b.s3().bucket("inbox"), "adopted").await;
+    metadata.iter_mut().find(|(name, _)| name == "x-amz-meta-rhio-author").unwrap().1 = "ab".repeat(32);
+    put_with_metadata(&a.s3().bucket("out"), "adopted", "content", &metadata).await;
+    eventually!(SOON, "a report in place of a delete", {
+        assert!(get(&b, "inbox", "adopted").await.is_some());
+        b.rhio.get("/api/v1/subscriptions").await.json()[0]["obstacles"][0]["name"] == "adopted"
+    });
+
+    // A new epoch omits it, so the subscriber asks whether it is deleted.
+    a.rhio.terminate().await;
+    common::delete_stream(&a, "RHIO").await;
+    delete(&a, "out", "deleted").await;
+    a.start().await;
+    wait_until_gone(&b, "inbox", "deleted").await;
+    let heads = || proxy.count(|asked| asked.method == "HEAD" && asked.path.ends_with("/adopted"));
+    let before = heads();
+    eventually!(SOON, "the delete to be refused and retried", {
+        assert_eq!(keys(&b, "inbox").await, ["adopted", "kept"]);
+        heads() >= before + 2
+    });
+    finish(a, b).await;
+}
+
 #[tokio::test]
 async fn local_copies_of_replicas_are_published() {
     let (mut a, mut b) = linked(Kind::S3, Kind::S3).await;

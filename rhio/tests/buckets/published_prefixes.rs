@@ -6,7 +6,7 @@ use common::blob_peer::{all, ask as ask_for_content, request};
 use common::buckets::{Kind, ask, delete, get, keys, pair_of, put, wait_for_keys, wait_for_object};
 use common::peer::Peer;
 use common::s3_proxy::{Fate, S3Proxy};
-use common::{SOON, delete_stream, finish, start, waits_with};
+use common::{SOON, delete_stream, expect_restarts, finish, start, waits_with};
 use rhio_core::id::{BlobHash, LogId, OpSeq};
 use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::catalog::scope::ScopeMark;
@@ -359,5 +359,39 @@ async fn a_policy_for_the_prefix_is_enough() {
     wait_for_keys(&b, "inbox", &["team/b", "team/c", "team/new"]).await;
     eventually!(SOON, "a healthy author", a.rhio.get("/health").await.json()["status"] == "Running");
     assert!(a.rhio.cli_ok(&["check"]).await.contains("3 objects"));
+    finish(a, b).await;
+}
+
+/// The index of the author's load since its start, the entries that it replayed, and its objects.
+async fn loaded(a: &Cluster) -> (String, u64, u64) {
+    let event = a.rhio.wait_for_event("catalog_loaded", SOON).await;
+    let number = |name| event.field(name).and_then(Value::as_u64).unwrap();
+    (event.field("index").and_then(Value::as_str).unwrap().to_owned(), number("replayed"), number("objects"))
+}
+
+#[tokio::test]
+async fn a_restart_replays_only_the_tail_unless_the_filter_has_changed() {
+    let (mut a, mut b, _reader) = nodes(Kind::Folder, TEAM).await;
+    [&mut a, &mut b].into_iter().for_each(expect_restarts);
+    start(&mut a, &mut b).await;
+    wait_for_sync(&a, &b, 3).await;
+    a.rhio.restart().await;
+    assert_eq!(loaded(&a).await, ("saved".to_owned(), 0, 3));
+
+    put(&a, "out", "team/new", "team/new").await;
+    wait_for_object(&b, "inbox", "team/new", b"team/new").await;
+    a.rhio.kill();
+    a.start().await;
+    // A periodic save may have come before the crash.
+    let (index, replayed, objects) = loaded(&a).await;
+    assert!(index == "saved" && replayed <= 1 && objects == 4, "{index} {replayed} {objects}");
+
+    // Only the entries that the index covers show that the epoch has keys outside this filter.
+    a.rhio.terminate().await;
+    set_filter(&mut a, &["prefix: team/a"]);
+    a.start().await;
+    a.rhio.wait_for_event("catalog_started", SOON).await;
+    wait_for_sync(&a, &b, 1).await;
+    assert_eq!(keys(&b, "inbox").await, ["team/a", "team/b", "team/c", "team/new"]);
     finish(a, b).await;
 }

@@ -1,4 +1,7 @@
-//! A subscriber keeps its plan between attempts, unless its state stream has changed.
+//! A subscriber keeps its plan between attempts and restarts, unless its state stream has changed.
+
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use common::buckets::{Kind, delete, pair_of, put, sync, wait_for_object, wait_until_gone};
 use common::s3_proxy::{Asked, Fate, S3Proxy};
@@ -33,6 +36,12 @@ async fn catch_up(a: &mut Cluster, b: &mut Cluster) {
     a.rhio.wait_for_event("catalog_complete", SOON).await;
     replicate(a, b, "in/first").await;
     replicate(a, b, "in/second").await;
+}
+
+fn index_file(cluster: &Cluster) -> Option<PathBuf> {
+    let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    let dir = Path::new(cluster.rhio.config.blobs_dir.as_ref().unwrap()).join(rhio_router::INDEX_DIR);
+    list(dir).flat_map(list).find(|path| path.extension().is_some_and(|it| it == "redb"))
 }
 
 fn assert_not_reread(nats: &NatsProxy, before: u64) {
@@ -72,11 +81,36 @@ async fn the_catalog_is_not_reread_when_the_author_restarts_or_the_destination_d
     s3.heal();
     wait_for_object(&b, "inbox", "in/denied", b"content").await;
     assert_not_reread(&nats, before);
+    finish(a, b).await;
+}
 
-    // A new process does read it.
+#[tokio::test]
+async fn a_restart_replays_only_what_the_index_lacks() {
+    let (mut a, mut b, nats) = large_catalog(Kind::Folder).await;
+    b.rhio.config.subscribe_bucket_options.push((0, "deletes: follow".to_owned()));
+    catch_up(&mut a, &mut b).await;
+    let index = eventually!(SOON, "an index", index_file(&b));
+    let modified = || index.metadata().unwrap().modified().unwrap();
+    let before = modified();
+    replicate(&a, &b, "in/saved").await;
+    eventually!(SOON, "the index to be saved", modified() > before);
+    replicate(&a, &b, "in/unsaved").await;
+
     let before = nats.delivered_bytes();
     b.rhio.restart().await;
-    replicate(&a, &b, "in/last").await;
+    replicate(&a, &b, "in/restarted").await;
+    // Only a plan that knows the copies deletes them.
+    for key in ["in/first", "in/unsaved"] {
+        delete(&a, "out", key).await;
+        wait_until_gone(&b, "inbox", key).await;
+    }
+    assert_not_reread(&nats, before);
+
+    b.rhio.terminate().await;
+    fs::remove_file(index).unwrap();
+    let before = nats.delivered_bytes();
+    b.rhio.restart().await;
+    replicate(&a, &b, "in/rebuilt").await;
     assert!(nats.delivered_bytes() - before > CATALOG_SIZE);
     finish(a, b).await;
 }

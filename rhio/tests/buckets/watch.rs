@@ -278,7 +278,7 @@ async fn a_key_may_move_from_one_side_to_the_other() {
 fn outboards(cluster: &Cluster) -> Vec<String> {
     let dir = PathBuf::from(cluster.rhio.config.blobs_dir.as_ref().expect("a folder"));
     let mut names = Vec::new();
-    for shard in std::fs::read_dir(dir).expect("a folder").flatten().filter(|entry| entry.path().is_dir()) {
+    for shard in std::fs::read_dir(dir).expect("a folder").flatten().filter(|entry| entry.file_name().len() == 2) {
         let files = std::fs::read_dir(shard.path()).expect("a folder").flatten();
         names.extend(files.map(|file| file.file_name().to_string_lossy().into_owned()));
     }

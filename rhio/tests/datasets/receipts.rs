@@ -228,8 +228,10 @@ async fn has_lost(author: &Cluster, reader: &Cluster, examples: &[&str]) {
     });
 }
 
-async fn audits_a_bucket(kind: Kind) {
+/// The audit reads `max_keys` keys at a time, and keeps further losses as entry numbers.
+async fn audits_a_bucket(kind: Kind, max_keys: &str) {
     let (mut a, mut b) = tokio::join!(cluster("a", kind), cluster("b", kind));
+    b.rhio.set_env("RHIO_TEST_AUDIT_KEYS", max_keys);
     link(&mut a, &mut b);
     [&mut a, &mut b].into_iter().for_each(expect_departures);
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
@@ -274,7 +276,7 @@ async fn audits_a_bucket(kind: Kind) {
 
 #[tokio::test]
 async fn a_wait_audits_the_destination_bucket() {
-    tokio::join!(Box::pin(audits_a_bucket(Kind::Folder)), Box::pin(audits_a_bucket(Kind::S3)));
+    tokio::join!(Box::pin(audits_a_bucket(Kind::Folder, "1")), Box::pin(audits_a_bucket(Kind::S3, "1000")));
 }
 
 #[tokio::test]

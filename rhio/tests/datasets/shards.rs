@@ -284,6 +284,15 @@ async fn hand_over(a: &mut Cluster, b: &mut Cluster, c: &mut Cluster) {
 
 #[tokio::test]
 async fn a_copy_that_is_overwritten_during_its_handover_does_not_count_as_deleted() {
+    overwrite_during_a_handover(false).await;
+}
+
+#[tokio::test]
+async fn a_delete_that_no_head_confirms_does_not_count() {
+    overwrite_during_a_handover(true).await;
+}
+
+async fn overwrite_during_a_handover(does_head_fail: bool) {
     let [mut a, mut b, mut c] = group([("a", Kind::Folder), ("b", Kind::S3), ("c", Kind::Folder)]).await;
     let proxy = S3Proxy::of(&mut b).await;
     let is_delete = |asked: &Asked| asked.method == "DELETE" && asked.path == "/inbox/key";
@@ -307,7 +316,15 @@ async fn a_copy_that_is_overwritten_during_its_handover_does_not_count_as_delete
         |asked| asked.path.push_str("-absent"),
         |response| *response = Response::error(412, "PreconditionFailed"),
     );
-    proxy.set(move |asked| if is_delete(asked) { rejected.clone() } else { Fate::Pass });
+    let is_head = |asked: &Asked| asked.method == "HEAD" && asked.path == "/inbox/key";
+    let heads = proxy.count(is_head);
+    proxy.set(move |asked| match asked {
+        _ if is_delete(asked) => rejected.clone(),
+        _ if does_head_fail && is_head(asked) => Fate::refusal(400, "InvalidRequest"),
+        _ => Fate::Pass,
+    });
+    eventually!(SOON, "the HEAD after the delete", proxy.count(is_head) > heads && proxy.unanswered() == 0);
+    proxy.heal();
     let complete = b.rhio.wait_for_event("shard_handover_complete", SOON).await;
     assert_eq!(complete.field("deleted"), Some(&json!(1)));
     assert_eq!(keys(&b, "inbox").await, ["key"]);

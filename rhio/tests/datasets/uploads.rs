@@ -23,7 +23,8 @@ async fn upload(node: &Cluster, key: &str, content: &[u8], breaks: bool) -> Opti
 
 fn outboards(node: &Cluster) -> usize {
     let shards = std::fs::read_dir(Path::new(node.rhio.config.blobs_dir.as_ref().unwrap())).unwrap();
-    shards.filter_map(|shard| std::fs::read_dir(shard.unwrap().path()).ok()).flatten().count()
+    let shards = shards.map(Result::unwrap).filter(|shard| shard.file_name().len() == 2);
+    shards.flat_map(|shard| std::fs::read_dir(shard.path()).unwrap()).count()
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@
 
 mod consumers;
 mod control;
+mod indexes;
 mod lease;
 mod messages;
 mod network;

@@ -13,7 +13,7 @@ use rhio_blobs::outboard::OutboardStore;
 use rhio_config::{Environment, Overrides, load_from};
 use rhio_core::object::ObjectKey;
 use rhio_nats::lease::Lease;
-use rhio_router::{Buckets, Metrics, ObjectStore};
+use rhio_router::{Buckets, IndexDir, Metrics, ObjectStore};
 use serde_json::json;
 use testkit::{Cluster, LogEvent, eventually};
 use tokio_util::sync::CancellationToken;
@@ -193,9 +193,10 @@ async fn a_lost_lease_ends_retries_and_refuses_every_mutation() {
     cluster.create_bucket("inbox").await;
     let proxy = S3Proxy::of(&mut cluster).await;
     let config = load_from(&Overrides::default(), &Environment::default(), cluster.rhio.folder()).unwrap().config;
-    let (outboards, metrics) = (OutboardStore::open(cluster.rhio.folder().join("outboards")), Metrics::new());
-    let store =
-        ObjectStore::new(Buckets::open(config.s3.as_ref()).unwrap(), outboards.unwrap(), Arc::new(metrics.unwrap()));
+    let outboards = OutboardStore::open(cluster.rhio.folder().join("outboards")).unwrap();
+    let metrics = Arc::new(Metrics::new().unwrap());
+    let indexes = IndexDir::new(outboards.dir(), cluster.rhio.public_key().parse().unwrap(), 0, None, &metrics);
+    let store = ObjectStore::new(Buckets::open(config.s3.as_ref()).unwrap(), outboards, indexes, metrics);
     let lease = Lease::new(1, false, tokio::time::Instant::now() + FAILOVER);
     let bucket = store.for_term(lease.clone(), CancellationToken::new()).bucket_in("inbox", "").unwrap();
     let (key, labels, any) = (ObjectKey::new("key").unwrap(), Labels::default(), Condition::None);

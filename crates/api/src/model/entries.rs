@@ -212,6 +212,9 @@ pub struct Publication {
     /// Findings about the publication as a whole, each named after the setting that it concerns.
     #[serde(default)]
     pub notices: Vec<Obstacle>,
+    /// Catalog entries replayed into a bucket's index so far; `null` unless it is loading.
+    #[serde(default)]
+    pub replayed_entries: Option<u64>,
     /// Time of the last signed operation.
     pub last_progress: Option<String>,
     /// Its past errors and failed objects.
@@ -340,6 +343,9 @@ pub struct Subscription {
     /// Findings about the subscription as a whole, each named after the setting that it concerns.
     #[serde(default)]
     pub notices: Vec<Obstacle>,
+    /// Catalog entries replayed into a bucket's index so far; `null` unless it is loading.
+    #[serde(default)]
+    pub replayed_entries: Option<u64>,
     /// How objects are written, and what the destination's server supports, as text for display; `null` for subjects.
     #[serde(default)]
     pub write_strategy: Option<String>,

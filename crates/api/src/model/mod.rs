@@ -143,6 +143,35 @@ pub struct Ha {
     pub leader: Option<String>,
     /// The latest known term. Each new leader increments it.
     pub term: u64,
+    /// The bucket indexes of the standby that received the request; `null` on the leader.
+    #[serde(default)]
+    pub indexes: Option<StandbyIndexes>,
+}
+
+/// A standby's indexes, one for each bucket publication and subscription.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StandbyIndexes {
+    /// Number of indexes that follow their catalog. A takeover replays only the latest changes.
+    pub current: u64,
+    /// Number of indexes that are being built, or wait for their turn.
+    pub building: u64,
+    /// Number of indexes whose last update failed.
+    pub failed: u64,
+    /// Why an update failed; `null` if none did.
+    pub error: Option<String>,
+    /// Stable code of that error.
+    pub code: Option<String>,
+}
+
+impl StandbyIndexes {
+    /// What the role's summary adds; nothing while all are current.
+    fn summary(&self) -> String {
+        match (&self.error, self.building) {
+            (Some(error), _) => format!("; failed to update an index: {error}"),
+            (None, 0) => String::new(),
+            (None, building) => format!("; building {building} of {} indexes", building + self.current),
+        }
+    }
 }
 
 /// One of rhio's own streams that has too few replicas in its NATS cluster.
@@ -230,10 +259,13 @@ impl NodeStatus {
 
     /// The role in one line; `None` without `ha.enabled`.
     pub fn role_summary(&self) -> Option<String> {
-        let Ha { replica, leader, term } = self.ha.as_ref()?;
+        let Ha { replica, leader, term, indexes } = self.ha.as_ref()?;
+        let indexes = indexes.as_ref().map(StandbyIndexes::summary).unwrap_or_default();
         Some(match (self.role, leader) {
             (Role::Active, _) => format!("active ({replica}), term {term}"),
-            (Role::Standby, Some(leader)) => format!("standby ({replica}); the leader is {leader}, term {term}"),
+            (Role::Standby, Some(leader)) => {
+                format!("standby ({replica}); the leader is {leader}, term {term}{indexes}")
+            }
             (Role::Standby, None) => format!("standby ({replica}); no leader is reachable"),
         })
     }

@@ -69,11 +69,15 @@ keys! {
 
 keys! {
     pub BLOBS_KEYS;
-    /// Cache of hash trees.
+    /// Cache of hash trees and of the buckets' indexes.
     BLOBS_DIR: Key<PathBuf> = key("blobs_dir", &values::PATH).role(Role::Folder).default(DEFAULT_BLOBS_DIR);
     // The default is enough for 2.5 TiB of large objects, or 2.6 million small ones.
-    /// Size of that cache. The least recently used trees are evicted.
+    /// Size of the cached hash trees. The least recently used ones are evicted.
     BLOBS_MAX_SIZE: Key<u64> = key("blobs_max_size", &values::SIZE).default("10GiB");
+    // Whoever lowers `blobs_max_size` has a small disk. In the released charts, both together take 94 % of the volume.
+    /// Size of the buckets' indexes together. One that does not fit is kept in memory. Unset: a quarter of
+    /// `blobs_max_size` if that is below its default, else no limit.
+    INDEX_MAX_SIZE: Key<u64> = key("index_max_size", &values::SIZE);
 }
 
 /// A validated configuration.
@@ -105,6 +109,8 @@ pub struct Config {
     pub blobs_dir: PathBuf,
     /// In bytes.
     pub blobs_max_size: u64,
+    /// In bytes; `None` is no limit.
+    pub index_max_size: Option<u64>,
     pub network: Network,
     pub relay: Relay,
     pub nats: Nats,
@@ -122,6 +128,8 @@ pub struct Config {
 /// The result is meaningless if an error was reported.
 pub fn decode(table: Table) -> Config {
     let api = api::decode(&table);
+    let blobs_max_size = BLOBS_MAX_SIZE.value(&table);
+    let is_small_disk = BLOBS_MAX_SIZE.default_value().is_some_and(|default| blobs_max_size < default);
     let mut config = Config {
         name: NAME.get(&table),
         revision: REVISION.get(&table),
@@ -144,7 +152,8 @@ pub fn decode(table: Table) -> Config {
         access: ACCESS.value(&table),
         forwarding: forwarding::decode(&table),
         blobs_dir: BLOBS_DIR.value(&table),
-        blobs_max_size: BLOBS_MAX_SIZE.value(&table),
+        blobs_max_size,
+        index_max_size: INDEX_MAX_SIZE.get(&table).or(is_small_disk.then_some(blobs_max_size / 4)),
         network: network::decode(&table),
         relay: relay::decode(&table),
         nats: nats::decode(&table),
@@ -282,6 +291,7 @@ impl Config {
             log_format,
             blobs_dir,
             blobs_max_size,
+            index_max_size,
             network:
                 Network { relays, relay_ca, compression, gossip: _, discovery: _, mdns: _, addresses: _, max_rate: _ },
             name: _,
@@ -320,6 +330,7 @@ impl Config {
             ("log_format", *log_format != new.log_format),
             ("blobs_dir", *blobs_dir != new.blobs_dir),
             ("blobs_max_size", *blobs_max_size != new.blobs_max_size),
+            ("index_max_size", *index_max_size != new.index_max_size),
             ("network.relays", *relays != new.network.relays),
             ("network.relay_ca", *relay_ca != new.network.relay_ca),
             ("network.compression", *compression != new.network.compression),

@@ -5,6 +5,7 @@
 //! starts over. Each subscription stores a *copy* of the log, in *commits* of which the last is its checkpoint. *Format
 //! 1* is that of the first release.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use rhio_core::codec::Decoder;
@@ -42,6 +43,16 @@ impl StateStore {
         let mut logs = self.descriptors_with_format1(author).await?;
         logs.retain(|log| !self.is_format1(log.id()));
         Ok(logs)
+    }
+
+    /// The ids under which an author's descriptors are stored. Unlike reading them, this creates no consumer.
+    pub async fn described_logs(&self, author: PublicKey) -> Result<BTreeSet<LogId>, StateError> {
+        let subjects = self.stream.subjects(&StatePattern::Descriptors(author).of(self.node), usize::MAX).await?;
+        let id = |subject: &String| match StateSubject::parse(self.node, subject)? {
+            StateSubject::Descriptor { log, .. } => Some(log),
+            _ => None,
+        };
+        Ok(subjects.iter().filter_map(id).collect())
     }
 
     /// Like [`Self::descriptors`], with the [`format1`] message logs. It reads the state stream from sequence 1.

@@ -19,7 +19,7 @@ use super::{StateError, StateStore};
 const PURGE_EVERY: u64 = 64;
 
 /// The version of a record that the next compare-and-set expects.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordHandle {
     pub(super) subject: String,
     /// The sequence of the last version; 0 if there is none.

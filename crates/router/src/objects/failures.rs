@@ -11,7 +11,7 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::summarize;
 
 /// Further failures are only logged.
-const MAX_FAILURES: usize = 10_000;
+pub const MAX_FAILURES: usize = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectFailure {

@@ -1,11 +1,14 @@
 //! Read-only checks of a replicated object against the version that its author has published, for audits and `rhio
-//! verify`. The expected versions come from the subscription's [`TransferPlan`], its in-memory state of each key.
+//! verify`. The expected versions come from the subscription's [`TransferPlan`], its state of each key.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use rhio_core::id::LogId;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::ObjectVersion;
+use rhio_core::objects::subscriber::replica::CatalogCopy;
 use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use tokio::time::timeout;
 
@@ -24,12 +27,21 @@ pub enum Integrity {
     Altered,
 }
 
-/// A 16-byte digest of a key and its content hash, which takes less memory than both.
-pub fn fingerprint(key: &ObjectKey, known: &ObjectVersion) -> [u8; 16] {
-    let mut bytes = [0; 16];
-    let mut hasher = blake3::Hasher::new();
-    hasher.update(known.hash().as_bytes()).update(key.as_str().as_bytes()).finalize_xof().fill(&mut bytes);
-    bytes
+/// A set of catalog entries, with one bit for each. An entry's number stands for its key and version.
+#[derive(Debug, Default)]
+pub struct EntrySet(BTreeMap<u64, [u64; 64]>);
+
+impl EntrySet {
+    pub fn insert(&mut self, entry: u64) {
+        if let Some(word) = self.0.entry(entry / 4096).or_insert([0; 64]).get_mut((entry / 64 % 64) as usize) {
+            *word |= 1 << (entry % 64);
+        }
+    }
+
+    pub fn contains(&self, entry: u64) -> bool {
+        let word = self.0.get(&(entry / 4096)).and_then(|block| block.get((entry / 64 % 64) as usize));
+        word.is_some_and(|word| word & (1 << (entry % 64)) != 0)
+    }
 }
 
 /// Runs a query on the plan, which the subscription's worker owns.
@@ -37,7 +49,17 @@ pub async fn query<T: Send + 'static>(
     subscription: &BucketSubscription,
     read: impl FnOnce(&TransferPlan) -> T + Send + 'static,
 ) -> Result<T> {
-    timeout(QUERY_TIMEOUT, subscription.queries.read(read)).await.ok().flatten().context("the catalog is not loaded")
+    Ok(query_with_log(subscription, read).await?.1)
+}
+
+/// Like [`query`], and also returns the catalog to which the plan's entry numbers refer.
+pub async fn query_with_log<T: Send + 'static>(
+    subscription: &BucketSubscription,
+    read: impl FnOnce(&TransferPlan) -> T + Send + 'static,
+) -> Result<(Option<LogId>, T)> {
+    let reading =
+        subscription.queries.read_replica(|catalog| (catalog.copy().map(CatalogCopy::log), read(&catalog.plan)));
+    timeout(QUERY_TIMEOUT, reading).await.ok().flatten().context("the catalog is not loaded")
 }
 
 /// Checks the copy of the author's `key`. Without `rehash`, its content is read only if its metadata is inconclusive.
@@ -81,4 +103,18 @@ pub async fn check_copy(
         version.record(&cx.state).await;
     }
     Ok(Integrity::Intact)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_set_has_exactly_its_entries() {
+        let entries = [0, 63, 64, 4095, 4096, 9000];
+        let mut set = EntrySet::default();
+        entries.into_iter().chain([u64::MAX]).for_each(|entry| set.insert(entry));
+        assert_eq!((0..20_000).filter(|entry| set.contains(*entry)).collect::<Vec<_>>(), entries);
+        assert!(set.contains(u64::MAX));
+    }
 }

@@ -4,7 +4,7 @@
 //! [`writer`] store each object. The [`forwarder`] serves that catalog and those objects to other subscribers, and the
 //! [`reader`] fetches ranges on demand. [`import`] stores local files, and blobs that messages reference. [`transfer`]
 //! has the shared download and upload loops. [`fencing`] keeps a former leader from writing. [`verify`] compares a
-//! destination with its catalog.
+//! destination with its catalog. [`index`] keeps each catalog's tables on disk.
 
 pub mod blob_requests;
 pub mod bucket;
@@ -15,6 +15,7 @@ pub mod failures;
 pub mod fencing;
 pub mod forwarder;
 pub mod import;
+pub mod index;
 pub mod integrity;
 pub mod partial_readers;
 pub mod publication;

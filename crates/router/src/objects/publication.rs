@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::error_span;
 
 use super::failures::ObjectFailures;
+use super::index::blocking;
 use super::validation::Candidate;
 use crate::replication::forwarding::redirect::Redirector;
 use crate::replication::notices::store::ForeignAuthors;
@@ -112,6 +113,10 @@ pub struct BucketPublication {
     /// The oldest epoch that was written under this filter, once the catalog is recovered.
     pub oldest_epoch: OnceLock<u64>,
     inventory: RwLock<Inventory>,
+    /// The worker has dropped the inventory, and has not loaded another.
+    is_inventory_lost: AtomicBool,
+    /// A reader has found the index failed, so the worker must load the catalog again.
+    pub index_failed: Notify,
     view: watch::Sender<Option<CatalogEnd>>,
     complete: AtomicBool,
     requests: mpsc::Sender<Request>,
@@ -135,11 +140,16 @@ pub struct BucketPublication {
 }
 
 impl BucketPublication {
+    /// The id of a bucket's publication, in the status and as the name of its index.
+    pub fn id(bucket: &str) -> String {
+        format!("publication:bucket:{bucket}")
+    }
+
     /// Also returns the receiver of requests, for the worker.
     pub fn new(bucket: Arc<dyn Bucket>, readers: Readers, stop: CancellationToken) -> (Self, mpsc::Receiver<Request>) {
         let (requests, receiver) = mpsc::channel(QUEUE_LEN);
         let name = bucket.name();
-        let id = format!("publication:bucket:{name}");
+        let id = Self::id(name);
         let span = error_span!(parent: None, "publication", publication = %id, bucket = %name);
         let status = EntryStatus::new(id, format!("publication of bucket '{name}'"), span);
         let publication = Self {
@@ -149,6 +159,8 @@ impl BucketPublication {
             commit_markers: None,
             oldest_epoch: OnceLock::new(),
             inventory: RwLock::default(),
+            is_inventory_lost: AtomicBool::new(false),
+            index_failed: Notify::new(),
             view: watch::Sender::default(),
             complete: AtomicBool::new(false),
             requests,
@@ -182,13 +194,71 @@ impl BucketPublication {
         self.view.send_modify(|_| ());
     }
 
-    /// The bucket's objects according to the catalog.
-    pub fn inventory(&self) -> RwLockReadGuard<'_, Inventory> {
-        self.inventory.read()
+    /// Reads the bucket's objects according to the catalog. `None` after a failure of the index, and while the catalog is
+    /// loaded again. Before the first load, the inventory is empty and incomplete.
+    pub fn read_inventory<T>(&self, read: impl FnOnce(&Inventory) -> T) -> Option<T> {
+        let inventory = self.inventory();
+        let result = read(&inventory);
+        let is_valid = self.is_valid(&inventory);
+        drop(inventory);
+        self.trim_inventory();
+        is_valid.then_some(result)
     }
 
-    pub fn inventory_mut(&self) -> RwLockWriteGuard<'_, Inventory> {
-        self.inventory.write()
+    /// Like [`read_inventory`](Self::read_inventory), with exclusive access.
+    pub fn update_inventory<T>(&self, update: impl FnOnce(&mut Inventory) -> T) -> Option<T> {
+        let mut inventory = self.inventory_mut();
+        let result = update(&mut inventory);
+        inventory.trim();
+        self.is_valid(&inventory).then_some(result)
+    }
+
+    /// Whether [`read_inventory`](Self::read_inventory) succeeds.
+    pub fn has_inventory(&self) -> bool {
+        self.is_valid(&self.inventory())
+    }
+
+    fn is_valid(&self, inventory: &Inventory) -> bool {
+        let is_failed = inventory.failure().is_some();
+        if is_failed {
+            self.index_failed.notify_one();
+        }
+        !is_failed && !self.is_inventory_lost.load(Ordering::Relaxed)
+    }
+
+    /// For the worker, which checks [`Inventory::failure`] itself before it acts on a result.
+    pub(super) fn inventory(&self) -> RwLockReadGuard<'_, Inventory> {
+        // The lock may be held for a commit to disk.
+        self.inventory.try_read().unwrap_or_else(|| blocking(|| self.inventory.read()))
+    }
+
+    /// For the worker, and for changes without a result.
+    pub(super) fn inventory_mut(&self) -> RwLockWriteGuard<'_, Inventory> {
+        self.inventory.try_write().unwrap_or_else(|| blocking(|| self.inventory.write()))
+    }
+
+    /// Frees the rows that reads have cached.
+    pub(super) fn trim_inventory(&self) {
+        let needs_trim = self.inventory().needs_trim();
+        if needs_trim {
+            self.inventory_mut().trim();
+        }
+    }
+
+    /// Closes the index. Reads fail until [`set_inventory`](Self::set_inventory).
+    pub(super) fn drop_inventory(&self) {
+        let mut inventory = self.inventory_mut();
+        self.is_inventory_lost.store(true, Ordering::Relaxed);
+        let dropped = std::mem::take(&mut *inventory);
+        // Closing a large file takes long, so the lock is released first.
+        drop(inventory);
+        drop(dropped);
+    }
+
+    pub(super) fn set_inventory(&self, loaded: Inventory) {
+        let mut inventory = self.inventory_mut();
+        *inventory = loaded;
+        self.is_inventory_lost.store(false, Ordering::Relaxed);
     }
 
     /// Watches the catalog's end; `None` while the catalog cannot be written.
@@ -287,11 +357,12 @@ impl BucketPublication {
 
     /// An object with this content, preferably one without a recent read failure.
     pub fn locate(&self, hash: &BlobHash) -> Option<Location> {
-        let inventory = self.inventory();
-        let readable = inventory.find(hash).find(|(key, _)| !self.read_failures.has(key.as_str()));
-        let (key, known) = readable.or_else(|| inventory.find(hash).next())?;
-        let etag = Etag(known.etag().into_owned());
-        Some(Location { bucket: Arc::clone(&self.bucket), key: key.clone(), etag, size: known.size() })
+        self.read_inventory(|inventory| {
+            let readable = inventory.find(hash).find(|(key, _)| !self.read_failures.has(key.as_str()));
+            let (key, known) = readable.or_else(|| inventory.find(hash).next())?;
+            let etag = Etag(known.etag().into_owned());
+            Some(Location { bucket: Arc::clone(&self.bucket), key: key.clone(), etag, size: known.size() })
+        })?
     }
 }
 

@@ -18,6 +18,7 @@ use tokio_util::task::TaskTracker;
 use tracing::error;
 
 use super::fencing::bucket::fenced;
+use super::index::IndexDir;
 use crate::runtime::quotas::{Pool, PoolPermit, QuotaPermit, Quotas};
 use crate::status::diagnostic::Diagnostic;
 use crate::status::metrics::Metrics;
@@ -54,6 +55,7 @@ pub struct ObjectStore {
     lease: Lease,
     /// The BLAKE3 hash trees (outboards) of published and replicated objects, with which peers verify ranges.
     pub outboards: OutboardStore,
+    indexes: IndexDir,
     /// Content that was just hashed and is about to be sent.
     pub content_cache: ContentCache,
     /// Detects reads that do not match their ETag.
@@ -86,12 +88,13 @@ pub struct ObjectStore {
 }
 
 impl ObjectStore {
-    /// The store of one router. The buckets and the outboards can outlive it.
-    pub fn new(buckets: Buckets, outboards: OutboardStore, metrics: Arc<Metrics>) -> Self {
+    /// The store of one router. The buckets, the outboards and the indexes can outlive it.
+    pub fn new(buckets: Buckets, outboards: OutboardStore, indexes: IndexDir, metrics: Arc<Metrics>) -> Self {
         Self {
             buckets,
             lease: Lease::default(),
             outboards,
+            indexes,
             content_cache: ContentCache::default(),
             checksums: EtagChecks::default(),
             transfers: Transfers::new(metrics),
@@ -120,6 +123,10 @@ impl ObjectStore {
 
     pub fn buckets(&self) -> &Buckets {
         &self.buckets
+    }
+
+    pub fn indexes(&self) -> &IndexDir {
+        &self.indexes
     }
 
     /// A bucket that only the leader can change, with listings and probes limited to a prefix. An error is logged.

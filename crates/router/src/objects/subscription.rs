@@ -86,6 +86,8 @@ pub struct BucketSubscription {
     pub resync: Resync,
     /// Stored objects that have vanished from the destination.
     pub losses: Arc<Losses>,
+    /// Some keys that a former leader was writing cannot be rechecked yet. Receipts wait meanwhile.
+    pub awaits_rechecks: watch::Sender<bool>,
     /// The deletion of copies that other shard members now own.
     pub handover: Handover,
     /// Objects that are not replicated, with the reasons.
@@ -157,6 +159,7 @@ impl BucketSubscription {
             queries: QueryHandle::default(),
             resync: Resync::default(),
             losses: Arc::default(),
+            awaits_rechecks: watch::Sender::default(),
             handover: Handover::default(),
             failures: ObjectFailures::default(),
             notices: ObjectFailures::default(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::messages::publisher::signer::{self, MAX_RECLAIM_PAUSE, RemoteReplica, ReplicaResponse};
-use rhio_core::wire::{Batch, Frame, Pull, Want};
+use rhio_core::wire::{Batch, Frame, Interest, LogState, Pull, Want};
 use rhio_nats::state::LogSubject;
 use rhio_net::{Connection, FrameReader, FrameWriter, Incoming, StreamError, stream};
 use tokio::sync::OwnedRwLockWriteGuard;
@@ -86,6 +86,24 @@ pub async fn first_operation(cx: &Context, connection: Connection, log: LogId) -
     }
     let Some(ReplicaResponse::Operation(raw)) = reader.next().await else { return None };
     Operation::verify(raw).ok().filter(|first| (first.author(), first.log(), first.seq()) == (cx.me, log, OpSeq(0)))
+}
+
+/// Asks a subscriber which of this author's logs it has.
+pub async fn query_logs(
+    connection: &Connection,
+    author: PublicKey,
+    interest: Interest,
+) -> Result<Vec<LogState>, StreamError> {
+    let (mut writer, mut reader) = stream::open(connection).await?;
+    writer.send(&Frame::Seek { author, interest }).await?;
+    loop {
+        match reader.next().await? {
+            Some(Frame::Logs(logs)) => return Ok(logs),
+            // The peer may send forwarding grants first.
+            Some(Frame::Charter(_)) => {}
+            _ => return Ok(Vec::new()),
+        }
+    }
 }
 
 /// The author's connection to a subscriber that it recovers from.

@@ -8,6 +8,7 @@
 //! | `membership` | invites, joins and gossip |
 //! | `reconcile` | starts and stops workers to match the configuration and the `roster` of peers that joined by invite |
 //! | `notices` | exchanges warnings about blocked or incomplete publications with peers |
+//! | `follower` | keeps the bucket indexes current on a standby, which has no router |
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,6 +45,7 @@ use crate::{messages, objects, replication};
 
 mod commands;
 mod contexts;
+mod follower;
 mod membership;
 mod notices;
 mod queries;
@@ -57,6 +59,7 @@ pub use commands::Command;
 pub use commands::jobs::JobKind;
 use commands::jobs::Jobs;
 use contexts::Contexts;
+pub use follower::{FollowerReport, IndexFollower};
 use membership::gossip::AdvertisedLogs;
 use membership::{Membership, gossip};
 pub use queries::catalog::{BucketPage, BucketQuery, CatalogInfo, CatalogObject, CatalogPage, CatalogQuery, ObjectRef};

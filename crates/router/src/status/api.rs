@@ -39,6 +39,7 @@ pub fn publication(status: &EntryStatus, kind: Kind, name: String) -> model::Pub
         readers: Vec::new(),
         forwardable_until: None,
         notices: Vec::new(),
+        replayed_entries: report.replayed,
         last_progress: report.last_progress.map(rfc3339),
         errors: errors(report),
     }
@@ -90,6 +91,7 @@ pub fn subscription(status: &EntryStatus, report: &Report, kind: Kind, name: Str
         restarts: report.restarts,
         held_deletes: false,
         notices: Vec::new(),
+        replayed_entries: report.replayed,
         write_strategy: None,
         handover: None,
         held_back: None,
@@ -117,6 +119,11 @@ pub fn obstacle(name: impl Into<String>, diagnostic: &Diagnostic, since: SystemT
         remedy: diagnostic.remedy().to_owned(),
         since: rfc3339(since),
     }
+}
+
+/// The notice of a bucket entry whose index is kept in memory.
+pub fn index_notice(status: &EntryStatus) -> Option<Obstacle> {
+    status.report().index_notice.map(|notice| obstacle("blobs_dir", &notice.diagnostic, notice.at))
 }
 
 fn state(report: &Report) -> EntryState {

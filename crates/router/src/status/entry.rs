@@ -70,6 +70,8 @@ struct Inner {
     foreign_write: Option<Diagnostic>,
     foreign_writes: RecentLosses,
     created_at: Instant,
+    /// When a load last replayed catalog entries.
+    replayed_at: Option<Instant>,
     /// Throttles errors about single items.
     error_log: Throttle<Instant>,
     /// Throttles changes to waiting.
@@ -103,6 +105,7 @@ impl Inner {
     /// Whether it has made progress recently. The first listing of a large bucket lasts until its objects are hashed.
     fn has_recent_progress(&self) -> bool {
         self.report.last_progress.is_some_and(|at| at.elapsed().is_ok_and(|ago| ago < LOG_INTERVAL))
+            || self.replayed_at.is_some_and(|at| at.elapsed() < LOG_INTERVAL)
     }
 
     fn conditions(&self, now: Instant) -> Vec<Diagnostic> {
@@ -173,6 +176,7 @@ impl EntryStatus {
             foreign_write: None,
             foreign_writes: RecentLosses::default(),
             created_at: Instant::now(),
+            replayed_at: None,
             error_log: Throttle::with_burst(MAX_LOGGED_ERRORS, LOG_INTERVAL),
             change_log: Throttle::with_burst(MAX_CHANGES, LOG_INTERVAL),
         };
@@ -423,6 +427,20 @@ impl EntryStatus {
         let mut inner = self.inner.lock();
         inner.report.done += done;
         inner.report.last_progress = Some(SystemTime::now());
+    }
+
+    /// Sets the catalog entries that the current load has replayed, or `None` at its end.
+    pub fn set_replayed(&self, replayed: Option<u64>) {
+        let mut inner = self.inner.lock();
+        inner.report.replayed = replayed;
+        if replayed.is_some() {
+            inner.replayed_at = Some(Instant::now());
+        }
+    }
+
+    /// Sets or clears why its index is kept in memory. That does not degrade health.
+    pub fn set_index_notice(&self, notice: Option<LastError>) {
+        self.inner.lock().report.index_notice = notice;
     }
 
     pub fn count_announced(&self, objects: u64) {

@@ -2,9 +2,9 @@
 //! from the status. `docs/reference/metrics.md` lists all of them. An `import` transfer reads content to hash it.
 
 use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry, exponential_buckets,
-    register_histogram_vec_with_registry, register_histogram_with_registry, register_int_counter_vec_with_registry,
-    register_int_counter_with_registry,
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry,
+    exponential_buckets, register_histogram_vec_with_registry, register_histogram_with_registry,
+    register_int_counter_vec_with_registry, register_int_counter_with_registry, register_int_gauge_vec_with_registry,
 };
 
 use rhio_net::links::{ConnectionMetrics, ConnectionRefusal};
@@ -20,6 +20,8 @@ pub struct Metrics {
     pub transfer_seconds: HistogramVec,
     /// Objects that were repaired after a delayed S3 request of an earlier leader had changed them.
     pub object_repairs: IntCounter,
+    pub index_bytes: IntGaugeVec,
+    pub index_rebuilds: IntCounter,
     pub connections_refused: IntCounterVec,
     pub spans: IntCounterVec,
 }
@@ -73,6 +75,16 @@ impl Metrics {
             object_repairs: register_int_counter_with_registry!(
                 "rhio_ha_object_repairs_total",
                 "Objects repaired after a delayed request of an earlier leader changed them",
+                registry
+            )?,
+            index_bytes: register_int_gauge_vec_with_registry!(
+                Opts::new("rhio_index_bytes", "Size of the buckets' indexes, on disk or in memory"),
+                &["location"],
+                registry
+            )?,
+            index_rebuilds: register_int_counter_with_registry!(
+                "rhio_index_rebuilds_total",
+                "Times that a bucket's index was rebuilt from the state stream",
                 registry
             )?,
             connections_refused: counters(

@@ -144,6 +144,10 @@ pub struct Report {
     pub writes: u64,
     /// Its failed attempts to fetch and write one.
     pub failed_writes: u64,
+    /// Catalog entries that a bucket has replayed into its index; `None` unless it is loading.
+    pub replayed: Option<u64>,
+    /// Why its index is kept in memory, and since when.
+    pub index_notice: Option<LastError>,
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use rhio_core::object::ObjectKey;
 use crate::base::{NodeId, name};
 use crate::invariant::{Invariant, Problem};
 use crate::model::bucket::{Object, Version};
+use crate::model::catalogs::CatalogHistory;
 use crate::model::stream::Message;
 
 /// What became of a version in the bucket where an app put it.
@@ -45,6 +46,8 @@ pub struct ObjectHistory {
     pub unconfirmed: BTreeSet<(NodeId, ObjectKey)>,
     /// What apps removed or replaced at a node, of their own and of what rhio wrote.
     taken: BTreeMap<(NodeId, ObjectKey), BTreeSet<Version>>,
+    /// The entries of all catalogs.
+    pub catalogs: CatalogHistory,
     /// What must never happen and did.
     pub failures: Vec<Problem>,
 }
@@ -59,9 +62,15 @@ impl ObjectHistory {
         self.failures.push(invariant.violated(detail));
     }
 
+    /// Records the problem, if a check of the catalogs finds one.
+    pub fn check(&mut self, check: impl FnOnce(&CatalogHistory) -> Option<Problem>) {
+        self.failures.extend(check(&self.catalogs));
+    }
+
     /// An app put an object into its bucket, over what was there.
     pub fn put(&mut self, site: NodeId, key: &ObjectKey, version: Version, before: Option<&Object>) {
         self.lines.entry((site, key.clone())).or_default().versions.push((version, Made::default()));
+        self.catalogs.written(site, key, version.hash());
         self.take(site, key, before);
     }
 
@@ -158,6 +167,7 @@ impl ObjectHistory {
         before: Option<&Object>,
     ) {
         let to = name(site);
+        self.catalogs.written(site, key, version.hash());
         // The same content that an app had put there is adopted: nothing is lost by that.
         let adopted = before.is_some_and(|object| object.version.content == version.content);
         if !adopted {

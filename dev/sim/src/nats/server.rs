@@ -63,6 +63,7 @@ impl World {
     pub fn stored(&mut self, site: NodeId, which: Which, message: &Message) {
         if which == Which::State {
             self.history.state_stored(site, message, &self.sites);
+            self.objects.catalogs.stored(site, message.seq, operations_of(message));
             for operation in operations_of(message) {
                 self.objects.signed(site, message, operation.author(), operation.entries());
             }

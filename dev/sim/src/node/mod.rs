@@ -33,14 +33,17 @@ pub async fn run(cx: Cx) {
         cx.spawn(serve::accept(cx.clone(), Rc::default()));
     }
     let (authors, readers) = cx.with(|w| (w.config.catalog_authors(), w.config.catalog_readers()));
+    let volume = cx.with(|w| w.config.indexes.follow_interval > 0 && w.rng.chance(500));
     for (_, author) in readers.into_iter().filter(|(reader, _)| *reader == cx.node) {
-        cx.spawn(objects::follower::run(cx.clone(), author));
+        cx.spawn(objects::follower::run(cx.clone(), author, volume));
+        cx.spawn(objects::standby::run(cx.clone(), author, !volume));
     }
     if cx.node == 1 && cx.with(|w| w.config.buckets.as_ref().is_some_and(|buckets| !buckets.severed.is_empty())) {
         let author = cx.with(|w| w.public_key(0));
         cx.spawn(objects::replica::accept(cx.clone(), author));
     }
     if authors.contains(&cx.node) {
-        cx.spawn(objects::author::run(cx.clone()));
+        cx.spawn(objects::author::run(cx.clone(), volume));
+        cx.spawn(objects::standby::run(cx.clone(), cx.node, !volume));
     }
 }

@@ -44,8 +44,12 @@ pub struct Progress {
 }
 
 impl Progress {
-    fn new(completed: Ranges, received: u64) -> Self {
+    pub(crate) fn new(completed: Ranges, received: u64) -> Self {
         Self { count: completed.count(), completed, received }
+    }
+
+    pub(crate) fn completed(&self) -> &Ranges {
+        &self.completed
     }
 
     /// The low watermark: the first incomplete entry.
@@ -66,6 +70,13 @@ impl Progress {
     /// The number of received entries.
     pub fn received(&self) -> u64 {
         self.received
+    }
+
+    /// In a decoded checkpoint, an entry below this one is incomplete unless it is listed. Above it, ranges may have been
+    /// left out.
+    pub(crate) fn exact_end(&self) -> u64 {
+        let last = self.above().last().filter(|_| self.above().len() >= MAX_RANGES);
+        last.map_or(self.received, |range| range.end() + 1)
     }
 
     /// Raises the number of received entries to at least `entries`.

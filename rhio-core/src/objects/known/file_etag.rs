@@ -1,10 +1,12 @@
-//! Packs the ETag of a folder bucket's file, which would otherwise cost an allocation for each object.
+//! Packs the ETag of a folder bucket's file, to keep the index small.
+
+use serde::{Deserialize, Serialize};
 
 /// With the enum's tag, this is no larger than a boxed text.
 const CAPACITY: usize = 23;
 
 /// `size-mtime-inode-ctime` in hex, as four varints. The last is XORed with `mtime`, which it is usually close to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::objects) struct FileEtag([u8; CAPACITY]);
 
 impl FileEtag {

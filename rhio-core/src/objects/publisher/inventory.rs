@@ -3,23 +3,23 @@
 //! Listings are not atomic. An object that is logged during a listing counts as listed, so one written after the
 //! listing has passed its key is never mistaken for deleted.
 //!
-//! An object takes about 200 bytes plus its key, measured on a million objects with MD5 ETags and one content type.
-//! Other ETags and unique attributes take more.
+//! The objects are in an [index](crate::objects::index). A listing that finds no change writes nothing to it.
 
-use std::collections::BTreeMap;
+use serde::{Deserialize, Serialize};
 
 use crate::id::BlobHash;
 use crate::log::catalog::scope::ScopeMark;
-use crate::log::catalog::{CatalogEntry, Put};
+use crate::log::catalog::{CatalogEntry, Put, Unread};
 use crate::log::total::Total;
 use crate::object::ObjectKey;
 use crate::objects::hidden::HiddenFolders;
-use crate::objects::index::ObjectTable;
-use crate::objects::known::{AttributePool, Etag, ObjectVersion};
+use crate::objects::index::{Index, KeyCursor, LogEnd, ObjectTable, Row, SlotSet, StoreError, repr, tables};
+use crate::objects::known::{Etag, ObjectVersion};
 #[cfg(feature = "unstable")]
 pub use numbering::CatalogPosition;
 #[cfg(feature = "unstable")]
 pub use snapshot::Snapshot;
+pub(super) use unlisted::{FoundKeys, Unlisted};
 
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
@@ -28,8 +28,11 @@ mod listing;
 #[allow(missing_docs)]
 mod numbering;
 #[cfg(feature = "unstable")]
+mod saved;
+#[cfg(feature = "unstable")]
 #[allow(missing_docs)]
 mod snapshot;
+mod unlisted;
 
 /// Entries that a log may have beyond twice its snapshot before a new epoch compacts it.
 const COMPACTION_SLACK: u64 = 10_000;
@@ -69,43 +72,69 @@ pub enum ListingOutcome {
     Incomplete,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Object {
+    #[serde(with = "repr")]
     known: ObjectVersion,
-    /// The generation of the last listing that contained the object.
-    seen: u32,
-    /// The number of its catalog entry. With 32 bits it fits in the struct's padding.
+    /// The number of its catalog entry.
     entry: u32,
+    /// The value of [`Inventory::compactions`] when it was numbered.
+    compactions: u32,
 }
 
-#[derive(Debug)]
+impl Row for Object {
+    fn number(&self) -> Option<(u32, u64)> {
+        let number = self.entry & !REPEATED;
+        (number < UNNUMBERED).then_some((self.compactions, number.into()))
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
 struct Unreadable {
     size: u64,
-    #[cfg(feature = "unstable")]
     reason: Box<str>,
-    /// The generation of the last listing that contained the object.
-    seen: u32,
 }
 
+impl Row for Unreadable {}
+
 /// A version that was replicated from a peer.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Exclusion {
     etag: Etag,
     /// Its time in listings, once known. An app that writes the same content again changes the time but not the ETag.
     modified: Option<u64>,
-    seen: u32,
+}
+
+impl Row for Exclusion {}
+
+/// The slots that the latest listing has contained, by table.
+#[derive(Debug, Default)]
+struct Seen {
+    objects: SlotSet,
+    foreign: SlotSet,
+    unread: SlotSet,
 }
 
 /// The objects that result from applying a catalog's entries.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Inventory {
+    index: Index,
     objects: ObjectTable<Object>,
-    foreign: BTreeMap<ObjectKey, Exclusion>,
-    unread: BTreeMap<ObjectKey, Unreadable>,
+    /// Not saved: while the node is down, an application may write the same content again.
+    foreign: ObjectTable<Exclusion>,
+    unread: ObjectTable<Unreadable>,
+    /// The keys in `unread` that are inaccessible paths.
+    unread_paths: usize,
+    seen: Seen,
     hidden: HiddenFolders,
-    #[cfg(feature = "unstable")]
-    position: Option<CatalogPosition>,
-    pool: AttributePool,
+    /// The last operation that was numbered.
+    end: Option<LogEnd>,
+    /// No entry was applied after `end`.
+    is_numbered: bool,
+    /// How often the objects were renumbered.
+    compactions: u32,
+    /// The log has only a part of the objects so far.
+    is_compacting: bool,
     bytes: u64,
     complete: bool,
     /// Deletes that the epoch began with. The next one would repeat them.
@@ -118,66 +147,111 @@ pub struct Inventory {
     listed: Option<u64>,
 }
 
+impl Default for Inventory {
+    fn default() -> Self {
+        Self::in_index(Index::default())
+    }
+}
+
+fn is_path(key: &ObjectKey) -> bool {
+    key.as_str().ends_with('/')
+}
+
+/// The keys of the rows that are not in `seen`, in order, after the given one.
+fn unseen<'a, V: Row>(
+    table: &'a ObjectTable<V>,
+    seen: &'a SlotSet,
+    after: Option<&ObjectKey>,
+) -> impl Iterator<Item = ObjectKey> + use<'a, V> {
+    let rows = (seen.len() < table.len()).then(|| table.scan_after(after));
+    rows.into_iter().flatten().filter(|row| !seen.contains(row.slot)).map(|row| row.key.clone())
+}
+
+/// Merges two sorted sequences.
+fn merge(a: impl Iterator<Item = ObjectKey>, b: impl Iterator<Item = ObjectKey>) -> impl Iterator<Item = ObjectKey> {
+    let (mut a, mut b) = (a.peekable(), b.peekable());
+    std::iter::from_fn(move || b.next_if(|b| a.peek().is_none_or(|a| b < a)).or_else(|| a.next()))
+}
+
 impl Inventory {
     /// Creates an empty inventory.
     pub fn new() -> Self {
         Self::default()
     }
 
+    /// Creates an empty inventory in an empty index.
+    pub(in crate::objects) fn in_index(index: Index) -> Self {
+        Self {
+            objects: ObjectTable::new(&index, tables::OBJECTS),
+            foreign: ObjectTable::new(&index, tables::FOREIGN),
+            unread: ObjectTable::new(&index, tables::UNREADABLE),
+            index,
+            unread_paths: 0,
+            seen: Seen::default(),
+            hidden: HiddenFolders::default(),
+            end: None,
+            is_numbered: false,
+            compactions: 0,
+            is_compacting: false,
+            bytes: 0,
+            complete: false,
+            tombstones: 0,
+            expected: 0,
+            generation: 0,
+            listed: None,
+        }
+    }
+
+    pub(super) fn index_failure(&self) -> Option<StoreError> {
+        self.index.failure()
+    }
+
     /// Applies a durable entry, either replayed from the log or just appended.
     pub fn apply(&mut self, entry: &CatalogEntry) {
-        #[cfg(feature = "unstable")]
-        {
-            self.position = None;
-        }
+        self.is_numbered = false;
         self.hidden.apply(entry);
         match entry {
-            CatalogEntry::Put(put) => {
-                self.unread.remove(&put.key);
-                let slot = self.objects.slot(&put.key);
-                let old = slot.and_then(|slot| self.objects.get(slot));
-                let is_repeated = old.is_some_and(|(_, old)| old.known.is_version_at_any_time(put.size, &put.etag));
-                let entry = if is_repeated { REPEATED | UNNUMBERED } else { UNNUMBERED };
-                let object = Object { known: ObjectVersion::new(put, &mut self.pool), seen: self.generation, entry };
-                self.bytes = self.bytes.saturating_add(put.size);
-                // A version is published only after a check has shown that it is not foreign.
-                if self.foreign.get(&put.key).is_some_and(|exclusion| exclusion.etag.is(&put.etag)) {
-                    self.foreign.remove(&put.key);
-                }
-                let before = match slot {
-                    Some(slot) => self.objects.get_mut(slot).map(|old| (slot, std::mem::replace(old, object))),
-                    None => {
-                        let slot = self.objects.insert(put.key.clone(), object);
-                        self.objects.index(slot, None, Some(put.hash));
-                        None
-                    }
-                };
-                if let Some((slot, old)) = before {
-                    self.bytes = self.bytes.saturating_sub(old.known.size());
-                    self.objects.index(slot, Some(old.known.hash()), Some(put.hash));
-                }
-            }
+            CatalogEntry::Put(put) => self.apply_put(put),
             CatalogEntry::Delete(key) => {
                 self.tombstones += u64::from(!self.complete && !self.holds(key));
-                self.unread.remove(key);
+                self.forget_unread(key);
                 self.forget(key);
             }
             CatalogEntry::Unread(unread) => match ScopeMark::of(entry) {
                 Some(ScopeMark::Begin(_)) => {}
                 Some(ScopeMark::End(_)) => self.apply(&CatalogEntry::Complete),
-                None => {
-                    self.forget(&unread.key);
-                    let unreadable = Unreadable {
-                        size: unread.size,
-                        #[cfg(feature = "unstable")]
-                        reason: unread.reason.as_str().into(),
-                        seen: self.generation,
-                    };
-                    self.unread.insert(unread.key.clone(), unreadable);
-                }
+                None => self.apply_unread(unread),
             },
             CatalogEntry::Complete => (self.complete, self.expected) = (true, 0),
         }
+    }
+
+    fn apply_put(&mut self, put: &Put) {
+        self.forget_unread(&put.key);
+        // A version is published only after a check has shown that it is not foreign.
+        if self.foreign.view(&put.key).is_some_and(|exclusion| exclusion.value.etag.is(&put.etag)) {
+            self.include(&put.key);
+        }
+        let object = Object { known: ObjectVersion::new(put), entry: UNNUMBERED, compactions: self.compactions };
+        let (slot, old) = match self.objects.slot(&put.key) {
+            Some(slot) => {
+                let Some(old) = self.objects.get_mut(slot) else { return };
+                let repeated = if old.known.is_version_at_any_time(put.size, &put.etag) { REPEATED } else { 0 };
+                (slot, Some(std::mem::replace(old, Object { entry: repeated | UNNUMBERED, ..object }).known))
+            }
+            None => (self.objects.insert(put.key.clone(), object), None),
+        };
+        self.bytes = self.bytes.saturating_add(put.size).saturating_sub(old.as_ref().map_or(0, ObjectVersion::size));
+        self.objects.index(slot, old.map(|old| old.hash()), Some(put.hash));
+        self.seen.objects.insert(slot);
+    }
+
+    fn apply_unread(&mut self, unread: &Unread) {
+        self.forget(&unread.key);
+        self.forget_unread(&unread.key);
+        let unreadable = Unreadable { size: unread.size, reason: unread.reason.as_str().into() };
+        self.seen.unread.insert(self.unread.insert(unread.key.clone(), unreadable));
+        self.unread_paths += usize::from(is_path(&unread.key));
     }
 
     fn forget(&mut self, key: &ObjectKey) {
@@ -186,6 +260,16 @@ impl Inventory {
         self.objects.index(slot, hash, None);
         if let Some((_, old)) = self.objects.remove(slot) {
             self.bytes = self.bytes.saturating_sub(old.known.size());
+            self.seen.objects.remove(slot);
+        }
+    }
+
+    fn forget_unread(&mut self, key: &ObjectKey) {
+        if let Some(slot) = self.unread.slot(key)
+            && self.unread.remove(slot).is_some()
+        {
+            self.unread_paths -= usize::from(is_path(key));
+            self.seen.unread.remove(slot);
         }
     }
 
@@ -204,17 +288,22 @@ impl Inventory {
 
     /// Like [`exclude`](Self::exclude), with the version's listed modification time.
     pub(super) fn exclude_listed(&mut self, key: &ObjectKey, etag: &str, modified: Option<u64>) {
-        self.foreign.insert(key.clone(), Exclusion { etag: Etag::new(etag), modified, seen: self.generation });
+        self.include(key);
+        self.seen.foreign.insert(self.foreign.insert(key.clone(), Exclusion { etag: Etag::new(etag), modified }));
     }
 
     /// Stops treating the object under this key as foreign.
     pub(super) fn include(&mut self, key: &ObjectKey) {
-        self.foreign.remove(key);
+        if let Some(slot) = self.foreign.slot(key) {
+            self.foreign.remove(slot);
+            self.seen.foreign.remove(slot);
+        }
     }
 
     /// Starts a listing. An unfinished one counts as failed.
     pub fn begin_listing(&mut self) {
         self.generation = self.generation.wrapping_add(1);
+        self.seen = Seen::default();
         self.listed = Some(0);
     }
 
@@ -229,29 +318,29 @@ impl Inventory {
     /// those objects would mask an empty listing.
     pub fn observe(&mut self, key: &ObjectKey, size: u64, modified: u64, etag: &str) -> Observed {
         self.listed = self.listed.map(|count| count.saturating_add(1));
-        let exclusion = self.foreign.get_mut(key).filter(|exclusion| exclusion.etag.is(etag));
-        if exclusion.is_some_and(|exclusion| *exclusion.modified.get_or_insert(modified) != modified) {
+        let exclusion = self.foreign.view(key).filter(|exclusion| exclusion.value.etag.is(etag));
+        match exclusion.map(|exclusion| exclusion.value.modified) {
+            Some(None) => self.exclude_listed(key, etag, Some(modified)),
             // The object was rewritten, so its origin must be checked again.
-            self.include(key);
+            Some(Some(before)) if before != modified => self.include(key),
+            _ => {}
         }
         self.compare(key, size, modified, etag)
     }
 
     /// Like [`observe`](Self::observe), for an object that does not come from the listing in progress.
     pub fn compare(&mut self, key: &ObjectKey, size: u64, modified: u64, etag: &str) -> Observed {
-        let generation = self.generation;
-        let slot = self.objects.slot(key);
-        let object = slot.and_then(|slot| self.objects.get_mut(slot));
-        let exclusion = self.foreign.get_mut(key).filter(|exclusion| exclusion.etag.is(etag));
-        let foreign = exclusion.map(|exclusion| exclusion.seen = generation).is_some();
-        let unread = self.unread.get_mut(key).map(|unread| unread.seen = generation).is_some();
-        match object {
+        self.objects.trim();
+        let unread = self.see_unread(key);
+        let exclusion = self.foreign.view(key).filter(|exclusion| exclusion.value.etag.is(etag));
+        let foreign = exclusion.map(|exclusion| self.seen.foreign.insert(exclusion.slot)).is_some();
+        match self.objects.view(key) {
             None if foreign && unread => Observed::BecameForeign,
             None if foreign => Observed::Foreign,
             None => Observed::New,
             Some(object) => {
-                object.seen = generation;
-                match object.known.is_version(size, modified, etag) {
+                self.seen.objects.insert(object.slot);
+                match object.value.known.is_version(size, modified, etag) {
                     _ if foreign => Observed::BecameForeign,
                     true => Observed::Same,
                     false => Observed::Changed,
@@ -262,21 +351,36 @@ impl Inventory {
 
     /// Ends the listing. `complete` means that every page was received.
     pub fn end_listing(&mut self, complete: bool) -> ListingOutcome {
-        let Some(listed) = self.listed.take().filter(|_| complete) else { return ListingOutcome::Incomplete };
+        self.close_listing(complete).unwrap_or_else(|| ListingOutcome::Gone(self.unlisted_after(None).collect()))
+    }
+
+    /// Like [`end_listing`](Self::end_listing), but `None` in place of [`ListingOutcome::Gone`]. Those keys are
+    /// [`unlisted_after`](Self::unlisted_after) until the next listing begins.
+    pub(super) fn close_listing(&mut self, complete: bool) -> Option<ListingOutcome> {
+        let Some(listed) = self.listed.take().filter(|_| complete) else { return Some(ListingOutcome::Incomplete) };
         let known = (self.objects.len() + self.unread()).max(self.expected);
         if listed == 0 && known > 0 {
-            return ListingOutcome::Empty { known };
+            return Some(ListingOutcome::Empty { known });
         }
-        let generation = self.generation;
-        self.foreign.retain(|_, exclusion| exclusion.seen == generation);
-        let unseen = self.objects.iter_from(0).filter(|(_, _, object)| object.seen != generation);
-        let unread = self.unread.iter().filter(|(_, unread)| unread.seen != generation).map(|(key, _)| key);
-        ListingOutcome::Gone(unseen.map(|(_, key, _)| key).chain(unread).cloned().collect())
+        let mut cursor = KeyCursor::default();
+        while self.seen.foreign.len() < self.foreign.len()
+            && let Some(slots) = self.foreign.select(&mut cursor, |row| !self.seen.foreign.contains(row.slot))
+        {
+            for slot in slots {
+                self.foreign.remove(slot);
+            }
+        }
+        None
+    }
+
+    /// The keys that the latest listing has lacked so far, in order, after the given one.
+    pub(super) fn unlisted_after(&self, after: Option<&ObjectKey>) -> impl Iterator<Item = ObjectKey> + use<'_> {
+        merge(unseen(&self.objects, &self.seen.objects, after), unseen(&self.unread, &self.seen.unread, after))
     }
 
     /// Whether the catalog has exactly this version.
     pub fn is_current(&self, key: &ObjectKey, size: u64, modified: u64, etag: &str) -> bool {
-        self.get(key).is_some_and(|known| known.is_version(size, modified, etag))
+        self.objects.view(key).is_some_and(|object| object.value.known.is_version(size, modified, etag))
     }
 
     /// Whether the catalog has this version with this content hash. Attributes are not compared.
@@ -287,44 +391,44 @@ impl Inventory {
 
     /// Whether the catalog has an object under this key, readable or not.
     pub fn holds(&self, key: &ObjectKey) -> bool {
-        self.objects.slot(key).is_some() || self.is_unread(key)
+        self.objects.contains(key) || self.is_unread(key)
     }
 
     /// The keys of all objects, readable or not.
     pub fn keys(&self) -> impl Iterator<Item = &ObjectKey> {
-        self.objects.iter_from(0).map(|(_, key, _)| key).chain(self.unread.keys())
+        let unread = self.unread.scan("").map(|row| self.unread.pin(row).0);
+        self.objects.scan("").map(|row| self.objects.pin(row).0).chain(unread)
     }
 
     /// Whether the catalog has this key as unreadable.
     pub fn is_unread(&self, key: &ObjectKey) -> bool {
-        self.unread.contains_key(key)
+        self.unread.contains(key)
     }
 
     /// Marks an unreadable key as listed. Returns whether the catalog has it as unreadable.
     pub fn see_unread(&mut self, key: &ObjectKey) -> bool {
-        let generation = self.generation;
-        self.unread.get_mut(key).map(|unread| unread.seen = generation).is_some()
+        self.unread.view(key).map(|unread| self.seen.unread.insert(unread.slot)).is_some()
     }
 
     /// The number of unreadable objects, not counting inaccessible paths.
     pub fn unread(&self) -> usize {
-        self.unread.keys().filter(|key| !key.as_str().ends_with('/')).count()
+        self.unread.len() - self.unread_paths
     }
 
     /// The logged version of a readable object.
     pub fn get(&self, key: &ObjectKey) -> Option<&ObjectVersion> {
-        self.objects.slot(key).and_then(|slot| self.objects.get(slot)).map(|(_, object)| &object.known)
+        self.objects.view(key).map(|row| &self.objects.pin(row).1.known)
     }
 
     /// The objects with this content hash. Any of them can serve the content.
     pub fn find(&self, hash: &BlobHash) -> impl Iterator<Item = (&ObjectKey, &ObjectVersion)> {
-        let same = self.objects.candidates(hash).filter(move |(_, object)| object.known.hash() == *hash);
-        same.map(|(key, object)| (key, &object.known))
+        let same = self.objects.candidates(hash).filter(move |row| row.value.known.hash() == *hash);
+        same.map(|row| self.objects.pin(row)).map(|(key, object)| (key, &object.known))
     }
 
     /// The initial entries of a new epoch: a put for each object, then [`CatalogEntry::Complete`].
     pub fn snapshot(&self) -> impl Iterator<Item = CatalogEntry> {
-        let puts = self.objects.iter_from(0).map(|(_, key, object)| CatalogEntry::Put(object.known.put(key.clone())));
+        let puts = self.objects.scan_slots(0).map(|row| CatalogEntry::Put(row.value.known.put(row.key.clone())));
         puts.chain([CatalogEntry::Complete])
     }
 
@@ -334,12 +438,12 @@ impl Inventory {
     /// The inventory may change between pages. The caller must also append those changes to the new log, and
     /// [`CatalogEntry::Complete`] after the last page.
     pub fn page(&self, from: usize, max: usize) -> (Vec<CatalogEntry>, Option<usize>) {
-        let mut rest = self.objects.iter_from(from);
+        let mut rest = self.objects.scan_slots(from);
         let mut puts = Vec::new();
         let mut next = from;
-        for (slot, key, object) in rest.by_ref().take(max.max(1)) {
-            puts.push(CatalogEntry::Put(object.known.put(key.clone())));
-            next = slot + 1;
+        for row in rest.by_ref().take(max.max(1)) {
+            puts.push(CatalogEntry::Put(row.value.known.put(row.key.clone())));
+            next = row.slot + 1;
         }
         (puts, rest.next().is_some().then_some(next))
     }
@@ -379,6 +483,32 @@ impl Inventory {
     fn excess_entries(&self, logged: &Total) -> u64 {
         let snapshot = (self.objects.len() + self.unread.len()) as u64 + self.tombstones;
         logged.items.saturating_sub(snapshot.saturating_mul(2))
+    }
+}
+
+#[cfg(feature = "unstable")]
+impl Inventory {
+    /// The first error of its index. Nothing that was computed since is valid.
+    pub fn failure(&self) -> Option<StoreError> {
+        self.index_failure()
+    }
+
+    /// Whether reads have filled the row cache.
+    pub fn needs_trim(&self) -> bool {
+        self.objects.needs_trim() || self.unread.needs_trim()
+    }
+
+    /// Empties the row cache if it is over its limit.
+    pub fn trim(&mut self) {
+        self.objects.trim();
+        self.unread.trim();
+    }
+
+    /// The keys of all objects, readable or not, in order, after the given one. Unlike [`keys`](Self::keys), it caches
+    /// nothing.
+    pub fn keys_after(&self, after: Option<&ObjectKey>) -> impl Iterator<Item = ObjectKey> + use<'_> {
+        let unread = self.unread.scan_after(after).map(|row| row.key.clone());
+        merge(self.objects.scan_after(after).map(|row| row.key.clone()), unread)
     }
 }
 

@@ -10,6 +10,12 @@ use crate::log::descriptor::LogDescriptor;
 use crate::log::operation::{Head, Operation};
 use crate::log::start::next_epoch;
 use crate::log::total::Total;
+use crate::objects::index::{InMemory, IndexSource};
+#[cfg(feature = "unstable")]
+pub use indexed::{follow, resume_indexed};
+
+#[cfg(feature = "unstable")]
+mod indexed;
 
 /// The commits of one log, read in order.
 pub trait Commits {
@@ -89,6 +95,16 @@ pub struct Resumed {
 /// # Errors
 /// If the state stream cannot be accessed.
 pub async fn resume<C: Catalogs>(catalogs: &C, wanted: WantedCatalog<'_>) -> Result<Resumed, C::Error> {
+    resume_from(catalogs, &InMemory, None, wanted).await
+}
+
+/// Like [`resume`], without replaying the catalog that is `saved`.
+async fn resume_from<C: Catalogs>(
+    catalogs: &C,
+    indexes: &impl IndexSource<C::Error>,
+    mut saved: Option<Replay>,
+    wanted: WantedCatalog<'_>,
+) -> Result<Resumed, C::Error> {
     let mut older = catalogs.known().await?;
     let last_epoch = older.last().map(|last| last.epoch);
     let mut certain = None;
@@ -97,60 +113,106 @@ pub async fn resume<C: Catalogs>(catalogs: &C, wanted: WantedCatalog<'_>) -> Res
     {
         certain = older.pop();
     }
-    let mut remembered = Inventory::default();
+    let mut remembered = None;
     for descriptor in &older {
-        read(catalogs, descriptor, &mut remembered, false).await?;
+        let first = saved.take_if(|saved| remembered.is_none() && saved.chain.log() == descriptor.id());
+        remembered = Some(match first {
+            Some(first) => first.inventory,
+            None => remember(catalogs, indexes, descriptor, remembered).await?,
+        });
     }
     if let Some(descriptor) = certain {
-        let mut inventory = Inventory::default();
-        let end = read(catalogs, &descriptor, &mut inventory, true).await?;
+        let Replay { mut inventory, end, is_intact, .. } = match saved {
+            Some(saved) if saved.chain.log() == descriptor.id() => saved,
+            _ => Replay::rebuild(catalogs, indexes, &descriptor).await?,
+        };
         // If the state stream was deleted or purged during the read, the catalog appears truncated or unused, and its
         // sequence numbers would be signed twice. That also removes the record behind `is_certain`, so check it again.
-        if let Some(end) = end
+        if is_intact
             && !(end.complete && inventory.worth_new_epoch(&end.total))
             && catalogs.is_certain(descriptor.id()).await?
         {
+            let remembered = remembered.unwrap_or_default();
             inventory.expect(remembered.len());
             return Ok(Resumed { descriptor, end, inventory, remembered, older, begun: false });
         }
-        drop(inventory);
-        read(catalogs, &descriptor, &mut remembered, false).await?;
+        remembered = Some(match remembered {
+            None => inventory,
+            earlier => remember(catalogs, indexes, &descriptor, earlier).await?,
+        });
         older.push(descriptor);
     }
+    let remembered = remembered.unwrap_or_default();
     let epoch = next_epoch(wanted.now, last_epoch);
     let descriptor = LogDescriptor::bucket(wanted.author, epoch, wanted.bucket);
     catalogs.begin(&descriptor).await?;
-    let mut inventory = Inventory::default();
+    let mut inventory = Inventory::in_index(indexes.create());
     inventory.expect(remembered.len());
     Ok(Resumed { descriptor, end: CatalogEnd::default(), inventory, remembered, older, begun: true })
 }
 
-/// Replays a catalog into `inventory`. Returns its end, or `None` if the chain is broken. `is_only_log` means that the
-/// inventory holds no other epoch, so that entry numbers are meaningful.
-async fn read<C: Catalogs>(
+/// Adds an older epoch to the objects of those before it.
+async fn remember<C: Catalogs>(
     catalogs: &C,
+    indexes: &impl IndexSource<C::Error>,
     log: &LogDescriptor,
-    inventory: &mut Inventory,
+    earlier: Option<Inventory>,
+) -> Result<Inventory, C::Error> {
+    let inventory = earlier.unwrap_or_else(|| Inventory::in_index(indexes.scratch()));
+    let mut replay = Replay { is_only_log: false, ..Replay::new(log, inventory) };
+    replay.read(catalogs.read(log).await?).await?;
+    indexes.check(replay.inventory.index_failure())?;
+    Ok(replay.inventory)
+}
+
+/// A catalog that is being read into an inventory.
+struct Replay {
+    inventory: Inventory,
+    chain: Chain,
+    end: CatalogEnd,
+    /// Each operation has continued the chain.
+    is_intact: bool,
+    /// The inventory holds no other epoch, so entry numbers are meaningful.
     is_only_log: bool,
-) -> Result<Option<CatalogEnd>, C::Error> {
-    let mut commits = catalogs.read(log).await?;
-    let mut end = CatalogEnd::default();
-    let mut chain = Chain::new(log.author, log.id(), log.kind());
-    let mut is_intact = true;
-    while let Some((seq, operations)) = commits.next().await? {
-        for operation in operations {
-            is_intact &= chain.accept(&operation).is_ok();
-            operation.entries().iter().for_each(|entry| inventory.apply(entry));
-            if is_only_log {
-                #[cfg(feature = "unstable")]
-                inventory.number(&operation, seq);
-            }
-            end.complete = inventory.is_complete();
-            (end.total, end.head) = (operation.after(), Some(operation.head()));
-        }
-        end.state_seq = seq;
+}
+
+impl Replay {
+    fn new(log: &LogDescriptor, inventory: Inventory) -> Self {
+        let chain = Chain::new(log.author, log.id(), log.kind());
+        Self { inventory, chain, end: CatalogEnd::default(), is_intact: true, is_only_log: true }
     }
-    Ok(is_intact.then_some(end))
+
+    /// Reads a whole catalog into a new index.
+    async fn rebuild<C: Catalogs>(
+        catalogs: &C,
+        indexes: &impl IndexSource<C::Error>,
+        log: &LogDescriptor,
+    ) -> Result<Self, C::Error> {
+        let mut replay = Self::new(log, Inventory::in_index(indexes.create()));
+        replay.read(catalogs.read(log).await?).await?;
+        indexes.check(replay.inventory.index_failure())?;
+        Ok(replay)
+    }
+
+    /// Applies commits until they end or the index fails.
+    async fn read<C: Commits>(&mut self, mut commits: C) -> Result<(), C::Error> {
+        while self.inventory.index_failure().is_none()
+            && let Some((seq, operations)) = commits.next().await?
+        {
+            for operation in operations {
+                self.is_intact &= self.chain.accept(&operation).is_ok();
+                operation.entries().iter().for_each(|entry| self.inventory.apply(entry));
+                if self.is_only_log {
+                    #[cfg(feature = "unstable")]
+                    self.inventory.number(&operation, seq);
+                }
+                self.end.complete = self.inventory.is_complete();
+                (self.end.total, self.end.head) = (operation.after(), Some(operation.head()));
+            }
+            self.end.state_seq = seq;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -8,17 +8,22 @@
 //! [`CatalogEntry::Complete`] deletes every key of older epochs that this one has not repeated. It therefore waits for
 //! all objects of the first listing, and until each older key is either logged again or confirmed deleted. A key that
 //! cannot be checked is logged with its previous version.
+//!
+//! Memory does not grow with the bucket if the caller suspends its listings while the scheduler lacks capacity.
 
 mod attributes;
 mod barriers;
+mod capacity;
 mod deletes;
 mod failures;
 mod hidden;
+mod known_tables;
 mod mismatches;
 mod missing;
 mod notifications;
 mod recent;
 mod request;
+mod sweeps;
 mod withdrawals;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -28,6 +33,7 @@ use crate::backoff::Backoff;
 use crate::log::catalog::{Catalog, CatalogEntry, Put, Unread};
 use crate::object::ObjectKey;
 use crate::objects::ObjectVersion;
+use crate::objects::index::StoreError;
 use barriers::Barriers;
 use deletes::HeldDeletes;
 use failures::{Failure, Failures};
@@ -38,6 +44,7 @@ use notifications::Notifications;
 pub use notifications::NotifiedChange;
 use recent::Recent;
 pub use request::{ScanRequest, ScanResult, ScannedObject};
+use sweeps::Sweeps;
 use withdrawals::Withdrawals;
 
 /// Bounds of the backoff after a failed request.
@@ -51,10 +58,6 @@ const MAX_CHANGES: u32 = 8;
 const REASON_CHANGING: &str = "it is written to all the time";
 /// The logged reason for a missing object that is still listed, or whose whole bucket appears empty.
 const REASON_ABSENT: &str = "the bucket lacks what it has just listed";
-
-/// The listing is suspended while this many entries wait to be signed.
-#[cfg(feature = "unstable")]
-const MAX_WAITING: usize = 10_000;
 
 /// An object that is waiting out its quiet period.
 #[derive(Debug)]
@@ -77,7 +80,9 @@ pub struct ScanScheduler {
     listed: bool,
     /// The objects of older epochs, until this one is complete.
     previous: Inventory,
-    /// Keys that must be resolved before `Complete` is logged.
+    /// The failure of `previous`, once that is dropped.
+    previous_failure: Option<StoreError>,
+    /// Keys that must be resolved before `Complete` is logged, besides those that `sweeps` has yet to reach.
     unresolved: BTreeSet<ObjectKey>,
     waiting: VecDeque<CatalogEntry>,
     queue: VecDeque<ScanRequest>,
@@ -88,6 +93,9 @@ pub struct ScanScheduler {
     /// Busy keys that are only being rechecked. They are already logged, so they do not count as pending.
     rechecking: BTreeSet<ObjectKey>,
     failing: Failures,
+    /// When failures are retried next, if no listing does that.
+    next_retry_ms: u64,
+    sweeps: Sweeps,
     /// Objects in their quiet period.
     debounced: BTreeMap<ObjectKey, Debounced>,
     /// The timers of `debounced`, by deadline.
@@ -117,17 +125,22 @@ impl ScanScheduler {
         &self.previous
     }
 
-    /// Whether listings may continue. A new epoch queues unchanged objects without a request, faster than they are signed.
+    /// The failure of the [older epochs'](Self::remembered) index. No decision since is valid.
     #[cfg(feature = "unstable")]
-    pub fn has_capacity(&self) -> bool {
-        self.waiting.len() < MAX_WAITING
+    pub fn failure(&self) -> Option<StoreError> {
+        self.previous_failure.clone().or_else(|| self.previous.failure())
     }
 
     /// Records a listed object. `held` means that this node is writing it and will [announce](Self::announce) it.
     pub fn see(&mut self, inventory: &mut Inventory, seen: ScannedObject, held: bool, now_ms: u64) {
         let observed = inventory.observe(&seen.key, seen.size, seen.modified, &seen.etag);
         self.missing.sample(&seen.key);
-        if !held {
+        if held {
+            return;
+        }
+        if observed == Observed::New && self.is_untracked_failure(inventory, &seen.key) {
+            self.retry_untracked(inventory, seen, now_ms);
+        } else {
             let changed = (!matches!(observed, Observed::Same | Observed::Foreign)).then(|| seen.key.clone());
             self.on_observed(inventory, seen, observed, now_ms);
             changed.iter().for_each(|key| self.on_listed_change(key));
@@ -158,7 +171,7 @@ impl ScanScheduler {
         let key = &seen.key;
         let is_backing_off =
             self.failing.get(key).is_some_and(|failure| failure.due > now_ms && failure.seen.as_ref() == Some(&seen));
-        let is_known_mismatch = !inventory.is_unread(key) && self.mismatches.explains(&seen, now_ms);
+        let is_known_mismatch = !inventory.is_unread(key) && self.is_known_mismatch(inventory, &seen, now_ms);
         if is_known_mismatch && !self.barriers.holds(key) {
             // The served version is logged, so `Complete` need not wait for the key.
             self.unresolved.remove(key);
@@ -173,7 +186,7 @@ impl ScanScheduler {
         if self.debounce(inventory, &seen, now_ms) {
             // An exact read avoids rehashing the logged version if the listing is stale or has mismatched before.
             let is_stale = inventory.get(&seen.key).is_some_and(|known| seen.modified < known.modified());
-            let exact = self.quiet_period_ms > 0 || is_stale || self.mismatches.has(&seen.key);
+            let exact = self.quiet_period_ms > 0 || is_stale || self.may_mismatch(inventory, &seen.key);
             self.enqueue(ScanRequest::Read { seen, exact });
         }
     }
@@ -233,7 +246,7 @@ impl ScanScheduler {
         let modified = known.modified();
         let etag = known.etag().into_owned();
         // An exact read never succeeds if the mtime differs in every response.
-        let exact = !self.mismatches.has(key);
+        let exact = !self.may_mismatch(inventory, key);
         self.enqueue(ScanRequest::Read { seen: ScannedObject { key: key.clone(), size, modified, etag }, exact });
     }
 
@@ -249,34 +262,49 @@ impl ScanScheduler {
     /// Ends the listing and schedules checks of the keys that it lacked. `complete` means that every page was received.
     pub fn end_listing(&mut self, inventory: &mut Inventory, complete: bool, now_ms: u64) -> ListingOutcome {
         let ended = inventory.end_listing(complete);
+        self.on_listing_outcome(&ended);
+        if let ListingOutcome::Gone(gone) = &ended {
+            self.check_gone(gone, now_ms);
+            self.on_complete_listing(inventory, now_ms);
+        }
+        ended
+    }
+
+    /// Like [`end_listing`](Self::end_listing), but schedules the checks as capacity allows, and leaves
+    /// [`ListingOutcome::Gone`] empty. [`Inventory::lacks_under`] finds those keys.
+    #[cfg(feature = "unstable")]
+    pub fn finish_listing(&mut self, inventory: &mut Inventory, complete: bool, now_ms: u64) -> ListingOutcome {
+        let ended = inventory.close_listing(complete).unwrap_or(ListingOutcome::Gone(Vec::new()));
+        self.on_listing_outcome(&ended);
+        if let ListingOutcome::Gone(_) = ended {
+            self.sweep_unlisted(inventory, now_ms);
+            self.on_complete_listing(inventory, now_ms);
+        }
+        ended
+    }
+
+    fn on_listing_outcome(&mut self, ended: &ListingOutcome) {
         self.missing.end_listing(matches!(ended, ListingOutcome::Gone(_)));
-        if matches!(ended, ListingOutcome::Empty { .. }) {
-            self.notifications.on_empty_listing();
+        match ended {
+            ListingOutcome::Gone(_) => self.deletes.known.prune(),
+            ListingOutcome::Empty { .. } => self.notifications.on_empty_listing(),
+            ListingOutcome::Incomplete => {}
         }
-        let ListingOutcome::Gone(gone) = &ended else { return ended };
-        self.deletes.prune_tables();
-        for key in gone {
-            self.find(key.clone());
-            self.on_listed_change(key);
-        }
+    }
+
+    fn on_complete_listing(&mut self, inventory: &Inventory, now_ms: u64) {
         self.retry_failures(inventory, now_ms);
         self.review_all(inventory);
-        if !std::mem::replace(&mut self.listed, true) && !self.complete {
-            // After its first failed read, an object is neither busy nor logged.
-            let unread = self.failing.iter().filter(|(_, failure)| failure.is_pending() && failure.seen.is_some());
-            let unread = unread.map(|(key, _)| key);
-            self.unresolved = self.busy.iter().chain(self.debounced.keys()).chain(unread).cloned().collect();
-            let older: Vec<_> = self.previous.keys().filter(|key| !inventory.holds(key)).cloned().collect();
-            for key in older {
-                // Listed keys are already scheduled.
-                if !self.debounced.contains_key(&key) && self.failing.get(&key).is_none() {
-                    self.find(key.clone());
-                }
-                self.unresolved.insert(key);
+        if !std::mem::replace(&mut self.listed, true) {
+            if !self.complete {
+                // After its first failed read, an object is neither busy nor logged.
+                let unread = self.failing.iter().filter(|(_, failure)| failure.is_pending() && failure.seen.is_some());
+                let unread = unread.map(|(key, _)| key);
+                self.unresolved = self.busy.iter().chain(self.debounced.keys()).chain(unread).cloned().collect();
             }
+            self.sweep_older(inventory);
         }
         self.on_listed(now_ms);
-        ended
     }
 
     /// Rechecks failed objects whose backoff has expired. Otherwise their deletion would go unnoticed.
@@ -301,7 +329,7 @@ impl ScanScheduler {
 
     /// Whether the key is in the catalog or blocks `Complete`.
     fn is_tracked(&self, inventory: &Inventory, key: &ObjectKey) -> bool {
-        inventory.holds(key) || self.unresolved.contains(key)
+        inventory.holds(key) || self.unresolved.contains(key) || (self.sweeps.is_ahead(key) && self.previous.holds(key))
     }
 
     fn find(&mut self, key: ObjectKey) {
@@ -312,6 +340,7 @@ impl ScanScheduler {
 
     fn enqueue(&mut self, request: ScanRequest) {
         self.mark_busy(request.key().clone());
+        self.sweeps.finds += usize::from(matches!(request, ScanRequest::Find(_)));
         self.queue.push_back(request);
     }
 
@@ -330,6 +359,12 @@ impl ScanScheduler {
 
     /// The next request to run, if one is due.
     pub fn next(&mut self, inventory: &Inventory, now_ms: u64) -> Option<ScanRequest> {
+        #[cfg(feature = "unstable")]
+        self.previous.trim();
+        self.retry_if_congested(inventory, now_ms);
+        if self.queue.is_empty() {
+            self.sweep(inventory, now_ms);
+        }
         self.flush_deletes(inventory);
         while let Some((_, key)) = self.timers.first().filter(|(due, _)| *due <= now_ms).cloned() {
             let Some(Debounced { seen, due, .. }) = self.end_debounce(&key) else { break };
@@ -357,8 +392,12 @@ impl ScanScheduler {
         request
     }
 
-    /// When the next timer expires, and [`ScanScheduler::next`] should be called again.
+    /// When the next timer expires, and [`ScanScheduler::next`] should be called again. It is 0 during a pass over many
+    /// keys, which each call advances by a step.
     pub fn next_due(&self) -> Option<u64> {
+        if self.can_sweep() {
+            return Some(0);
+        }
         let timer = self.timers.first().map(|(due, _)| *due);
         timer.into_iter().chain(self.recent.next_due()).chain(self.notifications.next_due()).min()
     }
@@ -377,8 +416,11 @@ impl ScanScheduler {
         }
         if let ScanRequest::Witness(_) = request {
             let exists = !matches!(result, ScanResult::Gone | ScanResult::Changed(None) | ScanResult::Failed(_));
-            self.queue.extend(self.missing.end_witness(exists).into_iter().map(ScanRequest::Find));
+            let confirmations = self.missing.end_witness(exists);
+            self.sweeps.finds += confirmations.len();
+            self.queue.extend(confirmations.into_iter().map(ScanRequest::Find));
         } else {
+            self.sweeps.finds = self.sweeps.finds.saturating_sub(usize::from(matches!(request, ScanRequest::Find(_))));
             let key = request.key().clone();
             self.mark_idle(&key);
             self.end_check(inventory, &key, &result);
@@ -409,7 +451,7 @@ impl ScanScheduler {
         match result {
             ScanResult::Put(put) => {
                 if let ScanRequest::Read { seen, .. } = &request {
-                    self.mismatches.compare(seen, (put.size, put.modified, &put.etag));
+                    self.compare_versions(seen, (put.size, put.modified, &put.etag));
                 }
                 self.accept(inventory, put);
             }
@@ -468,11 +510,11 @@ impl ScanScheduler {
             let served = (current.size, current.modified, current.etag.as_str());
             if inventory.is_current(&current.key, current.size, current.modified, &current.etag) {
                 // The served version is already logged; only the listing disagrees.
-                self.mismatches.compare(seen, served);
+                self.compare_versions(seen, served);
                 return self.resolve(&current.key);
             }
             if seen.is_like(current) {
-                return match self.mismatches.compare(seen, served) {
+                return match self.compare_versions(seen, served) {
                     true => self.on_unstable_mtime(inventory, current),
                     false => self.on_new_version(inventory, current.clone(), now_ms),
                 };
@@ -518,7 +560,8 @@ impl ScanScheduler {
             // No subscriber has a copy that `Complete` would delete.
             self.unresolved.remove(key);
         }
-        self.failing.insert(key.clone(), Failure::vanished(seen, inventory.listing(), REASON_ABSENT, now_ms));
+        let failure = Failure::vanished(seen, inventory.listing(), REASON_ABSENT, now_ms);
+        self.track_failure(inventory, key, failure);
     }
 
     /// The first object whose listed version persistently differs from the served one, and the number of such objects.
@@ -526,7 +569,7 @@ impl ScanScheduler {
         self.mismatches.first()
     }
 
-    /// Records a failure and its retry delay. After `max_attempts`, logs the fallback entry.
+    /// Records a failure and its retry delay. After `max_attempts`, or if many failures are pending, logs the fallback entry.
     fn fail(
         &mut self,
         inventory: &Inventory,
@@ -556,7 +599,7 @@ impl ScanScheduler {
         failure.hinted = matches!(request, ScanRequest::Glance(_));
         failure.vanished = None;
         if !failure.is_logged
-            && failure.attempts >= max_attempts
+            && (failure.attempts >= max_attempts || self.failing.is_crowded())
             && let Some(entry) = self.fallback_entry(request, reason)
         {
             failure.is_logged = true;
@@ -566,7 +609,7 @@ impl ScanScheduler {
         if failure.is_pending() {
             self.notifications.on_pending_failure(key);
         }
-        self.failing.insert(key.clone(), failure);
+        self.track_failure(inventory, key, failure);
     }
 
     /// The entry to log for an object whose requests keep failing.
@@ -648,7 +691,7 @@ impl ScanScheduler {
 
     /// Takes the entries for the next operation, if any. Must not be called while an earlier operation is being stored.
     pub fn take(&mut self) -> Option<Catalog> {
-        if !self.complete && self.listed && self.unresolved.is_empty() {
+        if !self.complete && self.listed && self.unresolved.is_empty() && self.sweeps.allows_complete() {
             self.complete = true;
             self.waiting.push_back(CatalogEntry::Complete);
         }
@@ -658,11 +701,17 @@ impl ScanScheduler {
     /// Applies entries that have become durable. Returns whether they include [`CatalogEntry::Complete`].
     pub fn on_committed(&mut self, inventory: &mut Inventory, entries: &[CatalogEntry]) -> bool {
         for entry in entries {
+            // A table's listing may have passed a new key. It must still find one that was logged before.
+            let is_new = entry.key().is_some_and(|key| !inventory.holds(key));
             inventory.apply(entry);
             if self.withdrawals.confirm(entry) {
                 continue;
             }
             if let Some(key) = entry.key() {
+                if is_new {
+                    self.barriers.on_logged(inventory, key);
+                    self.sweeps.on_logged(inventory, key);
+                }
                 self.mark_idle(key);
                 self.unresolved.remove(key);
                 if matches!(entry, CatalogEntry::Put(_)) && self.previous.holds(key) {
@@ -675,7 +724,8 @@ impl ScanScheduler {
         }
         let complete = entries.contains(&CatalogEntry::Complete);
         if complete {
-            self.previous = Inventory::default();
+            let previous = std::mem::take(&mut self.previous);
+            self.previous_failure = self.previous_failure.take().or(previous.index_failure());
         }
         complete
     }
@@ -683,7 +733,7 @@ impl ScanScheduler {
     /// The number of detected changes that are not logged yet; `None` until the first listing ends.
     pub fn pending(&self) -> Option<u64> {
         let known = self.busy.len() - self.rechecking.len() + self.debounced.len() + self.failing.pending();
-        self.listed.then_some(known as u64)
+        self.listed.then(|| (known + self.unswept()) as u64)
     }
 }
 

@@ -12,7 +12,6 @@ use bytes::Bytes;
 
 use super::transfer_plan::{Deletes, Outcome, Task, TransferPlan};
 use crate::id::{LocalSeq, LogId};
-use crate::log::catalog::progress::Progress;
 use crate::log::chain::Chain;
 use crate::log::commit::{Commit, pack};
 use crate::log::descriptor::{Kind, LogDescriptor};
@@ -20,6 +19,7 @@ use crate::log::operation::{Head, Operation, OperationError};
 use crate::log::total::Total;
 #[cfg(feature = "unstable")]
 use crate::objects::hidden::HiddenFolders;
+use crate::objects::index::InMemory;
 use crate::objects::publisher::resume::Commits;
 use crate::wire::{LogState, Pull, Want};
 use checkpoint::Checkpoint;
@@ -27,12 +27,17 @@ use checkpoint::Checkpoint;
 use completeness::Completeness;
 #[cfg(feature = "unstable")]
 pub use resume::StoredCopy;
+use unsettled::Unsettled;
 
 mod checkpoint;
 #[cfg(feature = "unstable")]
 mod completeness;
 #[cfg(feature = "unstable")]
+mod indexed;
+mod replay;
+#[cfg(feature = "unstable")]
 mod resume;
+mod unsettled;
 
 /// The number of buffered operations at which the caller should stop receiving.
 pub const MAX_UNSTORED: usize = 1024;
@@ -135,9 +140,9 @@ pub struct CatalogReplica<N> {
     checkpointing: Option<(LogId, Bytes)>,
     /// The plan's progress has changed since the last checkpoint.
     is_dirty: bool,
-    /// For each unsettled operation of the newest catalog: the entry count at its end, and its signing time in
-    /// microseconds since the Unix epoch.
-    unsettled: VecDeque<(u64, u64)>,
+    /// The replay has gone past the last checkpoint, which may therefore still depend on older epochs.
+    is_past_checkpoint: bool,
+    unsettled: Unsettled,
     /// The catalog state that the provider last reported.
     listed: Option<LogState>,
     /// Received operations that are not durable yet.
@@ -148,10 +153,6 @@ pub struct CatalogReplica<N> {
     stored_head: Option<Head>,
     #[cfg(feature = "unstable")]
     completeness: Completeness,
-}
-
-fn end_of(operation: &Operation) -> (u64, u64) {
-    (operation.after().items, operation.signed_at())
 }
 
 impl<N> CatalogReplica<N> {
@@ -174,90 +175,26 @@ impl<N> CatalogReplica<N> {
         empty: impl Fn() -> TransferPlan,
         now_ms: u64,
     ) -> Result<Self, C::Error> {
-        // Each round but the last drops another copy.
-        let mut dropped = Vec::new();
-        loop {
-            if let Some(replica) = Self::replay(copies, empty(), now_ms, &mut dropped).await? {
-                return Ok(replica);
-            }
-        }
+        Self::rebuild(copies, &InMemory, empty, now_ms).await
     }
 
-    /// Replays all copies into `plan`, treating those in `dropped` as empty. Returns `None` after discarding another
-    /// copy, because the plan has already received part of it.
-    async fn replay<C: CatalogCopies<Note = N>>(
-        copies: &C,
-        mut plan: TransferPlan,
-        now_ms: u64,
-        dropped: &mut Vec<LogId>,
-    ) -> Result<Option<Self>, C::Error> {
-        let mut all = Vec::new();
-        let mut handle = None;
-        let mut unsettled = VecDeque::new();
-        let mut is_reselected = false;
-        #[cfg(feature = "unstable")]
-        let mut completeness = Completeness::default();
-        for descriptor in copies.known().await? {
-            if !all.is_empty() {
-                #[cfg(feature = "unstable")]
-                completeness.next_epoch(&plan);
-                plan = TransferPlan::next_epoch(plan);
-                unsettled.clear();
-            }
-            let (log_handle, payload) = copies.settled(descriptor.id()).await?;
-            // An undecodable checkpoint counts as empty, so every object is rechecked.
-            let mut checkpoint = payload.as_ref().and_then(Checkpoint::decode).unwrap_or_default();
-            if !checkpoint.covers(plan.prefix()) {
-                checkpoint.widen(copies.read(&descriptor).await?).await?;
-            }
-            is_reselected = payload.is_some() && checkpoint.selection != plan.encoded_selector();
-            let is_known = plan.restore_selection(&checkpoint.selection, checkpoint.stored_unselected);
-            plan.restore(if is_known { checkpoint.progress } else { Progress::default() });
-            let mut commits = copies.read(&descriptor).await?;
-            let mut copy = CatalogCopy { checkpoint: payload, ..CatalogCopy::new(descriptor) };
-            let mut chain_error = None;
-            while !dropped.contains(&copy.log())
-                && let Some((seq, operations)) = commits.next().await?
-            {
-                for operation in &operations {
-                    chain_error = chain_error.or_else(|| copy.chain.accept(operation).err());
-                    if chain_error.is_some() {
-                        break;
-                    }
-                    plan.receive_operation(operation, now_ms);
-                    #[cfg(feature = "unstable")]
-                    completeness.receive(&plan, operation.entries());
-                    unsettled.push_back(end_of(operation));
-                }
-                copy.state_seq = seq;
-                copy.commits += 1;
-            }
-            if let Some(why) = chain_error {
-                copies.discard(copy.log(), copy.state_seq, why).await?;
-                dropped.push(copy.log());
-                return Ok(None);
-            }
-            all.push(copy);
-            handle = Some(log_handle);
-        }
-        plan.start();
-        let copy = all.pop();
-        let stored_head = copy.as_ref().and_then(|copy| copy.chain.head());
-        Ok(Some(Self {
+    fn new(plan: TransferPlan) -> Self {
+        Self {
             plan,
-            copy,
-            older: all,
-            handle,
+            copy: None,
+            older: Vec::new(),
+            handle: None,
             checkpointing: None,
-            is_dirty: is_reselected,
-            unsettled,
+            is_dirty: false,
+            is_past_checkpoint: false,
+            unsettled: Unsettled::default(),
             listed: None,
             unstored: VecDeque::new(),
             storing: 0,
-            stored_head,
+            stored_head: None,
             #[cfg(feature = "unstable")]
-            completeness,
-        }))
+            completeness: Completeness::default(),
+        }
     }
 
     /// The copy of the newest catalog.
@@ -319,15 +256,29 @@ impl<N> CatalogReplica<N> {
     ) -> Result<(), C::Error> {
         copies.begin(&descriptor).await?;
         let (handle, _) = copies.settled(descriptor.id()).await?;
+        self.next_epoch(CatalogCopy::new(descriptor), handle);
+        Ok(())
+    }
+
+    /// Makes an empty copy the newest.
+    fn next_epoch(&mut self, copy: CatalogCopy, handle: N) {
         (self.handle, self.stored_head) = (Some(handle), None);
-        if let Some(before) = self.copy.replace(CatalogCopy::new(descriptor)) {
+        if let Some(before) = self.copy.replace(copy) {
             self.older.push(before);
             #[cfg(feature = "unstable")]
             self.completeness.next_epoch(&self.plan);
             self.plan = TransferPlan::next_epoch(std::mem::take(&mut self.plan));
-            self.unsettled.clear();
+            self.unsettled = Unsettled::default();
         }
-        Ok(())
+    }
+
+    /// Passes a durable operation of the newest catalog to the plan.
+    fn apply(&mut self, operation: &Operation, now_ms: u64) {
+        self.plan.receive_operation(operation, now_ms);
+        #[cfg(feature = "unstable")]
+        self.completeness.receive(&self.plan, operation.entries());
+        self.unsettled.push(operation, self.plan.settled_below());
+        self.stored_head = Some(operation.head());
     }
 
     /// Whether `state` has more operations than the local copy, or a newer epoch.
@@ -377,13 +328,7 @@ impl<N> CatalogReplica<N> {
             copy.commits += 1;
         }
         let stored: Vec<_> = self.unstored.drain(..std::mem::take(&mut self.storing)).collect();
-        for operation in &stored {
-            self.plan.receive_operation(operation, now_ms);
-            #[cfg(feature = "unstable")]
-            self.completeness.receive(&self.plan, operation.entries());
-            self.unsettled.push_back(end_of(operation));
-        }
-        self.stored_head = stored.last().map(Operation::head).or(self.stored_head);
+        stored.iter().for_each(|operation| self.apply(operation, now_ms));
         self.is_dirty = true;
         stored
     }
@@ -402,12 +347,13 @@ impl<N> CatalogReplica<N> {
     /// Starts a checkpoint write, which ends with [`end_checkpoint`](Self::end_checkpoint). Returns the handle and the
     /// payload, or `None` if nothing has changed or an append or checkpoint write is in flight.
     pub fn begin_checkpoint(&mut self) -> Option<(N, Bytes)> {
-        if self.storing > 0 || !self.is_dirty || self.checkpointing.is_some() {
+        if self.storing > 0 || !self.is_dirty || self.checkpointing.is_some() || self.plan.index_failure().is_some() {
             return None;
         }
         let handle = self.handle.take()?;
         let payload = Checkpoint::of(&self.plan);
         self.is_dirty = false;
+        self.is_past_checkpoint = false;
         self.checkpointing = self.copy.as_ref().map(|copy| (copy.log(), payload.clone()));
         Some((handle, payload))
     }
@@ -427,7 +373,11 @@ impl<N> CatalogReplica<N> {
     /// for which `is_needed` holds.
     pub fn retire_old_epochs(&mut self, is_needed: impl Fn(&LogDescriptor) -> bool) -> Vec<LogDescriptor> {
         let is_noted = !self.is_dirty && self.checkpointing.is_none() && self.handle.is_some();
-        if self.copy.is_none() || self.plan.needs_older() || !is_noted {
+        if self.copy.is_none() || self.plan.needs_older() || !is_noted || self.plan.index_failure().is_some() {
+            return Vec::new();
+        }
+        if self.is_past_checkpoint && !self.older.is_empty() {
+            self.is_dirty = true;
             return Vec::new();
         }
         let older = std::mem::take(&mut self.older).into_iter();
@@ -449,9 +399,7 @@ impl<N> CatalogReplica<N> {
 
     /// The signing time of the oldest unsettled operation, in microseconds since the Unix epoch.
     pub fn missing_since(&mut self) -> Option<u64> {
-        let settled = self.plan.settled_below();
-        while self.unsettled.pop_front_if(|(end, _)| *end <= settled).is_some() {}
-        self.unsettled.front().map(|(_, at)| *at)
+        self.unsettled.oldest(self.plan.settled_below())
     }
 }
 

@@ -18,8 +18,8 @@
 //! An object that the author cannot read counts as missing, with the author's reason, and has no task. A rewrite of an
 //! identical object does get a task, which restores a copy that was deleted locally.
 //!
-//! With MD5 ETags and one content type, a settled object takes about 210 bytes plus its key, and a pending one about
-//! 350.
+//! Objects and queues are in an [index](crate::objects::index). Memory holds what grows only with the pending commit markers,
+//! the hidden paths and the gaps in the progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,8 +28,7 @@ use crate::id::BlobHash;
 use crate::log::catalog::Put;
 use crate::log::catalog::progress::Progress;
 use crate::object::{ObjectKey, is_side_file};
-use crate::objects::index::ObjectTable;
-use crate::objects::known::AttributePool;
+use crate::objects::index::{Index, KeyCursor, ObjectTable, Set, StoreError, tables};
 use check::Check;
 use commits::Commits;
 #[cfg(feature = "unstable")]
@@ -43,6 +42,8 @@ use recent_deletes::RecentDeletes;
 pub use refused::Refusal;
 use refused::{GroupKey, RefusalGroup};
 use renames::Renames;
+#[cfg(feature = "unstable")]
+pub(super) use saved::SavedPlan;
 #[cfg(not(feature = "unstable"))]
 use screening::Admission;
 use screening::Screening;
@@ -72,6 +73,8 @@ mod refused;
 mod renames;
 #[cfg(feature = "unstable")]
 mod resume;
+#[cfg(feature = "unstable")]
+mod saved;
 #[allow(missing_docs)]
 mod screening;
 #[allow(missing_docs)]
@@ -231,8 +234,9 @@ pub enum Backlog {
 }
 
 /// The state and task queues of one subscription's destination bucket.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct TransferPlan {
+    index: Index,
     deletes: Deletes,
     /// Only keys that start with this are wanted.
     prefix: String,
@@ -241,8 +245,13 @@ pub struct TransferPlan {
     /// The scope of each epoch that has one.
     scopes: BTreeMap<u32, Box<str>>,
     objects: ObjectTable<Object>,
+    /// The slots with a change or a task.
+    busy: Set<usize>,
+    /// Every pending put, by the prefix of its hash.
+    puts: Set<(u64, usize)>,
+    /// The slots of the objects that the author cannot read.
+    unreadable: Set<usize>,
     nesting: Nesting,
-    pool: AttributePool,
     epoch: u32,
     /// The index of the next entry to receive.
     next: u64,
@@ -254,8 +263,10 @@ pub struct TransferPlan {
     restored: bool,
     /// How many entries the restored progress had received.
     restored_end: u64,
+    /// The [end](Progress::exact_end) up to which it lists every settled entry.
+    exact_end: u64,
     /// Slots that count as deleted unless the replay has a later entry for them.
-    presumed_gone: Vec<usize>,
+    presumed_gone: Set<usize>,
     /// Paths that the author cannot inspect.
     hidden: BTreeSet<String>,
     /// The index of the entry that ended the snapshot, and how many of its implied deletes are outstanding.
@@ -273,7 +284,7 @@ pub struct TransferPlan {
     /// The number of pending deletes that are not confirmed.
     unconfirmed: usize,
     recent_deletes: RecentDeletes,
-    conflicts: BTreeSet<usize>,
+    conflicts: Set<usize>,
     /// The resync in progress.
     check: Option<Check>,
     order: Order,
@@ -281,7 +292,7 @@ pub struct TransferPlan {
     withdrawals: Withdrawals,
     renames: Renames,
     /// Changes that replace a version which has not arrived, by [`Change::since`].
-    overdue: BTreeSet<(u64, usize)>,
+    overdue: Set<(u64, usize)>,
     backlog: Backlog,
     /// Whether new entries were logged after the subscription began. `None` until a backlog is reported.
     is_following: Option<bool>,
@@ -291,10 +302,75 @@ pub struct TransferPlan {
     now: u64,
 }
 
+impl Default for TransferPlan {
+    fn default() -> Self {
+        Self::new(Deletes::default())
+    }
+}
+
 impl TransferPlan {
     /// Creates an empty plan.
     pub fn new(deletes: Deletes) -> Self {
-        Self { deletes, ..Self::default() }
+        Self::in_index(deletes, Index::default())
+    }
+
+    fn in_index(deletes: Deletes, index: Index) -> Self {
+        Self {
+            deletes,
+            prefix: String::new(),
+            selection: Selection::new(&index),
+            screening: Screening::new(&index),
+            scopes: BTreeMap::new(),
+            objects: ObjectTable::new(&index, tables::OBJECTS),
+            busy: Set::persistent(&index, tables::BUSY, 0),
+            puts: Set::scratch(&index),
+            unreadable: Set::scratch(&index),
+            nesting: Nesting::new(&index),
+            epoch: 0,
+            next: 0,
+            progress: Progress::default(),
+            replaying: false,
+            restored: false,
+            restored_end: 0,
+            exact_end: 0,
+            presumed_gone: Set::scratch(&index),
+            hidden: BTreeSet::new(),
+            complete: None,
+            queues: Queues::new(&index),
+            large: 0,
+            refused: BTreeMap::new(),
+            delete_burst: None,
+            stored: Usage::default(),
+            lag: Lag::default(),
+            unconfirmed: 0,
+            recent_deletes: RecentDeletes::default(),
+            conflicts: Set::scratch(&index),
+            check: None,
+            order: Order::new(&index),
+            commits: Commits::new(&index),
+            withdrawals: Withdrawals::default(),
+            renames: Renames::new(&index),
+            overdue: Set::scratch(&index),
+            backlog: Backlog::default(),
+            is_following: None,
+            missed: Vec::new(),
+            now: 0,
+            index,
+        }
+    }
+
+    /// An empty plan with the same settings, in another index.
+    pub(in crate::objects) fn with_index(self, index: Index) -> Self {
+        let mut plan = Self::in_index(self.deletes, index).with_markers(self.order.markers);
+        plan.prefix = self.prefix;
+        plan.screening.is_on = self.screening.is_on;
+        plan.selection.selector = self.selection.selector;
+        plan.selection.encoded = self.selection.encoded;
+        plan
+    }
+
+    pub(super) fn index_failure(&self) -> Option<StoreError> {
+        self.index.failure()
     }
 
     /// Wants only the keys that start with `prefix`. Entries about other keys are settled on receipt.
@@ -321,17 +397,13 @@ impl TransferPlan {
     pub fn next_epoch(mut old: Self) -> Self {
         old.start();
         old.recent_deletes.inherits_hold |= old.deletes_held().is_some();
-        let slots: Vec<_> = old.objects.iter_from(0).map(|(slot, _, _)| slot).collect();
-        for slot in slots {
+        old.for_each_busy(|old, slot| {
             old.clear_change(slot);
-            // The new log's replay must not mistake this for one of its own presumptions.
-            if let Some(object) = old.objects.get_mut(slot).filter(|object| object.certainty == Certainty::Presumed) {
-                object.certainty = Certainty::Certain;
-            }
             old.prune(slot);
-        }
+        });
         old.reset_order();
-        old.commits = Commits::default();
+        old.reset_commits();
+        old.objects.begin_epoch(old.epoch.wrapping_add(1));
         old.selection.begin_epoch();
         old.withdrawals = Withdrawals::default();
         let next = 0;
@@ -347,24 +419,35 @@ impl TransferPlan {
     pub fn restore(&mut self, progress: Progress) {
         debug_assert_eq!(self.next, 0, "progress comes before entries");
         self.restored_end = progress.received();
+        self.exact_end = progress.exact_end();
         self.progress = progress;
         self.replaying = true;
         self.restored = true;
     }
 
+    /// Whether it has received entries that the restored progress had not.
+    pub(super) fn is_past_restored(&self) -> bool {
+        self.next > self.restored_end
+    }
+
     /// Ends the replay. Entries received from now on are new.
     pub fn start(&mut self) {
+        if self.progress.received() <= self.next {
+            self.skip_applied_withdrawals();
+        }
         self.replaying = false;
         self.order.end_replay();
         self.selection.end_replay();
         // The stored log was truncated. An entry may count as settled only because a lost one superseded it.
         if self.progress.truncate(self.next) {
-            let presumed = self.objects.iter_from(0).filter(|(_, _, object)| object.is_presumed());
-            for slot in presumed.map(|(slot, _, _)| slot).collect::<Vec<_>>() {
-                self.drop_presumption(slot);
+            let epoch = self.epoch;
+            let mut cursor = KeyCursor::default();
+            while let Some(slots) = self.objects.select(&mut cursor, |row| row.value.is_presumed(epoch)) {
+                slots.into_iter().for_each(|slot| self.drop_presumption(slot));
             }
         }
-        for slot in std::mem::take(&mut self.presumed_gone) {
+        while let Some(slot) = self.presumed_gone.pop_first() {
+            self.objects.trim();
             if self.objects.get(slot).is_some_and(|(_, object)| object.certainty == Certainty::PresumedGone) {
                 self.set_stored(slot, None, Certainty::Certain);
                 self.prune(slot);
@@ -386,7 +469,7 @@ impl TransferPlan {
 
     /// Issues the next task that is due: first attempts before retries, each in log order.
     pub fn next(&mut self, now_ms: u64) -> Option<Task> {
-        if self.replaying {
+        if self.replaying || self.index.is_failed() {
             return None;
         }
         self.release_markers(now_ms);
@@ -416,7 +499,7 @@ impl TransferPlan {
     /// When [`TransferPlan::next`] may next return a task; 0 means now. `None` if that takes a new entry, a task's end
     /// or a confirmation.
     pub fn next_due(&self) -> Option<u64> {
-        if self.replaying {
+        if self.replaying || self.index.is_failed() {
             return None;
         }
         let large = self.queues.large.due().filter(|_| self.large < MAX_LARGE_TRANSFERS);
@@ -518,7 +601,7 @@ impl TransferPlan {
 
     /// Every entry below this one is settled. One that was superseded counts only once a later version has arrived.
     pub fn settled_below(&self) -> u64 {
-        self.overdue.first().map_or(u64::MAX, |(since, _)| *since).min(self.progress.low())
+        self.overdue.first().map_or(u64::MAX, |(since, _)| since).min(self.progress.low())
     }
 
     /// The outstanding work for the entries received so far.
@@ -539,11 +622,12 @@ impl TransferPlan {
     /// The stored and pending objects among the next `max` keys, and the next cursor, which is `None` after the last
     /// page. The first cursor is 0.
     pub fn page(&self, from: usize, max: usize) -> (Vec<PlannedObject>, Option<usize>) {
-        let mut rest = self.objects.iter_from(from);
+        let mut rest = self.objects.scan_slots(from);
         let mut page = Vec::new();
         let mut next = from;
-        for (slot, key, object) in rest.by_ref().take(max.max(1)) {
-            next = slot + 1;
+        for row in rest.by_ref().take(max.max(1)) {
+            let (key, object) = (&row.key, &row.value);
+            next = row.slot + 1;
             let wanted = object.change().and_then(|change| match &change.kind {
                 ChangeKind::Put(known) => Some((Some(known.hash()), known.size(), None)),
                 ChangeKind::Unread(size, reason) => Some((None, *size, Some(reason.to_string()))),
@@ -558,9 +642,10 @@ impl TransferPlan {
         (page, rest.next().is_some().then_some(next))
     }
 
-    /// The objects that the author cannot read, each with the reason. Scans every key.
+    /// The objects that the author cannot read, each with the reason.
     pub fn unread(&self) -> impl Iterator<Item = (&ObjectKey, &str)> {
-        self.objects.iter_from(0).filter_map(|(_, key, object)| match &object.change()?.kind {
+        let objects = self.unreadable.iter().filter_map(|slot| self.objects.get(slot));
+        objects.filter_map(|(key, object)| match &object.change()?.kind {
             ChangeKind::Unread(_, reason) => Some((key, &**reason)),
             ChangeKind::Put(_) | ChangeKind::Delete => None,
         })
@@ -573,15 +658,16 @@ impl TransferPlan {
 
     /// The keys that another writer's object occupies.
     pub fn conflicting(&self) -> impl Iterator<Item = &ObjectKey> {
-        self.conflicts.iter().filter_map(|slot| self.objects.get(*slot)).map(|(key, _)| key)
+        self.conflicts.iter().filter_map(|slot| self.objects.get(slot)).map(|(key, _)| key)
     }
 
     /// A key that is known to hold this content, as the source of a local copy.
     pub fn find(&self, hash: &BlobHash) -> Option<&ObjectKey> {
-        let certain = |object: &&Object| object.is_certain(self.replaying);
-        let mut same = self.objects.candidates(hash).filter(|(_, object)| certain(object));
-        let selected = same.find(|(_, object)| object.stored.as_ref().is_some_and(|stored| stored.hash() == *hash));
-        selected.map(|(key, _)| key).or_else(|| self.selection.find(hash))
+        let has_content = |object: &Object| {
+            object.is_certain(self.replaying) && object.stored.as_ref().is_some_and(|stored| stored.hash() == *hash)
+        };
+        let selected = self.objects.candidates(hash).find(|row| has_content(&row.value));
+        selected.map(|row| self.objects.pin(row).0).or_else(|| self.selection.find(hash))
     }
 
     /// The pending deletes, if they need a confirmation: together with those applied in the minute before, they are more than
@@ -598,13 +684,17 @@ impl TransferPlan {
 
     /// Confirms the deletes that are pending now. Later ones are counted separately.
     pub fn confirm_deletes(&mut self) {
-        self.unconfirmed = 0;
         self.recent_deletes.clear();
-        for (_, object) in self.objects.iter_mut() {
-            if let Some(change) = object.change_mut().filter(|change| change.is_delete()) {
+        if std::mem::take(&mut self.unconfirmed) == 0 {
+            return;
+        }
+        self.for_each_busy(|plan, slot| {
+            if plan.change(slot).is_some_and(Change::is_delete)
+                && let Some(change) = plan.objects.get_mut(slot).and_then(Object::change_mut)
+            {
                 change.confirmed = true;
             }
-        }
+        });
     }
 
     /// When the delay of the current burst of deletes ends.
@@ -617,6 +707,18 @@ impl TransferPlan {
 
 #[cfg(feature = "unstable")]
 impl TransferPlan {
+    /// The first error of its index. Nothing that was computed since is valid.
+    pub fn failure(&self) -> Option<StoreError> {
+        self.index_failure()
+    }
+
+    /// Empties the row cache if it is over its limit.
+    pub fn trim(&mut self) {
+        self.objects.trim();
+        self.selection.remote.trim();
+        self.renames.trim();
+    }
+
     /// The task of a new put, ahead of the queue. `None` if it has started, has failed before, or has to wait for another.
     pub fn expedite(&mut self, key: &ObjectKey) -> Option<Task> {
         let slot = self.objects.slot(key).filter(|_| !self.replaying)?;
@@ -628,9 +730,11 @@ impl TransferPlan {
         self.issue(slot)
     }
 
-    /// Whether this key is to be deleted only because the current epoch omits it.
+    /// Whether this key is to be deleted only because the current epoch omits it. A marker that has returned since is not:
+    /// the author would never confirm its delete.
     pub fn is_omitted(&self, key: &ObjectKey) -> bool {
-        self.objects.slot(key).and_then(|slot| self.change(slot)).is_some_and(|change| change.implied)
+        let change = self.objects.slot(key).and_then(|slot| self.change(slot));
+        change.is_some_and(|change| change.implied) && !self.withdrawals.has_successor(key)
     }
 }
 

@@ -12,6 +12,6 @@ pub use existing::{
 };
 pub use precondition::{Enforcement, Precondition};
 pub use recheck::{
-    ExpectedEntry, KeyId, LateWriteDamage, Mutation, RECHECK_WINDOW_MS, Recheck, RecheckSchedule, Suspects,
+    ExpectedEntry, KeyId, LateWriteDamage, Mutation, RECHECK_WINDOW_MS, Recheck, RecheckSchedule, Rechecks, Suspects,
 };
 pub use side_file::SideFile;

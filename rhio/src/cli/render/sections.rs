@@ -127,6 +127,10 @@ fn notices(notices: &[Obstacle], notes: &mut Vec<(Tone, String)>) {
     }
 }
 
+fn loading(replayed: u64) -> (Tone, String) {
+    (Tone::Dim, format!("loading the index; catalog entries replayed: {}", count(replayed)))
+}
+
 /// The rate since the previous status.
 fn speed(view: &View<'_>, uptime: f64, kind: Kind, before: Option<Totals>, now: Totals) -> Option<(Tone, String)> {
     let seconds = uptime - view.before?.uptime_seconds;
@@ -224,6 +228,7 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
         }
         failed_objects(status, &entry.errors, &mut notes);
         notices(&entry.notices, &mut notes);
+        notes.extend(entry.replayed_entries.map(loading));
         for reason in entry.handover.iter().flat_map(|handover| &handover.reasons) {
             notes.push((Tone::Warning, format!("copies awaiting handover: {}; {}", reason.count, reason.problem)));
             notes.push((Tone::Plain, format!("→ {}", reason.remedy)));
@@ -292,6 +297,7 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
         notes.extend(possible_losses(entry.losses, "the stream discarded"));
         failed_objects(status, &entry.errors, &mut notes);
         notices(&entry.notices, &mut notes);
+        notes.extend(entry.replayed_entries.map(loading));
         let left = time_left(status, entry.forwardable_until.as_deref());
         notes.extend(left.map(|left| (Tone::Dim, format!("forwarding grant expires in {left}"))));
         let before = view.before.and_then(|before| before.publications.iter().find(|other| other.id == entry.id));

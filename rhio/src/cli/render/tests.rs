@@ -51,6 +51,7 @@ fn subscription(id: &str, kind: Kind, name: &str, into: &str) -> Subscription {
         paused: false,
         held_deletes: false,
         notices: Vec::new(),
+        replayed_entries: None,
         write_strategy: None,
         handover: None,
         held_back: None,
@@ -84,6 +85,7 @@ fn publication(id: &str, kind: Kind, name: &str) -> Publication {
         last_progress: None,
         errors: EntryErrors::default(),
         notices: Vec::new(),
+        replayed_entries: None,
     }
 }
 

@@ -146,7 +146,7 @@ pub async fn blobs(State(overview): Shared, query: TryQuery<BlobQuery>) -> HttpR
         None => Some(ObjectPage::default()),
     };
     let page =
-        page.ok_or_else(|| ErrorResponse::unavailable("cannot list objects: a subscription is not ready; try again"))?;
+        page.ok_or_else(|| ErrorResponse::unavailable("cannot list objects: a catalog is still loading; try again"))?;
     let bucket = query.bucket.map(|bucket| format!("&bucket={}", encoded(&bucket))).unwrap_or_default();
     let link = page.next.map(|cursor| format!("/api/v1/blobs?cursor={cursor}&limit={limit}{bucket}"));
     Ok(paged(page.objects, link))

@@ -9,21 +9,19 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use rhio_core::id::{LogId, PublicKey};
+use rhio_core::id::LogId;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::messages::publisher::signer::{KnownLog, Tail, TailRecord, tail_record};
 use rhio_core::subject::Filter;
-use rhio_core::wire::{Frame, Interest, LogState};
+use rhio_core::wire::{Interest, LogState};
 use rhio_nats::source::{SourceError, SourceStream};
-use rhio_net::connection::Connection;
-use rhio_net::stream::{self, StreamError};
 use tracing::{debug, info, warn};
 
 use super::error::PublishError;
 use super::recovery::{SourceStreamEnd, own_end, reclaim, subscribers};
 use crate::messages::{Context, Publication};
-use crate::replication::recovery::first_operation;
+use crate::replication::recovery::{first_operation, query_logs};
 
 /// The maximum number of logs that are recovered at once, because a subscriber could report any number.
 const MAX_RECOVERED_LOGS: usize = 4;
@@ -150,21 +148,4 @@ pub(super) async fn query_subscribers(cx: &Context, publication: &Publication, t
         tokio::time::timeout(timeout, query).await.ok().and_then(Result::ok).unwrap_or_default()
     }));
     responses.await.into_iter().flatten().collect()
-}
-
-async fn query_logs(
-    connection: &Connection,
-    author: PublicKey,
-    interest: Interest,
-) -> Result<Vec<LogState>, StreamError> {
-    let (mut writer, mut reader) = stream::open(connection).await?;
-    writer.send(&Frame::Seek { author, interest }).await?;
-    loop {
-        match reader.next().await? {
-            Some(Frame::Logs(logs)) => return Ok(logs),
-            // The peer may send forwarding grants first.
-            Some(Frame::Charter(_)) => {}
-            _ => return Ok(Vec::new()),
-        }
-    }
 }

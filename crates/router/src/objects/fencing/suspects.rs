@@ -1,17 +1,21 @@
 //! Stores a subscription's suspects: the keys on which a PUT or DELETE of an earlier leader or connection may still
 //! take effect. They come from the write-ahead [`Journal`], and are kept in the state stream (rhio's own JetStream
-//! stream). [`RecheckSchedule`] schedules a comparison of each with the catalog, the author's log of the bucket.
+//! stream). [`Rechecks`] schedules a comparison of each with the catalog, the author's log of the bucket.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rhio_core::id::{LogId, OpSeq};
 use rhio_core::log::operation::Operation;
-use rhio_core::objects::writer::bucket::{Mutation, RecheckSchedule, Suspects};
+use rhio_core::object::ObjectKey;
+use rhio_core::objects::writer::bucket::{KeyId, Mutation, Rechecks, Suspects};
 use rhio_nats::lease::Lease;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{RecordHandle, StateError, StateStore};
+use tokio::sync::watch;
 
 use super::journal::{Journal, Record, key_id};
 use crate::runtime::clock::now_millis;
@@ -29,7 +33,9 @@ pub struct Fence {
     store: Arc<StateStore>,
     lease: Lease,
     local_prefix: String,
-    pub rechecks: Mutex<RecheckSchedule>,
+    pub rechecks: Mutex<Rechecks>,
+    /// Follows [`Rechecks::has_unscheduled`].
+    has_unscheduled: watch::Sender<bool>,
 }
 
 /// The journal's version from before the catalog was loaded. The next write to it is a compare-and-set against that.
@@ -41,8 +47,25 @@ pub struct JournalVersion {
 }
 
 impl Fence {
-    pub fn new(store: Arc<StateStore>, lease: Lease, local_prefix: String) -> Self {
-        Self { journal: Arc::default(), store, lease, local_prefix, rechecks: Mutex::default() }
+    pub fn new(
+        store: Arc<StateStore>,
+        lease: Lease,
+        local_prefix: String,
+        has_unscheduled: watch::Sender<bool>,
+    ) -> Self {
+        Self { journal: Arc::default(), store, lease, local_prefix, rechecks: Mutex::default(), has_unscheduled }
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut Rechecks) -> T) -> T {
+        let mut rechecks = self.rechecks.lock();
+        let result = change(&mut rechecks);
+        let now = rechecks.has_unscheduled();
+        self.has_unscheduled.send_if_modified(|before| std::mem::replace(before, now) != now);
+        result
+    }
+
+    fn key_id(&self, key: &ObjectKey) -> KeyId {
+        key_id(&[&self.local_prefix, key.as_str()])
     }
 
     /// Turns what was in flight into suspects. It must run before the stored catalog is read.
@@ -55,52 +78,69 @@ impl Fence {
         Ok(JournalVersion { subscription, journal, suspects })
     }
 
-    /// Starts a new schedule, which has to `observe` the whole catalog.
-    pub fn reset(&self, opened: &JournalVersion, follows_deletes: bool) {
-        *self.rechecks.lock() = RecheckSchedule::new(&opened.suspects, follows_deletes);
+    /// Starts again for a catalog that was just loaded, and whose last operation is `applied`.
+    pub fn reset(&self, opened: &JournalVersion, follows_deletes: bool, applied: Option<(LogId, OpSeq)>) {
+        self.update(|rechecks| *rechecks = Rechecks::new(opened.suspects.clone(), follows_deletes, applied));
     }
 
-    /// Updates the schedule from the stored suspects, and removes the finished ones from them. Returns `false` if one is
-    /// new: only loading the catalog shows what its key should hold.
-    pub async fn merge(&self, subscription: &str) -> Result<bool, StateError> {
+    /// Takes the stored suspects, and removes the finished ones from them.
+    pub async fn merge(&self, subscription: &str) -> Result<(), StateError> {
         let (handle, stored) = self.store.record::<Suspects>(&StateSubject::Suspects(subscription.to_owned())).await?;
         let stored = stored.unwrap_or_default();
-        let Some(merged) = self.rechecks.lock().merge(&stored, now_millis()) else { return Ok(false) };
+        let merged = self.update(|rechecks| rechecks.merge(&stored, now_millis()));
         if merged != stored {
             self.store.write_record(handle, &merged).await?;
         }
-        Ok(true)
+        Ok(())
     }
 
-    /// Passes the catalog's operations, in order, to the rechecks, which learn what each suspect should contain.
-    pub fn observe(&self, operations: &[Operation]) {
-        let mut rechecks = self.rechecks.lock();
-        for operation in operations {
-            let log = operation.log();
-            let first = operation.before().items;
-            rechecks.observe(log, first, operation.entries(), |key| key_id(&[&self.local_prefix, key.as_str()]));
-        }
+    /// Takes the operations that the subscription applies, from which the rechecks learn what each key should hold.
+    pub fn apply(&self, operations: &[Operation]) {
+        self.update(|rechecks| rechecks.apply(operations, |key| self.key_id(key)));
     }
 
-    /// Runs beside a session. Returns when another process has written the journal or reported new suspects; the
-    /// session then has to start again.
+    /// Whether some suspects wait for a *lookup*, which finds their entries in the stored catalog.
+    pub fn has_unscheduled(&self) -> bool {
+        *self.has_unscheduled.borrow()
+    }
+
+    /// Waits for such suspects, and starts their lookup.
+    pub async fn begin_lookup(&self) {
+        // It cannot fail while `self` holds the sender.
+        let _ = self.has_unscheduled.subscribe().wait_for(|has_unscheduled| *has_unscheduled).await;
+        self.update(Rechecks::begin_lookup);
+    }
+
+    pub fn is_looking_up(&self) -> bool {
+        self.rechecks.lock().is_looking_up()
+    }
+
+    /// The last commit that the lookup has read: its catalog, and its sequence in the state stream.
+    pub fn cursor(&self) -> Option<(LogId, u64)> {
+        self.rechecks.lock().cursor()
+    }
+
+    /// Passes a stored commit to the lookup.
+    pub fn read(&self, seq: u64, operations: &[Operation]) {
+        self.update(|rechecks| rechecks.read(seq, operations, |key| self.key_id(key)));
+    }
+
+    /// Runs beside a session. Returns when another process has written the journal; the session then has to start again.
     pub async fn run(&self, opened: JournalVersion) -> Result<(), StateError> {
-        let outcome = tokio::select! {
-            failed = self.journal.run(&self.store, &self.lease, opened.journal) => failed.map(|never| match never {}),
-            outcome = self.poll(&opened.subscription) => outcome,
+        let Err(error) = tokio::select! {
+            failed = self.journal.run(&self.store, &self.lease, opened.journal) => failed,
+            failed = self.poll(&opened.subscription) => failed,
         };
-        match outcome {
-            Err(StateError::Conflict { .. }) => Ok(()),
-            outcome => outcome,
+        match error {
+            StateError::Conflict { .. } => Ok(()),
+            error => Err(error),
         }
     }
 
-    async fn poll(&self, subscription: &str) -> Result<(), StateError> {
+    async fn poll(&self, subscription: &str) -> Result<Infallible, StateError> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if !self.merge(subscription).await? {
-                return Ok(());
-            }
+            self.merge(subscription).await?;
         }
     }
 

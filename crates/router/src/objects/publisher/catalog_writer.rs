@@ -5,7 +5,7 @@
 //! If the log's end is lost or in doubt, or if the key filter has changed, a new epoch (generation) of the log announces
 //! every object again. It reuses the old hashes for unchanged objects. [`compaction`] starts an epoch too.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::pending;
 use std::sync::Arc;
 
@@ -16,47 +16,33 @@ use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::writer::Writer;
-use rhio_core::objects::publisher::inventory::{Inventory, Snapshot};
+use rhio_core::objects::index::StoreError;
+use rhio_core::objects::publisher::inventory::Snapshot;
 use rhio_core::objects::publisher::resume::{Resumed, WantedCatalog};
 use rhio_core::objects::publisher::scan::ScanScheduler;
 use rhio_nats::state::StateError;
-use thiserror::Error;
 use tokio::sync::oneshot;
-use tracing::{debug, info};
+use tokio::time::Instant;
+use tracing::info;
 
 use crate::objects::context::Context;
+use crate::objects::index::EntryIndex;
 use crate::objects::publication::{BucketPublication, CatalogEnd};
 use crate::runtime::clock::now_micros;
 use crate::status::Count;
-use crate::status::diagnostic::ErrorCode;
 use compaction::CompactionSchedule;
 use epochs::Recovered;
+pub use epochs::follow;
+pub use error::PublishError;
 use scope_marks::ScopeMarks;
 
 mod compaction;
 mod epochs;
+mod error;
+mod history;
 mod reconnect;
+mod saving;
 mod scope_marks;
-
-#[derive(Debug, Error)]
-pub enum PublishError {
-    #[error(transparent)]
-    State(#[from] StateError),
-    #[error("{0}; starting a new catalog epoch")]
-    LogUncertain(&'static str),
-    #[error("another process has written to the catalog; loading it again")]
-    Superseded,
-}
-
-impl From<&PublishError> for ErrorCode {
-    fn from(error: &PublishError) -> Self {
-        match error {
-            PublishError::State(error) => error.into(),
-            PublishError::LogUncertain(_) => Self::StateFailed,
-            PublishError::Superseded => Self::PrivateKeyInUse,
-        }
-    }
-}
 
 /// Where an operation's entries come from: the scheduler's changes, or the [`CatalogWriter`] field of that name.
 #[derive(Clone, Copy)]
@@ -85,6 +71,10 @@ pub struct CatalogWriter {
     /// The extra entries that begin and end the initial listing of a catalog with a key filter. `None` without a
     /// filter.
     marks: Option<ScopeMarks>,
+    /// The epochs that were not written under this filter, for the index's note.
+    other_scope: BTreeSet<u64>,
+    /// When the index is saved next.
+    next_save: Instant,
     compaction: CompactionSchedule,
     /// The epoch of a compaction that failed to start. Its descriptor may be stored.
     unused_epoch: Option<LogDescriptor>,
@@ -103,34 +93,40 @@ impl CatalogWriter {
     pub async fn recover(
         cx: &Arc<Context>,
         publication: &Arc<BucketPublication>,
+        index: &EntryIndex,
         needs_new_epoch: bool,
     ) -> Result<(Self, ScanScheduler), PublishError> {
+        let _loading = index.begin_load()?;
         cx.state.ensure().await?;
         let server = cx.state_server();
         let bucket = publication.bucket.name();
         let span = publication.status.span();
         let wanted = WantedCatalog { author: cx.me, bucket, doubted: needs_new_epoch, now: now_micros() / 1000 };
-        // Free it first: recovery builds another one of the same size.
-        *publication.inventory_mut() = Inventory::default();
-        let Recovered { resumed, marks, oldest_epoch } =
-            epochs::recover(cx, &server, &publication.filter, wanted).await?;
+        let Recovered { resumed, marks, oldest_epoch, other_scope, is_rebuilt, replayed } =
+            epochs::recover(cx, index, &server, &publication.filter, wanted).await?;
         let Resumed { descriptor, end, inventory, remembered, older, begun } = resumed;
         publication.oldest_epoch.get_or_init(|| oldest_epoch);
         let log = descriptor.id();
         if begun {
             info!(parent: span, code = "catalog_started", log = %log.short(), "started a new catalog of the bucket");
         } else {
-            debug!(parent: span, log = %log.short(), "resuming catalog");
+            info!(
+                parent: span,
+                code = "catalog_loaded",
+                log = %log.short(),
+                index = if is_rebuilt { "rebuilt" } else { "saved" },
+                replayed,
+                objects = inventory.len(),
+                "loaded the catalog of the bucket"
+            );
         }
-        *publication.inventory_mut() = inventory;
-        // Older epochs remain beside a complete one if the process ended before it had deleted them.
-        let remembered = if end.complete { Inventory::default() } else { remembered };
         // A replay that spans a restart may have read a truncated log. `ensure` refreshes a remote server's id.
         cx.state.ensure().await?;
         if cx.state_server() != server {
             return Err(PublishError::LogUncertain("the NATS server restarted while the catalog was loaded"));
         }
         let subject = cx.state.own_subject(log);
+        publication.set_inventory(inventory);
         let mut writer = Self {
             cx: Arc::clone(cx),
             publication: Arc::clone(publication),
@@ -142,6 +138,8 @@ impl CatalogWriter {
             state_seq: end.state_seq,
             old_epochs: older,
             marks,
+            other_scope,
+            next_save: Instant::now(),
             compaction: CompactionSchedule::new(),
             unused_epoch: None,
             snapshot: None,
@@ -191,13 +189,27 @@ impl CatalogWriter {
     }
 
     /// Signs and appends the collected changes, unless an operation is not durable yet.
-    pub fn flush(&mut self, scheduler: &mut ScanScheduler) {
-        if self.log.staged().is_none()
-            && let Some((source, changes)) = self.next_entries(scheduler)
-        {
+    pub fn flush(&mut self, scheduler: &mut ScanScheduler) -> Result<(), StoreError> {
+        let next = if self.log.staged().is_none() { self.next_entries(scheduler) } else { None };
+        self.check_index(scheduler)?;
+        if let Some((source, changes)) = next {
             self.log.stage(changes, now_micros());
             self.source = source;
             self.append_staged();
+        }
+        Ok(())
+    }
+
+    /// Whether [`flush`](Self::flush) has work left that no event triggers.
+    pub fn needs_flush(&self) -> bool {
+        self.log.staged().is_none() && self.marks.as_ref().is_some_and(ScopeMarks::is_ending)
+    }
+
+    /// Waits for the append in flight, which the next writer would take for another process's.
+    pub async fn drain(&mut self) {
+        if let Some(append) = self.appending.take() {
+            // The next load shows whether it was stored.
+            let _ = append.await;
         }
     }
 
@@ -222,7 +234,7 @@ impl CatalogWriter {
     }
 
     /// Applies the staged operation, now that it is durable.
-    pub async fn commit(&mut self, state_seq: u64, scheduler: &mut ScanScheduler) -> Result<(), StateError> {
+    pub async fn commit(&mut self, state_seq: u64, scheduler: &mut ScanScheduler) -> Result<(), PublishError> {
         self.state_seq = state_seq;
         failpoint::hit("catalog-stored");
         let Some(operation) = self.log.appended() else { return Ok(()) };
@@ -237,9 +249,11 @@ impl CatalogWriter {
             Source::Scan => entries,
             Source::Marks if entries.iter().any(is_end) => &[CatalogEntry::Complete],
             Source::Marks => &[],
-            Source::Snapshot => return self.commit_snapshot(&operation).await,
+            Source::Snapshot => return Ok(self.commit_snapshot(&operation).await?),
         };
         if self.apply(&operation, changes, scheduler) {
+            self.check_index(scheduler)?;
+            self.next_save = Instant::now();
             self.retire_old_epochs().await?;
             let inventory = self.publication.inventory();
             info!(

@@ -46,6 +46,8 @@ pub enum BlobError {
     Stream(#[from] StreamError),
     #[error("no bucket that the peer may read has this content")]
     NotFound,
+    #[error("the catalog of a published bucket is being loaded")]
+    Loading,
     /// The object was deleted or replaced, and the catalog does not show that yet.
     #[error("the object was modified or deleted")]
     Gone,
@@ -73,7 +75,7 @@ impl BlobError {
             Self::NotFound | Self::Gone => CloseCode::Refused,
             Self::FanOutLimit => CloseCode::Crowded,
             Self::Unreadable(_) => CloseCode::Unread,
-            Self::Hash(_) | Self::Serve(_) | Self::Cancelled | Self::Stopped => CloseCode::Unavailable,
+            Self::Hash(_) | Self::Serve(_) | Self::Loading | Self::Cancelled | Self::Stopped => CloseCode::Unavailable,
         }
     }
 
@@ -262,7 +264,9 @@ pub(super) async fn find(
     // Prefers an object without a recent read failure.
     let best = locations.min_by_key(|(publication, location)| publication.read_failures.has(location.key.as_str()));
     let Some((publication, location)) = best else {
-        let location = forwarder::locate(cx, peer, hash).await.ok_or(BlobError::NotFound)?;
+        let is_known = admitted.iter().all(|publication| publication.has_inventory());
+        let absent = if is_known { BlobError::NotFound } else { BlobError::Loading };
+        let location = forwarder::locate(cx, peer, hash).await.ok_or(absent)?;
         return Ok((None, location));
     };
     Ok((Some(Arc::clone(publication)), location))

@@ -14,7 +14,7 @@ use rhio_net::stream::StreamError;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::ownership::{Ownership, classify};
+use super::ownership::{Ownership, classify, is_subscribed};
 use crate::objects::bucket::probe::{Overlap, is_probe};
 use crate::objects::context::Context;
 use crate::objects::publication::BucketPublication;
@@ -52,7 +52,7 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
 }
 
 /// Whether the object is published. `None` while the bucket appears empty, as an unmounted one does, or is a directory
-/// whose drive was swapped. Like the scanner, it reports a delete only after two HEADs without the object, with proof
+/// whose drive was swapped, and while the index is unusable. Like the scanner, it reports a delete only after two HEADs without the object, with proof
 /// between them that the bucket is there.
 async fn check(
     cx: &Context,
@@ -60,14 +60,16 @@ async fn check(
     key: &ObjectKey,
     epoch: Option<u64>,
 ) -> Result<Option<bool>, BucketError> {
-    if is_published(cx, publication, key).await? {
-        return Ok(Some(true));
+    let first = is_published(cx, publication, key).await?;
+    if first != Some(false) {
+        return Ok(first);
     }
     if !has_objects(publication).await? {
         return Ok(None);
     }
-    if is_published(cx, publication, key).await? {
-        return Ok(Some(true));
+    let second = is_published(cx, publication, key).await?;
+    if second != Some(false) {
+        return Ok(second);
     }
     let is_deleted = publication.folder.allows_delete(key).await
         && (is_probe(key) || allows_unlisted_delete(publication, key, epoch));
@@ -89,7 +91,7 @@ fn allows_unlisted_delete(publication: &BucketPublication, key: &ObjectKey, epoc
 }
 
 async fn has_objects(publication: &BucketPublication) -> Result<bool, BucketError> {
-    let known = publication.inventory().keys().next().cloned();
+    let known = publication.read_inventory(|inventory| inventory.keys_after(None).next()).flatten();
     if let Some(known) = known
         && matches!(publication.bucket.head(&known).await, Ok(Some(_)))
     {
@@ -98,20 +100,28 @@ async fn has_objects(publication: &BucketPublication) -> Result<bool, BucketErro
     Ok(!publication.bucket.list(None).await?.objects.is_empty())
 }
 
-async fn is_published(cx: &Context, publication: &BucketPublication, key: &ObjectKey) -> Result<bool, BucketError> {
+/// `None` if that depends on the index, and the index is unusable.
+async fn is_published(
+    cx: &Context,
+    publication: &BucketPublication,
+    key: &ObjectKey,
+) -> Result<Option<bool>, BucketError> {
     // A key outside the filter must not be disclosed.
     if !publication.filter.admits(key.as_str()) {
-        return Ok(false);
+        return Ok(Some(false));
     }
     let object = match publication.bucket.head(key).await {
         Ok(Some(object)) => object,
-        Ok(None) | Err(BucketError::Unsuitable(_)) => return Ok(false),
+        Ok(None) | Err(BucketError::Unsuitable(_)) => return Ok(Some(false)),
         Err(error) => return Err(error),
     };
     // `Foreign` objects were replicated from another node. The scanner recognises some only when it reads them.
-    let observed = publication.inventory_mut().compare(key, object.size, object.modified, &object.etag.0);
+    let observed = publication.update_inventory(|it| it.compare(key, object.size, object.modified, &object.etag.0));
     let ownership = classify(cx, publication.bucket.name(), key, &object).await;
-    let is_foreign = ownership == Ownership::Foreign || matches!(observed, Observed::Foreign);
-    // An application wrote an adopted object, so an earlier epoch may have listed it, and it was not deleted.
-    Ok(!is_foreign || publication.bucket.is_adopted(key).await?)
+    let is_foreign = ownership == Ownership::Foreign || observed == Some(Observed::Foreign);
+    // An application wrote an adopted object, so an earlier epoch may have listed it, and it was not deleted. Not every
+    // adoption sets the flag, so any replica that another node has written may be one.
+    let is_unexplained = object.own_origin().is_some() && !is_subscribed(cx, publication.bucket.name(), key, &object);
+    let is_published = !is_foreign || is_unexplained || publication.bucket.is_adopted(key).await?;
+    Ok((observed.is_some() && publication.has_inventory()).then_some(is_published))
 }

@@ -11,8 +11,8 @@ use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::writer::bucket::SideFile;
 
-use crate::objects::bucket::origin_hash;
 use crate::objects::bucket::verified::VerifiedVersion;
+use crate::objects::bucket::{is_replica_of, origin_hash};
 use crate::objects::context::Context;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,16 +71,27 @@ pub(super) async fn classify(cx: &Context, bucket: &str, key: &ObjectKey, object
 /// Whether a replica is an object of this node's catalog that another node has adopted. That node cannot know that the key
 /// is published. Its author's site may have adopted this node's object in turn, so a delete would remove both.
 pub(super) async fn was_adopted(cx: &Context, bucket: &str, key: &ObjectKey, replica: &Object) -> bool {
-    let Some(publication) = cx.registry.publication(bucket).filter(|it| it.inventory().holds(key)) else {
-        return false;
+    let Some(publication) = cx.registry.publication(bucket) else { return false };
+    let logged = publication.read_inventory(|it| it.holds(key).then(|| it.get(key).map(|known| known.hash())));
+    let published = match logged {
+        Some(Some(published)) => published,
+        Some(None) => return false,
+        // Without an inventory, an adoption cannot be ruled out.
+        None => return true,
     };
     // Folder markers, and objects that are written again in place of a server-side copy, get no flag. The catalog has no
     // hash for a key that it lists as unreadable, as it does once an adoption is reported.
-    let published = publication.inventory().get(key).map(|known| known.hash());
     let has_same_content = published.is_none_or(|hash| Some(hash) == origin_hash(replica));
-    let is_subscribed = cx.store.has_destination(bucket, |prefix| key.as_str().starts_with(prefix));
     // A failed request counts as an adoption, which is checked again after a backoff.
-    (has_same_content && !is_subscribed) || publication.bucket.is_adopted(key).await.unwrap_or(true)
+    (has_same_content && !is_subscribed(cx, bucket, key, replica))
+        || publication.bucket.is_adopted(key).await.unwrap_or(true)
+}
+
+/// Whether one of this node's subscriptions can have written a replica. They adopt no key that this node publishes.
+pub(super) fn is_subscribed(cx: &Context, bucket: &str, key: &ObjectKey, replica: &Object) -> bool {
+    cx.registry.subscriptions().iter().any(|it| {
+        it.bucket.name() == bucket && it.keys.remote(key.as_str()).is_some() && is_replica_of(replica, &it.author)
+    })
 }
 
 /// Whether the original rhio fetched this content from another node.

@@ -29,6 +29,7 @@ use crate::objects::bucket::commit_markers;
 use crate::objects::bucket::probe::is_probe;
 use crate::objects::bucket::side_files::SideFiles;
 use crate::objects::context::Context;
+use crate::objects::index::blocking;
 use crate::objects::publication::BucketPublication;
 use crate::runtime::clock::now_millis;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -44,6 +45,10 @@ mod requests;
 
 /// The longest sleep. The scheduler counts wall-clock time, which may jump.
 const MAX_SLEEP_MS: u64 = 1_000;
+/// How long the scheduler may run before the worker's other events get their turn.
+const MAX_SCHEDULING: Duration = Duration::from_millis(10);
+/// The most objects whose failure is attributed to `blobs_dir`. No more failures are reported.
+const MAX_UNCACHED: usize = 10_000;
 /// The most skipped entries that a listing reports. It leaves space among the failures for objects.
 const MAX_SKIPPED: usize = 9_000;
 /// Why a file that a replaced folder lacks does not count as deleted.
@@ -67,6 +72,8 @@ pub struct Scanner {
     table: Option<TableListing>,
     /// Requests that wait for a slot.
     lanes: Lanes,
+    /// The scheduler may have further requests.
+    is_interrupted: bool,
     /// Requests in flight, each with its start time.
     requests: JoinSet<(ScanRequest, Result<ScanResult, HashError>, u64)>,
     /// Checks a few objects after each listing for changes of tags and metadata, which no listing shows.
@@ -92,6 +99,7 @@ impl Scanner {
             listings: Listings::new(Polling::new(cx.poll_interval).with_notifications(cx.has_notifications)),
             table: None,
             lanes: Default::default(),
+            is_interrupted: false,
             requests: Default::default(),
             rescan: Default::default(),
             side_files: Arc::new(SideFiles::new(&cx.store, publication.bucket.name(), &publication.filter.prefix)),
@@ -108,13 +116,23 @@ impl Scanner {
         self.scheduler.pending().map(|pending| pending + self.unreplicable)
     }
 
-    /// Schedules a `Glance` at keys that may have changed. It skips rhio's probe objects and backups, and running
-    /// *imports*: files, uploads or blobs that rhio itself is writing to the bucket.
+    /// Whether this or the older epochs' index has failed. Nothing that was computed since may be acted on.
+    fn is_index_failed(&self) -> bool {
+        self.publication.inventory().failure().is_some() || self.scheduler.failure().is_some()
+    }
+
+    /// Schedules a `Glance` at keys that may have changed, or a listing if too many keys are waiting. It skips rhio's
+    /// probe objects and backups, and running *imports*: files, uploads or blobs that rhio itself is writing to the bucket.
     pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
         for key in keys.into_iter().filter(|key| !is_probe(key)) {
             let is_published = self.publication.filter.admits(key.as_str());
-            if is_published && !self.publication.is_importing(&key) && !self.is_backup(&key) {
+            if !is_published || self.publication.is_importing(&key) || self.is_backup(&key) {
+                continue;
+            }
+            if self.scheduler.accepts_hints() {
                 self.scheduler.hint(key);
+            } else {
+                self.listings.expedite();
             }
         }
     }
@@ -136,12 +154,24 @@ impl Scanner {
         }
     }
 
+    /// Moves the scheduler's requests to the lanes.
+    fn schedule(&mut self) {
+        let now = now_millis();
+        let started = Instant::now();
+        let inventory = self.publication.inventory();
+        self.is_interrupted = false;
+        while !self.is_interrupted
+            && let Some(request) = self.scheduler.next(&inventory, now)
+        {
+            let is_urgent = self.scheduler.is_urgent(&request);
+            self.lanes.add(request, is_urgent);
+            self.is_interrupted = started.elapsed() >= MAX_SCHEDULING;
+        }
+    }
+
     pub fn start_reads(&mut self) {
         self.take_notifications();
-        let now = now_millis();
-        while let Some(request) = self.scheduler.next(&self.publication.inventory(), now) {
-            self.lanes.add(request);
-        }
+        self.schedule();
         while let Some((request, slot)) = self.lanes.next() {
             let cx = Arc::clone(&self.cx);
             let publication = Arc::clone(&self.publication);
@@ -169,7 +199,7 @@ impl Scanner {
         }
     }
 
-    /// Whether listings may continue: few enough requests wait to run, and few enough entries wait to be signed.
+    /// Whether the bucket's listing may continue: few enough requests wait to run, and few enough keys wait in the scheduler.
     fn has_capacity(&self) -> bool {
         self.lanes.has_capacity() && self.scheduler.has_capacity()
     }
@@ -177,7 +207,7 @@ impl Scanner {
     /// Cancels the running listings, because the scanner is not polled for a while. They restart afterwards.
     pub fn suspend(&mut self) {
         if self.listings.is_running() {
-            self.scheduler.end_listing(&mut self.publication.inventory_mut(), false, now_millis());
+            self.scheduler.finish_listing(&mut self.publication.inventory_mut(), false, now_millis());
         }
         self.listings.restart();
         if let Some(table) = &mut self.table {
@@ -248,12 +278,14 @@ impl Scanner {
 
     /// Handles the next response, or returns when something is due. Cancel-safe.
     pub async fn advance(&mut self) {
-        let delay = self.scheduler.next_due().map_or(MAX_SLEEP_MS, |due| due.saturating_sub(now_millis()));
+        let due = if self.is_interrupted { Some(0) } else { self.scheduler.next_due() };
+        let delay = due.map_or(MAX_SLEEP_MS, |due| due.saturating_sub(now_millis()));
         let has_capacity = self.has_capacity();
+        let has_table_capacity = self.lanes.has_capacity() && self.scheduler.has_table_capacity();
         tokio::select! {
             biased;
             Some(Ok((request, result, started))) = self.requests.join_next() => self.on_result(request, result, started),
-            Some(page) = OptionFuture::from(self.table.as_mut().map(|table| table.next(has_capacity))) => {
+            Some(page) = OptionFuture::from(self.table.as_mut().map(|table| table.next(has_table_capacity))) => {
                 self.on_table_page(page);
             }
             event = self.listings.next_event(has_capacity) => match event {
@@ -272,7 +304,7 @@ impl Scanner {
         let page = match page {
             Ok(page) => page,
             Err(error) => {
-                self.scheduler.end_listing(&mut publication.inventory_mut(), false, now);
+                self.scheduler.finish_listing(&mut publication.inventory_mut(), false, now);
                 return publication.status.set_waiting((&error).into());
             }
         };
@@ -312,7 +344,10 @@ impl Scanner {
         let BucketPublication { status, failures, read_failures, .. } = &*self.publication;
         let volumes = self.volumes.take();
         let is_complete = self.publication.folder.allows_snapshot(volumes.as_ref());
-        let ended = self.scheduler.end_listing(&mut self.publication.inventory_mut(), is_complete, now_millis());
+        let ended = self.scheduler.finish_listing(&mut self.publication.inventory_mut(), is_complete, now_millis());
+        if self.is_index_failed() {
+            return;
+        }
         if !is_complete {
             return self.report_replaced();
         }
@@ -325,14 +360,11 @@ impl Scanner {
             );
             return status.set_waiting(Diagnostic::new(ErrorCode::BucketEmpty, message));
         }
-        if let (Some(volumes), ListingOutcome::Gone(gone)) = (volumes, &ended) {
-            self.publication.folder.on_listed(volumes, |prefix| {
-                // `gone` can miss the files whose deletes are held: a new epoch of the catalog repeats their entries,
-                // which then count as listed. `remembered` has the files of earlier epochs.
-                let held = self.scheduler.unread().filter(|(_, reason)| *reason == REASON_REPLACED).map(|(key, _)| key);
-                let mut lacking = gone.iter().chain(self.scheduler.remembered().keys()).chain(held);
-                lacking.any(|key| key.as_str().starts_with(prefix))
-            });
+        if let (Some(volumes), ListingOutcome::Gone(_)) = (volumes, &ended) {
+            self.publication.folder.on_listed(volumes, |prefix| self.lacks_files(prefix));
+        }
+        if self.is_index_failed() {
+            return;
         }
         let Skipped { mut reasons, missing, .. } = std::mem::take(&mut self.skipped);
         self.unreplicable = missing;
@@ -368,6 +400,19 @@ impl Scanner {
         } else {
             status.set_active();
         }
+    }
+
+    /// Whether the listing that has just ended lacked a published file below this prefix, or may have.
+    fn lacks_files(&self, prefix: &str) -> bool {
+        let inventory = self.publication.inventory();
+        // A new epoch of the catalog repeats the entries of the files whose deletes are held, which then count as listed.
+        let mut held = self.scheduler.unread().filter(|(_, reason)| *reason == REASON_REPLACED);
+        held.any(|(key, _)| key.as_str().starts_with(prefix))
+            || self.scheduler.has_untracked_checks(&inventory)
+            || self.scheduler.remembered().holds_under(prefix)
+            || blocking(|| inventory.lacks_under(prefix))
+            || inventory.failure().is_some()
+            || self.scheduler.failure().is_some()
     }
 
     fn unread_diagnostic(&self, key: &ObjectKey, reason: &str) -> Diagnostic {
@@ -416,7 +461,7 @@ impl Scanner {
             self.publication.failures.clear(key.as_str());
         }
         if matches!(result, Err(HashError::Outboard(_))) {
-            self.uncached.insert(key.clone());
+            self.uncached.extend((self.uncached.len() < MAX_UNCACHED).then(|| key.clone()));
         } else if !matches!(result, Ok(ScanResult::There(_) | ScanResult::Described(..))) {
             self.uncached.remove(key);
         }

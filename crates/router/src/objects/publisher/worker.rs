@@ -1,11 +1,13 @@
 //! The task that publishes one bucket. The [`Scanner`] detects changes, and the [`CatalogWriter`] signs them into the
 //! catalog, the log that subscribers follow. Both outlive a NATS restart or a failed request, if the stored log is still
-//! the one in memory. If it has lost entries, the next attempt starts a new epoch (generation) of it.
+//! the one in memory. If it has lost entries, the next attempt starts a new epoch (generation) of it. After a failure
+//! of the index, the next attempt rebuilds that.
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_core::objects::index::StoreError;
 use rhio_nats::state::StateError;
 use tokio::sync::mpsc;
 use tracing::info;
@@ -13,6 +15,7 @@ use tracing::info;
 use super::catalog_writer::{CatalogWriter, PublishError};
 use super::scanner::Scanner;
 use crate::objects::context::Context;
+use crate::objects::index::EntryIndex;
 use crate::objects::publication::{BucketPublication, Request};
 use crate::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worker, WriteConflicts};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -21,9 +24,11 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>, requests: mpsc::Receiver<Request>) -> BoxedTask {
+    let index = cx.store.indexes().entry(publication.status.id()).with_status(&publication.status);
     Box::pin(supervisor::run(BucketPublisher {
         cx,
         publication,
+        index,
         requests,
         session: None,
         needs_new_epoch: false,
@@ -46,9 +51,10 @@ impl Session {
     async fn recover(
         cx: &Arc<Context>,
         publication: &Arc<BucketPublication>,
+        index: &EntryIndex,
         needs_new_epoch: bool,
     ) -> Result<Self, PublishError> {
-        let (catalog, scheduler) = CatalogWriter::recover(cx, publication, needs_new_epoch).await?;
+        let (catalog, scheduler) = CatalogWriter::recover(cx, publication, index, needs_new_epoch).await?;
         let scanner = Scanner::new(cx, publication, scheduler);
         let mut session =
             Self { cx: Arc::clone(cx), publication: Arc::clone(publication), catalog, scanner, was_active: false };
@@ -91,10 +97,12 @@ impl Session {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             publication.folder.save(&cx.state, &publication.status).await?;
+            publication.trim_inventory();
+            catalog.check_index(&scanner.scheduler)?;
             catalog.update_view(scanner.pending());
             scanner.start_reads();
             catalog.start_compaction().await?;
-            catalog.flush(&mut scanner.scheduler);
+            catalog.flush(&mut scanner.scheduler)?;
             scanner.start_listing().await;
             tokio::select! {
                 biased;
@@ -124,6 +132,8 @@ impl Session {
                 () = scanner.advance() => {}
                 // `start_reads` takes the keys that bucket notifications have reported.
                 () = publication.notified.added() => {}
+                () = publication.index_failed.notified() => {}
+                () = tokio::task::yield_now(), if catalog.needs_flush() => {}
             }
         }
     }
@@ -132,6 +142,7 @@ impl Session {
 struct BucketPublisher {
     cx: Arc<Context>,
     publication: Arc<BucketPublication>,
+    index: EntryIndex,
     requests: mpsc::Receiver<Request>,
     /// `None` if the next attempt has to load the catalog.
     session: Option<Session>,
@@ -156,10 +167,17 @@ impl Worker for BucketPublisher {
                     session.reconnect(self.is_key_shared).await?;
                     session
                 }
-                none => none.insert(Session::recover(&self.cx, &self.publication, self.needs_new_epoch).await?),
+                none => {
+                    none.insert(Session::recover(&self.cx, &self.publication, &self.index, self.needs_new_epoch).await?)
+                }
             };
             self.needs_new_epoch = false;
-            session.run(&mut self.requests).await?;
+            let result = session.run(&mut self.requests).await;
+            if let Err(PublishError::Index(_)) = result {
+                self.publication.clear_view();
+                session.catalog.drain().await;
+            }
+            result?;
         }
     }
 
@@ -183,6 +201,16 @@ impl Worker for BucketPublisher {
                 );
                 self.needs_new_epoch = true;
                 RetryAction::Immediately
+            }
+            PublishError::Index(error) => {
+                // It may have failed during its first load, when there is no writer to drop.
+                self.publication.drop_inventory();
+                self.index.report(error);
+                match error {
+                    StoreError::TooLarge(_) => RetryAction::Backoff(failure.into()),
+                    // The next load rebuilds the index, on disk or else in memory.
+                    _ => RetryAction::Transient(failure.into()),
+                }
             }
             PublishError::Superseded => {
                 self.is_key_shared = true;

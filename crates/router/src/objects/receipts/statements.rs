@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use rhio_core::receipts::format::{NumberSet, ReceiptScope};
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
@@ -17,6 +18,7 @@ use tracing::debug;
 
 use super::audit;
 use crate::objects::context::Context;
+use crate::objects::integrity::query;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::queries::StoredEntries;
 use crate::objects::writer::same_bucket;
@@ -72,9 +74,21 @@ impl ReceiptTask<'_> {
         tokio::join!(self.follow_changes(), self.serve_audits(recorded));
     }
 
-    /// Waits for the catalog to load. If that takes too long, it withdraws the receipts by posting an empty list.
+    /// Waits until the catalog is loaded, and each key that a former leader was writing is scheduled for a recheck.
+    async fn ready(&self) {
+        let mut awaits_rechecks = self.subscription.awaits_rechecks.subscribe();
+        loop {
+            self.subscription.queries.loaded().await;
+            if !*awaits_rechecks.borrow_and_update() {
+                return;
+            }
+            let _ = awaits_rechecks.changed().await;
+        }
+    }
+
+    /// Waits until it is [`ready`](Self::ready). If that takes too long, it withdraws the receipts by posting an empty list.
     async fn loaded(&self) {
-        while timeout(RECOVERY_GRACE, self.subscription.queries.read(|_| ())).await.is_err() {
+        while timeout(RECOVERY_GRACE, self.ready()).await.is_err() {
             self.posting.lock().await.post(Vec::new());
         }
     }
@@ -104,7 +118,16 @@ impl ReceiptTask<'_> {
     async fn post(&self) -> Duration {
         let posting = self.posting.lock().await;
         let subscription = self.subscription;
-        let held = timeout(RECOVERY_GRACE, subscription.queries.stored_entries(Arc::clone(&subscription.losses))).await;
+        let stored = async {
+            loop {
+                let stored = subscription.queries.stored_entries(Arc::clone(&subscription.losses)).await;
+                if !*subscription.awaits_rechecks.borrow() {
+                    return stored;
+                }
+                self.ready().await;
+            }
+        };
+        let held = timeout(RECOVERY_GRACE, stored).await;
         // If the destination is the author's own bucket, there is no separate copy, so the receipt lists nothing.
         let is_copy = !same_bucket::is_detected(subscription);
         let statement = |StoredEntries { log, head, entries }| Statement {
@@ -176,7 +199,8 @@ impl ReceiptTask<'_> {
                 self.post().await;
                 respond(requesters, &outcome);
             }
-            let is_done = self.record(&mut recorded).await && losses.keys.lock().suspects.is_empty();
+            let has_numbers = self.renumber_losses().await;
+            let is_done = self.record(&mut recorded).await && has_numbers && losses.keys.lock().suspects.is_empty();
             sleep(started.elapsed().clamp(MIN_AUDIT_PAUSE, MAX_AUDIT_PAUSE)).await;
             if is_done {
                 losses.changed.notified().await;
@@ -186,10 +210,29 @@ impl ReceiptTask<'_> {
         }
     }
 
+    /// Finds the losses again that are known only by their entries in an earlier catalog. Returns whether none is left.
+    async fn renumber_losses(&self) -> bool {
+        let subscription = self.subscription;
+        let keys = &subscription.losses.keys;
+        let needs_audit = || keys.lock().further.needs_audit();
+        if needs_audit() && query(subscription, TransferPlan::is_complete).await.unwrap_or(false) {
+            keys.lock().further.begin_audit();
+            match audit::prefix(self.cx, subscription, &subscription.keys.prefix).await {
+                Ok(_) => keys.lock().further.end_audit(),
+                Err(error) => debug!(parent: subscription.status.span(), %error, "failed to check copies; retrying"),
+            }
+            self.post().await;
+        }
+        !needs_audit()
+    }
+
     /// Updates the record. Returns whether it is current.
     async fn record(&self, recorded: &mut Vec<String>) -> bool {
-        let lost: Vec<_> =
-            self.subscription.losses.keys.lock().lost.keys().take(MAX_RECORDED).map(ToString::to_string).collect();
+        let lost: Vec<_> = {
+            let keys = self.subscription.losses.keys.lock();
+            let placeholder = (!keys.further.is_empty()).then(String::new);
+            keys.lost.keys().map(ToString::to_string).chain(placeholder).take(MAX_RECORDED).collect()
+        };
         let written = if lost == *recorded {
             Ok(())
         } else if lost.is_empty() {

@@ -13,7 +13,7 @@ use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::bucket::{Bucket, Listed, Page, Unfit};
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::object::{ObjectKey, is_side_file};
-use rhio_core::objects::publisher::inventory::{CatalogPosition, Observed};
+use rhio_core::objects::publisher::inventory::{CatalogPosition, Inventory, Observed};
 use rhio_core::receipts::capacity::may_be_truncated;
 use rhio_core::receipts::format::{NumberSet, Receipt};
 use rhio_core::receipts::missing::{MissingItems, Reason};
@@ -32,6 +32,9 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// Most objects that all waits of a node track together. Each takes about 300 bytes.
 pub const MAX_OBJECTS: usize = 1_000_000;
+/// The keys that are counted while the inventory is locked.
+const COUNT_BATCH: usize = 10_000;
+const LOADING: &str = "the bucket's catalog is being loaded";
 /// How long the publication may take to retry an object that it could not read.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 /// How often objects that the catalog lacks get a HEAD, and how many at a time.
@@ -74,7 +77,7 @@ pub struct BucketWait {
     /// The listed objects that the catalog did not have, in case they are other authors'.
     unknown: Vec<Listed>,
     cursor: Option<Cursor>,
-    /// The catalog's end at the call, if the inventory (the current objects in memory) has supplied each listed key's
+    /// The catalog's end at the call, if the inventory (the index of the current objects) has supplied each listed key's
     /// entry up to there. The earlier part of the catalog then need not be read.
     seeded: Option<CatalogPosition>,
     has_requested_listing: bool,
@@ -88,6 +91,31 @@ pub struct BucketWait {
 
 fn publication(cx: &Context, bucket: &str) -> Result<Arc<BucketPublication>> {
     cx.registry.publication(bucket).context("the bucket is not published any more")
+}
+
+fn too_many_objects() -> CommandError {
+    let reason = format!("all waits together can track {MAX_OBJECTS} objects; wait for longer prefixes, one by one");
+    CommandError::new(ErrorKind::TooLarge, reason)
+}
+
+/// Whether the catalog has more keys under a prefix than a wait can track. A listing would fill the memory to find that.
+async fn is_too_large(publication: &BucketPublication, prefix: &str) -> Result<bool> {
+    if publication.read_inventory(Inventory::len).context(LOADING)? <= MAX_OBJECTS {
+        return Ok(false);
+    }
+    let mut after = ObjectKey::new(prefix).ok();
+    let mut count = 0;
+    while count <= MAX_OBJECTS {
+        let batch = |inventory: &Inventory| {
+            let keys = inventory.keys_after(after.as_ref()).take_while(|key| key.as_str().starts_with(prefix));
+            keys.take(COUNT_BATCH).enumerate().last()
+        };
+        let Some((index, last)) = publication.read_inventory(batch).context(LOADING)? else { return Ok(false) };
+        count += index + 1;
+        after = Some(last);
+        tokio::task::yield_now().await;
+    }
+    Ok(true)
 }
 
 /// Whether an object under a `backup_prefix`, where a subscription keeps what it replaces or deletes, is an
@@ -108,9 +136,12 @@ impl BucketWait {
         budget: &Arc<Semaphore>,
     ) -> Result<Result<Self, CommandError>> {
         let publication = publication(cx, bucket)?;
+        if is_too_large(&publication, prefix).await? {
+            return Ok(Err(too_many_objects()));
+        }
         let view = publication.view().borrow().clone();
         let cursor = view.map(|view| Cursor { log: view.log, state_seq: 0, entries: 0, first_new: view.total.items });
-        let position = publication.inventory().position();
+        let position = publication.read_inventory(Inventory::position).context(LOADING)?;
         let seeded = position.filter(|position| cursor.as_ref().is_some_and(|cursor| cursor.log == position.log));
         let source = cx.store.buckets().find_in(bucket, prefix).map_err(|error| anyhow!("{error}"))?;
         let now = Instant::now();
@@ -131,9 +162,7 @@ impl BucketWait {
         loop {
             let mut page = source.list(token.as_deref()).await?;
             let Ok(permit) = Arc::clone(budget).try_acquire_many_owned(page.objects.len() as u32) else {
-                let reason =
-                    format!("all waits together can track {MAX_OBJECTS} objects; wait for longer prefixes, one by one");
-                return Ok(Err(CommandError::new(ErrorKind::TooLarge, reason)));
+                return Ok(Err(too_many_objects()));
             };
             wait.memory.push(permit);
             token = page.next.take();
@@ -141,7 +170,7 @@ impl BucketWait {
             page.objects.retain(|object| object.key.as_str().starts_with(prefix) && !is_side_file(object.key.as_str()));
             page.objects.retain(|object| !is_probe(&object.key));
             wait.take_backups(cx, &publication, &*source, &mut page).await?;
-            wait.add(&publication, page);
+            publication.read_inventory(|inventory| wait.add(&publication, inventory, page)).context(LOADING)?;
             if token.is_none() {
                 // A shell or a path would expand such a prefix to files that were not waited for.
                 let is_pattern = prefix.contains(['*', '?', '[']) || prefix.starts_with('/') || prefix.contains("//");
@@ -168,7 +197,9 @@ impl BucketWait {
     ) -> Result<()> {
         let mut checks = Vec::new();
         for object in std::mem::take(&mut page.objects) {
-            if cx.store.is_backup(&self.bucket, object.key.as_str()) && !publication.inventory().holds(&object.key) {
+            if cx.store.is_backup(&self.bucket, object.key.as_str())
+                && !publication.read_inventory(|inventory| inventory.holds(&object.key)).context(LOADING)?
+            {
                 checks.push(Box::pin(async move { (is_application_object(source, &object.key).await, object) }));
             } else {
                 page.objects.push(object);
@@ -187,7 +218,7 @@ impl BucketWait {
         Ok(())
     }
 
-    fn add(&mut self, publication: &BucketPublication, page: Page) {
+    fn add(&mut self, publication: &BucketPublication, inventory: &Inventory, page: Page) {
         let filter = &publication.filter;
         let rejected = &mut self.barrier.rejected;
         // Names outside the published prefix are not disclosed.
@@ -201,14 +232,13 @@ impl BucketWait {
         if rejected.0.is_empty() {
             page.hidden.iter().for_each(|name| rejected.add(None, Reason::Unreadable, 1, || named(name)));
         }
-        let inventory = publication.inventory();
         for object in page.objects {
             if !filter.admits(object.key.as_str()) {
                 self.barrier.rejected.add(None, Reason::Unpublished, 1, || named(object.key.as_str()));
                 continue;
             }
             self.barrier.require(object.key.clone(), object.size, object.modified, &object.etag.0);
-            self.seeded = self.seeded.filter(|start| self.barrier.seed(&object.key, &inventory, *start));
+            self.seeded = self.seeded.filter(|start| self.barrier.seed(&object.key, inventory, *start));
             if !inventory.is_current(&object.key, object.size, object.modified, &object.etag.0) {
                 self.unknown.push(object);
             }
@@ -229,7 +259,8 @@ impl BucketWait {
     fn request_unknown(&mut self, publication: &BucketPublication) {
         let keys = || self.unknown.iter().map(|object| &object.key);
         // Listings drive the retries of unreadable objects.
-        let needs_listing = self.unknown.len() > MAX_CHECKS || keys().any(|key| publication.inventory().is_unread(key));
+        let has_unread = |inventory: &Inventory| keys().any(|key| inventory.is_unread(key));
+        let needs_listing = self.unknown.len() > MAX_CHECKS || publication.read_inventory(has_unread) != Some(false);
         if needs_listing || !publication.check(keys().cloned().collect()) {
             self.request_listing(publication);
         }
@@ -313,10 +344,12 @@ impl BucketWait {
     /// Resolves the objects that the catalog still lacks: they may be other authors', replaced or deleted.
     async fn resolve(&mut self, publication: &BucketPublication) -> Result<()> {
         self.unknown.retain(|object| self.barrier.is_unresolved(&object.key));
-        if publication.inventory().foreign_count() > 0 {
-            let mut inventory = publication.inventory_mut();
+        if publication.read_inventory(Inventory::foreign_count).context(LOADING)? > 0 {
             for Listed { key, size, etag, modified } in &self.unknown {
-                if !inventory.holds(key) && inventory.compare(key, *size, *modified, &etag.0) == Observed::Foreign {
+                let is_foreign = |inventory: &mut Inventory| {
+                    !inventory.holds(key) && inventory.compare(key, *size, *modified, &etag.0) == Observed::Foreign
+                };
+                if publication.update_inventory(is_foreign).context(LOADING)? {
                     self.barrier.set_foreign(key, *size, &etag.0);
                 }
             }
@@ -345,10 +378,8 @@ impl BucketWait {
 pub async fn lacking(cx: &Context, publication: &BucketPublication, nodes: &[PublicKey]) -> Result<MissingItems> {
     let view = publication.view().borrow().clone().context("the publication is not active")?;
     let pending = view.pending.context("the bucket has not been listed yet")?;
-    let (objects, unread) = {
-        let inventory = publication.inventory();
-        (inventory.len() as u64, inventory.unread() as u64)
-    };
+    let counts = |inventory: &Inventory| (inventory.len() as u64, inventory.unread() as u64);
+    let (objects, unread) = publication.read_inventory(counts).context(LOADING)?;
     // `false` says that the log is not closed. In the tally, the node index `None` stands for every node.
     let receipts = ChainCheck::default().receipts(&cx.replication, view.log, view.head, false, |_| true).await?;
     let mut tally = MissingItems::default();

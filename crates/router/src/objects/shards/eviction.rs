@@ -10,7 +10,6 @@ use rhio_blobs::bucket::{BucketError, Object};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::shard::handover::HandoverRound;
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -29,6 +28,8 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 const DELETE_TIMEOUT: Duration = Duration::from_secs(180);
 /// The most copies that [`forget_absent`] checks.
 const MAX_CHECKED: usize = 10_000;
+/// How many keys one query takes from the plan.
+const PAGE_LEN: usize = 1000;
 
 /// The configuration's generation: 0, and 1 once a reload has stopped the subscription. A change voids the round.
 pub fn generation(subscription: &BucketSubscription) -> u64 {
@@ -134,7 +135,7 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Handove
     }
     deleted?;
     // An object that an application has overwritten meanwhile is kept, without an error.
-    Ok(!matches!(destination.bucket().head(&local).await, Ok(Some(_))))
+    Ok(destination.bucket().head(&local).await?.is_none())
 }
 
 /// Removes the copy from the subscription's plan, its table of objects. After a timeout, [`forget_absent`] catches up.
@@ -144,15 +145,19 @@ async fn forget(subscription: &BucketSubscription, key: &ObjectKey, hash: BlobHa
 
 /// Corrects the plan where it lists a copy that is gone, as after a crash between a delete and the next checkpoint.
 pub async fn forget_absent(subscription: &BucketSubscription) {
-    let listed = |plan: &TransferPlan| -> Vec<_> {
-        plan.unselected_copies().take(MAX_CHECKED).map(|(key, known)| (key.clone(), known.hash())).collect()
-    };
-    let copies = timeout(RESPONSE_TIMEOUT, subscription.queries.read(listed)).await;
-    for (key, hash) in copies.ok().flatten().unwrap_or_default() {
-        if let Ok(local) = subscription.keys.local(&key)
-            && let Ok(None) = subscription.bucket.head(&local).await
-        {
-            forget(subscription, &key, hash).await;
+    let mut after = None;
+    let mut checked = 0;
+    while checked < MAX_CHECKED {
+        let page = subscription.queries.read(move |plan| plan.unselected_copies_after(after.as_ref(), PAGE_LEN));
+        let Ok(Some((copies, Some(last)))) = timeout(RESPONSE_TIMEOUT, page).await else { return };
+        after = Some(last);
+        checked += copies.len();
+        for (key, hash) in copies {
+            if let Ok(local) = subscription.keys.local(&key)
+                && let Ok(None) = subscription.bucket.head(&local).await
+            {
+                forget(subscription, &key, hash).await;
+            }
         }
     }
 }

@@ -68,7 +68,7 @@ pub async fn run(destination: &Arc<Destination>, start: Instant) -> Infallible {
     sleep_until(start).await;
     cx.replication.grants.loaded().await;
     // Waits until the worker has loaded the catalog and any stored pause. The worker reports what keeps it from that.
-    subscription.queries.read(|_| ()).await;
+    subscription.queries.loaded().await;
     let last_progress = Instant::now();
     let handover =
         Handover { destination, shard, generation, pass: Pass::default(), listing: Listing::default(), last_progress };

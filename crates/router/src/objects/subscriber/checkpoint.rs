@@ -4,29 +4,31 @@
 //! entries that are settled (applied or skipped). The plan of outstanding transfers follows from both. Subscriptions
 //! that share a bucket and local prefix each keep their state under a numbered slot.
 //!
-//! The plan stays in memory between attempts. It is loaded again only if the stored state is no longer what it was built
-//! from.
+//! The plan is kept between attempts, and in an index between processes. Loading replays only what that index lacks.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use rhio_core::id::LogId;
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::log::operation::{Operation, OperationError};
+use rhio_core::log::operation::{Head, Operation, OperationError};
 use rhio_core::log::record::Position;
 use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::objects::index::{Index, IndexedLogs, StoreError};
 use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogCopy, CatalogReplica, StoredCopy};
 use rhio_core::objects::subscriber::slots;
 use rhio_core::settings::router::Deletes;
 use rhio_nats::state::subject::StateSubject;
-use rhio_nats::state::{LogSubject, RecordHandle};
+use rhio_nats::state::{LogSubject, RecordHandle, StateStore};
 use tracing::{debug, warn};
 
-use super::error::SubscribeError;
-use crate::objects::catalog_reader::CatalogReader;
-use crate::objects::context::Context;
-use crate::objects::fencing::suspects::{Fence, JournalVersion};
+use super::error::{SubscribeError, check_index};
+use crate::objects::catalog_reader::{self, CatalogReader};
+use crate::objects::fencing::suspects::JournalVersion;
+use crate::objects::index::{EntryIndex, blocking};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::destination::Destination;
 use crate::runtime::clock::now_millis;
@@ -36,29 +38,33 @@ use crate::status::{Count, LogEnd};
 pub(crate) type LocalCatalog = CatalogReplica<RecordHandle>;
 
 pub(crate) struct StoredCatalogs<'a> {
-    cx: &'a Context,
+    state: &'a StateStore,
+    index: &'a EntryIndex,
     subscription: &'a BucketSubscription,
     /// Names the subscription in the state stream.
     id: String,
     /// It has never run. Other subscriptions' logs must not make it look like a restart, after which every delete in the
     /// catalog's history counts as pending.
     is_new: bool,
-    /// With high availability, it rechecks the keys that a former leader was writing against their catalog entries.
-    fence: Option<&'a Fence>,
 }
 
 impl<'a> StoredCatalogs<'a> {
-    pub(crate) fn new(cx: &'a Context, subscription: &'a BucketSubscription) -> Self {
-        Self { cx, subscription, id: subscription.id(), is_new: false, fence: None }
+    /// The subscription must have its slot.
+    pub(crate) fn new(state: &'a StateStore, index: &'a EntryIndex, subscription: &'a BucketSubscription) -> Self {
+        Self { state, index, subscription, id: subscription.id(), is_new: false }
+    }
+
+    pub(crate) fn of(destination: &'a Destination) -> Self {
+        Self::new(&destination.cx.state, &destination.index, &destination.subscription)
     }
 
     pub(crate) fn subject(&self, log: LogId) -> LogSubject {
-        self.cx.state.copy_subject(self.subscription.author, log, &self.id)
+        self.state.copy_subject(self.subscription.author, log, &self.id)
     }
 
     /// Offers a copy to peers, unless it is in format 1 of earlier releases, which they cannot verify.
     pub(crate) fn advertise(&self, copy: &CatalogCopy) {
-        if !self.cx.state.is_format1(copy.log()) {
+        if !self.state.is_format1(copy.log()) {
             let end = Tail { head: copy.chain.head(), through: Position::default(), total: copy.chain.total() };
             self.subscription.catalog_copies.register(&copy.descriptor, &self.subject(copy.log()), end);
         }
@@ -66,7 +72,7 @@ impl<'a> StoredCatalogs<'a> {
 
     /// Describes a stored copy. Of its commits, this reads only the last.
     async fn inspect(&self, log: LogId) -> Result<StoredCopy<RecordHandle>, SubscribeError> {
-        let state = &self.cx.state;
+        let state = self.state;
         let subject = self.subject(log);
         let (handle, checkpoint) = self.settled(log).await?;
         let commits = state.count_commits(&subject).await?;
@@ -86,17 +92,69 @@ impl<'a> StoredCatalogs<'a> {
         if !subscription.queries.is_parked() {
             return Ok(None);
         }
-        let has_new_suspects = match self.fence {
-            Some(fence) => !fence.merge(&self.id).await?,
-            None => false,
-        };
         let mut copies = Vec::new();
         for descriptor in self.known().await? {
             copies.push(self.inspect(descriptor.id()).await?);
         }
-        let parked = subscription.queries.unpark();
-        let usable = parked.filter(|catalog| !has_new_suspects && !subscription.is_outdated(&catalog.plan));
-        Ok(usable.and_then(|catalog| catalog.resume(copies, now_millis())))
+        let Some(parked) = subscription.queries.unpark() else { return Ok(None) };
+        check_index(&parked.plan)?;
+        Ok(blocking(|| match subscription.is_outdated(&parked.plan) {
+            true => None,
+            false => parked.resume(copies, now_millis()),
+        }))
+    }
+
+    /// Loads the catalog from its index and the operations after that, or else rebuilds the index.
+    async fn load(&self) -> Result<LocalCatalog, SubscribeError> {
+        let subscription = self.subscription;
+        debug!(parent: subscription.status.span(), "loading the stored catalog");
+        let _loading = self.index.begin_load()?;
+        let mut catalog = poll_blocking(LocalCatalog::load_indexed(self, || subscription.plan(), now_millis())).await?;
+        blocking(|| catalog.save());
+        check_index(&catalog.plan)?;
+        Ok(catalog)
+    }
+
+    /// Counts the entries that a load reads, for its progress.
+    fn observer(&self) -> impl Fn(&[Operation]) + Send + Sync + use<'a> {
+        let index = self.index;
+        move |operations| index.count_replayed(operations.iter().map(|one| one.entries().len() as u64).sum())
+    }
+}
+
+/// Runs a future that works on a whole plan between its awaits, without blocking other tasks.
+pub(crate) async fn poll_blocking<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    poll_fn(|cx| blocking(|| future.as_mut().poll(cx))).await
+}
+
+impl<'a> IndexedLogs<CatalogReader<'a>, SubscribeError> for StoredCatalogs<'a> {
+    fn open_index(&self) -> Option<Index> {
+        self.index.open()
+    }
+
+    fn create_index(&self) -> Index {
+        self.index.create()
+    }
+
+    fn scratch_index(&self) -> Index {
+        self.index.scratch()
+    }
+
+    fn index_error(&self, error: StoreError) -> SubscribeError {
+        error.into()
+    }
+
+    async fn head_at(&self, log: LogId, seq: u64) -> Result<Option<Head>, SubscribeError> {
+        Ok(catalog_reader::head_at(self.state, log, &self.subject(log), seq).await?)
+    }
+
+    async fn read_after(&self, log: &LogDescriptor, seq: u64) -> Result<CatalogReader<'a>, SubscribeError> {
+        Ok(CatalogReader::after(self.state, &self.subject(log.id()), seq, Box::new(self.observer())).await?)
+    }
+
+    async fn count_commits(&self, log: LogId) -> Result<u64, SubscribeError> {
+        Ok(self.state.count_commits(&self.subject(log)).await?)
     }
 }
 
@@ -111,23 +169,21 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
             return Ok(Vec::new());
         }
         let subscription = self.subscription;
-        Ok(self.cx.state.bucket_logs(subscription.author, &subscription.remote).await?)
+        Ok(self.state.bucket_logs(subscription.author, &subscription.remote).await?)
     }
 
     async fn read(&self, log: &LogDescriptor) -> Result<CatalogReader<'a>, SubscribeError> {
-        let fence = self.fence;
-        let observe = move |operations: &[Operation]| fence.iter().for_each(|fence| fence.observe(operations));
-        Ok(CatalogReader::begin(&self.cx.state, log.id(), &self.subject(log.id()), Box::new(observe)).await?)
+        Ok(CatalogReader::begin(self.state, log.id(), &self.subject(log.id()), Box::new(self.observer())).await?)
     }
 
     /// Loads a catalog's encoded checkpoint, if it has one, and the handle for replacing it by compare-and-set.
     async fn settled(&self, log: LogId) -> Result<(RecordHandle, Option<Bytes>), SubscribeError> {
-        Ok(self.cx.state.catalog_progress(self.cx.state.stored_id(log), &self.id).await?)
+        Ok(self.state.catalog_progress(self.state.stored_id(log), &self.id).await?)
     }
 
     /// Stores the descriptor that identifies a new catalog.
     async fn begin(&self, log: &LogDescriptor) -> Result<(), SubscribeError> {
-        self.cx.state.put_descriptor(log).await?;
+        self.state.put_descriptor(log).await?;
         failpoint::hit("catalog-known");
         Ok(())
     }
@@ -142,9 +198,21 @@ impl<'a> CatalogCopies for StoredCatalogs<'a> {
         );
         self.subscription.catalog_copies.remove(log);
         let (mut handle, _) = self.settled(log).await?;
-        self.cx.state.drop_record(&mut handle).await?;
-        Ok(self.cx.state.prune(&self.subject(log), end + 1).await?)
+        self.state.drop_record(&mut handle).await?;
+        Ok(self.state.prune(&self.subject(log), end + 1).await?)
     }
+}
+
+/// The prefix of each slot of the subscription's bucket and local prefix, and the handle of their record.
+pub(crate) async fn read_slots(
+    state: &StateStore,
+    subscription: &BucketSubscription,
+) -> Result<(RecordHandle, Vec<String>), SubscribeError> {
+    let (handle, stored) = state.record(&StateSubject::Slots(subscription.slot_id(0))).await?;
+    // Without a record and a local prefix, slot 0 has the empty prefix, so a subscription to a whole bucket never writes
+    // one.
+    let implicit = || subscription.keys.local_prefix.is_empty().then(String::new).into_iter().collect();
+    Ok((handle, stored.unwrap_or_else(implicit)))
 }
 
 /// Selects the subscription's [slot](slots): one with the same prefix, else an overlapping one, else one that no
@@ -154,11 +222,7 @@ async fn claim_slot(destination: &Destination) -> Result<bool, SubscribeError> {
     let bucket = subscription.bucket.name();
     let keys = &subscription.keys;
     let _claiming = cx.registry.slots.lock().await;
-    let (handle, stored) = cx.state.record(&StateSubject::Slots(subscription.slot_id(0))).await?;
-    // The record lists each slot's prefix. Without a record and a local prefix, slot 0 has the empty prefix, so a
-    // subscription to a whole bucket never writes one.
-    let implicit = || keys.local_prefix.is_empty().then(String::new).into_iter().collect();
-    let mut prefixes: Vec<String> = stored.unwrap_or_else(implicit);
+    let (handle, mut prefixes) = read_slots(&cx.state, subscription).await?;
     let scope = |prefix: &str| format!("{}{prefix}", keys.local_prefix);
     let slot = slots::choose(&prefixes, &keys.prefix, |prefix| {
         cx.store.has_destination(bucket, |other| slots::overlap(other, &scope(prefix)))
@@ -206,15 +270,19 @@ pub async fn recover(
         Some(fence) => Some(fence.open(subscription.id()).await?),
         None => None,
     };
-    let stored = StoredCatalogs { is_new, fence: fence.as_ref(), ..StoredCatalogs::new(cx, subscription) };
+    if let Some(fence) = fence.as_ref().filter(|_| subscription.queries.is_parked()) {
+        fence.merge(&subscription.id()).await?;
+    }
+    let stored = StoredCatalogs { is_new, ..StoredCatalogs::of(destination) };
     let mut catalog = match stored.resume().await? {
         Some(catalog) => catalog,
         None => {
-            debug!(parent: subscription.status.span(), "loading the stored catalog");
+            let catalog = Box::pin(stored.load()).await?;
             if let Some((fence, opened)) = fence.as_ref().zip(opened.as_ref()) {
-                fence.reset(opened, subscription.deletes == Deletes::Follow);
+                let applied = catalog.copies().filter_map(|copy| Some((copy.log(), copy.chain.head()?.seq))).last();
+                fence.reset(opened, subscription.deletes == Deletes::Follow, applied);
             }
-            LocalCatalog::load_with(&stored, || subscription.plan(), now_millis()).await?
+            catalog
         }
     };
     // A changed selection of objects is stored first, or the previous checkpoint would count evicted ones as stored. So
@@ -222,7 +290,9 @@ pub async fn recover(
     if let Some((mut handle, payload)) = catalog.begin_checkpoint() {
         cx.state.update_raw_record(&mut handle, payload).await?;
         catalog.end_checkpoint(handle);
+        blocking(|| catalog.save());
     }
+    check_index(&catalog.plan)?;
     let logs: Vec<_> = catalog.copies().map(|copy| cx.state.stored_id(copy.log())).collect();
     cx.state.drop_other_catalog_progress(&stored.id, &logs).await?;
     catalog.copies().for_each(|copy| stored.advertise(copy));
@@ -250,7 +320,7 @@ pub async fn bind_generation(destination: &Destination, generation: Option<&str>
 
 /// Deletes the checkpoints, because the bucket was deleted with all its objects.
 pub async fn reset(destination: &Destination) -> Result<(), SubscribeError> {
-    let stored = StoredCatalogs::new(&destination.cx, &destination.subscription);
+    let stored = StoredCatalogs::of(destination);
     for descriptor in stored.known().await? {
         if let (mut checkpoint, Some(_)) = stored.settled(descriptor.id()).await? {
             warn!(
@@ -265,6 +335,7 @@ pub async fn reset(destination: &Destination) -> Result<(), SubscribeError> {
     Ok(())
 }
 
+/// The caller must have checked the index.
 pub fn publish_progress(subscription: &BucketSubscription, catalog: &mut LocalCatalog) {
     subscription.publish_plan(catalog.copy().map(CatalogCopy::log), &catalog.plan);
     let Some(copy) = catalog.copy() else { return };

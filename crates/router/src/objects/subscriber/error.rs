@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::log::operation::OperationError;
+use rhio_core::objects::index::StoreError;
+use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use rhio_nats::state::StateError;
 use rhio_net::stream::StreamError;
 use thiserror::Error;
 
+use crate::objects::index::EntryIndex;
 use crate::objects::transfer::error::TransferError;
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::Rejection;
@@ -23,6 +26,9 @@ pub enum SubscribeError {
     Bucket(#[from] BucketError),
     #[error(transparent)]
     State(#[from] StateError),
+    /// The index of the plan has failed. The next attempt loads the catalog again.
+    #[error(transparent)]
+    Index(#[from] StoreError),
     #[error(transparent)]
     Stream(#[from] StreamError),
     #[error("rejected invalid data from the peer: {1}")]
@@ -44,11 +50,26 @@ pub enum SubscribeError {
     Stalled,
 }
 
+impl SubscribeError {
+    /// Has a corrupt index removed, so that the next load does not open it again.
+    pub fn report_to(&self, index: &EntryIndex) {
+        if let Self::Index(error) = self {
+            index.report(error);
+        }
+    }
+}
+
+/// Fails if the plan's index has. Call it after reading the plan, and before acting on the result.
+pub fn check_index(plan: &TransferPlan) -> Result<(), SubscribeError> {
+    plan.failure().map_or(Ok(()), |error| Err(error.into()))
+}
+
 impl From<&SubscribeError> for ErrorCode {
     fn from(error: &SubscribeError) -> Self {
         match error {
             SubscribeError::Bucket(error) => error.into(),
             SubscribeError::State(error) => error.into(),
+            SubscribeError::Index(error) => error.into(),
             SubscribeError::Stream(error) => error.into(),
             SubscribeError::Violation(..) => Self::Violation,
             SubscribeError::Write(error) => error.into(),

@@ -2,7 +2,7 @@
 //! as long as it lasts. The catalog is the author's log of the bucket's changes, and the plan holds the outstanding
 //! tasks: `Land` stores an object, and `Remove` deletes one. `Unread` entries name objects that the author cannot read.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rhio_core::log::catalog::CatalogEntry;
@@ -12,7 +12,7 @@ use rhio_core::objects::subscriber::transfer_plan::{Outcome, Task, TransferPlan}
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use crate::objects::failures::ObjectFailures;
+use crate::objects::failures::{MAX_FAILURES, ObjectFailures};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfer::error::TransferError;
 use crate::status::Count;
@@ -45,11 +45,13 @@ impl Notices {
         if self.updated.is_none_or(|updated| updated.elapsed() >= NOTICE_INTERVAL) {
             self.updated = Some(Instant::now());
             self.missed = failures.retain_with_cause(ErrorCode::ObjectMissed, |_, age| age < MISSED_WINDOW);
-            let held: BTreeMap<_, _> =
-                plan.held_markers().take(MAX_NOTICES).map(|(marker, data)| (marker.as_str(), data)).collect();
+            let describe = |(marker, data)| (ObjectKey::as_str(marker), (data, plan.is_removing(data)));
+            let held: BTreeMap<_, _> = plan.held_markers().take(MAX_NOTICES).map(describe).collect();
+            if plan.failure().is_some() {
+                return;
+            }
             failures.retain_with_cause(ErrorCode::MarkerHeld, |name, _| held.contains_key(name));
-            for (marker, data) in held {
-                let is_delete = plan.is_removing(data);
+            for (marker, (data, is_delete)) in held {
                 let what = if is_delete { "the deletion of " } else { "" };
                 let why =
                     if is_delete && plan.deletes_held().is_some() { ", which is held as a mass delete" } else { "" };
@@ -57,7 +59,7 @@ impl Notices {
                 failures.record(marker, &Diagnostic::new(ErrorCode::MarkerHeld, message));
             }
         }
-        for key in plan.take_missed() {
+        for key in plan.take_missed().into_iter().filter(|_| plan.failure().is_none()) {
             status.count_missed_object();
             if self.missed >= MAX_NOTICES {
                 debug!(parent: status.span(), %key, "missed an object");
@@ -108,7 +110,8 @@ pub fn author_backlog(subscription: &BucketSubscription) -> Option<Diagnostic> {
 pub fn check_prefix(subscription: &BucketSubscription, plan: &TransferPlan) {
     const NAME: &str = "prefix";
     let BucketSubscription { keys, remote, notices, .. } = subscription;
-    if keys.prefix.is_empty() || !plan.is_complete() || plan.live_objects().next().is_some() {
+    let (selected, unselected) = plan.key_counts();
+    if keys.prefix.is_empty() || !plan.is_complete() || selected + unselected > plan.lag().removals {
         return notices.clear(NAME);
     }
     let message = format!("no object in the author's bucket '{remote}' has the prefix '{}'", keys.prefix);
@@ -123,7 +126,14 @@ fn report(subscription: &BucketSubscription, key: &ObjectKey, diagnostic: &Diagn
     }
 }
 
-pub fn report_unreadable(subscription: &BucketSubscription, key: &ObjectKey, reason: &str) {
+/// Lists the objects of a loaded plan that the author cannot read.
+pub fn report_all_unreadable(subscription: &BucketSubscription, plan: &TransferPlan) {
+    for (key, reason) in plan.unread().take(MAX_FAILURES).take_while(|_| plan.failure().is_none()) {
+        report_unreadable(subscription, key, reason);
+    }
+}
+
+fn report_unreadable(subscription: &BucketSubscription, key: &ObjectKey, reason: &str) {
     let message = format!("the author cannot read '{key}': {reason}");
     report(subscription, key, &Diagnostic::new(ErrorCode::ObjectUnreadable, message));
 }
@@ -140,7 +150,7 @@ pub fn report_outcome(subscription: &BucketSubscription, task: &Task, outcome: O
     }
     subscription.failures.clear(key.as_str());
     // If this key's copy had been lost from the destination, it no longer counts as lost.
-    subscription.losses.replicated(key);
+    subscription.losses.replicated(key, task.entry());
     report_progress(subscription, task);
 }
 
@@ -200,11 +210,11 @@ pub fn apply_entry(subscription: &BucketSubscription, entry: &CatalogEntry, plan
         }
         // The author has listed its whole bucket again. Objects that are gone from that listing get no delete entry.
         CatalogEntry::Complete | CatalogEntry::Unread(_) => {
-            let unread: BTreeSet<&str> = plan.unread().map(|(key, _)| key.as_str()).collect();
-            let is_outstanding = |key: ObjectKey| plan.wanted(&key).is_some() || plan.failures(&key) > 0;
-            failures.retain(|name| {
-                name == AT_AUTHOR || unread.contains(name) || ObjectKey::new(name).is_ok_and(is_outstanding)
-            });
+            let is_outstanding = |key: ObjectKey| {
+                let is_unread = subscription.selects(key.as_str()) && plan.unread_reason(&key).is_some();
+                is_unread || plan.wanted(&key).is_some() || plan.failures(&key) > 0 || plan.failure().is_some()
+            };
+            failures.retain(|name| name == AT_AUTHOR || ObjectKey::new(name).is_ok_and(is_outstanding));
         }
     }
 }

@@ -8,4 +8,6 @@ pub mod missing;
 pub mod replicas;
 pub mod scheduler;
 mod session;
+pub mod standby;
+mod suspect_lookup;
 pub mod worker;

@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::checkpoint::LocalCatalog;
-use super::error::SubscribeError;
+use super::error::{SubscribeError, check_index};
 use super::missing::{self, Notices};
 use crate::objects::transfer::checkpoint::{self, MultipartCheckpoint};
 use crate::objects::transfer::error::TransferError;
@@ -125,6 +125,10 @@ impl<'a> Scheduler<'a> {
         !self.is_paused() && self.in_flight.is_empty()
     }
 
+    pub fn is_transferring(&self) -> bool {
+        !self.in_flight.is_empty()
+    }
+
     /// Starts the transfers that are due, up to the concurrency limit.
     pub fn dispatch(&mut self, catalog: &mut LocalCatalog) {
         let subscription = &self.destination.subscription;
@@ -189,6 +193,10 @@ impl<'a> Scheduler<'a> {
                 stop,
                 task,
             };
+            // The session ends with that error.
+            if plan.failure().is_some() {
+                return;
+            }
             self.transfers.spawn(transfer.run());
         }
     }
@@ -247,8 +255,8 @@ impl<'a> Scheduler<'a> {
     fn release_markers(&mut self, plan: &mut TransferPlan) {
         for (key, sender) in std::mem::take(&mut self.gated) {
             match plan.is_released(&key) {
-                Some(true) => drop(sender.send(())),
-                Some(false) => drop(self.gated.insert(key, sender)),
+                Some(true) if plan.failure().is_none() => drop(sender.send(())),
+                Some(_) => drop(self.gated.insert(key, sender)),
                 None => {}
             }
         }
@@ -271,8 +279,13 @@ impl<'a> Scheduler<'a> {
     /// object keeps being replaced and the new version is not much smaller, or else no version might ever arrive.
     pub fn cancel_superseded(&self, plan: &TransferPlan) {
         for (key, transfer) in self.in_flight.iter().filter(|(key, transfer)| !plan.is_current(key, transfer.entry)) {
+            let continues = transfer.attempt.zip(plan.wanted(key)).is_some_and(|(old, new)| old.continues(new.size));
+            // A superseded transfer aborts its multipart upload.
+            if plan.failure().is_some() {
+                return;
+            }
             transfer.superseded.cancel();
-            if !transfer.attempt.zip(plan.wanted(key)).is_some_and(|(attempt, new)| attempt.continues(new.size)) {
+            if !continues {
                 transfer.stop.cancel();
             }
         }
@@ -358,7 +371,9 @@ impl<'a> Scheduler<'a> {
         match outcome {
             Ok(outcome) => {
                 // Otherwise the key's status is about a newer entry.
-                if catalog.plan.is_current(key, entry) {
+                let is_current = catalog.plan.is_current(key, entry);
+                check_index(&catalog.plan)?;
+                if is_current {
                     missing::report_outcome(subscription, &task, outcome);
                     self.churn.end(key);
                 } else if outcome == Outcome::Done {
@@ -421,8 +436,10 @@ pub async fn abort_obsolete_uploads(
         upload.bucket != destination.bucket().name()
             || upload.is_import()
             || keys.remote(&upload.key).is_none_or(|key| plan.wanted(&key).is_some_and(|put| upload.is_of(&put)))
+            || plan.failure().is_some()
     };
-    checkpoint::sweep(&destination.cx, is_wanted).await.map_err(SubscribeError::Write)
+    checkpoint::sweep(&destination.cx, is_wanted).await.map_err(SubscribeError::Write)?;
+    check_index(plan)
 }
 
 /// The errors that affect many objects alike, and may clear later.

@@ -18,7 +18,7 @@ use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::messages::publisher::signer::Tail;
-use rhio_core::objects::subscriber::replica::{Append, CatalogAction, CatalogCopies};
+use rhio_core::objects::subscriber::replica::{Append, CatalogAction, CatalogCopies, CatalogCopy};
 use rhio_core::peers::grant::Offer;
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState};
 use rhio_nats::state::{RecordHandle, StateError};
@@ -27,12 +27,13 @@ use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use super::checkpoint::{LocalCatalog, StoredCatalogs, publish_progress};
-use super::error::{STALL_TIMEOUT, SubscribeError};
+use super::checkpoint::{LocalCatalog, StoredCatalogs, poll_blocking, publish_progress};
+use super::error::{STALL_TIMEOUT, SubscribeError, check_index};
 use super::missing::{self, AuthorBacklog};
 use super::scheduler::Scheduler;
 use crate::objects::context::Context;
 use crate::objects::fencing::suspects::Fence;
+use crate::objects::index::blocking;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::destination::Destination;
 use crate::replication::client::log_watch::LogWatch;
@@ -43,15 +44,19 @@ use crate::runtime::timeouts::FRAME_TIMEOUT;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::{Count, Lag, Rejection};
 use author_listing::AuthorListing;
+use pacing::Pacing;
 use resync::ResyncListing;
 use screening::VerdictLookups;
 
 mod author_listing;
+mod pacing;
 mod resync;
 mod screening;
 
 /// How often timeouts are checked and retries start.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
+/// A tick that is this late shows that the session was busy, as with a pass over a large plan.
+const LATE_TICK: Duration = Duration::from_secs(2);
 /// How long the author may list no catalog before the subscription counts as waiting.
 const NO_CATALOG_TIMEOUT: Duration = Duration::from_secs(3);
 const LAG_LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -93,6 +98,7 @@ enum Durable {
 
 pub struct Session<'a> {
     cx: &'a Context,
+    stored: StoredCatalogs<'a>,
     /// With high availability, tracks the keys that a former leader's requests may still change.
     fence: Option<&'a Fence>,
     subscription: &'a BucketSubscription,
@@ -105,6 +111,8 @@ pub struct Session<'a> {
     resync: ResyncListing<'a>,
     /// At most one of each kind.
     writes: FuturesUnordered<BoxFuture<'static, Result<Durable, StateError>>>,
+    has_failed_write: bool,
+    pacing: Pacing,
     started: Instant,
     last_progress: Instant,
     stall: IdleTimeout,
@@ -120,6 +128,7 @@ impl<'a> Session<'a> {
         let now = Instant::now();
         Self {
             cx: &destination.cx,
+            stored: StoredCatalogs::of(destination),
             fence: destination.fence.as_ref(),
             subscription: &destination.subscription,
             provider,
@@ -129,6 +138,8 @@ impl<'a> Session<'a> {
             scheduler: Scheduler::new(destination, &provider.connection),
             resync: ResyncListing::new(destination),
             writes: FuturesUnordered::new(),
+            has_failed_write: false,
+            pacing: Pacing::default(),
             started: now,
             last_progress: now,
             stall: IdleTimeout::new(STALL_TIMEOUT, FRAME_TIMEOUT),
@@ -147,11 +158,14 @@ impl<'a> Session<'a> {
         let mut pins = subscription.pins.watch();
         let mut is_outdated = subscription.is_outdated(&self.catalog.plan);
         loop {
+            self.catalog.plan.trim();
             if !is_outdated {
                 self.scheduler.dispatch(&mut self.catalog);
             }
             self.verdicts.start(&mut self.catalog.plan);
             self.start_writes();
+            check_index(&self.catalog.plan)?;
+            let accepts_operations = !self.catalog.is_full() && !self.pacing.is_full() && !is_outdated;
             // The plan is outdated if the pins, the key prefixes that an on-demand subscription stores, have changed.
             // The next session builds a new plan from the checkpoint, so the writes in flight finish first.
             if is_outdated && self.writes.is_empty() {
@@ -160,13 +174,14 @@ impl<'a> Session<'a> {
             tokio::select! {
                 biased;
                 Ok(()) = pins.changed() => is_outdated = subscription.is_outdated(&self.catalog.plan),
-                Some(durable) = self.writes.next() => match durable? {
+                Some(durable) = self.writes.next() => match durable.inspect_err(|_| self.has_failed_write = true)? {
                     Durable::Operations(seq) => self.on_stored(seq).await?,
                     Durable::Checkpoint(handle, resynced) => {
                         self.on_checkpoint(handle, resynced);
                         self.drop_old_epochs().await?;
                     }
                 },
+                () = self.pacing.resumed() => {}
                 event = self.scheduler.next() => {
                     if self.scheduler.handle(event, &mut self.catalog).await? {
                         self.last_progress = Instant::now();
@@ -182,7 +197,11 @@ impl<'a> Session<'a> {
                 event = self.verdicts.next() => self.verdicts.handle(event, &mut self.catalog.plan),
                 () = subscription.deletes_confirmed.notified() => self.confirm_deletes(),
                 Some(query) = queries.recv() => query(&mut self.catalog),
-                _ = tick.tick() => {
+                due = tick.tick() => {
+                    // That is no stall of the provider.
+                    if due.elapsed() > LATE_TICK {
+                        self.last_progress = Instant::now();
+                    }
                     self.check_health()?;
                     // Reports the objects that lack a valid verdict, and checks the keys that `fence` tracks.
                     self.verdicts.list_held(&self.catalog.plan);
@@ -196,7 +215,7 @@ impl<'a> Session<'a> {
                         self.open_feed().await?;
                     }
                 }
-                batch = self.feed.next(), if !self.catalog.is_full() && !is_outdated => self.on_batch(batch?)?,
+                batch = self.feed.next(), if accepts_operations => self.on_batch(batch?)?,
             }
         }
     }
@@ -211,11 +230,18 @@ impl<'a> Session<'a> {
             match durable {
                 Ok(Durable::Operations(seq)) => drop(self.apply_stored(seq)),
                 Ok(Durable::Checkpoint(handle, resynced)) => self.on_checkpoint(handle, resynced),
-                Err(error) => debug!(parent: self.subscription.status.span(), %error, "failed to store the state"),
+                Err(error) => {
+                    debug!(parent: self.subscription.status.span(), %error, "failed to store the state");
+                    self.has_failed_write = true;
+                }
             }
         }
         if let Feed::Open { mut acks, .. } = self.feed {
             acks.reset(CloseCode::Done);
+        }
+        // An index that is ahead of the stored checkpoint would have to be rebuilt.
+        if !self.has_failed_write && self.writes.is_empty() {
+            blocking(|| self.catalog.save());
         }
         self.catalog
     }
@@ -244,17 +270,23 @@ impl<'a> Session<'a> {
                 subscription.sources.join(provider.peer, &provider.connection, state);
             }
         }
-        let stored = StoredCatalogs::new(self.cx, subscription);
-        let action = self.catalog.on_log_state(&stored, state, provider.is_replica()).await?;
+        let log = state.as_ref().map(|state| state.descriptor.id());
+        let is_new_epoch = log.is_some() && log != self.catalog.copy().map(CatalogCopy::log);
+        let handling = self.catalog.on_log_state(&self.stored, state, provider.is_replica());
+        // A new epoch takes a pass over the plan.
+        let action = if is_new_epoch { poll_blocking(handling).await? } else { handling.await? };
         match action {
             // The provider has dropped or replaced the catalog that it announced, so the session starts again.
             CatalogAction::Anew => return Err(StreamError::Closed(CloseCode::Unavailable).into()),
-            CatalogAction::Older => return Err(violation("an outdated catalog epoch")),
+            // After a violation of order, the copies are compared with the provider's. That shows an author a lost epoch.
+            CatalogAction::Older => {
+                return Err(SubscribeError::Violation(Rejection::Order, "an outdated catalog epoch".to_owned()));
+            }
             CatalogAction::Nothing | CatalogAction::More => {}
         }
         if let Some(copy) = self.catalog.copy().filter(|copy| subscription.catalog_copies.find(copy.log()).is_none()) {
             debug!(parent: subscription.status.span(), log = %copy.log().short(), "following a new catalog epoch");
-            stored.advertise(copy);
+            self.stored.advertise(copy);
         }
         self.update_lag();
         Ok(action == CatalogAction::More)
@@ -276,6 +308,7 @@ impl<'a> Session<'a> {
         }
         let received = Count { messages: operation.entries().len() as u64, bytes: operation.raw().len() as u64 };
         let puts = operation.entries().iter().filter(|entry| matches!(entry, CatalogEntry::Put(_))).count();
+        self.pacing.received(&operation);
         self.catalog.receive(operation)?;
         self.subscription.status.count_verified(received);
         self.subscription.status.count_announced(puts as u64);
@@ -283,18 +316,39 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Starts to store the received operations and the checkpoint, if they have changed and no such write is in flight.
+    /// Starts to store the received operations and the checkpoint, and saves the index when that is due.
     fn start_writes(&mut self) {
+        if self.pacing.is_save_due(self.scheduler.is_idle() && !self.catalog.lacks_operations()) {
+            // A save needs a checkpoint of the plan as it is, and none can start while another write is in flight.
+            if !self.writes.is_empty() {
+                return;
+            }
+            self.start_checkpoint();
+            blocking(|| self.catalog.save());
+            self.pacing.saved();
+        }
+        if !self.pacing.is_paused() {
+            self.start_append();
+        }
+        self.start_checkpoint();
+    }
+
+    fn start_append(&mut self) {
         if let Some(Append { log, commit, expected }) = self.catalog.store()
             && let Some(descriptor) = self.catalog.copy().map(|copy| copy.descriptor.clone())
         {
-            let subject = StoredCatalogs::new(self.cx, self.subscription).subject(log);
+            let subject = self.stored.subject(log);
             let state = Arc::clone(&self.cx.state);
             self.writes.push(Box::pin(async move {
                 state.append_copy(&descriptor, &subject, &commit, None, expected).await.map(Durable::Operations)
             }));
+            self.pacing.changed();
         }
+    }
+
+    fn start_checkpoint(&mut self) {
         if let Some((mut handle, payload)) = self.catalog.begin_checkpoint() {
+            self.pacing.changed();
             let state = Arc::clone(&self.cx.state);
             let resynced = self.resync.take_result();
             self.writes.push(Box::pin(async move {
@@ -312,7 +366,12 @@ impl<'a> Session<'a> {
     /// Applies and acknowledges the received operations, which are now durable.
     async fn on_stored(&mut self, seq: u64) -> Result<(), SubscribeError> {
         failpoint::hit("catalog-copied");
+        let started = Instant::now();
         let stored = self.apply_stored(seq);
+        check_index(&self.catalog.plan)?;
+        if self.scheduler.is_transferring() {
+            self.pacing.pause(started.elapsed());
+        }
         let Some(last) = stored.last() else { return Ok(()) };
         self.scheduler.cancel_superseded(&self.catalog.plan);
         self.update_lag();
@@ -326,12 +385,13 @@ impl<'a> Session<'a> {
     fn apply_stored(&mut self, seq: u64) -> Vec<Operation> {
         // An epoch begins by listing the whole bucket. Only later entries are live, and may overtake that backlog.
         let is_live = self.catalog.plan.is_complete();
-        let stored = self.catalog.stored(seq, now_millis());
+        let stored = blocking(|| self.catalog.stored(seq, now_millis()));
+        self.pacing.stored(&stored);
         for operation in stored.iter().filter(|_| is_live) {
             self.scheduler.live.receive(operation, |key| self.subscription.selects(key));
         }
         if let Some(fence) = self.fence {
-            fence.observe(&stored);
+            fence.apply(&stored);
         }
         for entry in stored.iter().flat_map(Operation::entries) {
             missing::apply_entry(self.subscription, entry, &self.catalog.plan);
@@ -346,6 +406,10 @@ impl<'a> Session<'a> {
 
     /// Deletes the copies of superseded epochs, except one that a forwarding grant still names.
     async fn drop_old_epochs(&mut self) -> Result<(), SubscribeError> {
+        // The entry of a key that a former leader was writing may be in an older epoch.
+        if self.fence.is_some_and(Fence::has_unscheduled) {
+            return Ok(());
+        }
         let author = self.subscription.author;
         let grant = self.cx.replication.grants.get(author, Offer::Bucket(self.subscription.remote.clone()).name());
         let is_granted = |log: &LogDescriptor| {
@@ -353,10 +417,9 @@ impl<'a> Session<'a> {
         };
         for descriptor in self.catalog.retire_old_epochs(is_granted) {
             let log = descriptor.id();
-            let stored = StoredCatalogs::new(self.cx, self.subscription);
-            let (checkpoint, _) = stored.settled(log).await?;
+            let (checkpoint, _) = self.stored.settled(log).await?;
             self.subscription.catalog_copies.remove(log);
-            self.cx.state.delete_log(&descriptor, &stored.subject(log), Some(&checkpoint)).await?;
+            self.cx.state.delete_log(&descriptor, &self.stored.subject(log), Some(&checkpoint)).await?;
         }
         Ok(())
     }
@@ -369,7 +432,7 @@ impl<'a> Session<'a> {
             objects = held.count,
             "mass delete confirmed; deleting the objects"
         );
-        self.catalog.plan.confirm_deletes();
+        blocking(|| self.catalog.plan.confirm_deletes());
         self.subscription.status.set_active();
     }
 
@@ -448,6 +511,9 @@ impl<'a> Session<'a> {
 
     fn update_lag(&mut self) {
         let BucketSubscription { status, failures, .. } = self.subscription;
+        if self.catalog.plan.failure().is_some() {
+            return;
+        }
         publish_progress(self.subscription, &mut self.catalog);
         if self.provider.is_replica() || self.catalog.listed().is_some() {
             self.author_listing.update(failures, self.catalog.listed().filter(|_| !self.provider.is_replica()));

@@ -24,10 +24,10 @@ use rhio_nats::state::{StateError, StateStore};
 use tracing::debug;
 
 use super::checkpoint::{LocalCatalog, bind_generation, open, publish_progress, recover, reset};
-use super::error::SubscribeError;
+use super::error::{SubscribeError, check_index};
 use super::scheduler::abort_obsolete_uploads;
 use super::session::Session;
-use super::{lost_pins, missing, replicas};
+use super::{lost_pins, missing, replicas, suspect_lookup};
 use crate::objects::context::Context;
 use crate::objects::fencing::suspects::JournalVersion;
 use crate::objects::subscription::BucketSubscription;
@@ -58,8 +58,11 @@ pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTask
             () = supervisor::run(Subscriber::new(replication, subscriber)) => {}
             never = persist_denials(&destination.cx.state, &destination.subscription.status) => match never {},
             never = lost_pins::run(&destination) => match never {},
+            never = suspect_lookup::run(&destination) => match never {},
             never = shards::worker::run(&destination, handover_start) => match never {},
         }
+        // Other tasks may keep the subscription, and its successor needs the index.
+        drop(destination.subscription.queries.unpark());
         // This process has lost the leader lease. Its writes in flight are reported, for the new leader to recheck.
         if let Some(fence) = destination.fence.as_ref().filter(|_| !destination.cx.lease.is_held()) {
             fence.hand_over(destination.subscription.id());
@@ -95,8 +98,6 @@ struct Recovered {
     catalog: LocalCatalog,
     /// `None` without high availability.
     opened: Option<JournalVersion>,
-    /// A reload has started and not finished. It may have reset the fence, so this catalog only answers queries.
-    is_superseded: bool,
 }
 
 struct BucketSubscriber {
@@ -131,34 +132,9 @@ impl BucketSubscriber {
         }
         Ok(())
     }
-}
-
-impl LogConsumer for BucketSubscriber {
-    type Failure = SubscribeError;
-    type Recovered = Recovered;
-
-    fn entry(&self) -> &dyn Supervised {
-        &*self.subscription
-    }
-
-    fn author(&self) -> PublicKey {
-        self.subscription.author
-    }
-
-    fn interest(&self) -> Interest {
-        Interest::Bucket(self.subscription.remote.clone())
-    }
-
-    fn control(&self) -> &Control {
-        &self.subscription.control
-    }
-
-    fn held(&self) -> &LogReplicas {
-        &self.subscription.catalog_copies
-    }
 
     /// Starts each attempt, before a peer is selected: checks the destination bucket and recovers the catalog.
-    async fn prepare(&self) -> Result<Self::Recovered, SubscribeError> {
+    async fn recover(&self) -> Result<Recovered, SubscribeError> {
         let subscription = &self.subscription;
         let destination = &self.destination;
         load_denial(&destination.cx.state, &subscription.status).await?;
@@ -180,56 +156,97 @@ impl LogConsumer for BucketSubscriber {
         if subscription.fetch == Fetch::OnDemand {
             subscription.failures.retain(|name| subscription.selects(name));
         }
-        catalog.plan.unread().for_each(|(key, reason)| missing::report_unreadable(subscription, key, reason));
+        missing::report_all_unreadable(subscription, &catalog.plan);
+        check_index(&catalog.plan)?;
         publish_progress(subscription, &mut catalog);
         destination.cx.validation.catalog_loaded();
-        Ok(Recovered { catalog, opened, is_superseded: false })
+        Ok(Recovered { catalog, opened })
     }
 
-    /// Answers queries and applies changed pins (the key prefixes to store) until a peer is found.
-    async fn idle(&self, recovered: &mut Self::Recovered) -> Infallible {
+    /// Answers queries until the catalog has to be loaded again: its pins are outdated, or its index has failed.
+    async fn respond(&self, catalog: &mut LocalCatalog) {
         let subscription = &self.subscription;
         let mut queries = subscription.queries.receiver.lock().await;
         let mut pins = subscription.pins.watch();
         pins.mark_changed();
-        loop {
+        while catalog.plan.failure().is_none() {
             tokio::select! {
-                Some(query) = queries.recv() => query(&mut recovered.catalog),
+                Some(query) = queries.recv() => query(catalog),
                 Ok(()) = pins.changed() => {
-                    // Reloads the catalog if its pins are outdated. After a failure, the next attempt applies them.
-                    if recovered.is_superseded || subscription.is_outdated(&recovered.catalog.plan) {
-                        recovered.is_superseded = true;
-                        match self.prepare().await {
-                            Ok(reloaded) => *recovered = reloaded,
-                            Err(error) => subscription.status.report_error(&Diagnostic::from(&error)),
-                        }
+                    if subscription.is_outdated(&catalog.plan) {
+                        return;
                     }
+                }
+            }
+        }
+    }
+}
+
+impl LogConsumer for BucketSubscriber {
+    type Failure = SubscribeError;
+    /// `None` while [`idle`](Self::idle) loads the catalog again.
+    type Recovered = Option<Recovered>;
+
+    fn entry(&self) -> &dyn Supervised {
+        &*self.subscription
+    }
+
+    fn author(&self) -> PublicKey {
+        self.subscription.author
+    }
+
+    fn interest(&self) -> Interest {
+        Interest::Bucket(self.subscription.remote.clone())
+    }
+
+    fn control(&self) -> &Control {
+        &self.subscription.control
+    }
+
+    fn held(&self) -> &LogReplicas {
+        &self.subscription.catalog_copies
+    }
+
+    async fn prepare(&self) -> Result<Self::Recovered, SubscribeError> {
+        self.recover().await.map(Some).inspect_err(|error| error.report_to(&self.destination.index))
+    }
+
+    /// Answers queries and applies changed pins (the key prefixes to store) until a peer is found.
+    async fn idle(&self, recovered: &mut Self::Recovered) -> Infallible {
+        let mut backoff = supervisor::backoff();
+        loop {
+            if let Some(Recovered { catalog, .. }) = recovered {
+                self.respond(catalog).await;
+            }
+            self.abandon(recovered.take());
+            match self.prepare().await {
+                Ok(reloaded) => *recovered = reloaded,
+                Err(error) => {
+                    self.subscription.status.report_error(&Diagnostic::from(&error));
+                    tokio::time::sleep(backoff.next_delay()).await;
                 }
             }
         }
     }
 
     /// Takes the catalog back, because the selected peer has refused the request.
-    fn abandon(&self, recovered: Recovered) {
-        if !recovered.is_superseded {
-            self.subscription.queries.park(recovered.catalog);
+    fn abandon(&self, recovered: Self::Recovered) {
+        if let Some(Recovered { catalog, .. }) = recovered {
+            self.subscription.queries.park(catalog);
         }
     }
 
     /// Replicates from the selected peer until something fails. `watch` delivers the end of its catalog as that grows.
     async fn follow(
         &self,
-        recovered: Recovered,
+        recovered: Self::Recovered,
         provider: &Provider,
         watch: &mut LogWatch,
     ) -> Result<Infallible, SubscribeError> {
         let cx = &self.destination.cx;
         let subscription = &self.subscription;
-        let Recovered { catalog, opened, is_superseded } = recovered;
         subscription.status.set_denied(false);
-        if is_superseded {
-            return Err(SubscribeError::Reselected);
-        }
+        let Some(Recovered { catalog, opened }) = recovered else { return Err(SubscribeError::Reselected) };
         // Tells the author that this node stores only part of the bucket, so that it redirects no reader here.
         let _notice = match subscription.is_full_replica() || provider.is_replica() {
             true => None,
@@ -245,8 +262,11 @@ impl LogConsumer for BucketSubscriber {
         subscription.sources.begin(provider.peer, provider.connection.clone(), !provider.is_replica());
         // Any stored object serves to check that the destination is not the author's own bucket.
         let sample = same_bucket::find_stored(&catalog.plan).filter(|_| !provider.is_replica());
+        let is_sampled = catalog.plan.failure().is_none();
         let rechecking = async {
-            Box::pin(same_bucket::recheck(cx, subscription, sample)).await;
+            if is_sampled {
+                Box::pin(same_bucket::recheck(cx, subscription, sample)).await;
+            }
             pending::<Infallible>().await
         };
         let mut session = Session::new(&self.destination, provider, catalog);
@@ -258,7 +278,12 @@ impl LogConsumer for BucketSubscriber {
             never = rechecking => match never {},
             error = deleted(cx, &*subscription.bucket, generation) => Err(error.into()),
         };
-        subscription.queries.park(session.close().await);
+        let catalog = session.close().await;
+        // The next attempt reports a failed index, unless this one does.
+        match &outcome {
+            Err(error @ SubscribeError::Index(_)) => error.report_to(&self.destination.index),
+            _ => subscription.queries.park(catalog),
+        }
         outcome
     }
 
@@ -275,7 +300,7 @@ impl LogConsumer for BucketSubscriber {
                 Fault::Transient
             }
             SubscribeError::PeerTimeout(_) => Fault::PeerTimeout,
-            SubscribeError::Bucket(_) | SubscribeError::Write(_) => Fault::Other,
+            SubscribeError::Bucket(_) | SubscribeError::Write(_) | SubscribeError::Index(_) => Fault::Other,
         }
     }
 

@@ -57,6 +57,12 @@ impl Pins {
         Ok(())
     }
 
+    /// Reads the pins that the leader has stored, at a standby. It writes nothing.
+    pub async fn refresh(&self, state: &StateStore) -> Result<(), StateError> {
+        self.prefixes.send_replace(self.read(state).await?.unwrap_or_default());
+        Ok(())
+    }
+
     /// This node's record, or else the latest one under any node key, so that pins survive a key rotation.
     async fn read(&self, state: &StateStore) -> Result<Option<BTreeSet<String>>, StateError> {
         match state.record(&self.subject).await? {

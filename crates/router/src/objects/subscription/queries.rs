@@ -2,7 +2,8 @@
 //! (the state of each key). The worker owns both and runs each query, a closure. While it is not connected, it parks
 //! them here.
 //!
-//! A query waits while the catalog is loading, so the caller needs a timeout.
+//! A query waits while the catalog is loading, so the caller needs a timeout. It returns `None` if the plan's index fails,
+//! which means that the answer is unknown.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use rhio_core::ranges::Ranges;
 use rhio_nats::state::RecordHandle;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
-use super::losses::Losses;
+use super::losses::{Keys, Losses};
 
 const QUEUE_LEN: usize = 4;
 
@@ -87,7 +88,10 @@ impl QueryHandle {
         if let Some(catalog) = &mut *self.parked.lock()
             && let Ok(mut receiver) = self.receiver.try_lock()
         {
-            while let Ok(query) = receiver.try_recv() {
+            // After a failure, the other queries wait for the next load.
+            while catalog.plan.failure().is_none()
+                && let Ok(query) = receiver.try_recv()
+            {
                 query(catalog);
             }
         }
@@ -101,7 +105,11 @@ impl QueryHandle {
         // The requester may have timed out.
         let query = |catalog: &mut CatalogReplica<RecordHandle>| {
             if !respond.is_closed() {
-                let _ = respond.send(query(catalog));
+                let response = query(catalog);
+                catalog.plan.trim();
+                if catalog.plan.failure().is_none() {
+                    let _ = respond.send(response);
+                }
             }
         };
         self.sender.send(Box::new(query)).await.ok()?;
@@ -109,7 +117,12 @@ impl QueryHandle {
         response.await.ok()
     }
 
-    /// Reads the plan. Replication waits meanwhile.
+    /// Waits until the catalog is loaded.
+    pub async fn loaded(&self) {
+        while self.read(|_| ()).await.is_none() {}
+    }
+
+    /// Reads the plan. Replication waits meanwhile, so `read` must not visit every key.
     pub async fn read<T: Send + 'static>(&self, read: impl FnOnce(&TransferPlan) -> T + Send + 'static) -> Option<T> {
         self.query_replica(|catalog| read(&catalog.plan)).await
     }
@@ -126,18 +139,28 @@ impl QueryHandle {
     }
 
     /// What is stored, without the objects that the bucket has since lost (`losses`). `None` before the catalog's first
-    /// operation. Once the catalog has listed all of the author's bucket (`is_complete`), this also forgets the losses
+    /// operation, and while the losses are unknown. Once the catalog has listed all of the author's bucket (`is_complete`), this also forgets the losses
     /// that the author has replaced or deleted.
     pub async fn stored_entries(&self, losses: Arc<Losses>) -> Option<StoredEntries> {
         let query = move |catalog: &mut CatalogReplica<RecordHandle>| {
             let plan = &catalog.plan;
-            let lost = &mut losses.keys.lock().lost;
+            let log = catalog.copy()?.log();
+            let Keys { lost, further, .. } = &mut *losses.keys.lock();
             let hash = |object: &LiveObject| object.known.map(ObjectVersion::hash);
             if plan.is_complete() {
-                lost.retain(|key, lost| plan.live_object(key).is_some_and(|object| hash(&object) == Some(*lost)));
+                lost.retain(|key, lost| {
+                    plan.live_object(key).is_some_and(|object| hash(&object) == Some(*lost)) || plan.failure().is_some()
+                });
             }
-            let entries = catalog.plan.stored_entries(lost);
-            Some(StoredEntries { log: catalog.copy()?.log(), head: catalog.stored_head()?, entries })
+            let Some(further) = further.of(log) else {
+                losses.changed.notify_one();
+                return None;
+            };
+            let mut entries = catalog.plan.stored_entries(lost);
+            if !further.is_empty() {
+                entries = entries.minus(further);
+            }
+            Some(StoredEntries { log, head: catalog.stored_head()?, entries })
         };
         self.query_replica(query).await?
     }

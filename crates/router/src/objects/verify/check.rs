@@ -3,17 +3,18 @@
 
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use rhio_api::model::DifferenceKind;
 use rhio_blobs::bucket::BucketError;
+use rhio_core::id::LogId;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::ObjectVersion;
-use rhio_core::objects::subscriber::transfer_plan::{Deletes, Expectation};
+use rhio_core::objects::subscriber::transfer_plan::{Deletes, Expectation, TransferPlan};
 
 use super::report::Finding;
 use crate::objects::bucket::is_replica_of;
 use crate::objects::context::Context;
-use crate::objects::integrity::{Integrity, check_copy, query};
+use crate::objects::integrity::{Integrity, check_copy, query_with_log};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::writer::adoption;
 use crate::runtime::progress::Progress;
@@ -24,6 +25,8 @@ pub struct Checker<'a> {
     pub cx: &'a Context,
     pub subscription: &'a BucketSubscription,
     pub progress: &'a Progress,
+    /// The catalog when the verification started.
+    pub log: Option<LogId>,
     /// The number of catalog entries when the verification started. Keys with later entries count as in flight.
     pub cut: u64,
     pub deep: bool,
@@ -56,10 +59,17 @@ impl Checker<'_> {
         self.deep || losses.lost.contains_key(key) || losses.suspects.contains(key)
     }
 
+    /// Runs a query on the plan. Fails if that no longer follows the catalog to which `cut` and entry numbers refer.
+    pub async fn query<T: Send + 'static>(&self, read: impl FnOnce(&TransferPlan) -> T + Send + 'static) -> Result<T> {
+        let (log, response) = query_with_log(self.subscription, read).await?;
+        ensure!(log == self.log, "the author has started a new catalog; repeat the command");
+        Ok(response)
+    }
+
     async fn expectation(&self, key: &ObjectKey) -> Result<Expectation> {
         let key = key.clone();
         let cut = self.cut;
-        query(self.subscription, move |plan| plan.expectation(&key, cut)).await
+        self.query(move |plan| plan.expectation(&key, cut)).await
     }
 
     async fn check_present(&self, key: &ObjectKey, version: &ObjectVersion) -> Result<Finding> {

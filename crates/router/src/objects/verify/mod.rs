@@ -2,13 +2,12 @@
 //! This only reports; it records and repairs nothing.
 //!
 //! It first waits until this node has the catalog up to its current end (the *cut*), and has transferred those objects.
-//! The subscription's *plan*, its in-memory state of each key, then says what the bucket should hold. One listing finds
+//! The subscription's *plan*, its state of each key, then says what the bucket should hold. One listing finds
 //! extra objects, and accepts the copies that have the source's size and ETag. The rest are checked one by one.
 
 mod check;
 mod report;
 
-use std::collections::HashSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -16,13 +15,13 @@ use futures_util::{StreamExt, stream};
 use rhio_api::model::Verification;
 use rhio_blobs::bucket::Listed;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::{Expectation, TransferPlan};
+use rhio_core::objects::subscriber::transfer_plan::{Expectation, Outstanding, TransferPlan};
 use rhio_core::objects::writer::bucket::is_folder_marker;
 use rhio_core::wire::{Interest, LogState};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::context::Context;
-use super::integrity::{fingerprint, query};
+use super::integrity::{EntrySet, query, query_with_log};
 use super::subscriber::missing::author_backlog;
 use super::subscription::BucketSubscription;
 use super::subscription::keys::KeyMap;
@@ -34,6 +33,8 @@ use report::{Finding, Report};
 
 /// How many keys one query takes from the plan.
 const PAGE_LEN: usize = 1000;
+/// With more changes than this, a poll counts all that are pending instead of examining each.
+const MAX_EXAMINED: u64 = 4096;
 const MAX_CONCURRENT: usize = 16;
 const MAX_CONCURRENT_DEEP: usize = 4;
 /// How long a wait may see no progress.
@@ -69,32 +70,28 @@ async fn compare(
         // Continue all the same, because a comparison with the last known catalog can still reveal damaged copies.
         Err(error) => report.inconclusive(format!("{error:#}")),
     }
-    let log = subscription.catalog();
-    let entries = query(subscription, |plan| plan.received()).await?;
+    let (log, entries) = query_with_log(subscription, |plan| plan.received()).await?;
     await_transfers(subscription, entries, progress).await?;
-    let checker = Checker { cx, subscription, progress, cut: entries, deep: report.verification.deep };
+    let checker = Checker { cx, subscription, progress, log, cut: entries, deep: report.verification.deep };
     let matching = scan_bucket(&checker, report).await?;
     scan_catalog(&checker, &matching, report).await?;
-    if report.verification.extra > 0
-        && let Some(held) = query(subscription, |plan| plan.deletes_held()).await?
-    {
+    if let Some(held) = checker.query(|plan| plan.deletes_held()).await?.filter(|_| report.verification.extra > 0) {
         report.verification.notes.push(format!(
             "deletes held as a mass delete: {}; to apply them, run: rhio confirm-deletes {}",
             held.count,
             rhio_core::shell::operand(subscription.destination())
         ));
     }
-    ensure!(subscription.catalog() == log, "the author has started a new catalog; repeat the command");
     Ok(())
 }
 
-/// Reports the extra objects. Returns a digest of key and hash (a fingerprint) for each copy that is listed with the
-/// source's size and ETag. An identical object triggers a test that fails if this is the author's own bucket.
-async fn scan_bucket(checker: &Checker<'_>, report: &mut Report) -> Result<HashSet<[u8; 16]>> {
+/// Reports the extra objects. Returns the catalog entry of each copy that is listed with the source's size and ETag.
+/// An identical object triggers a test that fails if this is the author's own bucket.
+async fn scan_bucket(checker: &Checker<'_>, report: &mut Report) -> Result<EntrySet> {
     let subscription = checker.subscription;
     let progress = checker.progress;
     let cut = checker.cut;
-    let mut matching = HashSet::new();
+    let mut matching = EntrySet::default();
     let mut token = None::<String>;
     let mut identical = None;
     progress.phase("listing the bucket", None);
@@ -106,10 +103,10 @@ async fn scan_bucket(checker: &Checker<'_>, report: &mut Report) -> Result<HashS
         let compare = move |plan: &TransferPlan| {
             (match_page(plan, &keys, &listed, cut), same_bucket::find_identical(plan, &keys, &listed))
         };
-        let ((matches, unexpected), sample) = query(subscription, compare).await?;
+        let ((matches, unexpected), sample) = checker.query(compare).await?;
         identical = identical.or(sample);
         if !checker.deep {
-            matching.extend(matches);
+            matches.into_iter().for_each(|entry| matching.insert(entry));
         }
         progress.add((count - unexpected.len()) as u64);
         check_all(checker, unexpected, report).await?;
@@ -121,15 +118,15 @@ async fn scan_bucket(checker: &Checker<'_>, report: &mut Report) -> Result<HashS
     }
 }
 
-/// The fingerprints of a page's matching copies, and its keys that the catalog lacks.
-fn match_page(plan: &TransferPlan, keys: &KeyMap, page: &[Listed], cut: u64) -> (Vec<[u8; 16]>, Vec<ObjectKey>) {
+/// The entries of a page's matching copies, and its keys that the catalog lacks.
+fn match_page(plan: &TransferPlan, keys: &KeyMap, page: &[Listed], cut: u64) -> (Vec<u64>, Vec<ObjectKey>) {
     let mut matching = Vec::new();
     let mut unexpected = Vec::new();
     for listed in page {
         let Some(key) = keys.remote(listed.key.as_str()) else { continue };
         match plan.expectation(&key, cut) {
             Expectation::Present(version) if version.is_version_at_any_time(listed.size, &listed.etag.0) => {
-                matching.push(fingerprint(&key, &version));
+                matching.extend(entry_of(plan, &key));
             }
             // An incomplete catalog proves no absence, and some servers list a marker for every folder.
             Expectation::Absent if plan.is_complete() && !is_folder_marker(&key, listed.size) => unexpected.push(key),
@@ -139,22 +136,30 @@ fn match_page(plan: &TransferPlan, keys: &KeyMap, page: &[Listed], cut: u64) -> 
     (matching, unexpected)
 }
 
+fn entry_of(plan: &TransferPlan, key: &ObjectKey) -> Option<u64> {
+    plan.live_object(key)?.entry
+}
+
 /// Reports on every key of the plan.
-async fn scan_catalog(checker: &Checker<'_>, matching: &HashSet<[u8; 16]>, report: &mut Report) -> Result<()> {
-    let subscription = checker.subscription;
+async fn scan_catalog(checker: &Checker<'_>, matching: &EntrySet, report: &mut Report) -> Result<()> {
     let progress = checker.progress;
     let cut = checker.cut;
-    let (selected, unselected) = query(subscription, |plan| plan.key_counts()).await?;
+    let (selected, unselected) = checker.query(|plan| plan.key_counts()).await?;
     report.verification.excused += unselected;
     progress.phase(if checker.deep { "hashing objects" } else { "comparing objects" }, Some(selected));
-    let mut next = Some(0);
-    while let Some(cursor) = next {
-        let (page, after) = query(subscription, move |plan| plan.expectations(cursor, PAGE_LEN, cut)).await?;
+    let mut after = None;
+    loop {
+        let read = move |plan: &TransferPlan| {
+            let (page, last) = plan.expectations(after.as_ref(), PAGE_LEN, cut);
+            let entries: Vec<_> = page.iter().map(|(key, _)| entry_of(plan, key)).collect();
+            (page, entries, last)
+        };
+        let (page, entries, last) = checker.query(read).await?;
         let mut unmatched = Vec::new();
-        for (key, expectation) in page {
+        for ((key, expectation), entry) in page.into_iter().zip(entries) {
             match expectation {
-                Expectation::Present(version)
-                    if !checker.needs_rehash(&key) && matching.contains(&fingerprint(&key, &version)) =>
+                Expectation::Present(_)
+                    if !checker.needs_rehash(&key) && entry.is_some_and(|entry| matching.contains(entry)) =>
                 {
                     report.add(&key, Ok(Finding::Equal))?;
                     progress.add(1);
@@ -165,9 +170,11 @@ async fn scan_catalog(checker: &Checker<'_>, matching: &HashSet<[u8; 16]>, repor
             }
         }
         check_all(checker, unmatched, report).await?;
-        next = after;
+        after = last;
+        if after.is_none() {
+            return Ok(());
+        }
     }
-    Ok(())
 }
 
 async fn check_all(checker: &Checker<'_>, keys: Vec<ObjectKey>, report: &mut Report) -> Result<()> {
@@ -205,15 +212,28 @@ async fn author_state(cx: &Context, subscription: &BucketSubscription) -> Result
 /// author has noticed but not signed.
 async fn await_catalog(cx: &Context, subscription: &BucketSubscription) -> Result<u64> {
     let state = author_state(cx, subscription).await?;
-    let deadline = Instant::now() + STALL_TIMEOUT;
+    let mut deadline = Instant::now() + STALL_TIMEOUT;
+    let mut before = 0;
     loop {
         let is_same_log = subscription.catalog() == Some(state.descriptor.id());
         let (received, is_complete) = query(subscription, |plan| (plan.received(), plan.is_complete())).await?;
         if is_same_log && is_complete && received >= state.total.items {
             return Ok(state.pending.unwrap_or(0));
         }
+        // A large catalog takes minutes.
+        if is_same_log && std::mem::replace(&mut before, received) < received && received < state.total.items {
+            deadline = Instant::now() + STALL_TIMEOUT;
+        }
         ensure!(Instant::now() < deadline, "the author's catalog has not arrived completely");
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn outstanding(plan: &TransferPlan, cut: u64) -> Outstanding {
+    let lag = plan.lag();
+    match lag.objects + lag.removals <= MAX_EXAMINED {
+        true => plan.outstanding(cut),
+        false => Outstanding { objects: lag.objects, is_transferring: false },
     }
 }
 
@@ -227,7 +247,7 @@ async fn await_transfers(subscription: &BucketSubscription, cut: u64, progress: 
         && last_progress.elapsed() < STALL_TIMEOUT
         && started.elapsed() < TRANSFER_TIMEOUT
     {
-        let outstanding = query(subscription, move |plan| plan.outstanding(cut)).await?;
+        let outstanding = query(subscription, move |plan| outstanding(plan, cut)).await?;
         if outstanding.objects == 0 {
             break;
         }

@@ -24,6 +24,7 @@ use crate::objects::bucket::side_files::SideFiles;
 use crate::objects::context::Context;
 use crate::objects::fencing::bucket::fenced;
 use crate::objects::fencing::suspects::Fence;
+use crate::objects::index::EntryIndex;
 use crate::objects::store::RESERVED_WRITES;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfer::error::TransferError;
@@ -43,6 +44,8 @@ pub struct Destination {
     /// Records each write before it is sent, so that a process that takes over can recheck the keys that were in
     /// flight against the catalog. `None` without high availability (lease term 0).
     pub fence: Option<Fence>,
+    /// The file that holds the plan.
+    pub index: EntryIndex,
     pub freshness: Freshness,
     pub hashes: HashCache,
     /// The metadata objects of the original rhio, this project's predecessor.
@@ -61,8 +64,11 @@ pub struct Destination {
 impl Destination {
     pub fn new(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> Self {
         let [reserved, reserved_live] = [RESERVED_WRITES; 2].map(|all| all.map(|max| Arc::new(Semaphore::new(max))));
-        let fence = (cx.lease.term() > 0 && subscription.has_bucket())
-            .then(|| Fence::new(Arc::clone(&cx.state), cx.lease.clone(), subscription.keys.local_prefix.clone()));
+        let fence = (cx.lease.term() > 0 && subscription.has_bucket()).then(|| {
+            let local_prefix = subscription.keys.local_prefix.clone();
+            Fence::new(Arc::clone(&cx.state), cx.lease.clone(), local_prefix, subscription.awaits_rechecks.clone())
+        });
+        let index = cx.store.indexes().entry(subscription.status.id()).with_status(&subscription.status);
         let journal = fence.as_ref().map(|fence| Arc::clone(&fence.journal));
         let bucket = fenced(Arc::clone(&subscription.bucket), &cx.lease, journal);
         let backups =
@@ -78,6 +84,7 @@ impl Destination {
             bucket,
             backups,
             fence,
+            index,
             freshness: Freshness::default(),
             hashes: Default::default(),
             side_files,

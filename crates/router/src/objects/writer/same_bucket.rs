@@ -41,7 +41,7 @@ pub fn find_identical(plan: &TransferPlan, keys: &KeyMap, page: &[Listed]) -> Op
 
 /// The catalog entry of any stored object.
 pub fn find_stored(plan: &TransferPlan) -> Option<Put> {
-    let object = plan.selected_under("").find(|object| object.is_stored)?;
+    let object = plan.first_stored()?;
     Some(object.known?.put(object.key.clone()))
 }
 

@@ -116,13 +116,10 @@ fn of_bucket<'a>(
 ) -> Vec<Skipped> {
     // `pending` is `None` until the bucket is listed. `unread` counts the objects that could not be read.
     let is_listed = publication.view().borrow().as_ref().is_some_and(|view| view.pending.is_some());
-    let is_empty = {
-        let inventory = publication.inventory();
-        if inventory.foreign_count() == 0 {
-            return Vec::new();
-        }
-        is_listed && inventory.is_empty() && inventory.unread() == 0
-    };
+    let is_empty = publication.read_inventory(|inventory| {
+        (inventory.foreign_count() > 0).then(|| is_listed && inventory.is_empty() && inventory.unread() == 0)
+    });
+    let Some(is_empty) = is_empty.flatten() else { return Vec::new() };
     let local = |prefix: String| Scope::Bucket { name: publication.bucket.name().to_owned(), prefix };
     let published = &publication.filter.prefix;
     let whole = local(published.clone());

@@ -1,4 +1,4 @@
-//! Lists and looks up objects for the API and the CLI, from memory.
+//! Lists and looks up objects for the API and the CLI, from the catalogs' indexes.
 //!
 //! A catalog is an author's signed list of the objects in one bucket. This node has one for each bucket that it
 //! publishes (the publication's inventory) and each that it subscribes to (the subscription's replica), even if it
@@ -15,6 +15,7 @@ use rhio_core::object::ObjectKey;
 use rhio_core::objects::ObjectVersion;
 use rhio_core::objects::keys::KeyPatterns;
 use rhio_core::objects::listing::{Filter, Page};
+use rhio_core::objects::publisher::inventory::Inventory;
 use rhio_core::objects::subscriber::replica::CatalogReplica;
 use rhio_core::objects::subscriber::slots::overlap;
 use rhio_nats::state::RecordHandle;
@@ -31,6 +32,7 @@ mod unavailable;
 /// How long a subscription may take to load its catalog.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 const NOT_ARRIVED: &str = "is not available yet";
+const LOADING: &str = "is still loading";
 const INCOMPLETE: &str = "is not complete yet";
 const MAX_LIMIT: usize = 10_000;
 
@@ -149,7 +151,7 @@ async fn read<T: Send + 'static>(
         has_arrived.then(|| read(replica))
     };
     let response = tokio::time::timeout(QUERY_TIMEOUT, subscription.queries.read_replica(read)).await;
-    response.ok().flatten().ok_or("is still loading")?.ok_or(NOT_ARRIVED)
+    response.ok().flatten().ok_or(LOADING)?.ok_or(NOT_ARRIVED)
 }
 
 impl Source {
@@ -163,12 +165,12 @@ impl Source {
     async fn list(&self, mut page: Page<Entry>) -> Result<Page<Entry>, &'static str> {
         match self {
             Self::Own(publication) => {
-                let inventory = publication.inventory();
-                if inventory.is_empty() && publication.view().borrow().is_none() {
-                    return Err(NOT_ARRIVED);
-                }
-                inventory.list(&mut page, own_entry);
-                Ok(page)
+                let has_view = publication.view().borrow().is_some();
+                let list = |inventory: &Inventory| {
+                    inventory.list(&mut page, own_entry);
+                    (has_view || !inventory.is_empty()).then_some(page)
+                };
+                publication.read_inventory(list).ok_or(LOADING)?.ok_or(NOT_ARRIVED)
             }
             Self::Subscribed(subscription) => {
                 let list = move |replica: &CatalogReplica<RecordHandle>| {
@@ -184,15 +186,17 @@ impl Source {
     async fn get(&self, lookup: Lookup) -> Result<Option<Entry>, &'static str> {
         let (entry, is_complete) = match self {
             Self::Own(publication) => {
-                let inventory = publication.inventory();
-                let entry = match lookup {
-                    Lookup::Key(key) if inventory.is_unread(&key) => {
-                        Some(Entry { key, known: None, size: 0, is_stored: false })
-                    }
-                    Lookup::Key(key) => inventory.get(&key).map(|known| own_entry(&key, known)),
-                    Lookup::Hash(hash) => inventory.find(&hash).next().map(|(key, known)| own_entry(key, known)),
+                let get = |inventory: &Inventory| {
+                    let entry = match lookup {
+                        Lookup::Key(key) if inventory.is_unread(&key) => {
+                            Some(Entry { key, known: None, size: 0, is_stored: false })
+                        }
+                        Lookup::Key(key) => inventory.get(&key).map(|known| own_entry(&key, known)),
+                        Lookup::Hash(hash) => inventory.find(&hash).next().map(|(key, known)| own_entry(key, known)),
+                    };
+                    (entry, inventory.is_complete())
                 };
-                (entry, inventory.is_complete())
+                publication.read_inventory(get).ok_or(LOADING)?
             }
             Self::Subscribed(subscription) => {
                 let get = move |replica: &CatalogReplica<RecordHandle>| {

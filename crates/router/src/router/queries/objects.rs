@@ -1,5 +1,5 @@
 //! Pages through the objects of all published and subscribed buckets for the API, and through those that failed to
-//! replicate. Both lists come from memory. An entry is a publication or a subscription.
+//! replicate. An entry is a publication or a subscription.
 
 use std::time::Duration;
 
@@ -44,8 +44,8 @@ impl Router {
         all.find(|(status, _)| status.id() == id).map(|(_, failures)| obstacles(failures.list(after, max)))
     }
 
-    /// A page of the known objects, of one local bucket or of all. `None` for an invalid cursor, or if a subscription's
-    /// worker times out.
+    /// A page of the known objects, of one local bucket or of all. `None` for an invalid cursor, or if a catalog is
+    /// being loaded.
     pub async fn objects(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<ObjectPage> {
         let cx = &self.contexts.objects;
         let (mut entry, mut from) = cursor.map_or(Some((0, 0)), parse_cursor)?;
@@ -58,7 +58,7 @@ impl Router {
             let left = max - objects.len();
             let subscription = entry.checked_sub(published.len()).and_then(|index| subscribed.get(index));
             let (page, next) = match (published.get(entry), subscription) {
-                (Some(of), _) if is_wanted(of.bucket.name()) => published_page(of, cx.me, from, left),
+                (Some(of), _) if is_wanted(of.bucket.name()) => published_page(of, cx.me, from, left)?,
                 (_, Some(of)) if is_wanted(of.bucket.name()) => subscribed_page(of, from, left).await?,
                 _ => (Vec::new(), None),
             };
@@ -71,8 +71,8 @@ impl Router {
 
 type Page = (Vec<Blob>, Option<usize>);
 
-fn published_page(publication: &BucketPublication, author: PublicKey, from: usize, max: usize) -> Page {
-    let (page, next) = publication.inventory().page(from, max);
+fn published_page(publication: &BucketPublication, author: PublicKey, from: usize, max: usize) -> Option<Page> {
+    let (page, next) = publication.read_inventory(|inventory| inventory.page(from, max))?;
     let describe = |entry| match entry {
         CatalogEntry::Put(put) => Some(Blob {
             bucket: publication.bucket.name().to_owned(),
@@ -86,7 +86,7 @@ fn published_page(publication: &BucketPublication, author: PublicKey, from: usiz
         }),
         _ => None,
     };
-    (page.into_iter().filter_map(describe).collect(), next)
+    Some((page.into_iter().filter_map(describe).collect(), next))
 }
 
 async fn subscribed_page(subscription: &BucketSubscription, from: usize, max: usize) -> Option<Page> {

@@ -135,12 +135,12 @@ impl Router {
                 return Err(CommandError::not_found(reason));
             }
             let view = publication.view().borrow().clone().ok_or_else(|| not_ready(bucket))?;
-            let inventory = publication.inventory();
-            if inventory.is_unread(key) {
+            let logged = publication.read_inventory(|inventory| inventory.holds(key).then(|| inventory.is_unread(key)));
+            // This saves a search of the whole catalog.
+            let is_unread = logged.ok_or_else(|| not_ready(bucket))?.ok_or_else(|| not_in_catalog(bucket, key))?;
+            if is_unread {
                 return Err(unreadable(bucket, key));
             }
-            // This saves a search of the whole catalog.
-            inventory.get(key).ok_or_else(|| not_in_catalog(bucket, key))?;
             return Ok(vec![Log { descriptor: view.descriptor, subject: view.subject }]);
         }
         let mut subscriptions = cx.registry.subscriptions();

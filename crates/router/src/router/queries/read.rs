@@ -56,9 +56,11 @@ impl Router {
         let head = tokio::time::timeout(RESPONSE_TIMEOUT, publication.bucket.head(&object.key)).await;
         let Ok(Ok(Some(stored))) = head else { return false };
         // The catalog's current entry must have the requested hash, and the size and ETag that the HEAD returned.
-        let inventory = publication.inventory();
-        let listed = inventory.get(&object.key).filter(|listed| object.hash == Some(listed.hash()));
-        listed.is_some_and(|listed| listed.is_version_at_any_time(stored.size, &stored.etag.0))
+        let is_listed = publication.read_inventory(|inventory| {
+            let listed = inventory.get(&object.key).filter(|listed| object.hash == Some(listed.hash()));
+            listed.is_some_and(|listed| listed.is_version_at_any_time(stored.size, &stored.etag.0))
+        });
+        is_listed == Some(true)
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::sync::broadcast;
 use crate::objects::validation::{Candidate, Verdicts};
 use crate::router::Router;
 
-/// How long a query of a subscription's *plan*, its in-memory state of each key, may take. A subscription does not
+/// How long a query of a subscription's *plan*, its state of each key, may take. A subscription does not
 /// respond while it loads its catalog (the author's signed log of objects), and reports a change when it has finished.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -42,16 +42,18 @@ impl Router {
 
     /// An object with this content that this node publishes, or else has stored, or else holds back.
     ///
-    /// Fails if none is found while a subscription's catalog is still loading.
+    /// Fails if none is found while a catalog is still loading.
     pub async fn candidate(&self, hash: BlobHash) -> Result<Option<Candidate>, CommandError> {
         let cx = &self.contexts.objects;
+        let loading = |bucket: &str| CommandError::unavailable(format!("the catalog of '{bucket}' is loading"));
+        let mut found = Ok(None);
         for publication in cx.registry.publications() {
-            let put = publication.inventory().find(&hash).next().map(|(key, known)| known.put(key.clone()));
-            if let Some(put) = put {
-                return Ok(publication.candidate(cx.me, &CatalogEntry::Put(put)));
+            match publication.read_inventory(|it| it.find(&hash).next().map(|(key, known)| known.put(key.clone()))) {
+                Some(Some(put)) => return Ok(publication.candidate(cx.me, &CatalogEntry::Put(put))),
+                Some(None) => {}
+                None => found = Err(loading(publication.bucket.name())),
             }
         }
-        let mut found = Ok(None);
         for subscription in cx.registry.subscriptions() {
             let locate = subscription.queries.read(move |plan| plan.locate_selected(&hash).and_then(stored_put));
             match tokio::time::timeout(QUERY_TIMEOUT, locate).await.ok().flatten() {
@@ -59,10 +61,7 @@ impl Router {
                 Some(Some((put, false))) if subscription.requires_valid => {
                     found = Ok(Some(subscription.candidate(&put, false)));
                 }
-                None if matches!(found, Ok(None)) => {
-                    found =
-                        Err(CommandError::unavailable(format!("the catalog of '{}' is loading", subscription.remote)));
-                }
+                None if matches!(found, Ok(None)) => found = Err(loading(&subscription.remote)),
                 _ => {}
             }
         }
@@ -80,7 +79,8 @@ impl Router {
         let Some(id) = ids.clone().filter(|id| **id >= *cursor.entry).min() else { return (Vec::new(), None) };
         let from = if id == cursor.entry { cursor.slot } else { 0 };
         let (candidates, slot) = if let Some(publication) = publications.iter().find(|entry| entry.status.id() == id) {
-            let (entries, slot) = publication.inventory().page(from, max);
+            // A catalog that is being loaded is skipped, and reports a change when it has finished.
+            let (entries, slot) = publication.read_inventory(|inventory| inventory.page(from, max)).unwrap_or_default();
             (entries.iter().filter_map(|entry| publication.candidate(cx.me, entry)).collect(), slot)
         } else if let Some(subscription) = subscriptions.iter().find(|entry| entry.status.id() == id) {
             let page = subscription.queries.read(move |plan| page(plan, from, max));

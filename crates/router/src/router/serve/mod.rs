@@ -11,6 +11,7 @@
 mod audits;
 mod author_queries;
 mod destination_probes;
+mod lost_epochs;
 pub mod peer_requests;
 mod replica_watch;
 
@@ -245,6 +246,11 @@ async fn route_pull(cx: &Contexts, incoming: &mut Incoming, pull: Pull) -> Resul
         }
         (None, Some((subscription, replica))) if forwards => {
             serve_catalog(objects, incoming, &request, subscription, replica).await
+        }
+        // A subscriber that compares its copy with this node's names no hash.
+        (None, None) if held.is_none() => {
+            Box::pin(lost_epochs::check(cx, incoming, log)).await?;
+            Err(unavailable)
         }
         _ => Err(unavailable),
     }

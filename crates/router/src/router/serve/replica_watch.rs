@@ -78,9 +78,17 @@ pub async fn serve(
     }
 }
 
-/// The replicas of an author's message logs, for the author itself, which may have lost them.
+/// The replicas of an author's logs, for the author itself, which may have lost them.
 fn logs_for_author(cx: &Contexts, author: PublicKey, interest: &Interest) -> Vec<LogState> {
-    let Interest::Messages(filter) = interest else { return Vec::new() };
+    let filter = match interest {
+        Interest::Messages(filter) => filter,
+        Interest::Bucket(bucket) => {
+            let subscriptions = cx.objects.registry.subscriptions();
+            let subscriptions = subscriptions.iter().filter(|of| of.author == author && of.remote == *bucket);
+            let copies = subscriptions.flat_map(|of| of.catalog_copies.all());
+            return copies.map(|copy| log_state(&copy)).take(MAX_LOGS).collect();
+        }
+    };
     let subscriptions = cx.messages.registry.subscriptions();
     let logs = subscriptions.iter().filter(|of| of.author == author).flat_map(|of| of.replicas.all());
     let logs = logs.filter(|replica| replica.descriptor.filter().is_some_and(|covered| covered.overlaps(filter)));

@@ -288,8 +288,7 @@ error_codes! {
         "An overlapping subscription writes some of this one's messages, and is paused, blocked or catching up.",
         "resume the subscription that the message names, or fix what it waits for; no action is needed while it catches up";
     HistoryUnverified: "history-unverified" =>
-        "Subjects have moved to another author, and nothing is left to confirm which of its messages the previous one \
-         delivered.",
+        "Subjects have moved to this subscription, and nothing confirms which of their messages were delivered before.",
         "set the subscription's 'start' as the message says (docs/guides/scaling-out.md)";
     NotPublished: "not-published-for-us" =>
         "The author does not publish this data, or denies this node access to it.",
@@ -458,6 +457,17 @@ error_codes! {
     BlobsDir: "blobs-dir" =>
         "The directory in 'blobs_dir' cannot be used.",
         "check that 'blobs_dir' exists, is writable and has free space";
+    IndexDisk: "index-disk" =>
+        "A bucket's index cannot be kept on disk, so it is kept in memory and rebuilt at each start.",
+        "make the folder in the error writable, free space on its disk, or raise 'index_max_size'; then restart rhio \
+         (docs/operations/sizing.md)";
+    IndexCorrupt: "index-corrupt" =>
+        "A bucket's index file was corrupt and has been deleted.",
+        "rhio rebuilds the index from the state stream; if this recurs, check the disk of 'blobs_dir'";
+    IndexTooLarge: "index-too-large" =>
+        "A bucket has more objects than one publication or subscription supports, or than fit in memory without a disk.",
+        "give rhio the disk or memory that the error names, or split the bucket by prefix; then restart rhio \
+         (docs/operations/sizing.md)";
 
     // Shards
 

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use rhio_core::log::append::to_own;
 use rhio_core::log::commit::Commit;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::index::StoreError;
 use rhio_core::objects::publisher::reconnect::StoredEnd;
 
 use super::commits::{CatalogCommit, Unappended};
@@ -33,11 +34,19 @@ enum End {
     Superseded,
     /// Another process with this key is at work.
     StandBack,
+    /// An index has failed.
+    Index,
 }
 
 impl From<Lost> for End {
     fn from(_: Lost) -> Self {
         Self::Nats
+    }
+}
+
+impl From<StoreError> for End {
+    fn from(_: StoreError) -> Self {
+        Self::Index
     }
 }
 
@@ -50,7 +59,7 @@ impl From<Unappended> for End {
     }
 }
 
-pub async fn run(cx: Cx) {
+pub async fn run(cx: Cx, volume: bool) {
     let shared = Rc::new(RefCell::new(Shared::default()));
     cx.spawn(serve::accept(cx.clone(), Rc::clone(&shared)));
     cx.with(|w| {
@@ -63,13 +72,13 @@ pub async fn run(cx: Cx) {
     let mut kept = None;
     loop {
         let nats = Nats::connect(&cx).await;
-        let end = publish(&cx, &nats, &shared, &mut kept, &mut doubted).await.err();
+        let end = publish(&cx, &nats, &shared, volume, &mut kept, &mut doubted).await.err();
         nats.close();
         shared.borrow_mut().hide();
         cx.note(|| format!("catalog's author stops: {end:?}"));
         cx.touch();
         doubted |= end == Some(End::Doubt);
-        kept.take_if(|_| matches!(end, Some(End::Doubt | End::Superseded)));
+        kept.take_if(|_| matches!(end, Some(End::Doubt | End::Superseded | End::Index)));
         let rest = if end == Some(End::StandBack) { STAND_BACK + cx.between(0, SECOND) } else { 0 };
         cx.sleep(rest + cx.between(5 * MS, 200 * MS)).await;
     }
@@ -158,6 +167,7 @@ async fn publish(
     cx: &Cx,
     nats: &Nats,
     shared: &Rc<RefCell<Shared>>,
+    volume: bool,
     kept: &mut Option<Publishing>,
     doubted: &mut bool,
 ) -> Result<(), End> {
@@ -166,7 +176,7 @@ async fn publish(
             reconnect(cx, nats, publishing).await?;
             publishing
         }
-        none => none.insert(Publishing::new(cx, recover(cx, nats, *doubted).await?, nats.server)),
+        none => none.insert(Publishing::new(cx, recover(cx, nats, volume, *doubted).await?, nats.server)),
     };
     *doubted = false;
     let mut listing = Listing::new(cx);
@@ -183,7 +193,7 @@ async fn publish(
         }
         publishing.fill();
         if appending.is_none() {
-            publishing.stage();
+            publishing.stage()?;
             appending = append(cx, nats, publishing, shared);
         }
         let mut moved = false;
@@ -196,6 +206,7 @@ async fn publish(
             moved = true;
         }
         moved |= listing.step(cx, publishing);
+        publishing.check_index()?;
         show(cx, nats, shared, publishing);
         for old in publishing.take_obsolete_epochs() {
             let log = old.id();

@@ -9,7 +9,7 @@ use rhio_core::log::operation::Operation;
 use rhio_core::objects::publisher::resume::Commits;
 
 use crate::broken::Broken;
-use crate::nats::{Lost, Nats};
+use crate::nats::{Lost, Nats, Request, Which};
 use crate::node::store::{Stored, descriptor_subject};
 
 /// Reads one catalog.
@@ -17,7 +17,13 @@ pub struct CommitReader(IntoIter<Stored>);
 
 impl CommitReader {
     pub async fn begin(nats: &Nats, subject: String) -> Result<Self, Lost> {
-        let messages = nats.state(Some(subject)).await?;
+        Self::after(nats, subject, 0).await
+    }
+
+    /// Reads the commits after a state sequence.
+    pub async fn after(nats: &Nats, subject: String, seq: u64) -> Result<Self, Lost> {
+        let request = Request::Read { which: Which::State, from: seq + 1, max: usize::MAX, subject: Some(subject) };
+        let messages = nats.messages(request).await?;
         Ok(Self(messages.iter().map(Stored::read).collect::<Vec<_>>().into_iter()))
     }
 }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
 use rhio_core::log::append::to_copy;
+use rhio_core::log::catalog::progress::Progress;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::replica::{Append, CatalogAction, CatalogReplica};
@@ -16,6 +17,7 @@ use super::BUCKET;
 use super::commits::{CatalogCommit, Unappended};
 use super::fetcher::Fetcher;
 use super::held::{Copied, Unread, recover, rule};
+use super::index::{IndexAccess, SaveTimer};
 use crate::base::{MS, NodeId, SECOND};
 use crate::broken::Broken;
 use crate::bucket::client::Failed;
@@ -40,6 +42,8 @@ enum End {
     Unavailable,
     /// Another process with this key is at work.
     StandBack,
+    /// The index has failed.
+    Index,
 }
 
 impl From<Lost> for End {
@@ -69,11 +73,11 @@ impl From<Unappended> for End {
     }
 }
 
-pub async fn run(cx: Cx, author: NodeId) {
+pub async fn run(cx: Cx, author: NodeId, volume: bool) {
     let mut kept = None;
     loop {
         let nats = Nats::connect(&cx).await;
-        let end = session(&cx, &nats, author, &mut kept).await.err();
+        let end = session(&cx, &nats, author, volume, &mut kept).await.err();
         nats.close();
         cx.note(|| format!("catalog's follower ends: {end:?}"));
         let rest = if matches!(end, Some(End::StandBack)) { 2 * SECOND } else { 0 };
@@ -81,15 +85,26 @@ pub async fn run(cx: Cx, author: NodeId) {
     }
 }
 
-fn copied(nats: &Nats, author: PublicKey, broken: Option<Broken>) -> Copied<'_> {
-    Copied { nats, author, newest: broken == Some(Broken::SkipSucceed) }
+fn copied<'a>(cx: &'a Cx, nats: &'a Nats, author: PublicKey, volume: bool) -> Copied<'a> {
+    Copied {
+        nats,
+        author,
+        newest: cx.breaks(Broken::SkipSucceed),
+        index: IndexAccess::leader(cx, nats, author, volume),
+    }
 }
 
 /// `kept` passes the replica from one session to the next.
-async fn session(cx: &Cx, nats: &Nats, author: NodeId, kept: &mut Option<CatalogReplica<u64>>) -> Result<(), End> {
+async fn session(
+    cx: &Cx,
+    nats: &Nats,
+    author: NodeId,
+    volume: bool,
+    kept: &mut Option<CatalogReplica<u64>>,
+) -> Result<(), End> {
     let (key, broken) = cx.with(|w| (w.public_key(author), w.config.broken));
     let parallel = cx.with(|w| w.config.buckets.as_ref().map_or(1, |buckets| buckets.parallel));
-    let held = recover(cx, &copied(nats, key, broken), kept).await?;
+    let held = recover(cx, &copied(cx, nats, key, volume), kept).await?;
     let provider = cx.with(|w| w.config.catalog_provider(cx.node, author));
     let conn = match Connection::dial(cx, provider).await {
         Ok(conn) => conn,
@@ -105,6 +120,8 @@ async fn session(cx: &Cx, nats: &Nats, author: NodeId, kept: &mut Option<Catalog
         author: key,
         broken,
         parallel,
+        volume,
+        saves: SaveTimer::new(cx),
         fetcher,
         held,
         pulled: None,
@@ -133,6 +150,8 @@ struct FollowRun {
     author: PublicKey,
     broken: Option<Broken>,
     parallel: usize,
+    volume: bool,
+    saves: SaveTimer,
     fetcher: Fetcher,
     held: CatalogReplica<u64>,
     pulled: Option<Wire>,
@@ -165,9 +184,10 @@ impl FollowRun {
                 tick = self.cx.now() + TICK;
                 self.cx.wake_in(TICK);
                 self.check()?;
+                self.save();
                 self.give_up().await?;
             }
-            self.fill();
+            self.fill()?;
             self.store();
             self.note();
             let mut moved = self.stored()?;
@@ -186,6 +206,8 @@ impl FollowRun {
                 self.receive(batch.operation);
                 moved = true;
             }
+            self.held.plan.trim();
+            self.check_index()?;
             if !moved {
                 self.cx.changed().await;
             }
@@ -196,10 +218,22 @@ impl FollowRun {
         self.cx.now() / MS
     }
 
+    /// Fails once the index has. Nothing that was computed since may leave the process.
+    fn check_index(&self) -> Result<(), End> {
+        let is_failed = self.held.plan.failure().is_some() && self.broken != Some(Broken::IgnoreIndexFailure);
+        if is_failed { Err(End::Index) } else { Ok(()) }
+    }
+
+    fn save(&mut self) {
+        if self.saves.take_due() && self.held.save() {
+            self.cx.note(|| format!("the follower saves its index at {:?}", self.held.plan.progress()));
+        }
+    }
+
     /// The provider says how far the log is; the first time also which one it is.
     async fn on_logs(&mut self, conn: &Connection, logs: Vec<LogState>) -> Result<(), End> {
         let before = self.held.copy().map(|copy| copy.log());
-        let copies = copied(&self.nats, self.author, self.broken);
+        let copies = copied(&self.cx, &self.nats, self.author, self.volume);
         match self.held.on_log_state(&copies, logs.into_iter().next(), self.fetcher.is_held()).await? {
             CatalogAction::Nothing => return Ok(()),
             CatalogAction::More => {}
@@ -293,7 +327,10 @@ impl FollowRun {
             && let Some(log) = self.held.copy().map(|copy| copy.log())
             && let Some((note, settled)) = self.held.begin_checkpoint()
         {
+            let progress = Progress::decode(settled.clone()).expect("a checkpoint of ours");
+            self.cx.with(|w| w.objects.check(|catalogs| catalogs.check_checkpoint(self.cx.node, log, &progress)));
             self.noting = Some(self.append(settled_subject(log), settled, note));
+            self.save();
         }
     }
 
@@ -319,13 +356,19 @@ impl FollowRun {
     }
 
     /// Lets as much be done at once as may be.
-    fn fill(&mut self) {
+    fn fill(&mut self) -> Result<(), End> {
         while self.in_flight.len() < self.parallel {
             let Some(task) = self.held.plan.next(self.now_ms()) else { break };
             let here = match &task {
                 Task::Land { put, .. } => self.held.plan.find(&put.hash).cloned(),
                 Task::Remove { .. } => None,
             };
+            let is_omitted = self.held.plan.is_omitted(task.key());
+            self.check_index()?;
+            if let Some(log) = self.held.copy().map(|copy| copy.log()) {
+                let received = self.held.plan.received();
+                self.cx.with(|w| w.objects.check(|catalogs| catalogs.check_task(self.cx.node, log, received, &task)));
+            }
             if self.broken == Some(Broken::SettleEarly) {
                 self.held.settle(&task, Outcome::Done, self.now_ms());
             }
@@ -334,7 +377,6 @@ impl FollowRun {
                 continue;
             }
             let (fetcher, todo) = (self.fetcher.clone(), task.clone());
-            let is_omitted = self.held.plan.is_omitted(task.key());
             let job: Job<_> = Box::pin(async move {
                 if is_omitted {
                     fetcher.confirm_omitted(todo.key()).await?;
@@ -351,6 +393,7 @@ impl FollowRun {
                 self.cx.wake_in(due - now);
             }
         }
+        Ok(())
     }
 
     /// Takes note of what has ended. Returns whether anything has.

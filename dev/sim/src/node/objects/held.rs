@@ -3,11 +3,13 @@
 use bytes::Bytes;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::log::operation::OperationError;
+use rhio_core::log::operation::{Head, OperationError};
+use rhio_core::objects::index::{Index, IndexedLogs, StoreError};
 use rhio_core::objects::subscriber::replica::{CatalogCopies, CatalogReplica, StoredCopy};
-use rhio_core::objects::subscriber::transfer_plan::Deletes;
+use rhio_core::objects::subscriber::transfer_plan::{Deletes, TransferPlan};
 
 use super::commits::CommitReader;
+use super::index::IndexAccess;
 use crate::base::MS;
 use crate::broken::Broken;
 use crate::exec::Cx;
@@ -41,6 +43,37 @@ pub struct Copied<'a> {
     pub author: PublicKey,
     /// It forgets what is here of older epochs.
     pub newest: bool,
+    pub index: IndexAccess<'a>,
+}
+
+impl IndexedLogs<CommitReader, Unread> for Copied<'_> {
+    fn open_index(&self) -> Option<Index> {
+        self.index.open()
+    }
+
+    fn create_index(&self) -> Index {
+        self.index.create()
+    }
+
+    fn scratch_index(&self) -> Index {
+        self.index.scratch()
+    }
+
+    fn index_error(&self, error: StoreError) -> Unread {
+        self.index.error(&error).into()
+    }
+
+    async fn head_at(&self, log: LogId, seq: u64) -> Result<Option<Head>, Unread> {
+        Ok(self.index.head_at(log, seq).await?)
+    }
+
+    async fn read_after(&self, log: &LogDescriptor, seq: u64) -> Result<CommitReader, Unread> {
+        Ok(self.index.read_after(log, seq).await?)
+    }
+
+    async fn count_commits(&self, log: LogId) -> Result<u64, Unread> {
+        Ok(self.index.count_commits(log).await?)
+    }
 }
 
 impl CatalogCopies for Copied<'_> {
@@ -109,10 +142,10 @@ async fn inspect(copies: &Copied<'_>, log: LogId) -> Result<StoredCopy<u64>, Unr
 
 /// Reads what is stored. An honest copy is a chain; one that is not is noted as a failure.
 async fn load(cx: &Cx, copies: &Copied<'_>) -> Result<CatalogReplica<u64>, Unread> {
-    let held = CatalogReplica::load(copies, rule(cx), cx.now() / MS).await;
+    let held = CatalogReplica::load_indexed(copies, || TransferPlan::new(rule(cx)), cx.now() / MS).await;
     if let Err(Unread::Broken(error)) = &held {
         let node = cx.node;
         cx.with(|w| w.history.fail(Invariant::NoFork, format!("node {node} has a copy that is no chain: {error}")));
     }
-    held
+    held.inspect(|_| copies.index.loaded())
 }

@@ -5,10 +5,12 @@ mod commits;
 mod fetcher;
 pub mod follower;
 mod held;
+mod index;
 mod publishing;
 mod recover;
 pub mod replica;
 mod serve;
+pub mod standby;
 
 /// The one bucket that every node has.
 pub const BUCKET: &str = "b";

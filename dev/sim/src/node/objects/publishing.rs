@@ -1,15 +1,17 @@
 //! What the author of a catalog has to say: listings in, entries out. [`ScanScheduler`] decides, this looks for it.
 
-use rhio_core::log::catalog::Put;
+use rhio_core::log::catalog::{CatalogEntry, Put};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::total::Total;
 use rhio_core::log::writer::Writer;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::index::StoreError;
 use rhio_core::objects::markers::CommitMarkers;
 use rhio_core::objects::publisher::inventory::{Inventory, ListingOutcome, Snapshot};
 use rhio_core::objects::publisher::resume::Resumed;
 use rhio_core::objects::publisher::scan::{ScanRequest, ScanResult, ScanScheduler, ScannedObject};
 
+use super::index::SaveTimer;
 use super::serve::View;
 use crate::base::MS;
 use crate::broken::Broken;
@@ -27,6 +29,8 @@ struct Compaction {
     snapshot: Snapshot,
     /// The previous epoch, which is served meanwhile.
     served: View,
+    /// The entries that are signed so far.
+    signed: Vec<CatalogEntry>,
 }
 
 /// The catalog's state, and the changes to sign.
@@ -42,6 +46,7 @@ pub struct Publishing {
     pub writer: Writer,
     pub older: Vec<LogDescriptor>,
     compaction: Option<Compaction>,
+    saves: SaveTimer,
     /// Looks that are being taken, each with when it was begun.
     pub running: Vec<Job<(ScanRequest, ScanResult, u64)>>,
     /// When it looks again whether an object is still.
@@ -97,6 +102,7 @@ impl Publishing {
             writer,
             older,
             compaction: None,
+            saves: SaveTimer::new(cx),
             running: Vec::new(),
             alarm: 0,
         }
@@ -116,9 +122,9 @@ impl Publishing {
 
     pub fn end_listing(&mut self, complete: bool) {
         let now = self.now_ms();
-        let ended = self.census.end_listing(&mut self.inventory, complete, now);
+        let ended = self.census.finish_listing(&mut self.inventory, complete, now);
         if matches!(ended, ListingOutcome::Empty { .. }) && self.broken == Some(Broken::TrustEmpty) {
-            for key in self.inventory.keys().cloned().collect::<Vec<_>>() {
+            for key in self.inventory.keys_after(None).collect::<Vec<_>>() {
                 self.census.on_result(&mut self.inventory, ScanRequest::Find(key), ScanResult::Gone, (now, now));
             }
         }
@@ -170,7 +176,8 @@ impl Publishing {
 
     /// Starts to write the inventory to this new epoch.
     pub fn start_compaction(&mut self, descriptor: LogDescriptor) {
-        self.compaction = Some(Compaction { snapshot: Snapshot::new(CommitMarkers::default()), served: self.view() });
+        let snapshot = Snapshot::new(CommitMarkers::default());
+        self.compaction = Some(Compaction { snapshot, served: self.view(), signed: Vec::new() });
         self.writer = Writer::new(self.cx.with(|w| w.key(self.cx.node)), descriptor.id(), None, Total::default());
         self.state_seq = 0;
         self.older.push(std::mem::replace(&mut self.descriptor, descriptor));
@@ -185,18 +192,37 @@ impl Publishing {
         View { descriptor: self.descriptor.clone(), head: self.writer.head(), total: self.writer.total(), pending }
     }
 
+    /// Fails once an index has. Nothing that was computed since may leave the process.
+    pub fn check_index(&mut self) -> Result<(), StoreError> {
+        self.inventory.trim();
+        self.inventory.failure().or_else(|| self.census.failure()).map_or(Ok(()), Err)
+    }
+
     /// Signs the next operation, if there are changes and all earlier ones are stored.
-    pub fn stage(&mut self) {
+    pub fn stage(&mut self) -> Result<(), StoreError> {
         if self.writer.staged().is_some() {
-            return;
+            return Ok(());
         }
         let entries = match &mut self.compaction {
             Some(compaction) => compaction.snapshot.take(&self.inventory),
             None => self.census.take(),
         };
-        if let Some(entries) = entries {
-            self.writer.stage(entries, self.cx.now() / 1000);
+        let Some(entries) = entries else { return Ok(()) };
+        if self.broken != Some(Broken::SignFromFailedIndex) {
+            self.check_index()?;
         }
+        if let Some(Compaction { snapshot, served, signed }) = &mut self.compaction {
+            signed.extend_from_slice(entries.entries());
+            if snapshot.is_done() {
+                let node = self.cx.node;
+                let log = served.descriptor.id();
+                self.cx.with(|w| {
+                    w.objects.check(|catalogs| catalogs.check_snapshot(node, log, served.total.items, signed))
+                });
+            }
+        }
+        self.writer.stage(entries, self.cx.now() / 1000);
+        Ok(())
     }
 
     /// The staged operation is stored.
@@ -208,6 +234,10 @@ impl Publishing {
             self.compaction.take_if(|compaction| compaction.snapshot.is_done());
         } else {
             self.census.on_committed(&mut self.inventory, operation.entries());
+            self.inventory.number(&operation, state_seq);
+        }
+        if self.saves.take_due() {
+            self.inventory.save(&[]);
         }
     }
 

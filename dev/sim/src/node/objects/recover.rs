@@ -2,12 +2,15 @@
 
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::Head;
 use rhio_core::log::start::next_epoch;
+use rhio_core::objects::index::{Index, IndexedLogs, StoreError};
 use rhio_core::objects::publisher::reconnect::{LastCommit, StoredEnd, compare};
-use rhio_core::objects::publisher::resume::{Catalogs, Resumed, WantedCatalog, resume};
+use rhio_core::objects::publisher::resume::{Catalogs, Resumed, WantedCatalog, resume_indexed};
 
 use super::BUCKET;
 use super::commits::CommitReader;
+use super::index::IndexAccess;
 use super::publishing::Publishing;
 use crate::base::MS;
 use crate::broken::Broken;
@@ -16,10 +19,12 @@ use crate::nats::{Lost, Nats};
 use crate::node::store::{Stored, catalogs_of, descriptor_subject, ops_subject, server_subject};
 
 /// Finds the catalog to go on with.
-pub async fn recover(cx: &Cx, nats: &Nats, doubted: bool) -> Result<Resumed, Lost> {
+pub async fn recover(cx: &Cx, nats: &Nats, volume: bool, doubted: bool) -> Result<Resumed, Lost> {
     let (author, broken) = cx.with(|w| (w.public_key(cx.node), w.config.broken));
-    let own = Own { nats, author, trusting: broken == Some(Broken::ContinueInDoubt) };
-    let found = resume(&own, WantedCatalog { author, bucket: BUCKET, doubted, now: cx.now() / MS }).await?;
+    let index = IndexAccess::leader(cx, nats, author, volume);
+    let own = Own { nats, author, trusting: broken == Some(Broken::ContinueInDoubt), index };
+    let found = resume_indexed(&own, WantedCatalog { author, bucket: BUCKET, doubted, now: cx.now() / MS }).await?;
+    own.index.loaded();
     cx.note(|| format!("author writes catalog {:?}, begun {}", found.descriptor.id(), found.begun));
     Ok(found)
 }
@@ -41,9 +46,15 @@ pub async fn stored_end(nats: &Nats, publishing: &mut Publishing) -> Result<Stor
 pub async fn begin_next_epoch(cx: &Cx, nats: &Nats, current: &LogDescriptor) -> Result<LogDescriptor, Lost> {
     let author = current.author;
     let descriptor = LogDescriptor::bucket(author, next_epoch(cx.now() / MS, Some(current.epoch)), BUCKET);
-    Own { nats, author, trusting: false }.begin(&descriptor).await?;
+    begin(nats, &descriptor).await?;
     cx.note(|| format!("author compacts into catalog {:?}", descriptor.id()));
     Ok(descriptor)
+}
+
+async fn begin(nats: &Nats, log: &LogDescriptor) -> Result<(), Lost> {
+    // Refused when it is there: as good.
+    nats.put(&descriptor_subject(log.author, log.id()), log.encode(), Some(0)).await?;
+    record_server(nats, log.id()).await
 }
 
 /// Records that this run of the server has the whole log.
@@ -52,11 +63,42 @@ pub async fn record_server(nats: &Nats, log: LogId) -> Result<(), Lost> {
 }
 
 /// This node's catalogs in its state stream.
-struct Own<'a> {
-    nats: &'a Nats,
-    author: PublicKey,
+pub struct Own<'a> {
+    pub nats: &'a Nats,
+    pub author: PublicKey,
     /// The author takes every end for certain.
-    trusting: bool,
+    pub trusting: bool,
+    pub index: IndexAccess<'a>,
+}
+
+impl IndexedLogs<CommitReader, Lost> for Own<'_> {
+    fn open_index(&self) -> Option<Index> {
+        self.index.open()
+    }
+
+    fn create_index(&self) -> Index {
+        self.index.create()
+    }
+
+    fn scratch_index(&self) -> Index {
+        self.index.scratch()
+    }
+
+    fn index_error(&self, error: StoreError) -> Lost {
+        self.index.error(&error)
+    }
+
+    async fn head_at(&self, log: LogId, seq: u64) -> Result<Option<Head>, Lost> {
+        self.index.head_at(log, seq).await
+    }
+
+    async fn read_after(&self, log: &LogDescriptor, seq: u64) -> Result<CommitReader, Lost> {
+        self.index.read_after(log, seq).await
+    }
+
+    async fn count_commits(&self, log: LogId) -> Result<u64, Lost> {
+        self.index.count_commits(log).await
+    }
 }
 
 impl Catalogs for Own<'_> {
@@ -77,9 +119,6 @@ impl Catalogs for Own<'_> {
     }
 
     async fn begin(&self, log: &LogDescriptor) -> Result<(), Lost> {
-        let subject = descriptor_subject(self.author, log.id());
-        // Refused when it is there: as good.
-        self.nats.put(&subject, log.encode(), Some(0)).await?;
-        record_server(self.nats, log.id()).await
+        begin(self.nats, log).await
     }
 }

@@ -1,5 +1,7 @@
 //! Compares what an inventory and a plan answer from their indices with a full scan or replay.
 
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::id::LogId;
 use crate::log::catalog::scope::ScopeMark;
@@ -13,8 +15,6 @@ use crate::objects::publisher::inventory::Inventory;
 use crate::objects::subscriber::transfer_plan::{Deletes, Outcome, TransferPlan};
 use crate::receipts::missing::Reason;
 use crate::receipts::objects::{NodeReceipts, ObjectBarrier};
-
-mod release;
 
 fn etag(version: u8) -> String {
     format!("{version:032x}")
@@ -171,4 +171,32 @@ fn stored_entries_and_pages_agree_with_a_scan_of_the_plan() {
     let mut page = Page::new(Filter { prefix: prefix.into(), ..Filter::default() }, 1_000);
     plan.list(&mut page, |_| ());
     assert!(page.into_items().keys().map(String::as_str).eq(expected));
+}
+
+/// An index that a release has saved must not be read as another format. When this fails, increment `FORMAT`.
+#[test]
+fn the_stored_encoding_changes_only_with_the_format() {
+    let (inventory, plan) = (Index::default(), Index::default());
+    let mut author = Author { inventory: Inventory::in_index(inventory.clone()), ..Author::new(1) };
+    let mut subscriber = TransferPlan::new(Deletes::Keep).with_index(plan.clone());
+    let unread = CatalogEntry::Unread(Unread::new(key(9), 1, "denied"));
+    let puts = (0..4).map(|number| CatalogEntry::Put(put(number, number as u8)));
+    let entries: Vec<_> = puts.chain([unread, CatalogEntry::Complete]).collect();
+    author.commit(&entries);
+    author.inventory.save(b"note");
+    subscriber.receive(0, &entries, 0);
+    for task in [subscriber.next(0).unwrap(), subscriber.next(0).unwrap()] {
+        subscriber.settle(task.key(), task.entry(), Outcome::Done, 0);
+    }
+    subscriber.receive(6, &[CatalogEntry::Delete(key(0))], 0);
+    subscriber.next(0).unwrap();
+    assert!(plan.save(&subscriber.saved()));
+
+    let mut hasher = blake3::Hasher::new();
+    for (index, table) in
+        [&inventory, &plan].into_iter().flat_map(|index| (0..tables::FIRST_SCRATCH).map(move |id| (index, id)))
+    {
+        index.scan(table, Vec::new()).for_each(|record| _ = hasher.update(&index.encode(&(table, record))));
+    }
+    assert_eq!(&hasher.finalize().to_hex()[..16], "db81efe48a1a2767");
 }

@@ -8,8 +8,10 @@ use std::ops::Range;
 use super::{Inventory, REPEATED, UNNUMBERED};
 use crate::id::LogId;
 use crate::log::catalog::CatalogEntry;
+use crate::log::catalog::scope::ScopeMark;
 use crate::log::operation::Operation;
 use crate::object::ObjectKey;
+use crate::objects::index::LogEnd;
 
 /// The end of a commit in a catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +33,12 @@ impl Inventory {
     pub fn renumber(&mut self, operation: &Operation, state_seq: u64) {
         if operation.before().items == 0 {
             self.tombstones = 0;
+            self.compactions = self.compactions.wrapping_add(1);
+            self.objects.begin_epoch(self.compactions);
         }
+        let is_end =
+            |entry| matches!(ScopeMark::of(entry), Some(ScopeMark::End(_))) || *entry == CatalogEntry::Complete;
+        self.is_compacting = !operation.entries().iter().any(is_end);
         let deletes = operation.entries().iter().filter(|entry| matches!(entry, CatalogEntry::Delete(_)));
         self.tombstones += deletes.count() as u64;
         // A snapshot has one entry per key, so none is repeated.
@@ -44,41 +51,31 @@ impl Inventory {
                 && let Some(object) = self.objects.slot(&put.key).and_then(|slot| self.objects.get_mut(slot))
             {
                 object.entry = (object.entry & kept_flags) | number.min(UNNUMBERED.into()) as u32;
+                object.compactions = self.compactions;
             }
         }
-        self.position = Some(CatalogPosition { log: operation.log(), entries: operation.after().items, state_seq });
+        let log = operation.log();
+        let earlier = self.end.filter(|end| end.log == log);
+        let commits = earlier.map_or(1, |end| end.commits + u64::from(end.state_seq != state_seq));
+        self.end = Some(LogEnd { log, head: Some(operation.head()), total: operation.after(), state_seq, commits });
+        self.is_numbered = true;
     }
 
     /// How far the catalog is applied. `None` unless the last entry was [numbered](Self::number).
     pub fn position(&self) -> Option<CatalogPosition> {
-        self.position
+        let end = self.end.filter(|_| self.is_numbered)?;
+        Some(CatalogPosition { log: end.log, entries: end.total.items, state_seq: end.state_seq })
     }
 
     /// The number of the entry that put a readable object. `None` if it is unknown, or if the key's previous entry had
     /// the same size and ETag.
     pub fn entry(&self, key: &ObjectKey) -> Option<u64> {
-        let (_, object) = self.objects.get(self.objects.slot(key)?)?;
-        (object.entry < UNNUMBERED).then_some(u64::from(object.entry))
+        let entry = self.objects.view(key)?.value.entry;
+        (entry < UNNUMBERED).then_some(u64::from(entry))
     }
 
-    /// The numbers of the entries that put the readable objects, as ascending ranges. Visits every object.
+    /// The numbers of the entries that put the readable objects, as ascending ranges.
     pub fn current_entries(&self) -> Vec<Range<u64>> {
-        let logged = self.position.map_or(0, |position| position.entries);
-        let mut is_current = vec![false; logged.min(UNNUMBERED.into()) as usize];
-        for (_, _, object) in self.objects.iter_from(0) {
-            if let Some(flag) = is_current.get_mut((object.entry & !REPEATED) as usize) {
-                *flag = true;
-            }
-        }
-        let mut ranges = Vec::new();
-        let mut start = 0;
-        for run in is_current.chunk_by(|a, b| a == b) {
-            let end = start + run.len() as u64;
-            if run.first() == Some(&true) {
-                ranges.push(start..end);
-            }
-            start = end;
-        }
-        ranges
+        self.objects.copy_numbers().iter().collect()
     }
 }

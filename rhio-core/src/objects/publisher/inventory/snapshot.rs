@@ -3,15 +3,13 @@
 //! A subscriber may lack any of the objects, so commit markers follow all data. The other objects are in key order, which
 //! keeps the receipt for a prefix small.
 
-use std::cmp::Reverse;
 use std::collections::VecDeque;
-use std::ops::Bound;
 
 use super::{COMPACTION_SLACK, Inventory};
 use crate::log::catalog::{Catalog, CatalogEntry, MAX_ENTRIES, Unread};
 use crate::log::total::Total;
 use crate::object::ObjectKey;
-use crate::objects::ObjectVersion;
+use crate::objects::index::Set;
 use crate::objects::markers::{self, CommitMarkers};
 
 impl Inventory {
@@ -22,13 +20,33 @@ impl Inventory {
     }
 
     fn current_entry(&self, key: ObjectKey) -> Option<CatalogEntry> {
-        if let Some(known) = self.get(&key) {
-            return Some(CatalogEntry::Put(known.put(key)));
+        if let Some(object) = self.objects.view(&key) {
+            return Some(CatalogEntry::Put(object.value.known.put(key)));
         }
-        let unread = self.unread.get(&key)?;
-        Some(CatalogEntry::Unread(Unread::new(key, unread.size, &unread.reason)))
+        let unread = self.unread.view(&key)?;
+        Some(CatalogEntry::Unread(Unread::new(key, unread.value.size, &unread.value.reason)))
+    }
+
+    /// A table's markers are data for the tables around it, so inner tables go first.
+    fn marker_order(&self, key: &ObjectKey) -> Option<MarkerOrder> {
+        let readable = self.objects.view(key).map(|row| (row.value.known.modified(), 2 * row.slot));
+        let row = readable.or_else(|| self.unread.view(key).map(|row| (u64::MAX, 2 * row.slot + 1)))?;
+        let (version, is_checkpoint) = markers::rank(key.as_str());
+        let depth = markers::table(key.as_str()).len() as u64;
+        Some((u64::MAX - depth, ((version, is_checkpoint.into()), row)))
+    }
+
+    fn marker_key(&self, order: MarkerOrder) -> Option<ObjectKey> {
+        let (_, (_, (_, number))) = order;
+        match number % 2 {
+            0 => self.objects.view_slot(number / 2).map(|row| row.key.clone()),
+            _ => self.unread.view_slot(number / 2).map(|row| row.key.clone()),
+        }
     }
 }
+
+/// A marker's inverted table depth, rank and modification time, and then twice its slot, plus 1 if it is unreadable.
+type MarkerOrder = (u64, ((u64, u64), (u64, usize)));
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -45,8 +63,8 @@ pub struct Snapshot {
     /// The last key that was visited in this phase.
     cursor: Option<ObjectKey>,
     markers: CommitMarkers,
-    /// The markers among the visited keys.
-    held: VecDeque<ObjectKey>,
+    /// The markers among the visited keys. Many are kept in the inventory's index.
+    held: Option<Set<MarkerOrder>>,
     end: Vec<CatalogEntry>,
     queue: VecDeque<CatalogEntry>,
 }
@@ -60,7 +78,7 @@ impl Snapshot {
     /// A snapshot between the given entries, for a catalog with [scope marks](crate::log::catalog::scope).
     pub fn between(markers: CommitMarkers, begin: Option<CatalogEntry>, end: Vec<CatalogEntry>) -> Self {
         let queue = begin.into_iter().collect();
-        Self { phase: Phase::Unreadable, cursor: None, markers, held: VecDeque::new(), end, queue }
+        Self { phase: Phase::Unreadable, cursor: None, markers, held: None, end, queue }
     }
 
     /// The entries of the next operation; `None` after the last.
@@ -68,10 +86,12 @@ impl Snapshot {
         while self.queue.len() < MAX_ENTRIES && self.phase != Phase::Done {
             match self.next_key(inventory) {
                 Some(key) if self.phase != Phase::Markers && self.markers.contains(key.as_str()) => {
-                    self.held.push_back(key);
+                    self.held
+                        .get_or_insert_with(|| Set::scratch(&inventory.index))
+                        .extend(inventory.marker_order(&key));
                 }
                 Some(key) => self.queue.extend(inventory.current_entry(key)),
-                None => self.end_phase(inventory),
+                None => self.end_phase(),
             }
         }
         Catalog::take(&mut self.queue)
@@ -85,31 +105,18 @@ impl Snapshot {
     fn next_key(&mut self, inventory: &Inventory) -> Option<ObjectKey> {
         let cursor = self.cursor.as_ref();
         let next = match self.phase {
-            Phase::Unreadable => {
-                let rest = (cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-                inventory.unread.range::<ObjectKey, _>(rest).next().map(|(key, _)| key.clone())
-            }
-            Phase::Objects => {
-                let rest = inventory.objects.iter_from_key(cursor.map_or("", ObjectKey::as_str));
-                rest.map(|(key, _)| key).find(|key| Some(*key) != cursor).cloned()
-            }
-            Phase::Markers | Phase::Done => return self.held.pop_front(),
+            Phase::Unreadable => inventory.unread.scan_after(cursor).next().map(|row| row.key.clone()),
+            Phase::Objects => inventory.objects.scan_after(cursor).next().map(|row| row.key.clone()),
+            Phase::Markers | Phase::Done => return inventory.marker_key(self.held.as_mut()?.pop_first()?),
         };
         self.cursor.clone_from(&next);
         next
     }
 
-    fn end_phase(&mut self, inventory: &Inventory) {
+    fn end_phase(&mut self) {
         self.phase = match self.phase {
             Phase::Unreadable => Phase::Objects,
-            Phase::Objects => {
-                // A table's markers are data for the tables around it, so inner tables go first.
-                self.held.make_contiguous().sort_by_cached_key(|key| {
-                    let modified = inventory.get(key).map_or(u64::MAX, ObjectVersion::modified);
-                    (Reverse(markers::table(key.as_str()).len()), markers::rank(key.as_str()), modified)
-                });
-                Phase::Markers
-            }
+            Phase::Objects => Phase::Markers,
             Phase::Markers | Phase::Done => {
                 self.queue.extend(std::mem::take(&mut self.end));
                 Phase::Done

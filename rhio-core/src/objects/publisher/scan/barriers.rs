@@ -7,16 +7,18 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::sweeps::TableSweep;
 use super::{ScanScheduler, ScannedObject};
 use crate::log::catalog::CatalogEntry;
 use crate::object::ObjectKey;
 use crate::objects::ObjectVersion;
-use crate::objects::known::AttributePool;
 use crate::objects::markers::{self, CommitMarkers, Rank};
 use crate::objects::publisher::inventory::{Inventory, Observed};
 
 /// Objects in a page of a listing.
 const PAGE: usize = 1_000;
+/// A round's sweep pauses while it waits for this many keys.
+const MAX_AWAITED: usize = 20_000;
 
 #[derive(Debug)]
 enum Entry {
@@ -63,6 +65,8 @@ struct Round {
     late: Option<Rank>,
     is_listed: bool,
     awaits_deletes: bool,
+    /// The table's logged keys have yet to be compared with the listing.
+    needs_sweep: bool,
 }
 
 #[derive(Debug, Default)]
@@ -81,15 +85,47 @@ pub(super) struct Barriers {
     /// Tables that have markers and no round, or held deletes and no batch.
     due: VecDeque<Box<str>>,
     /// The tables of the running listing.
-    listing: Vec<Box<str>>,
-    /// The logged data of those with a `_SUCCESS`, until the listing finds it.
-    unlisted: BTreeSet<ObjectKey>,
-    pool: AttributePool,
+    listing: BTreeSet<Box<str>>,
+    /// The sweep that follows it.
+    sweep: TableSweep,
 }
 
 impl Barriers {
     pub fn holds(&self, key: &ObjectKey) -> bool {
         self.held.contains_key(key)
+    }
+
+    pub fn held(&self) -> usize {
+        self.held.len()
+    }
+
+    /// Whether a round waits for this key.
+    pub fn awaits(&self, key: &ObjectKey) -> bool {
+        !self.awaiting(key).is_empty()
+    }
+
+    pub fn can_await(&self, table: &str) -> bool {
+        let round = self.tables.get(table).and_then(|table| table.round.as_ref());
+        round.is_none_or(|round| round.awaited.len() < MAX_AWAITED)
+    }
+
+    pub fn on_logged(&mut self, inventory: &Inventory, key: &ObjectKey) {
+        if self.is_listing(key) {
+            self.sweep.exempt(inventory, key);
+        }
+    }
+
+    /// Whether a key is in a table of the running listing.
+    fn is_listing(&self, key: &ObjectKey) -> bool {
+        !self.listing.is_empty() && markers::folders(key.as_str()).any(|folder| self.listing.contains(folder))
+    }
+
+    /// Returns the entries to log.
+    pub fn end_sweep(&mut self, table: &str) -> Vec<CatalogEntry> {
+        if let Some(round) = self.round(table) {
+            round.needs_sweep = false;
+        }
+        self.release(table)
     }
 
     pub fn request_listing(&mut self, table: &str) {
@@ -132,9 +168,8 @@ impl Barriers {
     /// Ends a table's round, if it waits for nothing. Returns the entries to log.
     fn release(&mut self, name: &str) -> Vec<CatalogEntry> {
         let Some(table) = self.tables.get_mut(name) else { return Vec::new() };
-        let Some(mut round) = table.round.take_if(|round| round.is_listed && round.awaited.is_empty()) else {
-            return Vec::new();
-        };
+        let is_done = |round: &mut Round| round.is_listed && !round.needs_sweep && round.awaited.is_empty();
+        let Some(mut round) = table.round.take_if(is_done) else { return Vec::new() };
         round.markers.sort_by_cached_key(|(key, held)| {
             (markers::rank(key.as_str()), if let Entry::Put(known) = &held.entry { known.modified() } else { u64::MAX })
         });
@@ -176,7 +211,7 @@ impl ScanScheduler {
         }
         let barriers = &mut self.barriers;
         let entry = match entry {
-            CatalogEntry::Put(put) => Entry::Put(ObjectVersion::new(&put, &mut barriers.pool)),
+            CatalogEntry::Put(put) => Entry::Put(ObjectVersion::new(&put)),
             entry => Entry::Other(Box::new(entry)),
         };
         let name: Box<str> = markers::table(key.as_str()).into();
@@ -194,39 +229,42 @@ impl ScanScheduler {
     /// A prefix to list for held markers or deletes. Its objects go to [`ScanScheduler::see_in_table`], and [`ScanScheduler::end_table_listing`] follows
     /// the last page. After a failure it is listed again. `None` while one is running.
     pub fn begin_table_listing(&mut self, inventory: &Inventory) -> Option<String> {
+        // An epoch's first listing finds all markers, which then share one listing unless there are too many.
+        let is_due = self.listed || self.complete || self.is_congested();
         let barriers = &mut self.barriers;
-        if !self.listed || !barriers.listing.is_empty() || barriers.due.is_empty() {
+        if !is_due || !barriers.listing.is_empty() || barriers.due.is_empty() {
             return None;
         }
         // One listing for all takes fewer requests than one for each of many tables.
         let count = if barriers.due.len() > inventory.len() / PAGE { barriers.due.len() } else { 1 };
         barriers.listing = barriers.due.drain(..count).collect();
         barriers.due.retain(|name| !barriers.listing.contains(name));
-        let mut completed = BTreeSet::new();
         for name in &barriers.listing {
             self.deletes.begin_batch(name);
             let Some(table) = barriers.tables.get_mut(name).filter(|table| table.round.is_none()) else { continue };
             let round = table.round.insert(Round { markers: std::mem::take(&mut table.next), ..Round::default() });
             barriers.held.extend(round.markers.iter().map(|(key, _)| (key.clone(), true)));
             round.awaits_deletes = round.markers.iter().any(|(key, _)| barriers.markers.is_completion(key.as_str()));
-            completed.extend(round.awaits_deletes.then_some(&**name));
+            round.needs_sweep = round.awaits_deletes && self.complete;
+            if round.needs_sweep {
+                barriers.sweep.add_folder(name);
+            }
         }
         let contains_all = |folder: &&str| barriers.listing.iter().all(|name| name.starts_with(*folder));
-        let prefix = markers::folders(barriers.listing.first()?).find(contains_all)?;
-        if self.complete && !completed.is_empty() {
-            let is_data = |key: &str| {
-                key.starts_with(prefix)
-                    && markers::folders(key).any(|folder| completed.contains(folder))
-                    && !barriers.markers.contains(key)
-            };
-            barriers.unlisted = inventory.keys().filter(|key| is_data(key.as_str())).cloned().collect();
-        }
-        Some(prefix.to_owned())
+        markers::folders(barriers.listing.first()?).find(contains_all).map(str::to_owned)
     }
 
     /// The listing for held markers found an object.
     pub fn see_in_table(&mut self, inventory: &mut Inventory, seen: ScannedObject, now_ms: u64) {
-        self.barriers.unlisted.remove(&seen.key);
+        if self.barriers.is_listing(&seen.key) {
+            self.barriers.sweep.exempt(inventory, &seen.key);
+        } else if !self.listed || self.is_congested() {
+            // The bucket's listing finds it. Further markers would fill the space that this listing is to free.
+            return;
+        }
+        if !self.listed {
+            self.missing.offer(&seen.key);
+        }
         let observed = inventory.compare(&seen.key, seen.size, seen.modified, &seen.etag);
         // Subscribers wait for an object that is logged as unreadable.
         if matches!(observed, Observed::New | Observed::Changed) && !inventory.is_unread(&seen.key) {
@@ -258,18 +296,7 @@ impl ScanScheduler {
 
     /// The listing for held markers is complete.
     pub fn end_table_listing(&mut self) {
-        for key in std::mem::take(&mut self.barriers.unlisted) {
-            let is_rechecked = !self.busy.contains(&key);
-            for folder in markers::folders(key.as_str()) {
-                if let Some(round) =
-                    self.barriers.round(folder).filter(|round| round.awaits_deletes && !round.is_listed)
-                {
-                    round.awaited.insert(key.clone(), Awaited { listed: None, is_rechecked });
-                    self.deletes.expedite(&key, folder);
-                }
-            }
-            self.find(key);
-        }
+        self.sweeps.add_table(std::mem::take(&mut self.barriers.sweep));
         for name in std::mem::take(&mut self.barriers.listing) {
             self.end_batch_listing(&name);
             if let Some(round) = self.barriers.round(&name) {
@@ -277,6 +304,19 @@ impl ScanScheduler {
             }
             self.waiting.extend(self.barriers.release(&name));
         }
+    }
+
+    /// Makes a folder's `_SUCCESS` wait for the check of a logged key that its listing lacked.
+    pub(super) fn await_delete(&mut self, folder: &str, key: ObjectKey) {
+        if self.barriers.markers.contains(key.as_str()) {
+            return;
+        }
+        let is_rechecked = !self.busy.contains(&key);
+        if let Some(round) = self.barriers.round(folder) {
+            round.awaited.insert(key.clone(), Awaited { listed: None, is_rechecked });
+            self.deletes.expedite(&key, folder);
+        }
+        self.find(key);
     }
 
     /// Stops waiting for a key, if the log has the listed version or will not get it. `is_logged`: it has just got an entry.

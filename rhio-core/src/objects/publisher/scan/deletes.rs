@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::barriers::Awaited;
+use super::known_tables::KnownTables;
 use super::{ScanScheduler, ScannedObject};
 use crate::log::catalog::CatalogEntry;
 use crate::object::ObjectKey;
@@ -35,8 +36,7 @@ struct Table {
 
 #[derive(Debug, Default)]
 pub(super) struct HeldDeletes {
-    /// The tables that have commits, and whether one was seen since the bucket's last listing ended.
-    known: BTreeMap<Box<str>, bool>,
+    pub known: KnownTables,
     tables: BTreeMap<Box<str>, Table>,
     /// Deletes that have passed a table, each with the length of its name.
     released: BTreeMap<ObjectKey, usize>,
@@ -45,11 +45,6 @@ pub(super) struct HeldDeletes {
 impl HeldDeletes {
     pub fn is_empty(&self) -> bool {
         self.tables.is_empty() && self.released.is_empty()
-    }
-
-    /// Forgets the tables in which a complete listing of the bucket found no commit.
-    pub fn prune_tables(&mut self) {
-        self.known.retain(|_, is_seen| std::mem::take(is_seen));
     }
 
     /// Starts a table's next batch, unless it has one. Its listing must follow.
@@ -99,13 +94,13 @@ impl ScanScheduler {
     /// Records the table of a key, if it is a commit.
     pub(super) fn record_table(&mut self, key: &ObjectKey) {
         if self.barriers.markers.is_commit(key.as_str()) {
-            self.deletes.known.insert(markers::table(key.as_str()).into(), true);
+            self.deletes.known.insert(markers::table(key.as_str()));
         }
     }
 
     /// Holds a delete in the innermost table whose name is shorter than `passed` bytes. Returns whether it did.
     pub(super) fn hold_delete(&mut self, key: &ObjectKey, passed: usize) -> bool {
-        let is_next = |folder: &&str| folder.len() < passed && self.deletes.known.contains_key(*folder);
+        let is_next = |folder: &&str| folder.len() < passed && self.deletes.known.contains(folder);
         let Some(name) = markers::folders(key.as_str()).find(is_next) else { return false };
         if self.barriers.markers.is_completion(key.as_str()) || self.barriers.awaits_delete(name, key) {
             return false;

@@ -2,15 +2,19 @@
 //! of after every listing.
 //!
 //! Only the mtime reveals a rewrite with the same content, which may have changed the attributes. But some servers
-//! report the response time as the mtime, so a new mtime counts only once it is stable.
+//! report the response time as the mtime, so a new mtime counts only once it is stable. If that affects more
+//! objects than can be tracked, size and ETag alone decide for the others.
 
 use std::collections::BTreeMap;
 
-use super::ScannedObject;
+use super::{ScanScheduler, ScannedObject};
 use crate::object::ObjectKey;
+use crate::objects::publisher::inventory::Inventory;
 
 /// How long an mtime must stay the same to be trusted. S3 reports whole seconds.
 pub(super) const MTIME_STABLE_MS: u64 = 2_000;
+/// The most tracked objects, besides commit markers.
+pub(super) const MAX_MISMATCHES: usize = 20_000;
 
 /// A difference between an object's listed and served versions.
 #[derive(Debug)]
@@ -29,7 +33,7 @@ pub(super) struct Mismatches(BTreeMap<ObjectKey, Mismatch>);
 
 impl Mismatches {
     /// Compares a listed version with the served size, mtime and ETag. Returns whether that confirms a mismatch.
-    pub fn compare(&mut self, listed: &ScannedObject, served: (u64, u64, &str)) -> bool {
+    fn compare(&mut self, listed: &ScannedObject, served: (u64, u64, &str)) -> bool {
         let (size, modified, etag) = served;
         if (listed.size, listed.modified, listed.etag.as_str()) == (size, modified, etag) {
             self.0.remove(&listed.key);
@@ -52,7 +56,7 @@ impl Mismatches {
     }
 
     /// Whether a confirmed mismatch accounts for this listed version, so that it need not be read.
-    pub fn explains(&mut self, listed: &ScannedObject, now_ms: u64) -> bool {
+    fn explains(&mut self, listed: &ScannedObject, now_ms: u64) -> bool {
         let Some(mismatch) = self.0.get_mut(&listed.key).filter(|mismatch| mismatch.confirmed) else { return false };
         if mismatch.listed == *listed {
             return true;
@@ -75,5 +79,32 @@ impl Mismatches {
         let mut confirmed = self.0.iter().filter(|(_, mismatch)| mismatch.confirmed);
         let (first, _) = confirmed.next()?;
         Some((first, 1 + confirmed.count()))
+    }
+}
+
+impl ScanScheduler {
+    /// Markers are always tracked, because only the mtime shows that a `_SUCCESS` was written again.
+    fn is_untracked_mismatch(&self, key: &ObjectKey) -> bool {
+        self.mismatches.0.len() >= MAX_MISMATCHES
+            && !self.mismatches.has(key)
+            && !self.barriers.markers.contains(key.as_str())
+    }
+
+    /// Compares a listed version with the served one. Returns whether a difference is not due to a concurrent write.
+    pub(super) fn compare_versions(&mut self, listed: &ScannedObject, served: (u64, u64, &str)) -> bool {
+        self.is_untracked_mismatch(&listed.key) || self.mismatches.compare(listed, served)
+    }
+
+    /// Whether a listed version need not be read, although it differs from the logged one.
+    pub(super) fn is_known_mismatch(&mut self, inventory: &Inventory, listed: &ScannedObject, now_ms: u64) -> bool {
+        if self.is_untracked_mismatch(&listed.key) {
+            let known = inventory.get(&listed.key);
+            return known.is_some_and(|known| known.is_version_at_any_time(listed.size, &listed.etag));
+        }
+        self.mismatches.explains(listed, now_ms)
+    }
+
+    pub(super) fn may_mismatch(&self, inventory: &Inventory, key: &ObjectKey) -> bool {
+        self.mismatches.has(key) || (self.is_untracked_mismatch(key) && inventory.holds(key))
     }
 }

@@ -73,6 +73,11 @@ impl Missing {
         self.witnessed.remove(key);
     }
 
+    /// The number of absent keys that wait for a witness.
+    pub fn unwitnessed(&self) -> usize {
+        self.absent.len() + self.in_flight.len()
+    }
+
     /// The next step. Each step is returned once.
     pub fn next(&mut self) -> Next {
         if self.is_witness_queued || !self.in_flight.is_empty() || self.absent.is_empty() {

@@ -10,6 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
+#[cfg(feature = "unstable")]
+use super::ScanRequest;
 use super::{MAX_BACKOFF_MS, MAX_FAILURES, ScanResult, ScanScheduler};
 use crate::backoff::Backoff;
 use crate::object::ObjectKey;
@@ -26,6 +28,8 @@ const MAX_READ_RETRIES: u32 = 8;
 const GRACE_MS: u64 = 2_000;
 /// The most changes that wait for their notification. Further ones count as missed at once.
 const MAX_UNNOTIFIED: usize = 1_000;
+/// The most deletes that wait for the first listing. Another listing finds further ones.
+const MAX_DEFERRED: usize = 10_000;
 
 /// What a notification reports about its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,8 +61,6 @@ impl NotifiedChange {
 struct Notified {
     change: NotifiedChange,
     is_contradicted: bool,
-    /// The object is absent, and its delete waits for the end of the first listing.
-    is_deferred: bool,
     retries: u32,
     /// When its last request ended.
     checked_ms: u64,
@@ -70,6 +72,8 @@ pub(super) struct Notifications {
     keys: BTreeMap<ObjectKey, Notified>,
     /// The timers of `keys`, by deadline.
     timers: BTreeSet<(u64, ObjectKey)>,
+    /// The `keys` whose object is absent, and whose delete waits for the end of the first listing.
+    deferred: BTreeSet<ObjectKey>,
     /// Changes that a listing has found, and no notification has reported yet.
     unnotified: BTreeSet<ObjectKey>,
     /// When they count as missed. `None` until their listing ends.
@@ -103,6 +107,19 @@ impl Notifications {
         self.needs_listing |= self.remove(key);
     }
 
+    /// The changes that a listing has found count as missed, unless they are notified soon.
+    pub fn start_grace(&mut self, now_ms: u64) {
+        self.missed_at.get_or_insert(now_ms.saturating_add(GRACE_MS));
+    }
+
+    fn defer(&mut self, key: &ObjectKey) {
+        if self.deferred.len() < MAX_DEFERRED {
+            self.deferred.insert(key.clone());
+        } else {
+            self.needs_listing |= self.remove(key);
+        }
+    }
+
     pub fn on_empty_listing(&mut self) {
         self.is_bucket_empty = true;
     }
@@ -110,6 +127,7 @@ impl Notifications {
     /// Returns whether the key was notified.
     fn remove(&mut self, key: &ObjectKey) -> bool {
         self.set_timer(key, None);
+        self.deferred.remove(key);
         self.keys.remove(key).is_some()
     }
 
@@ -126,17 +144,24 @@ impl Notifications {
 impl ScanScheduler {
     /// Schedules the check of a key that a notification has reported. Unlike a [hint](Self::hint), it can log a delete.
     pub fn notify(&mut self, key: ObjectKey, change: NotifiedChange) {
-        let notified =
-            Notified { change, is_contradicted: false, is_deferred: false, retries: 0, checked_ms: 0, timer: None };
+        let notified = Notified { change, is_contradicted: false, retries: 0, checked_ms: 0, timer: None };
         self.notifications.unnotified.remove(&key);
         self.notifications.remove(&key);
         self.notifications.keys.insert(key.clone(), notified);
         self.hint(key);
     }
 
-    /// The number of notified keys that are still being processed. The caller must bound it.
+    /// The number of notified keys that are still being processed, without deferred deletes. The caller must bound it.
     pub fn notified(&self) -> usize {
-        self.notifications.keys.len()
+        self.notifications.keys.len() - self.notifications.deferred.len()
+    }
+
+    /// Whether a request serves a notification, so that it should not wait behind those of a listing.
+    pub fn is_urgent(&self, request: &ScanRequest) -> bool {
+        let key = request.key();
+        matches!(request, ScanRequest::Witness(_))
+            || self.notifications.contains(key)
+            || self.withdrawals.is_awaited(key)
     }
 
     /// Whether a notification needs a listing now. Each request is returned once.
@@ -178,14 +203,11 @@ impl ScanScheduler {
     pub(super) fn on_listed(&mut self, now_ms: u64) {
         let notifications = &mut self.notifications;
         notifications.is_bucket_empty = false;
-        notifications.missed_at.get_or_insert(now_ms.saturating_add(GRACE_MS));
+        notifications.start_grace(now_ms);
         let pending = self.failing.iter().filter(|(_, failure)| failure.is_pending()).map(|(key, _)| key);
         let has_missed = pending.chain(&self.unresolved).any(|key| !notifications.contains(key));
         notifications.has_missed |= has_missed;
-        let keys = notifications.keys.iter_mut();
-        let deferred: Vec<_> =
-            keys.filter_map(|(key, notified)| take(&mut notified.is_deferred).then(|| key.clone())).collect();
-        deferred.into_iter().for_each(|key| self.hint(key));
+        take(&mut notifications.deferred).into_iter().for_each(|key| self.hint(key));
     }
 
     /// Compares a request's result with the key's notification.
@@ -223,9 +245,16 @@ impl ScanScheduler {
             // No subscriber has a copy that `Complete` would delete.
             self.unresolved.remove(key);
         }
-        let Some(notified) = self.notifications.keys.get_mut(key) else { return false };
+        if !self.notifications.contains(key) {
+            // No listing checks a key of older epochs again.
+            return self.listed && self.unresolved.contains(key) && self.previous.holds(key);
+        }
         // Witnesses, and the tables whose commits a delete must wait for, are known only after the first listing.
-        notified.is_deferred = is_published && !self.listed;
+        if is_published && !self.listed {
+            self.notifications.defer(key);
+        } else {
+            self.notifications.deferred.remove(key);
+        }
         if !is_published {
             self.end_debounce(key);
             self.resolve(key);
@@ -237,7 +266,7 @@ impl ScanScheduler {
     pub(super) fn follow_up(&mut self, key: &ObjectKey) {
         let notifications = &mut self.notifications;
         let Some(notified) = notifications.keys.get(key) else { return };
-        if notified.is_deferred || self.debounced.contains_key(key) {
+        if notifications.deferred.contains(key) || self.debounced.contains_key(key) {
             return;
         }
         let failure = self.failing.get(key);

@@ -6,6 +6,8 @@ use crate::id::BlobHash;
 use crate::object::Attributes;
 
 mod barriers;
+#[cfg(feature = "unstable")]
+mod bounds;
 mod deletes;
 #[cfg(feature = "unstable")]
 mod notifications;

@@ -1,15 +1,18 @@
 //! Decides whether a plan lists all of the author's objects, so that a key which it lacks does not exist.
 
+use serde::{Deserialize, Serialize};
+
 use crate::log::catalog::CatalogEntry;
 use crate::objects::hidden::HiddenFolders;
 use crate::objects::subscriber::slots::overlap;
 use crate::objects::subscriber::transfer_plan::TransferPlan;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Completeness {
     /// Those that overlap the plan's prefix.
     pub hidden: HiddenFolders,
     /// The catalog's length when the provider first reported it. The snapshot alone may be far older.
+    #[serde(skip)]
     pub announced: u64,
     /// The plan still lists every object of a complete earlier epoch.
     is_inherited: bool,

@@ -61,13 +61,17 @@ impl<N> CatalogReplica<N> {
         if !is_unchanged {
             return None;
         }
-        let Some(newest) = stored.pop() else { return Some(self) };
+        let Some(newest) = stored.pop() else { return self.plan.failure().is_none().then_some(self) };
         // The checkpoints are deleted when the destination has lost its objects. That does not show before the first one.
         if self.is_dirty && newest.checkpoint.is_none() {
             return None;
         }
+        // Another process with this node's key may have run from the stored checkpoint meanwhile.
+        if self.is_dirty && self.plan.has_withdrawn_marker() {
+            return None;
+        }
         self.handle = Some(newest.handle);
         self.plan.resume(now_ms);
-        Some(self)
+        self.plan.failure().is_none().then_some(self)
     }
 }

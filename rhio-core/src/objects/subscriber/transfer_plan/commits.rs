@@ -5,26 +5,38 @@
 //!
 //! A delete does not wait if the commit may need it: to free a nested key or space, or to release a `_SUCCESS`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::TransferPlan;
 use super::folder_index::{ByFolder, first_in, folder_id};
 use super::state::{Change, Object};
 use crate::object::ObjectKey;
+use crate::objects::index::{Index, Set};
 use crate::objects::markers::{self, COMPLETION};
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Commits {
     /// The commits that are not stored, by table and [`Change::since`].
     pending: ByFolder,
     /// By table: all deletes wait for the commits below this entry, which stand in for an earlier one that was skipped.
     horizons: BTreeMap<u64, u64>,
     /// The slots of waiting deletes, by their commit's position. A slot may have another change by now.
-    waiting: BTreeSet<(u64, usize)>,
+    waiting: Set<(u64, usize)>,
+}
+
+impl Commits {
+    pub fn new(index: &Index) -> Self {
+        Self { pending: ByFolder::new(), horizons: BTreeMap::new(), waiting: Set::scratch(index) }
+    }
 }
 
 impl TransferPlan {
+    /// Positions start over with a new epoch. No change is left.
+    pub(super) fn reset_commits(&mut self) {
+        std::mem::replace(&mut self.commits, Commits::new(&self.index)).waiting.clear();
+    }
+
     /// The table that a slot's key commits, if it is a commit.
     fn committed_table(&self, slot: usize) -> Option<u64> {
         let key = self.objects.get(slot)?.0.as_str();
@@ -126,7 +138,8 @@ impl TransferPlan {
     /// Requeues the deletes that wait for the commits at these positions.
     pub(super) fn wake_deletes(&mut self, positions: RangeInclusive<u64>) {
         let (first, last) = positions.into_inner();
-        while let Some((position, slot)) = self.commits.waiting.range((first, 0)..=(last, usize::MAX)).next().copied() {
+        let next = |waiting: &Set<(u64, usize)>| waiting.iter_from((first, 0)).next().filter(|(at, _)| *at <= last);
+        while let Some((position, slot)) = next(&self.commits.waiting) {
             self.commits.waiting.remove(&(position, slot));
             let change = self.objects.get_mut(slot).and_then(Object::change_mut);
             if let Some(change) = change.filter(|change| change.awaits_commit) {

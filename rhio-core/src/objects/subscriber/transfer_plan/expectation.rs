@@ -60,20 +60,26 @@ impl TransferPlan {
     }
 
     pub fn expectation(&self, key: &ObjectKey, cut: u64) -> Expectation {
-        match self.objects.slot(key).and_then(|slot| self.objects.get(slot)) {
-            Some((_, object)) => self.expectation_of(object, cut),
-            None if self.selection.remote.slot(key).is_some() => Expectation::Excluded,
+        match self.objects.view(key) {
+            Some(row) => self.expectation_of(&row.value, cut),
+            None if self.selection.remote.contains(key) => Expectation::Excluded,
             None => Expectation::Absent,
         }
     }
 
-    /// The expectations for the next `max` selected keys, and the next cursor, which is `None` after the last page. The
-    /// first cursor is 0. A cursor stays valid when the plan changes or is reloaded.
-    pub fn expectations(&self, cursor: u64, max: usize, cut: u64) -> (Vec<(ObjectKey, Expectation)>, Option<u64>) {
-        let mut rest = self.objects.iter_by_key_hash(cursor);
+    /// The expectations for the next `max` selected keys after the given one, and the key to continue after, which is
+    /// `None` on the last page.
+    pub fn expectations(
+        &self,
+        after: Option<&ObjectKey>,
+        max: usize,
+        cut: u64,
+    ) -> (Vec<(ObjectKey, Expectation)>, Option<ObjectKey>) {
+        let mut rest = self.objects.scan_after(after);
         let page = rest.by_ref().take(max.max(1));
-        let page = page.map(|(_, key, object)| (key.clone(), self.expectation_of(object, cut))).collect();
-        (page, rest.next().map(|(next, ..)| next))
+        let page: Vec<_> = page.map(|row| (row.key.clone(), self.expectation_of(&row.value, cut))).collect();
+        let last = rest.next().and(page.last()).map(|(key, _)| key.clone());
+        (page, last)
     }
 
     /// The numbers of selected and of unselected keys.
@@ -81,10 +87,11 @@ impl TransferPlan {
         (self.objects.len() as u64, self.selection.remote.len() as u64)
     }
 
-    /// The puts before the cut that are still expected to arrive. It may scan every key.
+    /// The puts before the cut that are still expected to arrive. It visits every key with work.
     pub fn outstanding(&self, cut: u64) -> Outstanding {
         let mut outstanding = Outstanding::default();
-        for (_, _, object) in self.objects.iter_from(0).take_while(|_| self.lag.objects > 0) {
+        for row in self.busy.iter().filter_map(|slot| self.objects.view_slot(slot)) {
+            let object = &row.value;
             if let Some(change) = object.change()
                 && self.expectation_of(object, cut) == Expectation::Behind
             {

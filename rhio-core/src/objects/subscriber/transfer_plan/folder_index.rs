@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use crate::objects::index::{Index, Set};
 use crate::objects::markers::folders;
 
 /// A position in the log, and a slot.
@@ -31,12 +32,16 @@ pub fn first_in(items: &ByFolder, folder: u64) -> Option<Item> {
     items.range((folder, (0, 0))..).next().filter(|(of, _)| *of == folder).map(|(_, item)| *item)
 }
 
-#[derive(Debug, Default)]
-pub struct FolderIndex(ByFolder);
+#[derive(Debug)]
+pub struct FolderIndex(Set<(u64, Item)>);
 
 impl FolderIndex {
+    pub fn new(index: &Index) -> Self {
+        Self(Set::scratch(index))
+    }
+
     pub fn first(&self, folder: u64) -> Option<Item> {
-        first_in(&self.0, folder)
+        self.0.group(folder).next()
     }
 
     pub fn insert(&mut self, key: &str, item: Item) {

@@ -8,6 +8,7 @@ use super::state::{ChangeKind, Object};
 use crate::id::BlobHash;
 use crate::object::ObjectKey;
 use crate::objects::ObjectVersion;
+use crate::objects::index::{Row, View, hash_prefix};
 use crate::objects::listing::Page;
 use crate::ranges::Ranges;
 
@@ -26,40 +27,38 @@ pub struct LiveObject<'a> {
     pub is_selected: bool,
 }
 
-/// Everything besides its own state that describes a selected object.
-#[derive(Clone, Copy)]
-struct Phase {
-    epoch: u32,
-    replaying: bool,
-}
+/// How many objects with the same content are examined for a stored one.
+const MAX_CANDIDATES: usize = 1024;
 
-impl Phase {
-    /// Differs between any two phases.
-    fn stamp(self) -> u64 {
-        let Self { epoch, replaying } = self;
-        (u64::from(epoch) << 1) | u64::from(replaying)
-    }
-
-    fn live<'a>(self, key: &'a ObjectKey, object: &'a Object) -> Option<LiveObject<'a>> {
-        let (known, size, entry) = match object.change().map(|change| (&change.kind, change.entry)) {
-            Some((ChangeKind::Delete, _)) => return None,
-            Some((ChangeKind::Put(known), entry)) => (Some(known), known.size(), entry),
-            Some((ChangeKind::Unread(size, _), entry)) => (None, *size, entry),
-            None => (object.counted(), object.counted()?.size(), object.entry),
-        };
-        let is_stored = object.change().is_none() && object.is_certain(self.replaying);
-        let entry = (object.epoch == self.epoch).then_some(entry);
-        Some(LiveObject { key, known, size, entry, is_stored, is_selected: true })
+impl LiveObject<'_> {
+    fn has_content(&self, hash: &BlobHash) -> bool {
+        self.known.is_some_and(|known| known.hash() == *hash)
     }
 }
 
 impl TransferPlan {
-    fn phase(&self) -> Phase {
-        Phase { epoch: self.epoch, replaying: self.replaying }
+    fn live<'a>(&self, key: &'a ObjectKey, object: &'a Object) -> Option<LiveObject<'a>> {
+        let (known, size, entry) = match object.change().map(|change| (&change.kind, change.entry)) {
+            Some((ChangeKind::Delete, _)) => return None,
+            Some((ChangeKind::Put(known), entry)) => (Some(known), known.size(), Some(entry)),
+            Some((ChangeKind::Unread(size, _), entry)) => (None, *size, Some(entry)),
+            None => (object.counted(), object.counted()?.size(), object.entry),
+        };
+        let is_stored = object.change().is_none() && object.is_certain(self.replaying);
+        let entry = entry.filter(|_| object.epoch == self.epoch);
+        Some(LiveObject { key, known, size, entry, is_stored, is_selected: true })
     }
 
-    fn live<'a>(&self, key: &'a ObjectKey, object: &'a Object) -> Option<LiveObject<'a>> {
-        self.phase().live(key, object)
+    /// Pins a selected object if it is live and wanted.
+    fn pin_if<'a>(&'a self, row: View<'a, Object>, is_wanted: impl Fn(&LiveObject) -> bool) -> Option<LiveObject<'a>> {
+        self.live(&row.key, &row.value).filter(is_wanted)?;
+        let (key, object) = self.objects.pin(row);
+        self.live(key, object)
+    }
+
+    fn pin_remote<'a>(&'a self, row: View<'a, Remote>) -> LiveObject<'a> {
+        let (key, remote) = self.selection.remote.pin(row);
+        self.live_remote(key, remote)
     }
 
     fn live_remote<'a>(&self, key: &'a ObjectKey, remote: &'a Remote) -> LiveObject<'a> {
@@ -71,39 +70,46 @@ impl TransferPlan {
 
     /// All live objects, in no order.
     pub fn live_objects(&self) -> impl Iterator<Item = LiveObject<'_>> {
-        let remote = self.selection.remote.iter_from(0).map(|(_, key, remote)| self.live_remote(key, remote));
-        self.objects.iter_from(0).filter_map(|(_, key, object)| self.live(key, object)).chain(remote)
+        let remote = self.selection.remote.scan("").map(|row| self.pin_remote(row));
+        self.selected_under("").chain(remote)
     }
 
     pub fn list<T>(&self, page: &mut Page<T>, describe: impl Fn(LiveObject<'_>) -> T) {
         page.fill(
-            |from| self.selection.remote.iter_from_key(from).map(|entry| (entry.0.as_str(), entry)),
-            |(key, remote)| Some(describe(self.live_remote(key, remote))),
+            |from| self.selection.remote.scan(from).map(|row| (row.key.to_string(), row)),
+            |row| Some(describe(self.live_remote(&row.key, &row.value))),
         );
         page.fill(
-            |from| self.objects.iter_from_key(from).map(|entry| (entry.0.as_str(), entry)),
-            |(key, object)| self.live(key, object).map(&describe),
+            |from| self.objects.scan(from).map(|row| (row.key.to_string(), row)),
+            |row| self.live(&row.key, &row.value).map(&describe),
         );
     }
 
     /// The selected live objects whose keys start with `prefix`, in key order.
     pub fn selected_under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = LiveObject<'a>> {
-        let objects = self.objects.iter_from_key(prefix).take_while(move |(key, _)| key.as_str().starts_with(prefix));
-        objects.filter_map(move |(key, object)| self.live(key, object))
+        let rows = self.objects.scan(prefix).take_while(move |row| row.key.as_str().starts_with(prefix));
+        rows.filter_map(|row| self.pin_if(row, |_| true))
+    }
+
+    /// A selected object that is stored, among the first that were received.
+    pub fn first_stored(&self) -> Option<LiveObject<'_>> {
+        let mut rows = self.objects.scan_slots(0).take(MAX_CANDIDATES).take_while(|_| self.stored.objects > 0);
+        rows.find_map(|row| self.pin_if(row, |object| object.is_stored))
     }
 
     /// What a receipt covers: the entries of the selected live objects that are stored, unless their content is `lost`.
-    /// Only an epoch's first call scans every key.
+    /// Nothing during a replay.
     pub fn stored_entries(&mut self, lost: &BTreeMap<ObjectKey, BlobHash>) -> Ranges {
-        let phase = self.phase();
+        if self.replaying {
+            return Ranges::default();
+        }
         let lost = lost.iter().filter_map(|(key, hash)| {
-            let (key, object) = self.objects.get(self.objects.slot(key)?)?;
-            let object = phase.live(key, object)?;
-            (object.known?.hash() == *hash).then_some(object.entry?)
+            let row = self.objects.view(key)?;
+            let (epoch, entry) = row.value.number()?;
+            (epoch == self.epoch && row.value.stored.as_ref()?.hash() == *hash).then_some(entry)
         });
         let lost: Ranges = lost.map(|entry| entry..entry.saturating_add(1)).collect();
-        let stored = |key: &ObjectKey, object: &Object| phase.live(key, object).filter(|live| live.is_stored)?.entry;
-        self.objects.numbers(phase.stamp(), stored).minus(&lost)
+        self.objects.numbers().minus(&lost)
     }
 
     pub fn live_object(&self, key: &ObjectKey) -> Option<LiveObject<'_>> {
@@ -128,15 +134,23 @@ impl TransferPlan {
 
     /// A live object with this content, preferably a stored one.
     pub fn locate(&self, hash: &BlobHash) -> Option<LiveObject<'_>> {
-        let matches = |object: &LiveObject| object.known.is_some_and(|known| known.hash() == *hash);
-        let remote = self.selection.remote.candidates(hash).map(|(key, remote)| self.live_remote(key, remote));
-        let indexed = self.objects.candidates(hash).filter_map(|(key, object)| self.live(key, object)).chain(remote);
-        // Pending puts are not indexed by hash.
-        let pending = || {
-            let objects = self.objects.iter_from(0).take_while(|_| self.lag.objects > 0);
-            objects.filter_map(|(_, key, object)| self.live(key, object)).find(matches)
-        };
-        indexed.filter(matches).min_by_key(|object| !object.is_stored).or_else(pending)
+        let has_content = |object: &LiveObject| object.has_content(hash);
+        let selected = self.objects.candidates(hash).filter_map(|row| self.pin_if(row, has_content));
+        let remote = self.selection.remote.candidates(hash).map(|row| self.pin_remote(row)).filter(has_content);
+        let mut unstored = None;
+        for object in selected.take(MAX_CANDIDATES).chain(remote.take(MAX_CANDIDATES)) {
+            if object.is_stored {
+                return Some(object);
+            }
+            unstored.get_or_insert(object);
+        }
+        unstored.or_else(|| self.locate_pending(hash))
+    }
+
+    /// A pending put with this content.
+    pub(super) fn locate_pending(&self, hash: &BlobHash) -> Option<LiveObject<'_>> {
+        let mut rows = self.puts.group(hash_prefix(hash)).filter_map(|slot| self.objects.view_slot(slot));
+        rows.find_map(|row| self.pin_if(row, |object| object.has_content(hash)))
     }
 
     /// Whether the current epoch has listed everything that the bucket held when it began.

@@ -3,26 +3,50 @@
 //! Checking the bucket before each write would double the requests, so the catalog selects the keys to check. False
 //! positives are possible; only the bucket is authoritative.
 
-use std::collections::BTreeSet;
-
 use crate::object::ObjectKey;
-use crate::objects::index::key_prefix;
+use crate::objects::index::{Index, Set, key_prefix, tables};
+use crate::objects::markers;
 
 /// The capacity of each set. When it is full, an insert evicts an arbitrary element.
 const MAX_NAMES: usize = 500_000;
 
 /// Short hashes of names from the catalog.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Nesting {
     /// Folders that contain or once contained objects.
-    folders: BTreeSet<u64>,
+    folders: Set<u64>,
     /// Keys that the author has deleted and the destination keeps.
-    kept: BTreeSet<u64>,
+    kept: Set<u64>,
+    /// The folder of the last key that was added. The next key usually has the same.
+    last_folder: String,
 }
 
 impl Nesting {
+    pub fn new(index: &Index) -> Self {
+        Self::restore(index, [0, 0])
+    }
+
+    pub fn restore(index: &Index, state: [usize; 2]) -> Self {
+        let [folders, kept] = state;
+        Self {
+            folders: Set::persistent(index, tables::FOLDER_NAMES, folders),
+            kept: Set::persistent(index, tables::KEPT_NAMES, kept),
+            last_folder: String::new(),
+        }
+    }
+
+    #[cfg(feature = "unstable")]
+    pub fn state(&self) -> [usize; 2] {
+        [self.folders.len(), self.kept.len()]
+    }
+
     /// Records the ancestor folders of a key.
     pub fn add(&mut self, key: &ObjectKey) {
+        let (parent, _) = markers::split(key.as_str().trim_end_matches('/'));
+        if parent == self.last_folder {
+            return;
+        }
+        parent.clone_into(&mut self.last_folder);
         for folder in key.above() {
             insert_bounded(&mut self.folders, &folder);
         }
@@ -40,11 +64,14 @@ impl Nesting {
     }
 }
 
-fn insert_bounded(names: &mut BTreeSet<u64>, name: &ObjectKey) {
+fn insert_bounded(names: &mut Set<u64>, name: &ObjectKey) {
     let new = key_prefix(name);
-    if names.len() >= MAX_NAMES && !names.contains(&new) {
+    if names.contains(&new) {
+        return;
+    }
+    if names.len() >= MAX_NAMES {
         // The next hash is in effect a random victim.
-        let other = names.range(new..).next().or(names.first()).copied();
+        let other = names.iter_from(new).next().or_else(|| names.first());
         names.remove(&other.unwrap_or(new));
     }
     names.insert(new);
@@ -58,7 +85,7 @@ mod tests {
     fn only_ancestors_and_descendants_count_as_nested() {
         let key = |name: &str| ObjectKey::new(name).unwrap();
         let known = ["a/b/c", "file", "mark/"].map(key);
-        let mut nesting = Nesting::default();
+        let mut nesting = Nesting::new(&Index::default());
         known.iter().for_each(|one| nesting.add(one));
         nesting.keep(&key("kept"));
         let may_collide = |name: &str| nesting.may_collide(&key(name), |one| known.contains(one));

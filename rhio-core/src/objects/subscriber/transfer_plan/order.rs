@@ -14,7 +14,7 @@ use super::folder_index::{ByFolder, FolderIndex, Item, first_in, folder_id, posi
 use super::state::{Change, ChangeKind, Object};
 use super::{Admission, Backlog, MAX_SMALL_OBJECT_SIZE, TransferPlan};
 use crate::object::ObjectKey;
-use crate::objects::index::key_prefix;
+use crate::objects::index::{Index, Set, key_prefix};
 use crate::objects::markers::{self, CommitMarkers};
 
 /// How long a custom marker waits for the author's backlog.
@@ -23,11 +23,11 @@ const BACKLOG_TIMEOUT_MS: u64 = 30_000;
 const MAX_PREFETCHES: usize = 64;
 const MAX_PREFETCH_SIZE: u64 = 64 * 1024;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Order {
     pub markers: CommitMarkers,
     /// Tracked changes that no marker has needed yet.
-    unindexed: BTreeSet<Item>,
+    unindexed: Set<Item>,
     index: FolderIndex,
     deletes: FolderIndex,
     /// Custom markers, each with its deadline. The author may not know their patterns and log their data later, so they move to
@@ -50,6 +50,23 @@ pub struct Order {
 }
 
 impl Order {
+    pub fn new(index: &Index) -> Self {
+        Self {
+            markers: CommitMarkers::default(),
+            unindexed: Set::scratch(index),
+            index: FolderIndex::new(index),
+            deletes: FolderIndex::new(index),
+            unplaced: BTreeMap::new(),
+            placed: 0,
+            queued: BTreeSet::new(),
+            held: ByFolder::new(),
+            changed: BTreeSet::new(),
+            rewritten: BTreeSet::new(),
+            prefetches: BTreeMap::new(),
+            replayed_unread: BTreeMap::new(),
+        }
+    }
+
     pub fn end_replay(&mut self) {
         self.replayed_unread.clear();
     }
@@ -110,13 +127,14 @@ impl TransferPlan {
         let Some((key, object)) = self.objects.get(slot).filter(|_| !self.order.markers.is_off()) else { return };
         let order = &mut self.order;
         let item = (change.position, slot);
+        change.is_marker = order.markers.contains(key.as_str());
         change.is_tracked = match &change.kind {
             ChangeKind::Delete => {
                 order.deletes.insert(key.as_str(), item);
                 false
             }
             ChangeKind::Unread(..) => true,
-            ChangeKind::Put(known) if order.markers.contains(key.as_str()) => {
+            ChangeKind::Put(known) if change.is_marker => {
                 change.is_gated = true;
                 if change.since != change.entry
                     && known.size() <= MAX_PREFETCH_SIZE
@@ -205,10 +223,10 @@ impl TransferPlan {
     fn is_blocked(&mut self, table: u64, item: Item) -> bool {
         let (position, slot) = item;
         let Order { unindexed, index, .. } = &mut self.order;
-        while let Some(item) = unindexed.first().copied().filter(|(other, _)| *other < position) {
+        while let Some(item) = unindexed.first().filter(|(other, _)| *other < position) {
             unindexed.remove(&item);
-            if let Some((key, _)) = self.objects.get(item.1) {
-                index.insert(key.as_str(), item);
+            if let Some(row) = self.objects.view_slot(item.1) {
+                index.insert(row.key.as_str(), item);
             }
         }
         self.blocker(table, (position, slot)).is_some()
@@ -224,7 +242,7 @@ impl TransferPlan {
     }
 
     fn table_of(&self, slot: usize) -> u64 {
-        self.objects.get(slot).map_or(0, |(key, _)| folder_id(markers::table(key.as_str())))
+        self.objects.view_slot(slot).map_or(0, |row| folder_id(markers::table(row.key.as_str())))
     }
 
     /// Queues the markers whose data has arrived.
@@ -310,7 +328,8 @@ impl TransferPlan {
     /// Positions start over with a new epoch. No change is left.
     pub(super) fn reset_order(&mut self) {
         let markers = self.order.markers.clone();
-        for slot in std::mem::replace(&mut self.order, Order { markers, ..Order::default() }).prefetches.into_keys() {
+        let before = std::mem::replace(&mut self.order, Order { markers, ..Order::new(&self.index) });
+        for slot in before.prefetches.into_keys() {
             self.objects.get_mut(slot).into_iter().for_each(Object::supersede_task);
         }
     }

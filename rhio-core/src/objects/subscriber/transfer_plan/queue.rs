@@ -1,24 +1,27 @@
 //! The queues that order pending changes.
 
-use std::collections::BTreeSet;
-
 use super::MAX_SMALL_OBJECT_SIZE;
 use super::state::ChangeKind;
+use crate::objects::index::{Index, Set};
 
 /// A change's entry index and slot. The slot distinguishes the deletes that one entry implies.
 pub type Item = (u64, usize);
 
 /// Items that await their first attempt or a retry.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Queue {
-    fresh: BTreeSet<Item>,
+    fresh: Set<Item>,
     /// Retries whose backoff has expired.
-    retry: BTreeSet<Item>,
+    retry: Set<Item>,
     /// Retries in backoff, by due time.
-    later: BTreeSet<(u64, Item)>,
+    later: Set<(u64, Item)>,
 }
 
 impl Queue {
+    fn new(index: &Index) -> Self {
+        Self { fresh: Set::scratch(index), retry: Set::scratch(index), later: Set::scratch(index) }
+    }
+
     pub fn push(&mut self, item: Item) {
         self.fresh.insert(item);
     }
@@ -33,33 +36,33 @@ impl Queue {
     }
 
     pub fn wake(&mut self, now: u64) {
-        while let Some((_, item)) = self.later.first().copied().filter(|(due, _)| *due <= now) {
-            self.later.pop_first();
+        while let Some((due, item)) = self.later.first().filter(|(due, _)| *due <= now) {
+            self.later.remove(&(due, item));
             self.retry.insert(item);
         }
     }
 
     /// Makes every retry due now.
     pub fn wake_all(&mut self) {
-        self.retry.extend(std::mem::take(&mut self.later).into_iter().map(|(_, item)| item));
+        self.wake(u64::MAX);
     }
 
     pub fn fresh(&self) -> Option<Item> {
-        self.fresh.first().copied()
+        self.fresh.first()
     }
 
     pub fn retry(&self) -> Option<Item> {
-        self.retry.first().copied()
+        self.retry.first()
     }
 
     /// When the next item is due; 0 means now.
     pub fn due(&self) -> Option<u64> {
         let now = !self.fresh.is_empty() || !self.retry.is_empty();
-        if now { Some(0) } else { self.later.first().map(|(due, _)| *due) }
+        if now { Some(0) } else { self.later.first().map(|(due, _)| due) }
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Queues {
     /// Puts of up to [`MAX_SMALL_OBJECT_SIZE`] bytes.
     pub small: Queue,
@@ -69,6 +72,10 @@ pub struct Queues {
 }
 
 impl Queues {
+    pub fn new(index: &Index) -> Self {
+        Self { small: Queue::new(index), large: Queue::new(index), removals: Queue::new(index) }
+    }
+
     /// The queue for this kind of change; `None` if it needs no task.
     pub fn of(&mut self, kind: &ChangeKind) -> Option<&mut Queue> {
         match kind {

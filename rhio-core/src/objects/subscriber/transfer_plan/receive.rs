@@ -8,6 +8,7 @@ use crate::log::catalog::{CatalogEntry, Put, Unread};
 use crate::log::operation::Operation;
 use crate::object::{Attributes, ObjectKey};
 use crate::objects::ObjectVersion;
+use crate::objects::index::KeyCursor;
 
 impl TransferPlan {
     /// Receives consecutive entries, starting at index `first`. Entries that were already received are skipped. The
@@ -68,7 +69,7 @@ impl TransferPlan {
         if self.defer(index, put) {
             return;
         }
-        let wanted = ObjectVersion::new(put, &mut self.pool);
+        let wanted = ObjectVersion::new(put);
         let (slot, change) = self.replace_change(&put.key, index, ChangeKind::Put(wanted.clone()));
         let is_marker = self.order.markers.contains(put.key.as_str());
         let was_settled = self.was_settled(index);
@@ -77,7 +78,8 @@ impl TransferPlan {
         // An older epoch's checkpoint does not know what was found missing or evicted since.
         let was_pending = replaying && !was_settled && index < self.restored_end;
         let Some(object) = self.objects.get_mut(slot) else { return };
-        (object.epoch, object.entry) = (epoch, index);
+        object.enter(epoch);
+        object.entry = Some(index);
         // During a replay, a presumed state may have been changed by a task from before the restart.
         let certain = object.certainty == Certainty::Certain || (object.certainty == Certainty::Presumed && !replaying);
         let is_like = |stored: &ObjectVersion| stored.is_like(&wanted);
@@ -95,8 +97,10 @@ impl TransferPlan {
         if is_marker || !object.in_flight().is_some_and(|in_flight| in_flight.version.as_ref().is_some_and(is_like)) {
             object.supersede_task();
         }
-        // If an identical copy is known to exist, a task from before the restart cannot have changed it.
-        if self.restored && !(certain && object.stored.as_ref().is_some_and(is_like)) {
+        // If an identical copy is known to exist, a task from before the restart cannot have changed it. An entry that only
+        // repeats that copy is pending because the copy was lost.
+        let is_intact = certain && object.stored.as_ref().is_some_and(|stored| is_like(stored) && *stored != wanted);
+        if self.restored && !is_intact {
             self.mark_uncertain(slot, Some(wanted));
         }
         self.add_change(slot, change);
@@ -128,13 +132,13 @@ impl TransferPlan {
     /// Whether the log has had a key above or below this one, as `d` is above `d/e`. That key may have been deleted
     /// since.
     pub fn is_nested(&self, key: &ObjectKey) -> bool {
-        self.nesting.may_collide(key, |name| self.objects.slot(name).is_some())
+        self.nesting.may_collide(key, |name| self.objects.contains(name))
     }
 
     /// Handles an object that the author cannot read. A copy of an earlier version is kept.
     fn receive_unread(&mut self, index: u64, unread: &Unread) {
         if let Some(place) = unread.place()
-            && self.objects.slot(&unread.key).is_none()
+            && !self.objects.contains(&unread.key)
         {
             self.hidden.insert(place.to_owned());
             return self.progress.insert(index);
@@ -147,7 +151,7 @@ impl TransferPlan {
         let was_settled = self.was_settled(index);
         let epoch = self.epoch;
         let Some(object) = self.objects.get_mut(slot) else { return };
-        object.epoch = epoch;
+        object.enter(epoch);
         if was_settled {
             // A later entry superseded this one.
             self.order.replay_unread(&unread.key, index);
@@ -161,18 +165,36 @@ impl TransferPlan {
         self.add_change(slot, change);
     }
 
-    /// An unreadable key in a replayed snapshot may have a copy from an epoch that was dropped. A later delete must remove it.
+    /// A replayed key may have a copy from an epoch that was dropped. A delete must remove it.
     fn assume_copy(&mut self, slot: usize, key: &ObjectKey) {
         if self.objects.get(slot).is_some_and(|(_, object)| object.stored.is_none()) {
             let hash = BlobHash::from_bytes([0; 32]);
             let attributes = Attributes::default();
             let unknown = Put { key: key.clone(), hash, size: 0, modified: 0, etag: String::new(), attributes };
-            let unknown = ObjectVersion::new(&unknown, &mut self.pool);
+            let unknown = ObjectVersion::new(&unknown);
             self.set_stored(slot, Some(unknown), Certainty::MaybeWritten);
         }
     }
 
+    /// Whether the checkpoint has this delete as outstanding, which means that its key had a copy.
+    fn was_removing(&self, index: u64, key: &ObjectKey) -> bool {
+        let deletes_unselected = || self.selection.selector.as_ref().is_some_and(|own| own.deletes_unselected());
+        self.replaying
+            && index < self.exact_end
+            && !self.progress.contains(index)
+            && self.deletes == Deletes::Follow
+            && self.wants(key)
+            && (self.selection.selects(key) || deletes_unselected())
+    }
+
     fn receive_delete(&mut self, index: u64, key: &ObjectKey, now_ms: u64) {
+        if self.was_removing(index, key) {
+            let slot = self.objects.slot(key).unwrap_or_else(|| {
+                self.nesting.add(key);
+                self.objects.insert(key.clone(), Object::new(self.epoch))
+            });
+            self.assume_copy(slot, key);
+        }
         let Some(slot) = self.objects.slot(key) else { return self.progress.insert(index) };
         let was_settled = self.was_settled(index);
         // A refused or conflicting put does not count as missed: the delete is not why it failed to arrive.
@@ -182,7 +204,7 @@ impl TransferPlan {
             self.skip_commit(slot);
         }
         if let Some(object) = self.objects.get_mut(slot) {
-            object.epoch = self.epoch;
+            object.enter(self.epoch);
             if let Some(Change { kind: ChangeKind::Put(wanted), .. }) = &superseded
                 && self.is_following == Some(true)
                 && !is_blocked
@@ -209,22 +231,24 @@ impl TransferPlan {
         }
         let was_settled = self.was_settled(index);
         self.unlist_omitted(was_settled);
-        let omitted = |(slot, key, object): (usize, &ObjectKey, &Object)| {
-            (object.epoch != self.epoch && !self.is_hidden(key)).then_some(slot)
-        };
-        let omitted: Vec<_> = self.objects.iter_from(0).filter_map(omitted).collect();
         let mut removals = 0;
-        for slot in omitted {
-            let Some(object) = self.objects.get_mut(slot) else { continue };
-            let is_same_scope =
-                scope.is_none_or(|scope| self.scopes.get(&object.epoch).is_some_and(|its| **its == *scope));
-            if !is_same_scope {
-                self.forget(slot);
-                continue;
+        let mut cursor = KeyCursor::default();
+        // The first epoch omits nothing.
+        while self.epoch > 0
+            && let Some(omitted) = self.objects.select(&mut cursor, |row| self.omits(&row.key, row.value.epoch))
+        {
+            for slot in omitted {
+                let Some(object) = self.objects.get_mut(slot) else { continue };
+                let is_same_scope =
+                    scope.is_none_or(|scope| self.scopes.get(&object.epoch).is_some_and(|its| **its == *scope));
+                if !is_same_scope {
+                    self.forget(slot);
+                    continue;
+                }
+                object.enter(self.epoch);
+                let change = Change { implied: true, ..Change::new(index, ChangeKind::Delete) };
+                removals += usize::from(self.delete(slot, change, was_settled, now_ms));
             }
-            object.epoch = self.epoch;
-            let change = Change { implied: true, ..Change::new(index, ChangeKind::Delete) };
-            removals += usize::from(self.delete(slot, change, was_settled, now_ms));
         }
         self.complete = Some((index, removals));
         self.recent_deletes.inherits_hold = false;
@@ -233,8 +257,13 @@ impl TransferPlan {
         }
     }
 
+    /// Whether a complete epoch implies the delete of a key whose last entry is in `epoch`.
+    pub(super) fn omits(&self, key: &ObjectKey, epoch: u32) -> bool {
+        epoch != self.epoch && !self.is_hidden(key)
+    }
+
     /// Whether the key is at or below a path that the author cannot inspect.
-    pub(super) fn is_hidden(&self, key: &ObjectKey) -> bool {
+    fn is_hidden(&self, key: &ObjectKey) -> bool {
         let key = key.as_str();
         let mut above = key.match_indices('/').map(|(end, _)| key.get(..end).unwrap_or(key));
         !self.hidden.is_empty() && (self.hidden.contains(key) || above.any(|name| self.hidden.contains(name)))
@@ -271,7 +300,7 @@ impl TransferPlan {
         if was_settled {
             // Only presumed: if a later delete superseded this one, the copy may still exist.
             self.set_certainty(slot, Certainty::PresumedGone);
-            self.presumed_gone.push(slot);
+            self.presumed_gone.insert(slot);
             self.count_delete(true);
             return false;
         }

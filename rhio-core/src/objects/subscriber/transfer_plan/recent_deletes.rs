@@ -5,18 +5,20 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::TransferPlan;
 
 const WINDOW_SECONDS: u64 = 60;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RecentDeletes {
     /// When the entries that are being received were signed, in seconds.
     pub signed_at: u64,
     /// The previous epoch ended with held deletes, and this one has not repeated them yet.
     pub inherits_hold: bool,
     /// The last delete that was received is not applied.
-    follows_pending: bool,
+    pub follows_pending: bool,
     window_end: u64,
     by_second: BTreeMap<u64, usize>,
 }

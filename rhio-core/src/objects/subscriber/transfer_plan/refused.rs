@@ -3,10 +3,10 @@
 //! Each retry costs a whole transfer. So objects are grouped by cause, and each group has one trial at a time. When a
 //! trial succeeds, the whole group is retried.
 
-use std::collections::BTreeSet;
-
 use super::{TransferPlan, backoff_ms};
 use crate::object::ObjectKey;
+use crate::objects::index::Set;
+use crate::objects::index::repr::Repr;
 
 /// Why the destination refuses a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,6 +17,20 @@ pub enum Refusal {
     Forbidden,
     /// The existing object is under retention and cannot be changed.
     Retained,
+}
+
+/// A cause with a rank in its group.
+impl Repr for (Refusal, u64) {
+    type Stored = (u8, u64);
+
+    fn to_stored(&self) -> Self::Stored {
+        (self.0 as u8, self.1)
+    }
+
+    fn from_stored(stored: Self::Stored) -> Option<Self> {
+        let causes = [Refusal::Full, Refusal::Forbidden, Refusal::Retained];
+        Some((causes.into_iter().find(|cause| *cause as u8 == stored.0)?, stored.1))
+    }
 }
 
 /// Identifies a group: the cause, and for [`Refusal::Forbidden`] the top-level folder.
@@ -31,7 +45,7 @@ fn group_key(cause: Refusal, key: &ObjectKey) -> GroupKey {
 }
 
 /// Objects that are refused for one reason.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct RefusalGroup {
     /// The slot whose trial is queued or in flight.
     trial: Option<usize>,
@@ -40,7 +54,7 @@ pub(super) struct RefusalGroup {
     /// The failure count that sets the group's backoff.
     failures: u32,
     /// The other slots, by rank.
-    waiting: BTreeSet<(u64, usize)>,
+    pub waiting: Set<(u64, usize)>,
 }
 
 impl TransferPlan {
@@ -66,7 +80,8 @@ impl TransferPlan {
             (change.refused, change.failures) = (Some((cause, rank)), change.failures.saturating_add(1));
         }
         let id = group_key(cause, key);
-        let group = self.refused.entry(id.clone()).or_default();
+        let new_group = || RefusalGroup { trial: None, due: 0, failures: 0, waiting: Set::scratch(&self.index) };
+        let group = self.refused.entry(id.clone()).or_insert_with(new_group);
         group.trial.take_if(|trial| *trial == slot);
         if group.trial.is_none() {
             group.due = now_ms.saturating_add(backoff_ms(group.failures));
@@ -114,8 +129,7 @@ impl TransferPlan {
             change.refused = None;
         }
         if stored {
-            let group = self.refused.remove(&id).unwrap_or_default();
-            return self.retry_group(group);
+            return self.refused.remove(&id).into_iter().for_each(|group| self.retry_group(group));
         }
         if let Some(group) = self.refused.get_mut(&id) {
             group.waiting.remove(&(rank, slot));
@@ -124,8 +138,8 @@ impl TransferPlan {
         }
     }
 
-    fn retry_group(&mut self, group: RefusalGroup) {
-        for (_, slot) in group.waiting {
+    fn retry_group(&mut self, mut group: RefusalGroup) {
+        while let Some((_, slot)) = group.waiting.pop_first() {
             self.retry(slot, 0, |change| change.refused = None);
         }
     }

@@ -1,36 +1,71 @@
 //! A rename is a put and a delete, in either order. The deleted object is the source of a local copy, so it is removed after
 //! the copy, and remembered if it is kept.
 
-use std::collections::{BTreeMap, BTreeSet};
+use serde::{Deserialize, Serialize};
 
 use super::TransferPlan;
 use super::state::{Change, ChangeKind, Object};
 use crate::id::BlobHash;
 use crate::object::ObjectKey;
-use crate::objects::index::hash_prefix;
+use crate::objects::index::{Index, ObjectTable, Row, Set, TableState, hash_prefix, repr, tables};
 
 /// The most kept objects that are remembered. Beyond that, each replaces an arbitrary one.
 const MAX_KEPT: usize = 100_000;
 /// How many objects with the same content are examined for one put. One source is enough.
 const MAX_CANDIDATES: usize = 16;
 
+/// The content of an object that the author has deleted and the destination keeps.
+#[derive(Debug, Serialize, Deserialize)]
+struct Kept(#[serde(with = "repr")] BlobHash);
+
+impl Row for Kept {}
+
 /// All by the prefix of the content's hash.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Renames {
     /// Puts whose content is stored under another key, until their first attempt ends.
-    copies: BTreeSet<(u64, usize)>,
+    copies: Set<(u64, usize)>,
     /// Deletes that wait for one of those. A slot may have another change by now.
-    sources: BTreeSet<(u64, usize)>,
-    /// Objects that the author has deleted and the destination keeps.
-    kept: BTreeMap<u64, ObjectKey>,
+    sources: Set<(u64, usize)>,
+    /// The latest key for each content.
+    kept: ObjectTable<Kept>,
 }
 
 impl Renames {
+    pub fn new(index: &Index) -> Self {
+        Self::restore(index, TableState::default())
+    }
+
+    pub fn restore(index: &Index, state: TableState) -> Self {
+        let kept = ObjectTable::restore(index, tables::KEPT, state);
+        Self { copies: Set::scratch(index), sources: Set::scratch(index), kept }
+    }
+
+    #[cfg(feature = "unstable")]
+    pub fn state(&mut self) -> TableState {
+        self.kept.state()
+    }
+
+    #[cfg(feature = "unstable")]
+    pub fn trim(&mut self) {
+        self.kept.trim();
+    }
+
     pub fn keep(&mut self, key: &ObjectKey, hash: &BlobHash) {
-        let id = hash_prefix(hash);
-        if self.kept.insert(id, key.clone()).is_none() && self.kept.len() > MAX_KEPT {
-            let other = self.kept.range(..id).next_back().or(self.kept.last_key_value()).map(|(other, _)| *other);
-            self.kept.remove(&other.unwrap_or(id));
+        let same_content = self.kept.candidates(hash).next().map(|row| row.slot);
+        self.forget(same_content);
+        self.forget(self.kept.slot(key));
+        // Free slots are reused first, so those of a full table are dense.
+        self.forget((self.kept.len() >= MAX_KEPT).then(|| hash_prefix(hash) as usize % MAX_KEPT));
+        let slot = self.kept.insert(key.clone(), Kept(*hash));
+        self.kept.index(slot, None, Some(*hash));
+    }
+
+    fn forget(&mut self, slot: Option<usize>) {
+        if let Some(slot) = slot
+            && let Some((_, Kept(hash))) = self.kept.remove(slot)
+        {
+            self.kept.index(slot, Some(hash), None);
         }
     }
 }
@@ -44,8 +79,9 @@ impl TransferPlan {
             (object.is_certain(self.replaying) || is_deleted)
                 && object.counted().is_some_and(|stored| stored.hash() == *hash)
         };
-        let tracked = self.objects.candidates(hash).find(|(_, object)| is_usable(object)).map(|(key, _)| key);
-        tracked.or_else(|| self.renames.kept.get(&hash_prefix(hash)))
+        let tracked = self.objects.candidates(hash).find(|row| is_usable(&row.value));
+        let kept = &self.renames.kept;
+        tracked.map(|row| self.objects.pin(row).0).or_else(|| Some(kept.pin(kept.candidates(hash).next()?).0))
     }
 
     /// Pairs a new change with the other half of a rename.
@@ -57,10 +93,9 @@ impl TransferPlan {
         }
         let (hash, others) = match (object.change().map(|change| &change.kind), object.counted()) {
             (Some(ChangeKind::Put(known)), _) if known.size() > 0 => {
-                let is_stored =
-                    |other: &usize| self.objects.get(*other).is_some_and(|(_, other)| other.counted().is_some());
-                let candidates = self.objects.candidate_slots(&known.hash()).take(MAX_CANDIDATES);
-                let others: Vec<_> = candidates.filter(|other| *other != slot).filter(is_stored).collect();
+                let candidates = self.objects.candidates(&known.hash()).take(MAX_CANDIDATES);
+                let stored = candidates.filter(|other| other.slot != slot && other.value.counted().is_some());
+                let others: Vec<_> = stored.map(|other| other.slot).collect();
                 let hash = hash_prefix(&known.hash());
                 self.renames.copies.extend((!others.is_empty()).then_some((hash, slot)));
                 (hash, others)
@@ -68,7 +103,7 @@ impl TransferPlan {
             (Some(ChangeKind::Delete), Some(stored)) => (hash_prefix(&stored.hash()), vec![slot]),
             _ => return,
         };
-        if self.renames.copies.range((hash, 0)..=(hash, usize::MAX)).next().is_none() {
+        if others.is_empty() || self.renames.copies.group(hash).next().is_none() {
             return;
         }
         for source in others {
@@ -92,7 +127,8 @@ impl TransferPlan {
         if !self.renames.copies.remove(&(hash, slot)) {
             return;
         }
-        while let Some((_, source)) = self.renames.sources.range((hash, 0)..=(hash, usize::MAX)).next().copied() {
+        let next = |sources: &Set<(u64, usize)>| sources.group(hash).next();
+        while let Some(source) = next(&self.renames.sources) {
             self.renames.sources.remove(&(hash, source));
             let change = self.objects.get_mut(source).and_then(Object::change_mut);
             if let Some(change) = change.filter(|change| change.is_delete() && change.is_gated) {

@@ -12,24 +12,31 @@ impl TransferPlan {
         self.check = None;
         self.backlog = Backlog::default();
         self.is_following = None;
-        self.refused.clear();
+        std::mem::take(&mut self.refused).into_values().for_each(|mut group| group.waiting.clear());
         self.conflicts.clear();
         // Deletes and custom markers wait for the entries that the next provider has.
         self.delete_burst = (self.lag.removals > 0).then_some((now_ms, now_ms));
         self.order.restart_timeouts(now_ms);
-        let busy = self.objects.iter_from(0).filter(|(_, _, object)| !object.is_idle());
-        let busy: Vec<_> = busy.map(|(slot, _, _)| slot).collect();
-        let aborted: Vec<_> = busy.iter().copied().filter(|slot| self.abort_task(*slot)).collect();
-        for slot in busy {
-            if self.change(slot).is_some_and(|change| change.tried || change.failures > 0) {
-                self.requeue(slot);
+        let mut aborted = Vec::new();
+        self.for_each_busy(|plan, slot| aborted.extend(plan.abort_task(slot).then_some(slot)));
+        self.for_each_busy(|plan, slot| {
+            if plan.change(slot).is_some_and(|change| change.tried || change.failures > 0) {
+                plan.requeue(slot);
             }
-            self.assume_attempted(slot);
-            self.reset_delete(slot);
-            self.prune(slot);
-        }
+            if let Some(kind) = plan.change(slot).map(|change| change.kind.clone()) {
+                plan.assume_attempted(slot, &kind);
+            }
+            plan.reset_delete(slot);
+            plan.prune(slot);
+        });
         // An interrupted copy needs its source again.
         aborted.into_iter().for_each(|slot| self.pair(slot));
+    }
+
+    /// Whether a `_SUCCESS` may have been deleted and written again. A process that starts from an earlier checkpoint
+    /// deletes it once more, which no other replayed entry does to a key's latest version.
+    pub(in crate::objects::subscriber) fn has_withdrawn_marker(&self) -> bool {
+        self.withdrawals.has_ended
     }
 
     /// Ends a key's task with an unknown outcome. Returns whether it had one.
@@ -56,14 +63,12 @@ impl TransferPlan {
     }
 
     /// Another process with this node's key may have applied a pending change, and ended before its checkpoint.
-    fn assume_attempted(&mut self, slot: usize) {
+    pub(super) fn assume_attempted(&mut self, slot: usize, kind: &ChangeKind) {
         let Some((_, object)) = self.objects.get(slot) else { return };
         let certain = object.stored.as_ref().filter(|_| object.is_certain(false));
-        let wanted = match object.change().map(|change| &change.kind) {
-            Some(ChangeKind::Put(wanted)) if !certain.is_some_and(|stored| stored.is_like(wanted)) => {
-                Some(wanted.clone())
-            }
-            Some(ChangeKind::Delete) => None,
+        let wanted = match kind {
+            ChangeKind::Put(wanted) if !certain.is_some_and(|stored| stored.is_like(wanted)) => Some(wanted.clone()),
+            ChangeKind::Delete => None,
             _ => return,
         };
         self.mark_uncertain(slot, wanted);

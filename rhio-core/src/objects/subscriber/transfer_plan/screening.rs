@@ -2,7 +2,7 @@
 //!
 //! Admissions are not checkpointed: after a restart, every outstanding put is checked again.
 
-use std::collections::BTreeSet;
+use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "unstable")]
 use super::LiveObject;
@@ -14,10 +14,12 @@ use crate::id::BlobHash;
 #[cfg(feature = "unstable")]
 use crate::object::ObjectKey;
 use crate::objects::ObjectVersion;
+#[cfg(feature = "unstable")]
 use crate::objects::index::hash_prefix;
+use crate::objects::index::{Index, Set};
 
 /// Whether content may be stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Admission {
     Granted,
     Pending,
@@ -32,12 +34,10 @@ pub struct AdmissionCounts {
     pub denied_bytes: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Screening {
-    is_on: bool,
-    /// Every outstanding put, by the prefix of its hash.
-    puts: BTreeSet<(u64, usize)>,
-    unchecked: BTreeSet<Item>,
+    pub is_on: bool,
+    unchecked: Set<Item>,
     counts: AdmissionCounts,
 }
 
@@ -58,9 +58,14 @@ fn content(change: &Change) -> Option<&ObjectVersion> {
 }
 
 impl Screening {
+    pub fn new(index: &Index) -> Self {
+        Self { is_on: false, unchecked: Set::scratch(index), counts: AdmissionCounts::default() }
+    }
+
     pub fn add(&mut self, slot: usize, change: &mut Change) {
-        let Some(known) = content(change).filter(|_| self.is_on) else { return };
-        self.puts.insert((hash_prefix(&known.hash()), slot));
+        if !self.is_on || !change.is_put() {
+            return;
+        }
         self.unchecked.insert((change.entry, slot));
         self.counts.pending += 1;
         change.admission = Admission::Pending;
@@ -68,7 +73,6 @@ impl Screening {
 
     pub fn remove(&mut self, slot: usize, change: &Change) {
         let Some(known) = content(change).filter(|_| self.is_on) else { return };
-        self.puts.remove(&(hash_prefix(&known.hash()), slot));
         self.unchecked.remove(&(change.entry, slot));
         self.counts.count(change.admission, known.size(), u64::saturating_sub);
     }
@@ -110,9 +114,19 @@ impl TransferPlan {
 
     /// The admission of this content may have changed; with `None`, that of any. A grant is suspended until it is set again.
     pub fn recheck_admission(&mut self, hash: Option<&BlobHash>) {
+        let Screening { unchecked, counts, .. } = &self.screening;
+        // As after a load: nothing is granted, and nothing has been looked up.
+        if unchecked.len() == self.puts.len() && counts.pending + counts.denied == self.puts.len() as u64 {
+            return;
+        }
         let (first, last) = hash.map(hash_prefix).map_or((0, u64::MAX), |prefix| (prefix, prefix));
-        let slots: Vec<_> = self.screening.puts.range((first, 0)..=(last, usize::MAX)).map(|(_, slot)| *slot).collect();
-        for slot in slots {
+        let next = |puts: &Set<(u64, usize)>, from| puts.iter_from(from).next().filter(|(prefix, _)| *prefix <= last);
+        let mut from = (first, 0);
+        while self.screening.is_on
+            && let Some((prefix, slot)) = next(&self.puts, from)
+        {
+            from = (prefix, slot + 1);
+            self.objects.trim();
             let Some((entry, admission)) = self.change(slot).map(|change| (change.entry, change.admission)) else {
                 continue;
             };
@@ -147,25 +161,26 @@ impl TransferPlan {
         self.screening.counts.count(admission, size, u64::saturating_add);
     }
 
-    /// An object with this content that is stored, or else one that awaits admission. Unlike [`TransferPlan::locate`], it never scans.
+    /// An object with this content that is stored, or else one that awaits admission.
     pub fn locate_selected(&self, hash: &BlobHash) -> Option<LiveObject<'_>> {
-        let prefix = hash_prefix(hash);
-        let screened = self.screening.puts.range((prefix, 0)..=(prefix, usize::MAX));
-        let keys = self.find(hash).into_iter().chain(screened.filter_map(|(_, slot)| Some(self.objects.get(*slot)?.0)));
-        keys.filter_map(|key| self.live_object(key))
-            .find(|object| object.known.is_some_and(|known| known.hash() == *hash))
+        let stored = self.find(hash).and_then(|key| self.live_object(key));
+        let stored = stored.filter(|object| object.known.is_some_and(|known| known.hash() == *hash));
+        stored.or_else(|| self.locate_pending(hash).filter(|_| self.screening.is_on))
     }
 
     pub fn screened(&self) -> AdmissionCounts {
         self.screening.counts
     }
 
-    /// The puts that are not admitted, in no order.
+    /// The puts that are not admitted, in no order. Of a long backlog, it examines only a part.
     pub fn unadmitted(&self) -> impl Iterator<Item = (&ObjectKey, BlobHash, Admission)> {
+        const MAX_EXAMINED: usize = 4096;
         let AdmissionCounts { pending, denied, .. } = self.screening.counts;
-        let puts = self.screening.puts.iter().filter_map(|(_, slot)| {
-            let (key, object) = self.objects.get(*slot)?;
-            let change = object.change().filter(|change| change.admission != Admission::Granted)?;
+        let is_held = |object: &Object| object.change().is_some_and(|change| change.admission != Admission::Granted);
+        let rows = self.puts.iter().take(MAX_EXAMINED).filter_map(|(_, slot)| self.objects.view_slot(slot));
+        let puts = rows.filter(move |row| is_held(&row.value)).filter_map(|row| {
+            let (key, object) = self.objects.pin(row);
+            let change = object.change()?;
             Some((key, content(change)?.hash(), change.admission))
         });
         puts.take(usize::try_from(pending + denied).unwrap_or(usize::MAX))

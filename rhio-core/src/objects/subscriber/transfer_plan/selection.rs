@@ -8,6 +8,7 @@ use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::state::{Certainty, Object, Usage};
 use super::{Deletes, TransferPlan};
@@ -16,7 +17,7 @@ use crate::log::catalog::progress::Progress;
 use crate::log::catalog::{CatalogEntry, Unread};
 use crate::object::ObjectKey;
 use crate::objects::ObjectVersion;
-use crate::objects::index::ObjectTable;
+use crate::objects::index::{Index, KeyCursor, ObjectTable, Row, repr, tables};
 
 /// Decides which keys a replica stores.
 pub trait Selector: Debug + Send + Sync {
@@ -34,9 +35,10 @@ pub trait Selector: Debug + Send + Sync {
 }
 
 /// An unselected key.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Remote {
     /// An error if the author cannot read it.
+    #[serde(with = "repr")]
     pub listed: Result<ObjectVersion, Box<Unread>>,
     pub entry: u64,
     pub epoch: u32,
@@ -44,8 +46,9 @@ pub(super) struct Remote {
 }
 
 /// What an earlier selection has stored under an unselected key.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Leftover {
+    #[serde(with = "repr")]
     known: ObjectVersion,
     /// Its entry in the current epoch.
     entry: Option<u64>,
@@ -54,6 +57,8 @@ struct Leftover {
     /// The running resync has found it.
     is_seen: bool,
 }
+
+impl Row for Remote {}
 
 impl Remote {
     pub fn is_stored(&self) -> bool {
@@ -65,9 +70,9 @@ impl Remote {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Selection {
-    selector: Option<Arc<dyn Selector>>,
+    pub selector: Option<Arc<dyn Selector>>,
     pub encoded: Bytes,
     pub remote: ObjectTable<Remote>,
     /// The unselected entries whose objects are stored.
@@ -82,6 +87,17 @@ impl UnwindSafe for Selection {}
 impl RefUnwindSafe for Selection {}
 
 impl Selection {
+    pub fn new(index: &Index) -> Self {
+        Self {
+            selector: None,
+            encoded: Bytes::new(),
+            remote: ObjectTable::new(index, tables::UNSELECTED),
+            stored: Progress::default(),
+            usage: Usage::default(),
+            restored: Default::default(),
+        }
+    }
+
     pub fn selects(&self, key: &ObjectKey) -> bool {
         self.encoded.is_empty() || self.selector.as_ref().is_none_or(|selector| selector.selects(key.as_str()))
     }
@@ -93,11 +109,18 @@ impl Selection {
     /// Entry numbers start over.
     pub fn begin_epoch(&mut self) {
         self.stored = Progress::default();
-        self.copies_mut().for_each(|copy| copy.entry = None);
+        self.update_copies(|copy| copy.entry = None);
     }
 
-    fn copies_mut(&mut self) -> impl Iterator<Item = &mut Leftover> {
-        self.remote.iter_mut().filter_map(|(_, remote)| remote.copy.as_deref_mut())
+    fn update_copies(&mut self, update: impl Fn(&mut Leftover)) {
+        let mut cursor = KeyCursor::default();
+        while self.usage.objects > 0
+            && let Some(slots) = self.remote.select(&mut cursor, |row| row.value.copy.is_some())
+        {
+            for slot in slots {
+                self.remote.get_mut(slot).and_then(|remote| remote.copy.as_deref_mut()).into_iter().for_each(&update);
+            }
+        }
     }
 
     fn take_copy(&mut self, slot: usize) -> Option<Box<Leftover>> {
@@ -115,11 +138,12 @@ impl Selection {
     }
 
     pub fn begin_check(&mut self) {
-        self.copies_mut().for_each(|copy| copy.is_seen = false);
+        self.update_copies(|copy| copy.is_seen = false);
     }
 
     pub fn see(&mut self, key: &ObjectKey, size: u64, etag: &str) {
-        if let Some(copy) = self.remote.slot(key).and_then(|slot| self.remote.get_mut(slot)?.copy.as_mut()) {
+        let slot = self.remote.view(key).filter(|row| row.value.copy.is_some()).map(|row| row.slot);
+        if let Some(copy) = slot.and_then(|slot| self.remote.get_mut(slot)?.copy.as_mut()) {
             copy.is_seen = !copy.known.differs(size, etag);
         }
     }
@@ -127,15 +151,19 @@ impl Selection {
     /// Forgets the copies that the bucket does not have.
     pub fn end_check(&mut self) {
         let is_lost = |remote: &Remote| remote.copy.as_ref().is_some_and(|copy| !copy.is_seen);
-        let lost = self.remote.iter_from(0).filter(|(.., remote)| is_lost(remote));
-        for slot in lost.map(|(slot, ..)| slot).collect::<Vec<_>>() {
-            self.take_copy(slot);
+        let mut cursor = KeyCursor::default();
+        while self.usage.objects > 0
+            && let Some(lost) = self.remote.select(&mut cursor, |row| is_lost(&row.value))
+        {
+            for slot in lost {
+                self.take_copy(slot);
+            }
         }
     }
 
     pub fn find(&self, hash: &BlobHash) -> Option<&ObjectKey> {
-        let mut same = self.remote.candidates(hash);
-        same.find(|(_, remote)| remote.is_stored() && remote.hash() == Some(*hash)).map(|(key, _)| key)
+        let mut same = self.remote.candidates(hash).take_while(|_| self.usage.objects > 0);
+        same.find(|row| row.value.is_stored() && row.value.hash() == Some(*hash)).map(|row| self.remote.pin(row).0)
     }
 }
 
@@ -178,7 +206,7 @@ impl TransferPlan {
         }
         match entry {
             CatalogEntry::Put(put) => {
-                let known = ObjectVersion::new(put, &mut self.pool);
+                let known = ObjectVersion::new(put);
                 self.list_remote(key, index, Ok(known), was_stored);
             }
             CatalogEntry::Unread(unread) => self.list_remote(key, index, Err(Box::new(unread.clone())), false),
@@ -200,7 +228,7 @@ impl TransferPlan {
             self.progress.remove(index);
         }
         if let (CatalogEntry::Put(put), true) = (entry, was_stored) {
-            let known = ObjectVersion::new(put, &mut self.pool);
+            let known = ObjectVersion::new(put);
             self.adopt(&put.key, known, self.epoch);
         }
     }
@@ -225,7 +253,6 @@ impl TransferPlan {
         let selection = &mut self.selection;
         let slot = selection.remote.slot(key);
         let before = slot.and_then(|slot| selection.take_copy(slot));
-        slot.into_iter().for_each(|slot| selection.remove(slot));
         // A new epoch repeats stored versions. For a settled entry, the checkpoint decides.
         let is_repeated = |known: &ObjectVersion| {
             is_new && before.as_ref().is_some_and(|copy| copy.is_current && copy.known.is_like(known))
@@ -243,8 +270,11 @@ impl TransferPlan {
         }
         let remote = Remote { listed, entry: index, epoch, copy };
         let hash = remote.hash();
-        let slot = selection.remote.insert(key.clone(), remote);
-        selection.remote.index(slot, None, hash);
+        let (slot, replaced) = match slot {
+            Some(slot) => (slot, selection.remote.get_mut(slot).map(|old| std::mem::replace(old, remote))),
+            None => (selection.remote.insert(key.clone(), remote), None),
+        };
+        selection.remote.index(slot, replaced.and_then(|old| old.hash()), hash);
     }
 
     /// The author has deleted an unselected key.
@@ -263,10 +293,12 @@ impl TransferPlan {
 
     /// The epoch is complete: drops the unselected keys that it has not repeated.
     pub(super) fn unlist_omitted(&mut self, was_settled: bool) {
-        let remote = self.selection.remote.iter_from(0);
-        let omitted = remote.filter(|(_, key, remote)| remote.epoch != self.epoch && !self.is_hidden(key));
-        for slot in omitted.map(|(slot, ..)| slot).collect::<Vec<_>>() {
-            self.unlist(slot, was_settled);
+        let mut cursor = KeyCursor::default();
+        while self.epoch > 0
+            && let Some(omitted) =
+                self.selection.remote.select(&mut cursor, |row| self.omits(&row.key, row.value.epoch))
+        {
+            omitted.into_iter().for_each(|slot| self.unlist(slot, was_settled));
         }
     }
 }
@@ -285,10 +317,22 @@ impl TransferPlan {
         self.encoded_selector()
     }
 
-    /// The stored objects under unselected keys. The author may have replaced them since. It scans every key.
-    pub fn unselected_copies(&self) -> impl Iterator<Item = (&ObjectKey, &ObjectVersion)> {
-        let current = self.selection.remote.iter_from(0).filter(|(.., remote)| remote.epoch == self.epoch);
-        current.filter_map(|(_, key, remote)| Some((key, &remote.copy.as_ref()?.known)))
+    /// The stored objects among the next `max` unselected keys after the given one, and the key to continue after, which
+    /// is `None` at the end. The author may have replaced them since.
+    pub fn unselected_copies_after(
+        &self,
+        after: Option<&ObjectKey>,
+        max: usize,
+    ) -> (Vec<(ObjectKey, BlobHash)>, Option<ObjectKey>) {
+        let rows = self.selection.remote.scan_after(after).take_while(|_| self.selection.usage.objects > 0);
+        let mut copies = Vec::new();
+        let mut last = None;
+        for row in rows.take(max) {
+            let copy = row.value.copy.as_ref().filter(|_| row.value.epoch == self.epoch);
+            copies.extend(copy.map(|copy| (row.key.clone(), copy.known.hash())));
+            last = Some(row);
+        }
+        (copies, last.map(|row| row.key.clone()))
     }
 
     /// The object with this content is removed from the bucket. If its key is selected, it is wanted again.

@@ -1,19 +1,25 @@
 //! The plan's state for each key, and the totals derived from it.
 
+use serde::{Deserialize, Serialize};
+
 use super::folder_index::position_of;
 use super::refused::Refusal;
 use super::{Admission, Deletes, MAX_SMALL_OBJECT_SIZE, PriorState, Task, TransferPlan};
 use crate::log::catalog::Put;
 use crate::object::ObjectKey;
 use crate::objects::ObjectVersion;
+use crate::objects::index::{Row, hash_prefix, repr};
+
+/// The slots that one step of a pass reads.
+const PASS_LEN: usize = 1024;
 
 /// How reliable [`Object::stored`] is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Certainty {
     /// The destination has exactly this version or, for `None`, no copy.
     Certain,
     /// The replayed put was settled, but perhaps only because a later entry superseded it. Once the replay ends without
-    /// such an entry, the state is certain.
+    /// such an entry, the state is certain. So it is in a later epoch.
     Presumed,
     /// Like `Presumed`, for a replayed delete.
     PresumedGone,
@@ -23,27 +29,28 @@ pub enum Certainty {
     MaybeWritten,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Object {
     /// The version at the destination, subject to `certainty`.
+    #[serde(with = "repr")]
     pub stored: Option<ObjectVersion>,
     pub certainty: Certainty,
     /// The last epoch with an entry for the key.
     pub epoch: u32,
     /// The index of the key's last put in that epoch.
-    pub entry: u64,
+    pub entry: Option<u64>,
     /// Boxed, because most objects are idle.
     work: Option<Box<Work>>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct Work {
     change: Option<Change>,
     in_flight: Option<Box<InFlight>>,
 }
 
 /// A key's pending change: its latest entry, until that is settled.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Change {
     pub entry: u64,
     /// The oldest entry for the key that has not arrived.
@@ -52,6 +59,8 @@ pub struct Change {
     pub newer: u64,
     /// Its place in the [order](super::order).
     pub position: u64,
+    /// Its key was a commit marker when it was placed.
+    pub is_marker: bool,
     /// Markers can wait for it.
     pub is_tracked: bool,
     /// It is in no queue: a marker that waits for its data, or a delete that waits for a copy.
@@ -72,15 +81,16 @@ pub struct Change {
     /// This or an earlier version was attempted, so an object may exist under the key.
     pub tried: bool,
     /// Why the destination refused it, and its rank in that group.
+    #[serde(with = "repr")]
     pub refused: Option<(Refusal, u64)>,
     pub confirmed: bool,
     /// A delete implied by the end of a snapshot. Other keys may share its entry.
     pub implied: bool,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ChangeKind {
-    Put(ObjectVersion),
+    Put(#[serde(with = "repr")] ObjectVersion),
     Delete,
     /// The size of an object that the author cannot read, and the reason. It has no task.
     Unread(u64, Box<str>),
@@ -93,6 +103,7 @@ impl Change {
             since: entry,
             newer: entry,
             position: position_of(entry),
+            is_marker: false,
             is_tracked: false,
             is_gated: false,
             is_blocked: false,
@@ -126,13 +137,14 @@ impl Change {
 }
 
 /// A task in flight.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct InFlight {
     pub entry: u64,
     pub is_current: bool,
     /// The author has deleted the object, so it is missed unless this task stores it.
     pub is_deleted: bool,
     /// The version being written; `None` for a delete.
+    #[serde(with = "repr")]
     pub version: Option<ObjectVersion>,
 }
 
@@ -142,9 +154,35 @@ impl InFlight {
     }
 }
 
+impl Row for Object {
+    /// Its entry, if that version is stored and no other is wanted.
+    fn number(&self) -> Option<(u32, u64)> {
+        let is_stored = self.stored.is_some() && self.change().is_none() && self.is_certain(false);
+        Some((self.epoch, self.entry.filter(|_| is_stored)?))
+    }
+}
+
 impl Object {
     pub fn new(epoch: u32) -> Self {
-        Self { stored: None, certainty: Certainty::Certain, epoch, entry: 0, work: None }
+        Self { stored: None, certainty: Certainty::Certain, epoch, entry: None, work: None }
+    }
+
+    /// Records that an epoch has an entry for the key.
+    pub fn enter(&mut self, epoch: u32) {
+        if std::mem::replace(&mut self.epoch, epoch) == epoch {
+            return;
+        }
+        self.entry = None;
+        // The new log's replay must not mistake this for one of its own presumptions.
+        if self.certainty == Certainty::Presumed {
+            self.certainty = Certainty::Certain;
+        }
+    }
+
+    /// Removes the change and the task of an earlier process, which the plan's queues and totals do not count.
+    #[cfg(feature = "unstable")]
+    pub fn take_work(&mut self) -> Option<Change> {
+        self.work.take()?.change
     }
 
     pub fn change(&self) -> Option<&Change> {
@@ -184,9 +222,9 @@ impl Object {
         }
     }
 
-    /// Whether the state depends on the rest of the replay.
-    pub fn is_presumed(&self) -> bool {
-        matches!(self.certainty, Certainty::Presumed | Certainty::PresumedGone)
+    /// Whether the state depends on the rest of this epoch's replay.
+    pub fn is_presumed(&self, epoch: u32) -> bool {
+        self.epoch == epoch && matches!(self.certainty, Certainty::Presumed | Certainty::PresumedGone)
     }
 
     /// The version that counts towards the stored totals.
@@ -196,7 +234,7 @@ impl Object {
 }
 
 /// The number and size of stored copies.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
     pub objects: usize,
     pub bytes: u64,
@@ -219,6 +257,20 @@ impl TransferPlan {
         self.objects.get(slot).and_then(|(_, object)| object.change())
     }
 
+    /// Visits the slots with a change or a task.
+    pub(super) fn for_each_busy(&mut self, mut visit: impl FnMut(&mut Self, usize)) {
+        let mut from = 0;
+        loop {
+            let slots: Vec<_> = self.busy.iter_from(from).take(PASS_LEN).collect();
+            let Some(last) = slots.last() else { return };
+            from = last + 1;
+            for slot in slots {
+                self.objects.trim();
+                visit(self, slot);
+            }
+        }
+    }
+
     pub(super) fn set_stored(&mut self, slot: usize, stored: Option<ObjectVersion>, certainty: Certainty) {
         let Some(object) = self.objects.get_mut(slot) else { return };
         let now = stored.as_ref().map(ObjectVersion::hash);
@@ -226,9 +278,7 @@ impl TransferPlan {
         let before = std::mem::replace(&mut object.stored, stored).map(|stored| stored.hash());
         object.certainty = certainty;
         self.stored.add(object.counted());
-        if before != now {
-            self.objects.index(slot, before, now);
-        }
+        self.objects.index(slot, before, now);
     }
 
     pub(super) fn set_certainty(&mut self, slot: usize, certainty: Certainty) {
@@ -268,6 +318,7 @@ impl TransferPlan {
         self.overdue.extend((change.since != change.entry).then_some((change.since, slot)));
         match &change.kind {
             ChangeKind::Put(known) => {
+                self.puts.insert((hash_prefix(&known.hash()), slot));
                 self.lag.objects += 1;
                 self.lag.bytes = self.lag.bytes.saturating_add(known.size());
             }
@@ -276,10 +327,12 @@ impl TransferPlan {
                 self.unconfirmed += usize::from(!change.confirmed);
             }
             ChangeKind::Unread(size, _) => {
+                self.unreadable.insert(slot);
                 self.lag.objects += 1;
                 self.lag.bytes = self.lag.bytes.saturating_add(*size);
             }
         }
+        self.busy.extend(object.work.is_none().then_some(slot));
         object.work.get_or_insert_default().change = Some(change);
         self.enqueue(slot);
         self.pair(slot);
@@ -297,6 +350,7 @@ impl TransferPlan {
 
     /// Removes a key's change without settling its entry.
     pub(super) fn clear_change(&mut self, slot: usize) -> Option<Change> {
+        self.change(slot)?;
         self.clear_refusal(slot, false);
         let change = self.objects.get_mut(slot)?.work.as_mut()?.change.take()?;
         if let Some(queue) = self.queues.of(&change.kind) {
@@ -306,10 +360,13 @@ impl TransferPlan {
         self.remove_commit(slot, &change);
         self.screening.remove(slot, &change);
         self.end_withdrawal(slot, &change);
-        self.overdue.remove(&(change.since, slot));
+        if change.since != change.entry {
+            self.overdue.remove(&(change.since, slot));
+        }
         match &change.kind {
             ChangeKind::Put(known) => {
                 self.unpair(slot, &known.hash());
+                self.puts.remove(&(hash_prefix(&known.hash()), slot));
                 self.lag.objects -= 1;
                 self.lag.bytes = self.lag.bytes.saturating_sub(known.size());
             }
@@ -318,6 +375,7 @@ impl TransferPlan {
                 self.unconfirmed -= usize::from(!change.confirmed);
             }
             ChangeKind::Unread(size, _) => {
+                self.unreadable.remove(&slot);
                 self.lag.objects -= 1;
                 self.lag.bytes = self.lag.bytes.saturating_sub(*size);
             }
@@ -342,7 +400,7 @@ impl TransferPlan {
         Some(change)
     }
 
-    /// Creates the task for a key's change and marks it as in flight.
+    /// Creates the task for a key's change and marks it as in flight. `None` if the index has failed.
     pub(super) fn issue(&mut self, slot: usize) -> Option<Task> {
         let (key, object) = self.objects.get(slot)?;
         let key = key.clone();
@@ -379,7 +437,7 @@ impl TransferPlan {
         let in_flight =
             work.in_flight.insert(Box::new(InFlight { entry, is_current: true, is_deleted: false, version }));
         self.large += usize::from(in_flight.is_large());
-        Some(task)
+        (!self.index.is_failed()).then_some(task)
     }
 
     /// Removes the task in flight for this key and entry, and returns it with its slot. A superseded one is ended instead.
@@ -432,7 +490,9 @@ impl TransferPlan {
     /// Frees an idle key's work state, and its slot if it has no copy.
     pub(super) fn prune(&mut self, slot: usize) {
         let Some(object) = self.objects.get_mut(slot) else { return };
-        object.work.take_if(|work| work.change.is_none() && work.in_flight.is_none());
+        if object.work.take_if(|work| work.change.is_none() && work.in_flight.is_none()).is_some() {
+            self.busy.remove(&slot);
+        }
         if object.work.is_none() && object.stored.is_none() {
             self.objects.remove(slot);
         }

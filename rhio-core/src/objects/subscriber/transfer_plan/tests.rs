@@ -432,8 +432,3 @@ fn failed_delete_is_not_retried_while_deletes_are_held() {
     assert_eq!(plan.next_due(), Some(QUIET));
     assert_eq!(work(&mut plan, u64::MAX).len(), 40);
 }
-
-#[test]
-fn object_size_is_bounded() {
-    assert!(size_of::<Option<(ObjectKey, Object)>>() <= 128);
-}

@@ -9,20 +9,29 @@ use super::TransferPlan;
 use super::state::{Change, Object};
 use crate::log::catalog::Put;
 use crate::object::ObjectKey;
+use crate::objects::index::Set;
 use crate::objects::markers;
 
 #[derive(Debug, Default)]
 pub struct Withdrawals {
     /// By the folder of each marker that is to be removed: the slots that wait for it. A slot may have another change by now.
-    blocked: BTreeMap<Box<str>, Vec<usize>>,
+    blocked: BTreeMap<Box<str>, Set<usize>>,
     /// The next version of such a marker, with its entry.
     successors: BTreeMap<ObjectKey, (u64, Put)>,
+    /// One has ended since this epoch was started or loaded.
+    #[cfg_attr(not(feature = "unstable"), allow(dead_code))]
+    pub has_ended: bool,
 }
 
 impl Withdrawals {
     #[cfg(feature = "unstable")]
     pub fn has_successor(&self, key: &ObjectKey) -> bool {
         self.successors.contains_key(key)
+    }
+
+    #[cfg(feature = "unstable")]
+    pub fn successors(&self) -> impl Iterator<Item = &(u64, Put)> {
+        self.successors.values()
     }
 
     pub fn take_successor(&mut self, key: &ObjectKey) -> Option<(u64, Put)> {
@@ -39,18 +48,32 @@ impl TransferPlan {
 
     pub(super) fn begin_withdrawal(&mut self, slot: usize, change: &Change) {
         if let Some(folder) = self.withdrawn_folder(slot, change).map(Box::from) {
-            self.withdrawals.blocked.entry(folder).or_default();
+            self.withdrawals.blocked.entry(folder).or_insert_with(|| Set::scratch(&self.index));
         }
     }
 
     pub(super) fn end_withdrawal(&mut self, slot: usize, change: &Change) {
         let Some(folder) = self.withdrawn_folder(slot, change).map(Box::<str>::from) else { return };
-        for slot in self.withdrawals.blocked.remove(&folder).unwrap_or_default() {
+        self.withdrawals.has_ended = true;
+        let Some(mut slots) = self.withdrawals.blocked.remove(&folder) else { return };
+        while let Some(slot) = slots.pop_first() {
             if let Some(change) =
                 self.objects.get_mut(slot).and_then(Object::change_mut).filter(|change| change.is_blocked)
             {
                 change.is_blocked = false;
                 self.enqueue(slot);
+            }
+        }
+    }
+
+    /// At the end of a replay, drops the deletes of markers that were written again. A snapshot's deletes share one entry,
+    /// so the checkpoint can have a marker's new version as settled and its delete as outstanding.
+    pub(super) fn skip_applied_withdrawals(&mut self) {
+        let settled = self.withdrawals.successors.iter().filter(|(_, (entry, _))| self.was_settled(*entry));
+        for key in settled.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            if let Some((slot, (entry, put))) = self.objects.slot(&key).zip(self.withdrawals.take_successor(&key)) {
+                self.settle_change(slot);
+                self.receive_put(entry, &put);
             }
         }
     }
@@ -66,7 +89,7 @@ impl TransferPlan {
         let Some(queue) = self.queues.of(&change.kind) else { return false };
         queue.remove(change.due, (change.entry, slot));
         change.is_blocked = true;
-        slots.push(slot);
+        slots.insert(slot);
         self.track(slot);
         true
     }

@@ -13,6 +13,9 @@ use crate::id::LogId;
 use crate::log::catalog::scope::ScopeMark;
 use crate::log::catalog::{CatalogEntry, Put};
 use crate::object::ObjectKey;
+pub use lookup::Rechecks;
+
+mod lookup;
 
 /// How long a key is rechecked. Servers reject a signed request once it is 15 minutes old.
 pub const RECHECK_WINDOW_MS: u64 = 60 * 60 * 1_000;
@@ -249,12 +252,14 @@ impl RecheckSchedule {
         }
     }
 
-    /// Takes the reports in the stored list, and returns what to store. `None` if it names a key that was not
-    /// [observed](Self::observe), so that the catalog has to be read again.
-    pub fn merge(&mut self, stored: &Suspects, now_ms: u64) -> Option<Suspects> {
+    /// Takes the reports in the stored list, and returns what to store. That includes the keys that it does not watch.
+    fn merge(&mut self, stored: &Suspects, now_ms: u64) -> Suspects {
         let mut keys = BTreeMap::new();
         for (id, suspect) in &stored.keys {
-            let watched = self.watched.get_mut(id)?;
+            let Some(watched) = self.watched.get_mut(id) else {
+                keys.insert(*id, *suspect);
+                continue;
+            };
             if watched.suspect.since != suspect.since {
                 (watched.suspect, watched.is_done) = (*suspect, false);
                 watched.reset_backoff();
@@ -264,7 +269,7 @@ impl RecheckSchedule {
             }
         }
         self.watched.retain(|id, _| keys.contains_key(id));
-        Some(Suspects { keys })
+        Suspects { keys }
     }
 }
 
@@ -313,7 +318,7 @@ mod tests {
             } else if now == 40_001 {
                 stored.report([Mutation::Write(1)], now);
             }
-            stored = rechecks.merge(&stored, now).unwrap();
+            stored = rechecks.merge(&stored, now);
             if let Some(check) = next(&rechecks, now) {
                 times.push(now / 1_000);
                 rechecks.passed(&check, None, now);
@@ -323,7 +328,7 @@ mod tests {
         assert!(times.len() < 50 && times.last() >= Some(&3_640), "{times:?}");
         assert_eq!(stored, Suspects::default());
         stored.report([Mutation::Write(1)], 0);
-        assert_eq!(rechecks.merge(&stored, 0), None);
+        assert_eq!(rechecks.merge(&stored, 0), stored);
     }
 
     #[test]
@@ -334,7 +339,7 @@ mod tests {
         let check = next(&rechecks, 1).unwrap();
         assert_eq!(check.on_absent(), Some(LateWriteDamage::Missing));
         rechecks.passed(&check, Some(LateWriteDamage::Missing), 1);
-        let mut successor = RecheckSchedule::new(&rechecks.merge(&stored, 1).unwrap(), true);
+        let mut successor = RecheckSchedule::new(&rechecks.merge(&stored, 1), true);
         successor.observe(OLD, 0, &[put("a")], id_of);
         assert_eq!(next(&successor, 1).unwrap().on_absent(), None);
     }

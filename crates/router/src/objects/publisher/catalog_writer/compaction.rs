@@ -45,8 +45,9 @@ impl CompactionSchedule {
 }
 
 impl CatalogWriter {
-    /// Checks whether a compaction is due.
+    /// Checks whether a compaction is due, and saves the index periodically.
     pub fn on_tick(&mut self) {
+        self.save_if_due();
         if self.snapshot.is_none() {
             self.compaction.check(&self.publication.inventory(), &self.log.total());
         }
@@ -64,7 +65,7 @@ impl CatalogWriter {
         let epoch = next_epoch(now_millis(), Some(self.descriptor.epoch));
         let descriptor = LogDescriptor::bucket(self.cx.me, epoch, self.publication.bucket.name());
         self.unused_epoch = Some(descriptor.clone());
-        epochs::begin(&self.cx, &self.server, &descriptor).await?;
+        epochs::begin(&self.cx.state, &self.server, &descriptor).await?;
         self.unused_epoch = None;
         self.log = Writer::new(self.cx.key.clone(), descriptor.id(), None, Total::default());
         self.state_seq = 0;
@@ -101,6 +102,7 @@ impl CatalogWriter {
         let total = self.log.total();
         let entries_before = self.view.total.items;
         self.compaction.receipts.on_checked(total.items);
+        self.next_save = Instant::now();
         self.view = CatalogEnd {
             descriptor: self.descriptor.clone(),
             log,

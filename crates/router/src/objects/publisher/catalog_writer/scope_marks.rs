@@ -7,13 +7,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use rhio_core::log::catalog::scope::ScopeMark;
-use rhio_core::log::catalog::{Catalog, CatalogEntry};
+use rhio_core::log::catalog::{Catalog, CatalogEntry, MAX_ENTRIES};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::markers::CommitMarkers;
 use rhio_core::objects::publisher::inventory::{Inventory, Snapshot};
 
 /// The most deletes of older epochs that a new one repeats, for subscribers that missed them.
 const MAX_TOMBSTONES: usize = 100_000;
+/// The older ones are dropped in batches of this size.
+const TRIM_BATCH: usize = 20_000;
 
 /// The most recently deleted keys.
 #[derive(Default)]
@@ -27,7 +29,7 @@ impl Tombstones {
     pub fn insert(&mut self, key: ObjectKey) {
         self.position += 1;
         self.keys.insert(key, self.position);
-        if self.keys.len() >= 2 * MAX_TOMBSTONES {
+        if self.keys.len() >= MAX_TOMBSTONES + TRIM_BATCH {
             self.trim();
         }
     }
@@ -37,6 +39,13 @@ impl Tombstones {
         let mut positions: Vec<u64> = self.keys.values().copied().collect();
         let oldest = *positions.select_nth_unstable(excess).1;
         self.keys.retain(|_, position| *position >= oldest);
+    }
+
+    /// The keys, oldest first.
+    pub fn keys(&self) -> impl Iterator<Item = &ObjectKey> {
+        let mut keys: Vec<_> = self.keys.iter().collect();
+        keys.sort_unstable_by_key(|(_, position)| **position);
+        keys.into_iter().map(|(key, _)| key)
     }
 
     /// Takes the keys, oldest first, except those that match `skip`.
@@ -49,11 +58,18 @@ impl Tombstones {
     }
 }
 
+/// How far the entries that end the initial listing are queued.
+enum Ending {
+    Tombstones,
+    /// The deletes of the older epochs' keys, after this one.
+    Gone(Option<ObjectKey>),
+}
+
 pub(super) struct ScopeMarks {
     scope: String,
     tombstones: Tombstones,
     /// The scan has completed the epoch, and the end mark is not queued yet.
-    is_ending: bool,
+    ending: Option<Ending>,
     queue: VecDeque<CatalogEntry>,
 }
 
@@ -61,7 +77,7 @@ impl ScopeMarks {
     /// `is_empty`: the log has no entry yet.
     pub fn new(scope: String, tombstones: Tombstones, is_empty: bool) -> Self {
         let queue = is_empty.then(|| ScopeMark::Begin(&scope).entry()).into_iter().collect();
-        Self { scope, tombstones, is_ending: false, queue }
+        Self { scope, tombstones, ending: None, queue }
     }
 
     /// Removes [`CatalogEntry::Complete`] from the scanner's changes, and returns the rest.
@@ -69,18 +85,28 @@ impl ScopeMarks {
         if !changes.entries().contains(&CatalogEntry::Complete) {
             return Some(changes);
         }
-        self.is_ending = true;
+        self.ending = Some(Ending::Tombstones);
         Catalog::new(changes.entries().iter().filter(|entry| **entry != CatalogEntry::Complete).cloned().collect()).ok()
     }
 
     /// The entries that go before any further changes. `inventory` must reflect all earlier changes, and `remembered`
-    /// is what older epochs had in this scope.
+    /// is what older epochs had in this scope. Each call examines only some of its keys, so it may return `None` while
+    /// [`is_ending`](Self::is_ending).
     pub fn take(&mut self, inventory: &Inventory, remembered: &Inventory) -> Option<Catalog> {
-        if std::mem::take(&mut self.is_ending) {
+        if let Some(Ending::Tombstones) = self.ending {
             let earlier = self.tombstones.take(|key| inventory.holds(key) || remembered.holds(key));
-            let gone = remembered.keys().filter(|key| !inventory.holds(key)).cloned();
-            self.queue.extend(earlier.chain(gone).map(CatalogEntry::Delete));
-            self.queue.push_back(ScopeMark::End(&self.scope).entry());
+            self.queue.extend(earlier.map(CatalogEntry::Delete));
+            self.ending = Some(Ending::Gone(None));
+        }
+        if let Some(Ending::Gone(after)) = &self.ending
+            && self.queue.len() < MAX_ENTRIES
+        {
+            let keys: Vec<_> = remembered.keys_after(after.as_ref()).take(MAX_ENTRIES).collect();
+            self.ending = (keys.len() == MAX_ENTRIES).then(|| Ending::Gone(keys.last().cloned()));
+            self.queue.extend(keys.into_iter().filter(|key| !inventory.holds(key)).map(CatalogEntry::Delete));
+            if self.ending.is_none() {
+                self.queue.push_back(ScopeMark::End(&self.scope).entry());
+            }
         }
         Catalog::take(&mut self.queue)
     }
@@ -102,7 +128,19 @@ impl ScopeMarks {
     }
 
     pub fn pending(&self) -> u64 {
-        self.queue.len() as u64
+        self.queue.len() as u64 + u64::from(self.is_ending())
+    }
+
+    pub fn is_ending(&self) -> bool {
+        self.ending.is_some()
+    }
+
+    pub fn scope(&self) -> &str {
+        &self.scope
+    }
+
+    pub fn tombstones(&self) -> &Tombstones {
+        &self.tombstones
     }
 }
 
@@ -114,7 +152,7 @@ mod tests {
     fn the_newest_tombstones_are_kept_in_order() {
         let key = |number: usize| ObjectKey::new(number.to_string()).unwrap();
         let mut tombstones = Tombstones::default();
-        let count = 2 * MAX_TOMBSTONES + 5;
+        let count = MAX_TOMBSTONES + TRIM_BATCH + 5;
         (0..count).for_each(|number| tombstones.insert(key(number)));
         assert_eq!(tombstones.keys.len(), MAX_TOMBSTONES + 5);
         assert!(tombstones.take(|_| false).eq((count - MAX_TOMBSTONES..count).map(key)));

@@ -1,6 +1,8 @@
 //! Limits the concurrent requests of a bucket scan. A HEAD takes milliseconds and hashing a large object may take
 //! hours, so each kind has its own queue and limit (a lane). The caller issues one request per key at a time, so none
 //! overtakes another of the same key.
+//!
+//! Urgent requests, which follow notifications, take turns with the others, so that neither kind delays the other for long.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,19 +18,25 @@ struct Lane {
     waiting: VecDeque<ScanRequest>,
     /// The listing is suspended while this many wait.
     max_waiting: usize,
+    /// The caller bounds these.
+    urgent: VecDeque<ScanRequest>,
+    was_urgent: bool,
 }
 
 impl Lane {
     fn new(concurrency: usize, max_waiting: usize) -> Self {
-        Self { slots: Arc::new(Semaphore::new(concurrency)), waiting: VecDeque::new(), max_waiting }
+        let slots = Arc::new(Semaphore::new(concurrency));
+        Self { slots, waiting: VecDeque::new(), max_waiting, urgent: VecDeque::new(), was_urgent: false }
     }
 
     fn next(&mut self) -> Option<(ScanRequest, OwnedSemaphorePermit)> {
-        if self.waiting.is_empty() {
+        if self.waiting.is_empty() && self.urgent.is_empty() {
             return None;
         }
         let slot = Arc::clone(&self.slots).try_acquire_owned().ok()?;
-        self.waiting.pop_front().map(|request| (request, slot))
+        self.was_urgent = self.waiting.is_empty() || (!self.urgent.is_empty() && !self.was_urgent);
+        let queue = if self.was_urgent { &mut self.urgent } else { &mut self.waiting };
+        queue.pop_front().map(|request| (request, slot))
     }
 }
 
@@ -45,28 +53,24 @@ impl Default for Lanes {
     fn default() -> Self {
         // The store also limits reads across all buckets. The queue of large objects is long, so that it does not suspend the
         // listing and hide small ones.
-        Self { heads: Lane::new(16, 10_000), small: Lane::new(24, 10_000), large: Lane::new(2, 100_000) }
+        Self { heads: Lane::new(16, 10_000), small: Lane::new(24, 10_000), large: Lane::new(2, 25_000) }
     }
 }
 
 impl Lanes {
-    pub fn add(&mut self, request: ScanRequest) {
+    pub fn add(&mut self, request: ScanRequest, is_urgent: bool) {
         let lane = match &request {
             ScanRequest::Read { seen, .. } if seen.size >= LARGE => &mut self.large,
             ScanRequest::Read { .. } => &mut self.small,
             ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => &mut self.heads,
         };
-        lane.waiting.push_back(request);
+        let queue = if is_urgent { &mut lane.urgent } else { &mut lane.waiting };
+        queue.push_back(request);
     }
 
     /// A request that may start, with the permit to hold while it runs.
     pub fn next(&mut self) -> Option<(ScanRequest, OwnedSemaphorePermit)> {
         [&mut self.heads, &mut self.small, &mut self.large].into_iter().find_map(Lane::next)
-    }
-
-    /// Whether any lane is halfway to suspending the listing.
-    pub fn is_half_full(&self) -> bool {
-        [&self.heads, &self.small, &self.large].into_iter().any(|lane| lane.waiting.len() >= lane.max_waiting / 2)
     }
 
     /// Whether the listing may continue.
@@ -94,13 +98,22 @@ mod tests {
     }
 
     #[test]
+    fn urgent_requests_take_turns_with_a_listings() {
+        let mut lanes = Lanes::default();
+        (0..10_000).for_each(|number| lanes.add(read(&format!("listed-{number}"), 1), false));
+        (0..2).for_each(|number| lanes.add(read(&format!("notified-{number}"), 1), true));
+        let taken = std::iter::from_fn(|| lanes.next()).take(5).map(|(request, _)| request.key().to_string());
+        assert_eq!(taken.collect::<Vec<_>>(), ["notified-0", "listed-0", "notified-1", "listed-1", "listed-2"]);
+    }
+
+    #[test]
     fn small_objects_and_deletes_pass_large_objects() {
         let mut lanes = Lanes::default();
         for number in 0..10_000 {
-            lanes.add(read(&format!("large-{number}"), LARGE));
+            lanes.add(read(&format!("large-{number}"), LARGE), false);
         }
-        lanes.add(read("small", LARGE - 1));
-        lanes.add(ScanRequest::Find(key("gone")));
+        lanes.add(read("small", LARGE - 1), false);
+        lanes.add(ScanRequest::Find(key("gone")), false);
         assert!(lanes.has_capacity(), "the listing continues");
         let mut taken: VecDeque<_> = std::iter::from_fn(|| lanes.next()).collect();
         let keys: Vec<_> = taken.iter().map(|(request, _)| request.key().as_str()).collect();

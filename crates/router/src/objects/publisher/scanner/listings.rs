@@ -230,7 +230,8 @@ impl Listings {
         self.next = Instant::now() + delay;
     }
 
-    fn expedite(&mut self) {
+    /// A change needs a listing soon.
+    pub fn expedite(&mut self) {
         self.is_expedited = true;
         self.next = self.next.min(self.ended + self.delay(EXPEDITED_DELAY));
     }

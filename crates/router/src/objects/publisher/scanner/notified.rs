@@ -7,9 +7,7 @@ use crate::runtime::clock::now_millis;
 
 /// The most notified keys in the scheduler.
 const MAX_NOTIFIED: usize = 20_000;
-/// The same while a lane is half full. Full lanes would suspend the listings, for which commit markers wait.
-const MAX_NOTIFIED_WHEN_BUSY: usize = 1_000;
-/// The most keys that are taken before the lanes are checked again.
+/// The most keys that are taken at once.
 const BATCH: usize = 500;
 /// A notification that waits this long, as behind large objects, counts as missed. A listing lets its change pass them.
 const MAX_WAIT: Duration = Duration::from_secs(5);
@@ -17,8 +15,7 @@ const MAX_WAIT: Duration = Duration::from_secs(5);
 impl Scanner {
     /// How many more notified keys the scheduler may take.
     fn notified_capacity(&self) -> usize {
-        let limit = if self.lanes.is_half_full() { MAX_NOTIFIED_WHEN_BUSY } else { MAX_NOTIFIED };
-        limit.saturating_sub(self.scheduler.notified())
+        MAX_NOTIFIED.saturating_sub(self.scheduler.notified())
     }
 
     /// Schedules the checks of notified keys. A key that rhio is importing waits for the end of that import.

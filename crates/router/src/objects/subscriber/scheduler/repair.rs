@@ -61,7 +61,10 @@ impl<'a> Repairs<'a> {
                 && !is_busy(key)
                 && !self.running.contains_key(key)
         };
-        let due = fence.rechecks.lock().due(now_millis(), MAX_CONCURRENT - self.running.len(), is_idle);
+        let due = fence.rechecks.lock().schedule.due(now_millis(), MAX_CONCURRENT - self.running.len(), is_idle);
+        if catalog.plan.failure().is_some() {
+            return;
+        }
         for check in due {
             let stop = CancellationToken::new();
             let ended = CancellationToken::new();
@@ -98,7 +101,7 @@ impl<'a> Repairs<'a> {
         let Some(fence) = fence else { return Ok(()) };
         match outcome {
             Ok(repaired) => {
-                fence.rechecks.lock().passed(&check, repaired, now_millis());
+                fence.rechecks.lock().schedule.passed(&check, repaired, now_millis());
                 if !is_superseded {
                     subscription.failures.clear(key.as_str());
                 }
@@ -117,7 +120,7 @@ impl<'a> Repairs<'a> {
             Err(error) if error.is_connection() => return Err(SubscribeError::Write(error)),
             Err(_) if is_superseded => {}
             Err(error) => {
-                fence.rechecks.lock().failed(&check, now_millis());
+                fence.rechecks.lock().schedule.failed(&check, now_millis());
                 // The failure count is 1 because with 0, unavailable content would be expected, and not reported.
                 missing::report_failure(subscription, &task(&check.expected), &error, 1);
             }

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use rhio_blobs::bucket::{BucketError, Page};
 use tracing::info;
 
+use crate::objects::index::blocking;
 use crate::objects::subscriber::checkpoint::LocalCatalog;
 use crate::objects::writer::destination::Destination;
 use crate::runtime::clock::now_millis;
@@ -88,7 +89,11 @@ impl<'a> ResyncListing<'a> {
 
     fn finish(&self, catalog: &mut LocalCatalog) -> State {
         let subscription = &self.destination.subscription;
-        let missing = catalog.plan.end_check().objects;
+        let missing = blocking(|| catalog.plan.end_check()).objects;
+        // The request stays pending for the next session.
+        if catalog.plan.failure().is_some() {
+            return State::Idle;
+        }
         info!(
             parent: subscription.status.span(),
             code = "resync_compared",

@@ -16,6 +16,7 @@ use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 use tracing::debug;
 
+use crate::objects::index::blocking;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::validation::{Validation, Verdict, Verdicts};
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -49,7 +50,7 @@ pub struct VerdictLookups<'a> {
 impl<'a> VerdictLookups<'a> {
     pub fn new(subscription: &'a BucketSubscription, validation: &'a Validation, plan: &mut TransferPlan) -> Self {
         // Verdicts may have changed since the subscription's last session ended, so all are looked up again.
-        plan.recheck_admission(None);
+        blocking(|| plan.recheck_admission(None));
         let mut source = validation.verdicts.subscribe();
         source.mark_changed();
         Self { subscription, validation, source, verdicts: None, lookup: None, listed: None }
@@ -98,6 +99,7 @@ impl<'a> VerdictLookups<'a> {
     /// Updates the plan. Content that a key still awaits and that has no verdict is reported, so that it gets votes.
     pub fn handle(&mut self, event: Event, plan: &mut TransferPlan) {
         let checked = match event {
+            Event::Changed(None) => return blocking(|| plan.recheck_admission(None)),
             Event::Changed(hash) => return plan.recheck_admission(hash.as_ref()),
             Event::Checked(checked) => checked,
         };
@@ -108,8 +110,9 @@ impl<'a> VerdictLookups<'a> {
                 Verdict::Undecided => Admission::Pending,
             };
             if plan.set_admission(&key, &hash, admission) && verdict == Verdict::Undecided {
+                let put = plan.wanted(&key).filter(|_| plan.failure().is_none());
                 // `false` says that the local bucket does not store the object.
-                self.validation.report(plan.wanted(&key).iter().map(|put| self.subscription.candidate(put, false)));
+                self.validation.report(put.iter().map(|put| self.subscription.candidate(put, false)));
             }
         }
     }
@@ -122,6 +125,9 @@ impl<'a> VerdictLookups<'a> {
         self.listed = Some(Instant::now());
         let notice = |(key, hash, admission)| (ObjectKey::as_str(key), notice(key, hash, admission));
         let held: BTreeMap<_, _> = plan.unadmitted().take(MAX_NOTICES).map(notice).collect();
+        if plan.failure().is_some() {
+            return;
+        }
         for cause in [ErrorCode::ObjectInvalid, ErrorCode::AwaitingVerdict] {
             self.subscription.failures.retain_with_cause(cause, |name, _| held.contains_key(name));
         }

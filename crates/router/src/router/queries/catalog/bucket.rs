@@ -11,11 +11,13 @@ use rhio_core::object::{Attributes, ObjectKey};
 use rhio_core::objects::ObjectVersion;
 use rhio_core::objects::hidden::HiddenFolders;
 use rhio_core::objects::listing::{Filter, Page};
+use rhio_core::objects::publisher::inventory::Inventory;
 use rhio_core::objects::subscriber::replica::CatalogReplica;
 use rhio_core::objects::subscriber::slots::overlap;
 use rhio_nats::state::RecordHandle;
 
-use super::{CatalogInfo, CatalogObject, INCOMPLETE, MAX_LIMIT, Router, Source, own_entry};
+use super::{CatalogInfo, CatalogObject, INCOMPLETE, LOADING, MAX_LIMIT, Router, Source, own_entry};
+use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::queries::Entry;
 
@@ -79,6 +81,10 @@ fn require(condition: bool, otherwise: &'static str) -> Result<(), Gap> {
     if condition { Ok(()) } else { Err(Gap::Catalog(otherwise)) }
 }
 
+fn read_own<T>(publication: &BucketPublication, query: impl FnOnce(&Inventory) -> T) -> Result<T, Gap> {
+    publication.read_inventory(query).ok_or(Gap::Catalog(LOADING))
+}
+
 /// Reads a subscription's catalog. Whether the author refuses this node is known only once that has loaded.
 async fn read<T: Send + 'static>(
     subscription: &BucketSubscription,
@@ -98,7 +104,7 @@ fn confirm_absent(key: &ObjectKey, is_complete: bool, hidden: &HiddenFolders) ->
 impl Source {
     async fn check_complete(&self) -> Result<(), Gap> {
         let is_complete = match self {
-            Self::Own(publication) => publication.inventory().is_complete(),
+            Self::Own(publication) => read_own(publication, Inventory::is_complete)?,
             Self::Subscribed(subscription) => read(subscription, CatalogReplica::<RecordHandle>::is_complete).await?,
         };
         require(is_complete, INCOMPLETE)
@@ -107,14 +113,13 @@ impl Source {
     /// Adds this source's objects to the page. `fill_hidden` fails if the page would need a hidden folder's contents.
     async fn list_complete(&self, mut page: Page<Entry>) -> Result<Page<Entry>, Gap> {
         match self {
-            Self::Own(publication) => {
-                let inventory = publication.inventory();
+            Self::Own(publication) => read_own(publication, |inventory| {
                 require(inventory.is_complete(), INCOMPLETE)?;
                 page.fill_hidden(inventory.hidden()).map_err(Gap::Hidden)?;
                 inventory.list(&mut page, own_entry);
                 inventory.list_unread(&mut page, unreadable);
                 Ok(page)
-            }
+            })?,
             Self::Subscribed(subscription) => {
                 let list = move |replica: &CatalogReplica<RecordHandle>| -> Result<Page<Entry>, Gap> {
                     require(replica.is_complete(), INCOMPLETE)?;
@@ -130,12 +135,11 @@ impl Source {
     async fn get_or_confirm_absent(&self, key: ObjectKey) -> Result<Option<Entry>, Gap> {
         match self {
             Self::Own(publication) => {
-                let inventory = publication.inventory();
-                match (inventory.get(&key), inventory.unread_size(&key)) {
+                read_own(publication, |inventory| match (inventory.get(&key), inventory.unread_size(&key)) {
                     (Some(known), _) => Ok(Some(own_entry(&key, known))),
                     (None, Some(size)) => Ok(Some(unreadable(&key, size))),
                     (None, None) => confirm_absent(&key, inventory.is_complete(), inventory.hidden()).map(|()| None),
-                }
+                })?
             }
             Self::Subscribed(subscription) => {
                 let get = move |replica: &CatalogReplica<RecordHandle>| match replica.plan.live_object(&key) {

@@ -50,6 +50,7 @@ pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication)
     let skipped = builder.notices.of_publication(status.id(), readership);
     let mut notices = builder.add_skip_warnings(status, &skipped);
     notices.extend(unmatched_prefix(publication));
+    notices.extend(api::index_notice(status));
 
     let cx = &builder.contexts.replication;
     let bucket = publication.bucket.name();
@@ -61,11 +62,11 @@ pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication)
         total: Totals { messages: view.total.items, bytes: view.total.bytes },
         source: None,
     });
-    let pending = view.and_then(|view| view.pending);
-    let inventory = publication.inventory();
-    let unreadable = inventory.unread() as u64;
-    let objects = Totals { messages: inventory.len() as u64, bytes: inventory.bytes() };
-    drop(inventory);
+    let counts = publication.read_inventory(|inventory| {
+        (Totals { messages: inventory.len() as u64, bytes: inventory.bytes() }, inventory.unread() as u64)
+    });
+    let pending = view.and_then(|view| view.pending).filter(|_| counts.is_some());
+    let unreadable = counts.as_ref().map_or(0, |(_, unreadable)| *unreadable);
     let mut described = model::Publication {
         bucket: Some(bucket.to_owned()),
         prefix: non_empty(&filter.prefix),
@@ -78,7 +79,9 @@ pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication)
         ..api::publication(status, Kind::Bucket, bucket.to_owned())
     };
     add_failures(&mut described.errors, failures);
-    builder.status.buckets.insert(described.id.clone(), BucketStats { objects, ..BucketStats::default() });
+    if let Some((objects, _)) = counts {
+        builder.status.buckets.insert(described.id.clone(), BucketStats { objects, ..BucketStats::default() });
+    }
     builder.status.publications.push(described);
 }
 
@@ -92,8 +95,7 @@ fn size_and_age(pending: Option<u64>) -> Lag {
 fn unmatched_prefix(publication: &BucketPublication) -> Option<Obstacle> {
     let prefix = &publication.filter.prefix;
     let view = publication.view().borrow().clone().filter(|view| view.pending == Some(0) && !prefix.is_empty())?;
-    let inventory = publication.inventory();
-    if inventory.len() + inventory.unread() + inventory.foreign_count() > 0 {
+    if publication.read_inventory(|inventory| inventory.len() + inventory.unread() + inventory.foreign_count())? > 0 {
         return None;
     }
     let message = format!("no published object in bucket '{}' has the prefix '{prefix}'", publication.bucket.name());

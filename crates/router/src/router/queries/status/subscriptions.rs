@@ -61,6 +61,7 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
     let mut notices = obstacles(subscription.notices.list(None, MAX_FAILURES));
     let skipped = builder.notices.of_subscription(subscription.author, &bucket_scope(subscription));
     notices.extend(builder.add_skip_warnings(status, skipped.as_slice()));
+    notices.extend(api::index_notice(status));
     let mut report = status.report();
     if let Some(waiting) = builder.notices.waiting_bucket(subscription).filter(|_| report.state == State::Active) {
         report.state = State::Waiting(waiting);

@@ -118,6 +118,61 @@ fn deletes_wait_again_and_need_a_new_confirmation() {
     assert_eq!(plan.next_due(), Some(LATER + DELETE_DEBOUNCE_MS));
 }
 
+const MARKER: &str = "t/_SUCCESS";
+
+fn load_with_markers(node: &Node) -> Replica {
+    let empty = || TransferPlan::new(Deletes::Follow).with_markers(CommitMarkers::standard());
+    block_on(CatalogReplica::load_with(node, empty, 0))
+}
+
+/// A replica that has applied and checkpointed an epoch with these entries.
+fn with_marker(node: &Node, entries: &[CatalogEntry], later: &[CatalogEntry]) -> (Replica, Vec<Operation>) {
+    let (state, operations) = signed(1, &[entries, later]);
+    let mut replica = load_with_markers(node);
+    block_on(replica.on_log_state(node, Some(state), false));
+    append(node, &mut replica, &operations[..1]);
+    drain(&mut replica, &mut Bucket::new(), LATER);
+    checkpoint(node, &mut replica);
+    (replica, operations)
+}
+
+#[test]
+fn a_marker_that_another_process_deletes_again_is_restored() {
+    let node = Node::default();
+    let rewrite = [CatalogEntry::Delete(key(MARKER)), put(MARKER, 2)];
+    let (mut replica, operations) = with_marker(&node, &[put(MARKER, 1), CatalogEntry::Complete], &rewrite);
+    append(&node, &mut replica, &operations[1..]);
+    let mut bucket = Bucket::new();
+    drain(&mut replica, &mut bucket, LATER);
+    apply(&mut bucket, &load_with_markers(&node).plan.next(LATER).unwrap());
+    assert!(bucket.is_empty());
+
+    let mut replica = replica.resume(inspect(&node), 0).unwrap_or_else(|| load_with_markers(&node));
+    drain(&mut replica, &mut bucket, LATER);
+    assert!(bucket.contains_key(&key(MARKER)));
+}
+
+#[test]
+fn a_marker_that_returns_after_an_epoch_omitted_it_is_deleted_once_and_unconfirmed() {
+    let node = Node::default();
+    let (replica, _) = with_marker(&node, &[put(MARKER, 1), put("u", 1), CatalogEntry::Complete], &[put("v", 1)]);
+    let (state, operations) = signed(2, &[&[CatalogEntry::Complete], &[put(MARKER, 2)]]);
+    let mut replica = replica.resume(inspect(&node), 0).unwrap();
+    block_on(replica.on_log_state(&node, Some(state), false));
+    append(&node, &mut replica, &operations);
+    assert!(replica.plan.is_omitted(&key("u")) && !replica.plan.is_omitted(&key(MARKER)));
+    while let Some(task) = replica.plan.next(LATER) {
+        if task.key().as_str() == MARKER {
+            replica.settle(&task, Outcome::Done, LATER);
+        }
+    }
+    checkpoint(&node, &mut replica);
+
+    let mut plan = load_with_markers(&node).plan;
+    let keys: Vec<_> = std::iter::from_fn(|| plan.next(LATER)).map(|task| task.key().to_string()).collect();
+    assert_eq!(keys, ["u"]);
+}
+
 fn apply(bucket: &mut Bucket, task: &Task) {
     match task {
         Task::Land { key, put, .. } => bucket.insert(key.clone(), put.hash),
@@ -271,6 +326,8 @@ impl World {
             }
             // A resync has seen nothing yet.
             5 => replica.plan.begin_check(),
+            // Another process starts from the stored checkpoint, and ends within its first task.
+            6 => self.load().plan.next(self.now + LATER).iter().for_each(|task| apply(&mut self.bucket, task)),
             _ => {}
         }
         let resumed = replica.resume(inspect(&self.node), self.now);
@@ -287,7 +344,6 @@ impl World {
         self.now += LATER;
         let mut bucket = self.bucket.clone();
         let expected = drain(&mut loaded, &mut bucket, self.now);
-        // A snapshot's deletes share one entry, so a loaded plan may repeat one, and then write its marker again.
         assert!(drain(kept, &mut self.bucket, self.now).is_subset(&expected), "seed {seed}");
         assert_eq!(self.bucket, bucket, "seed {seed}");
         assert_eq!(kept.plan.progress(), loaded.plan.progress(), "seed {seed}");

@@ -123,7 +123,8 @@ fn an_unselected_copy_lasts_until_it_is_replaced_evicted_or_lost() {
         let mut replica = open(&node, letters);
         assert_eq!((listing(&replica).as_str(), work(&node, &mut replica).as_str()), ("acD", removed));
         let mut replica = open(&node, letters);
-        let copies: Vec<_> = replica.plan.unselected_copies().map(|(_, known)| known.hash()).collect();
+        let copies: Vec<_> =
+            replica.plan.unselected_copies_after(None, usize::MAX).0.into_iter().map(|(_, hash)| hash).collect();
         assert_eq!((copies.len(), copies.contains(&hash("a", 0)), replica.plan.lag().removals), (2, true, 0));
         replica.plan.begin_check();
         assert_eq!(

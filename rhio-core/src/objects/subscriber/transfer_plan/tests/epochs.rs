@@ -160,3 +160,29 @@ fn keys_under_inaccessible_paths_are_not_deleted() {
     assert_eq!(removed, ["dire", "gone"]);
     assert_eq!((plan.lag(), plan.unread().count()), (Lag::default(), 0), "inaccessible paths add no lag");
 }
+
+#[test]
+fn a_pending_delete_of_a_dropped_epochs_object_survives_a_restart() {
+    let entries = [delete("0"), delete("unknown"), CatalogEntry::Complete];
+    let mut plan = TransferPlan::next_epoch(filled(1));
+    receive(&mut plan, &entries);
+    assert!(!plan.needs_older());
+    let mut replayed = follow();
+    replayed.restore(plan.progress().clone());
+    receive(&mut replayed, &entries);
+    replayed.start();
+    assert_eq!(keys(&work(&mut replayed, QUIET)), ["0"]);
+}
+
+#[test]
+fn a_replay_keeps_a_lost_copy_missing_in_later_epochs() {
+    let mut plan = TransferPlan::next_epoch(filled(1));
+    // The older epoch has the copy, and this one's checkpoint has found it missing.
+    let mut progress = Progress::default();
+    progress.receive(1);
+    plan.restore(progress);
+    receive(&mut plan, &[put("0", 1)]);
+    let mut plan = TransferPlan::next_epoch(plan);
+    receive(&mut plan, &[put("0", 1)]);
+    assert_eq!(keys(&work(&mut plan, 0)), ["0"]);
+}

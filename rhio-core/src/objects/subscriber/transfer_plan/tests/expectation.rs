@@ -38,10 +38,10 @@ fn a_delete_is_in_flight_unless_it_is_held() {
 
 #[test]
 fn a_cursor_survives_a_reload_that_assigns_other_slots() {
-    let (first, cursor) = filled(20).expectations(0, 8, 20);
+    let (first, cursor) = filled(20).expectations(None, 8, 20);
     let mut reloaded = follow();
     receive(&mut reloaded, &(0..20).rev().map(|n| put(&n.to_string(), 1)).collect::<Vec<_>>());
-    let (rest, end) = reloaded.expectations(cursor.unwrap(), 12, 20);
+    let (rest, end) = reloaded.expectations(cursor.as_ref(), 12, 20);
     let keys: BTreeSet<_> = first.into_iter().chain(rest).map(|(key, _)| key).collect();
     assert_eq!((keys.len(), end), (20, None));
 }

@@ -121,3 +121,16 @@ fn deletes_are_still_held_after_a_restart() {
     let plan = replay(follow(), &puts, &log);
     assert_eq!(plan.deletes_held(), Some(UnconfirmedDeletes { count: 39, of: 40 }));
 }
+
+#[test]
+fn a_delete_beyond_a_truncated_checkpoint_does_not_imply_a_copy() {
+    let end = 2 * crate::log::catalog::progress::MAX_RANGES as u64 + 4;
+    let progress = settled(&(1..=end).filter(|entry| entry % 2 == 1 || *entry == end).collect::<Vec<_>>());
+    let mut log: Vec<_> = (0..end).map(|_| put("a", 1)).collect();
+    log.push(delete("b"));
+    let mut plan = follow();
+    plan.restore(Progress::decode(progress.encode()).unwrap());
+    receive(&mut plan, &log);
+    plan.start();
+    assert_eq!(plan.lag().removals, 0);
+}

@@ -1,0 +1,186 @@
+//! Opens and creates the index of one publication or subscription: on disk, or in memory after the disk has failed.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use prometheus::IntCounter;
+use rhio_core::objects::index::{Index, Store, StoreError};
+
+use super::blocking::blocking;
+use super::budget::{Budget, Share};
+use super::disk::DiskStore;
+use super::folder::{Folder, RETENTION};
+use super::guard::Guard;
+use super::memory::BoundedStore;
+use super::state::{EntryState, Loading};
+use crate::status::EntryStatus;
+
+/// The name that a scratch file has until it is unlinked.
+const SCRATCH: &str = "scratch";
+/// How long a worker waits for its predecessor to close the file, before it rebuilds the index instead. The last
+/// commit of a large rebuild syncs gigabytes.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
+const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// What the entries of a process share.
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub folder: Arc<Folder>,
+    pub caches: Arc<Budget>,
+    pub memory: Arc<Budget>,
+    pub rebuilds: IntCounter,
+    /// By file name. Each [`EntryIndex`] holds another reference.
+    pub entries: Mutex<HashMap<String, Arc<Mutex<EntryState>>>>,
+}
+
+impl Shared {
+    /// The file names of the entries that have a handle.
+    fn used(&self) -> HashSet<String> {
+        let mut entries = self.entries.lock();
+        entries.retain(|_, state| Arc::strong_count(state) > 1);
+        entries.keys().cloned().collect()
+    }
+
+    pub fn sweep(&self) {
+        self.folder.remove_unused(&self.used(), RETENTION);
+        self.folder.remove_abandoned();
+    }
+}
+
+/// The index of one entry. Cheap to clone. All handles of one name share its failures and progress.
+#[derive(Clone, Debug)]
+pub struct EntryIndex {
+    shared: Arc<Shared>,
+    name: Arc<str>,
+    state: Arc<Mutex<EntryState>>,
+    /// Identifies this handle and its clones.
+    user: u64,
+}
+
+impl EntryIndex {
+    pub(super) fn new(shared: &Arc<Shared>, name: &str) -> Self {
+        let name = format!("{:.32}", blake3::hash(name.as_bytes()).to_hex().as_str());
+        let state = Arc::clone(shared.entries.lock().entry(name.clone()).or_default());
+        Self { shared: Arc::clone(shared), name: name.into(), state, user: fastrand::u64(..) }
+    }
+
+    /// Shows the progress of loads and the failures of the disk in this status.
+    #[must_use]
+    pub fn with_status(self, status: &EntryStatus) -> Self {
+        self.state.lock().set_status(status);
+        self
+    }
+
+    /// Call it before each load, and keep the result until that ends. Fails during the backoff after
+    /// [`StoreError::TooLarge`].
+    pub fn begin_load(&self) -> Result<Loading, StoreError> {
+        Loading::begin(&self.state)
+    }
+
+    /// Adds catalog entries to the progress of the current load.
+    pub fn count_replayed(&self, entries: u64) {
+        if self.state.lock().count_replayed(entries) {
+            self.shared.rebuilds.inc();
+        }
+    }
+
+    /// Call it with the failure of an index, before the next load. A store handles its own errors, but does not see a
+    /// record that the core cannot decode, and the next load would open the same file.
+    pub fn report(&self, error: &StoreError) {
+        if matches!(error, StoreError::Corrupt(_)) && !self.state.lock().is_handled(error) {
+            blocking(|| self.shared.folder.remove(&self.name));
+            self.state.lock().on_failure(error);
+        }
+    }
+
+    /// `false` while the next load would keep the index in memory.
+    pub fn is_on_disk(&self) -> bool {
+        self.state.lock().is_disk_due()
+    }
+
+    /// The saved index, as of its last commit. `None` if there is none, it is unusable, or it is still open. If another
+    /// worker has it open, this first waits for that one to stop.
+    pub fn open(&self) -> Option<Index> {
+        self.open_store().map(Index::new)
+    }
+
+    /// An empty index, which replaces the saved one. Handles to that one keep working.
+    pub fn create(&self) -> Index {
+        Index::new(self.create_store())
+    }
+
+    /// An empty index that is never opened again.
+    pub fn scratch(&self) -> Index {
+        Index::new(self.scratch_store())
+    }
+
+    pub(super) fn open_store(&self) -> Option<Box<dyn Store>> {
+        blocking(|| {
+            let folder = &self.shared.folder;
+            let is_handover = self.state.lock().user != self.user;
+            let started = Instant::now();
+            while is_handover && folder.is_open(&self.name) && started.elapsed() < HANDOVER_TIMEOUT {
+                std::thread::sleep(HANDOVER_POLL_INTERVAL);
+            }
+            let opened = folder.open(&self.name).transpose()?.and_then(|file| DiskStore::open(file, self.cache()));
+            let store = opened.inspect_err(|error| self.on_failure(error)).ok()?;
+            self.state.lock().user = self.user;
+            Some(self.guard(Box::new(store)))
+        })
+    }
+
+    pub(super) fn create_store(&self) -> Box<dyn Store> {
+        let mut state = self.state.lock();
+        state.user = self.user;
+        state.on_create();
+        drop(state);
+        blocking(|| {
+            self.shared.folder.remove(&self.name);
+            self.empty_store(|| DiskStore::create(self.shared.folder.create(&self.name)?, self.cache()))
+        })
+    }
+
+    pub(super) fn scratch_store(&self) -> Box<dyn Store> {
+        blocking(|| {
+            self.empty_store(|| {
+                let file = self.shared.folder.create(SCRATCH)?;
+                file.unlink();
+                DiskStore::create(file, self.cache())
+            })
+        })
+    }
+
+    /// Each failure removes a file or leads to memory, so the loop ends.
+    fn empty_store(&self, on_disk: impl Fn() -> Result<DiskStore, StoreError>) -> Box<dyn Store> {
+        loop {
+            let failure = self.state.lock().disk_failure();
+            if let Some(failure) = failure {
+                return self.guard(Box::new(BoundedStore::new(Share::new(&self.shared.memory), failure)));
+            }
+            match on_disk() {
+                Ok(store) => return self.guard(Box::new(store)),
+                Err(error) => self.on_failure(&error),
+            }
+        }
+    }
+
+    fn cache(&self) -> Share {
+        Share::new(&self.shared.caches)
+    }
+
+    fn guard(&self, store: Box<dyn Store>) -> Box<dyn Store> {
+        let entry = self.clone();
+        Box::new(Guard::new(store, move |error: &StoreError| entry.on_failure(error)))
+    }
+
+    fn on_failure(&self, error: &StoreError) {
+        // The files of removed entries may have taken the space. If so, the disk gets another try.
+        let has_freed_space = matches!(error, StoreError::Unavailable(_))
+            && self.shared.folder.remove_unused(&self.shared.used(), Duration::ZERO);
+        if !has_freed_space {
+            self.state.lock().on_failure(error);
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! The state of a standby's bucket indexes, and whether its readiness waits for them.
+//!
+//! A rolling update stops the leader as soon as the new process is ready, and that process may have started with an empty
+//! disk. So it is unready until it has tried once to build each index. A failure does not block the update.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rhio_api::model::StandbyIndexes;
+use rhio_router::FollowerReport;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// How long readiness waits at most. A Deployment's default progress deadline is twice as long.
+const MAX_DELAY: Duration = Duration::from_secs(5 * 60);
+
+#[derive(Debug, Default)]
+pub struct IndexStatus(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    report: Option<watch::Receiver<FollowerReport>>,
+    /// When readiness stops waiting. It is never extended, so a former leader stays ready.
+    deadline: Option<Instant>,
+}
+
+impl IndexStatus {
+    /// Shows the report of a follower that has just started.
+    pub fn attach(&self, report: watch::Receiver<FollowerReport>) {
+        let mut state = self.0.lock();
+        state.report = Some(report);
+        state.deadline.get_or_insert_with(|| Instant::now() + MAX_DELAY);
+    }
+
+    /// The follower has stopped.
+    pub fn detach(&self) {
+        *self.0.lock() = State { report: None, deadline: Some(Instant::now()) };
+    }
+
+    /// `None` on the leader.
+    pub fn get(&self) -> Option<StandbyIndexes> {
+        self.0.lock().report.as_ref().map(|report| report.borrow().indexes.clone())
+    }
+
+    pub fn delays_readiness(&self, now: Instant) -> bool {
+        let state = self.0.lock();
+        let is_building = state.report.as_ref().is_some_and(|report| report.borrow().is_first_round);
+        is_building && state.deadline.is_some_and(|deadline| now < deadline)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readiness_waits_only_for_the_first_round_of_a_process_and_not_for_ever() {
+        let report = watch::Sender::new(FollowerReport { is_first_round: true, ..FollowerReport::default() });
+        let status = IndexStatus::default();
+        assert!(!status.delays_readiness(Instant::now()), "without a follower");
+        status.attach(report.subscribe());
+        assert!(status.delays_readiness(Instant::now()));
+        assert!(!status.delays_readiness(Instant::now() + MAX_DELAY));
+        report.send_modify(|report| report.is_first_round = false);
+        assert!(!status.delays_readiness(Instant::now()));
+
+        status.detach();
+        report.send_modify(|report| report.is_first_round = true);
+        status.attach(report.subscribe());
+        assert!(!status.delays_readiness(Instant::now()), "a former leader");
+    }
+}
