@@ -71,6 +71,9 @@ Checks, by their name in --json:
   s3_storage_class       a storage class that rhio does not know
   s3_events              the subject, but not that the S3 server publishes to it
   blobs_dir, import_dir  the directories are usable
+  bucket_size            estimates an entry's memory, disk, state stream and S3 requests
+                         ('estimate' in --json), and checks the limit on its objects
+  bucket_space           all entries fit into blobs_dir, the state stream and the account
   relay                  it accepts a WebSocket and is trusted; admission is not tested
   node                   the peer is connected to the daemon, or accepts a connection from this key
   publication,

@@ -90,7 +90,8 @@ async fn a_healthy_setup_passes_without_side_effects() {
     let files_before = files();
 
     let (found, code) = findings(&b).await;
-    expect_only(&found, &[]);
+    expect_only(&found, &["bucket_size", "bucket_space"]);
+    expect(&found, "bucket_size", "warn", &["size unknown", "no catalog has arrived yet"]);
     assert_eq!(code, Some(0));
     let kinds: Vec<_> = found.iter().map(|finding| finding["check"].as_str().expect("a name")).collect();
     assert_eq!(
@@ -111,6 +112,8 @@ async fn a_healthy_setup_passes_without_side_effects() {
             "s3_events",
             "blobs_dir",
             "import_dir",
+            "bucket_size",
+            "bucket_space",
             "node"
         ]
     );
@@ -121,7 +124,7 @@ async fn a_healthy_setup_passes_without_side_effects() {
     expect(&found, "node", "ok", &[&a.rhio.endpoint(), "accepts this node"]);
     let text = String::from_utf8(check(&b, &[]).await.stdout).expect("UTF-8");
     assert_eq!(text.lines().count(), found.len() + 2, "a line each, and the number:\n{text}");
-    assert!(text.contains("\nok   stream 'S' ") && text.ends_with("16 checks, none failed\n"), "{text}");
+    assert!(text.contains("\nok   stream 'S' ") && text.ends_with("18 checks, none failed, 2 warnings\n"), "{text}");
     assert!(!text.contains('\x1b'), "no colours without a terminal");
 
     assert_eq!(streams(&b).await, before, "no stream and no consumer");
@@ -282,7 +285,8 @@ async fn missing_buckets_and_unreachable_servers() {
     cluster.publish_bucket("missing");
     let (found, code) = findings(&cluster).await;
     assert_eq!(code, Some(1));
-    expect_only(&found, &["publish_bucket"]);
+    expect_only(&found, &["publish_bucket", "bucket_size", "bucket_space"]);
+    expect(&found, "bucket_size", "warn", &["skipped: the bucket cannot be listed"]);
     expect(&found, "publish_bucket", "fail", &["does not exist", "s3 mb 's3://missing'"]);
 
     cluster.create_bucket("there").await;
@@ -305,6 +309,47 @@ async fn missing_buckets_and_unreachable_servers() {
     let (found, code) = findings(&cluster).await;
     assert_eq!(code, Some(1));
     expect(&found, "publish_bucket", "fail", &["check that the S3 server is running"]);
+}
+
+#[tokio::test]
+async fn buckets_are_sized_from_a_listing_or_the_stored_catalog() {
+    let (mut a, mut b) = tokio::join!(Cluster::with_s3("a"), Cluster::with_folder("b"));
+    tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
+    link(&mut a, &mut b);
+    a.publish_bucket("out");
+    b.subscribe_bucket("out", "inbox", &a);
+    for key in ["x", "y", "z"] {
+        a.bucket("out").unwrap().put(key, vec![1; 20_000]).await;
+    }
+    a.rhio.rewrite_config(|config| config.blobs_dir = None);
+    a.rhio.set_env("RHIO_NATS__STATE__MAX_BYTES", "1MiB");
+    let output = a.rhio.cli(&["check", "--json"]).await;
+    let found: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+    expect(&found, "blobs_dir", "ok", &[&a.rhio.folder().join("blobs").display().to_string(), "working directory"]);
+    expect(&found, "bucket_size", "ok", &["publication: 3 objects", "hash trees 12 KiB", "S3 requests"]);
+    expect(&found, "bucket_space", "warn", &["limit of 1.0 MiB is too small", "nats.state.max_bytes"]);
+    assert_eq!(of(&found, "bucket_size")["estimate"]["basis"], "listing");
+    assert!(of(&found, "nats").get("estimate").is_none());
+    a.rhio.remove_env("RHIO_NATS__STATE__MAX_BYTES");
+
+    expect_departures(&mut a);
+    expect_departures(&mut b);
+    tokio::join!(a.start(), b.start());
+    eventually!(SOON, "the objects", ["x", "y", "z"].iter().all(|key| b.folder().join("inbox").join(key).exists()));
+    eventually!(SOON, "the whole catalog", {
+        let (found, _) = findings(&b).await;
+        if of(&found, "bucket_size")["estimate"]["objects"] == 3 { Ok(()) } else { Err(format!("{found:#?}")) }
+    });
+    let (found, code) = findings(&b).await;
+    assert_eq!(code, Some(0));
+    expect(&found, "bucket_size", "ok", &["about 3 objects"]);
+    expect(&found, "bucket_space", "ok", &["indexes need up to", "catalogs need up to"]);
+
+    // The author's own catalog counts while its bucket cannot be listed.
+    b.rhio.finish().await;
+    a.rhio.terminate().await;
+    a.rhio.rewrite_config(|config| config.s3.as_mut().unwrap().credentials = Some(("nobody".into(), "wrong".into())));
+    expect(&findings(&a).await.0, "bucket_size", "ok", &["about 3 objects"]);
 }
 
 #[tokio::test]

@@ -94,7 +94,7 @@ fn reported(collection: &CollectionStatus) -> CheckResult {
         Some((_, problem)) => {
             let is_failure = matches!(problem.error_code(), ErrorCode::CollectionFailed | ErrorCode::CollectionFull);
             let outcome = if is_failure { Outcome::Fail } else { Outcome::Warn };
-            CheckResult { outcome, detail: problem.to_string(), remedy: Some(problem.remedy().to_owned()) }
+            CheckResult { outcome, ..CheckResult::warn(problem.to_string(), problem.remedy()) }
         }
         None if collection.hidden > 0 => CheckResult::warn(
             hidden_entities(collection),

@@ -3,6 +3,7 @@
 use rhio_core::shell;
 use rhio_key::redact;
 use serde::Serialize;
+use serde_json::Value;
 use tokio::task::JoinError;
 
 use crate::cli::render::text::{Tone, padded, paint, plain, width};
@@ -46,29 +47,31 @@ pub struct CheckResult {
     /// What was found, as a sentence whose subject is the item.
     pub detail: String,
     pub remedy: Option<String>,
+    /// The figures of `detail`, for programs.
+    pub estimate: Option<Value>,
 }
 
 impl CheckResult {
     pub fn ok(detail: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Ok, detail: detail.into(), remedy: None }
+        Self { outcome: Outcome::Ok, detail: detail.into(), remedy: None, estimate: None }
     }
 
     /// It passes, and can be improved.
     pub fn advice(detail: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Ok, detail: detail.into(), remedy: Some(remedy.into()) }
+        Self { outcome: Outcome::Ok, detail: detail.into(), remedy: Some(remedy.into()), estimate: None }
     }
 
     pub fn warn(detail: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Warn, detail: detail.into(), remedy: Some(remedy.into()) }
+        Self { outcome: Outcome::Warn, detail: detail.into(), remedy: Some(remedy.into()), estimate: None }
     }
 
     pub fn fail(detail: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Fail, detail: detail.into(), remedy: Some(remedy.into()) }
+        Self { outcome: Outcome::Fail, detail: detail.into(), remedy: Some(remedy.into()), estimate: None }
     }
 
     /// The check was skipped because of a failure that another finding reports.
     pub fn skipped(reason: &str) -> Self {
-        Self { outcome: Outcome::Warn, detail: format!("skipped: {reason}"), remedy: None }
+        Self { outcome: Outcome::Warn, detail: format!("skipped: {reason}"), remedy: None, estimate: None }
     }
 
     pub fn crashed(error: JoinError) -> Self {
@@ -80,7 +83,7 @@ impl CheckResult {
         let detail = format!("{}; {}", self.detail, other.detail);
         let (worse, better) = if other.outcome > self.outcome { (other, self) } else { (self, other) };
         let remedy = worse.remedy.into_iter().chain(better.remedy).reduce(|first, second| format!("{first}; {second}"));
-        Self { outcome: worse.outcome, detail, remedy }
+        Self { outcome: worse.outcome, detail, remedy, estimate: worse.estimate.or(better.estimate) }
     }
 }
 
@@ -92,6 +95,8 @@ pub struct Finding {
     pub result: Outcome,
     detail: String,
     remedy: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    estimate: Option<Value>,
     #[serde(skip)]
     label: String,
 }
@@ -102,7 +107,8 @@ impl Finding {
         let Item { check, name, label } = item;
         let redacted = |text: String| redact::urls(&text).into_owned();
         let [name, label, detail] = [name, label, result.detail].map(redacted);
-        Self { check, name, result: result.outcome, detail, remedy: result.remedy.map(redacted), label }
+        let remedy = result.remedy.map(redacted);
+        Self { check, name, result: result.outcome, detail, remedy, estimate: result.estimate, label }
     }
 
     /// One line, with the label padded to `column` characters and control characters escaped.

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rhio_config::Config;
+use rhio_config::{Config, DEFAULT_BLOBS_DIR};
 use rhio_core::shell::operand;
 use rhio_key::IdentityError;
 use rustix::fs::{Access, access};
@@ -89,7 +89,7 @@ fn key(env: &Environment) -> CheckResult {
 pub(super) fn plan_folders(plan: &mut Plan, env: &Environment) {
     let path = env.config.blobs_dir.clone();
     let item = Item::single("blobs_dir", "blobs_dir", path.display().to_string());
-    plan.add(item, |_| blocking(move || working_folder(&path)));
+    plan.add(item, |_| blocking(move || blobs_dir(&path)));
     for dir in env.config.import.dirs.clone() {
         let item = Item::named("import_dir", "import folder", &dir.display().to_string());
         plan.add(item, |_| blocking(move || import_folder(&dir)));
@@ -99,6 +99,16 @@ pub(super) fn plan_folders(plan: &mut Plan, env: &Environment) {
 /// Runs a check of the file system, which may hang, on a blocking thread.
 async fn blocking(check: impl FnOnce() -> CheckResult + Send + 'static) -> CheckResult {
     tokio::task::spawn_blocking(check).await.unwrap_or_else(CheckResult::crashed)
+}
+
+/// The default depends on the working directory, which may not be the daemon's, so the result names the full path.
+fn blobs_dir(path: &Path) -> CheckResult {
+    if path != Path::new(DEFAULT_BLOBS_DIR) {
+        return working_folder(path);
+    }
+    let mut result = working_folder(&std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
+    result.detail.push_str("; this default depends on the working directory");
+    result
 }
 
 fn working_folder(path: &Path) -> CheckResult {

@@ -17,6 +17,7 @@ mod ports;
 mod queue_storage;
 mod relays;
 mod s3_gateway;
+mod sizing;
 mod standby_streams;
 mod streams;
 
@@ -77,6 +78,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     collections::plan(&mut plan, env);
     buckets::plan(&mut plan, env);
     local::plan_folders(&mut plan, env);
+    sizing::plan(&mut plan, env);
     relays::plan(&mut plan, env);
     peers::plan(&mut plan, env);
 

@@ -137,7 +137,7 @@ async fn state(env: &Environment) -> CheckResult {
 }
 
 /// The state stream's settings, with the replicas that a new one would get.
-async fn planned(env: &Environment, client: &Client) -> State {
+pub(super) async fn planned(env: &Environment, client: &Client) -> State {
     let config = &env.config.nats.state;
     let is_clustered = client.is_clustered();
     let replicas = if is_clustered || env.config.nats.domain.is_some() {
@@ -199,7 +199,7 @@ async fn missing(inspector: &AccountInspector, config: &State, own: Option<Strin
 }
 
 /// The state stream's size limit: the configured one, or what rhio picks if the account requires one.
-fn max_bytes(config: &State, account: &AccountFacts) -> Option<u64> {
+pub(super) fn max_bytes(config: &State, account: &AccountFacts) -> Option<u64> {
     config
         .max_bytes
         .or_else(|| account.requires_max_bytes.then(|| account.state_bytes(config.replicas.into(), config.storage)))
