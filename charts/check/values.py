@@ -185,6 +185,7 @@ def restarts(chart, work):
         "http_bind_address": "0.0.0.0",
         "network_id": "a",
         "blobs_max_size": "1Gi",
+        "index_max_size": "1Gi",
         "log_format": "json",
         "api.tls": {"cert": "/c", "key": "/k"},
         "s3_gateway.bind_port": 1,

@@ -211,8 +211,10 @@ networkPolicy:
 # ---- Pod --------------------------------------------------------------------------------------------------------------
 
 # Cache for the hash trees of objects over 16 KiB. A tree takes 0.4% of its object, and at least 4 KiB.
+# The buckets' indexes take up to 10 GiB more, enough for ten million objects. config.index_max_size changes that.
 blobs:
   # An existing PersistentVolumeClaim, which avoids rehashing objects after a restart. Empty: an emptyDir.
+  # It also holds the indexes, unless claimAccessMode is ReadWriteMany. Otherwise they have an emptyDir of their own.
   existingClaim: ""
   # Size limit of the emptyDir. The cache uses up to 75% of it, unless config.blobs_max_size is set.
   sizeLimit: 2Gi

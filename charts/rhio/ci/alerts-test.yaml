@@ -705,3 +705,16 @@ tests:
         eval_time: 28m
         exp_alerts:
           - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "a:3000", collection: "users", severity: "warning" }
+
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_index_bytes{namespace="messaging",service="link-rhio-http",instance="a:3000",location="disk"}', values: '4000000000x40' }
+      - { series: 'rhio_index_bytes{namespace="messaging",service="link-rhio-http",instance="a:3000",location="memory"}', values: '0x19 1000000x20' }
+    alert_rule_test:
+      - alertname: RhioIndexInMemory
+        eval_time: 30m
+        exp_alerts: []
+      - alertname: RhioIndexInMemory
+        eval_time: 38m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "a:3000", location: "memory", severity: "warning" }

@@ -116,6 +116,17 @@
       {{ $labels.instance }} has been unable to replicate some objects or referenced blobs for 10 minutes
       ({{ $labels.code }}). /health shows the first one and the fix; /api/v1/obstacles lists the objects.
 
+- alert: RhioIndexInMemory
+  # It does not degrade health. An entry that has to stop fires RhioPublicationWaiting or RhioSubscriptionWaiting.
+  expr: rhio_index_bytes{SELECTOR,location="memory"} > 0
+  for: 15m
+  labels: { severity: warning }
+  annotations:
+    summary: A bucket's index does not fit on disk
+    description: >-
+      {{ $labels.instance }} keeps {{ $value | humanize1024 }}B of indexes in memory, and stops a bucket if that runs out.
+      rhio status shows the cause under index-disk.
+
 - alert: RhioDegraded
   expr: rhio_health{SELECTOR,status="Degraded"} == 1
   for: 30m

@@ -295,7 +295,7 @@ cannot start a second active process. The one that is running keeps its configur
 {{- if not .Values.restart.onEveryChange }}
 {{- $secrets = "{}" }}
 {{- $network := pick $config.network "relays" "relay_ca" "compression" }}
-{{- $config = pick $config "bind_port" "bind_address" "http_bind_port" "http_bind_address" "network_id" "blobs_max_size" "log_format" }}
+{{- $config = pick $config "bind_port" "bind_address" "http_bind_port" "http_bind_address" "network_id" "blobs_max_size" "index_max_size" "log_format" }}
 {{- $_ := set $config "network" $network }}
 {{- end }}
 {{- printf "%s\n%s" (toYaml $config) $secrets | sha256sum }}
@@ -384,7 +384,7 @@ cannot start a second active process. The one that is running keeps its configur
 {{- fail "service.nodePort and service.externalTrafficPolicy need service.type: NodePort or LoadBalancer." }}
 {{- end }}
 {{- range .Values.extraEnv }}
-{{- if has .name (list "RHIO_BIND_PORT" "RHIO_HTTP_BIND_PORT" "RHIO_S3_GATEWAY__BIND_PORT" "RHIO_PRIVATE_KEY_PATH" "RHIO_BLOBS_DIR" "RHIO_HA" "RHIO_HA__ENABLED" "RHIO_API__TLS" "RHIO_API__TLS__CERT" "RHIO_API__TLS__KEY") }}
+{{- if has .name (list "RHIO_BIND_PORT" "RHIO_HTTP_BIND_PORT" "RHIO_S3_GATEWAY__BIND_PORT" "RHIO_PRIVATE_KEY_PATH" "RHIO_BLOBS_DIR" "RHIO_INDEX_MAX_SIZE" "RHIO_HA" "RHIO_HA__ENABLED" "RHIO_API__TLS" "RHIO_API__TLS__CERT" "RHIO_API__TLS__KEY") }}
 {{- fail (printf "extraEnv sets %s, but the Service, probes and volumes would ignore it. Use the corresponding chart value instead." .name) }}
 {{- end }}
 {{- end }}

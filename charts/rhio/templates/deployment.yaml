@@ -98,6 +98,10 @@ spec:
             # A variable, because the ConfigMap is shared with older pods during an upgrade or a rollback.
             - name: RHIO_HA__ENABLED
               value: "true"
+            {{- if not (or .Values.config.index_max_size (include "rhio.index.isOnClaim" .)) }}
+            - name: RHIO_INDEX_MAX_SIZE
+              value: {{ include "rhio.index.size" . }}Mi
+            {{- end }}
             {{- range $name, $value := include "rhio.api.env" . | fromYaml }}
             - name: {{ $name | quote }}
               value: {{ quote $value }}
@@ -151,6 +155,10 @@ spec:
               readOnly: true
             - name: blobs
               mountPath: /var/lib/rhio/blobs
+            {{- if not (include "rhio.index.isOnClaim" .) }}
+            - name: rhio-index
+              mountPath: /var/lib/rhio/blobs/index
+            {{- end }}
             - name: tmp
               mountPath: /tmp
             {{- range $name, $_ := $secretFiles }}
@@ -200,6 +208,13 @@ spec:
             sizeLimit: {{ . }}
             {{- end }}
           {{- end }}
+        {{- if not (include "rhio.index.isOnClaim" .) }}
+        - name: rhio-index
+          emptyDir:
+            {{- if .Values.blobs.sizeLimit }}
+            sizeLimit: {{ include "rhio.index.sizeLimit" . }}
+            {{- end }}
+        {{- end }}
         - name: tmp
           emptyDir:
             {{- with .Values.tmp.sizeLimit }}

@@ -51,4 +51,4 @@ podTemplate:
       value: { name: rhio-key, secret: { secretName: rhio-private-key, defaultMode: 288 } } # 0440
     - op: add
       path: /spec/volumes/-
-      value: { name: rhio-blobs, emptyDir: { sizeLimit: 2Gi } }
+      value: { name: rhio-blobs, emptyDir: { sizeLimit: 15Gi } }

@@ -68,7 +68,7 @@ spec:
         - { name: data, emptyDir: {} }
         - { name: rhio-config, configMap: { name: rhio } }
         - { name: rhio-key, secret: { secretName: rhio-private-key, defaultMode: 288 } } # 0440
-        - { name: rhio-blobs, emptyDir: { sizeLimit: 2Gi } }
+        - { name: rhio-blobs, emptyDir: { sizeLimit: 15Gi } }
 ---
 apiVersion: v1
 kind: Service

@@ -11,6 +11,9 @@ data:
     ha: { enabled: true }
     private_key_path: /etc/rhio-key/private-key
     blobs_dir: /var/lib/rhio/blobs
+    # Keep their sum below the volume's sizeLimit, or Kubernetes evicts the pod with its NATS server.
+    blobs_max_size: 1536Mi
+    index_max_size: 10Gi
     nats:
       # The Service, not localhost: a sidecar outlives its own server, and must still be able to release the lease.
       endpoint: "nats:4222"
