@@ -172,9 +172,9 @@ fn with_files(mut config: Value, credentials: &Credentials) -> Value {
     config
 }
 
-/// The container's variables, if any. In the file, these settings would also reach the older pods of a rollout, which
+/// The container's variables for the API. In the file, these settings would also reach the older pods of a rollout, which
 /// kubelet and the operator poll over plain HTTP.
-pub(super) fn environment(service: &Configuration) -> Option<Vec<Value>> {
+pub(super) fn environment(service: &Configuration) -> Vec<Value> {
     let mut variables = Vec::new();
     if service.has_api_tls() {
         variables.push(json!({"name": "RHIO_API__TLS__CERT", "value": copy_path(API_CERT)}));
@@ -183,7 +183,7 @@ pub(super) fn environment(service: &Configuration) -> Option<Vec<Value>> {
     if service.requires_token() {
         variables.push(json!({"name": "RHIO_API__REQUIRE_TOKEN", "value": "true"}));
     }
-    (!variables.is_empty()).then_some(variables)
+    variables
 }
 
 /// The port of the S3 gateway, if `extraConfig` has a valid one.

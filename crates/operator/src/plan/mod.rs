@@ -6,6 +6,7 @@ pub mod credentials;
 pub mod entries;
 pub mod extra;
 pub mod identities;
+mod index_space;
 pub mod keyring;
 pub mod names;
 mod narrowing;

@@ -10,7 +10,7 @@ use super::config::{HTTP_PORT, PEER_PORT, environment, gateway_port, without_nul
 use super::credentials::Credentials;
 use super::names::{BLOBS_DIR, CONFIG_DIR, KEY_DIR, KEY_FILE, TMP_DIR};
 use super::volumes::Volumes;
-use super::{Problem, names};
+use super::{Problem, index_space, names};
 use crate::api::{Image, ListenerClass, PullPolicy, Resource, ServiceSpec};
 
 /// The field manager, and the value of the label `app.kubernetes.io/managed-by`.
@@ -208,13 +208,15 @@ impl<'a> Workload<'a> {
         ];
         // This also replaces the pods when the gateway is turned on or off.
         ports.extend(self.s3_port("containerPort"));
+        let mut variables = environment(&self.spec.configuration);
+        variables.extend(index_space::variable(self.spec));
         json!({
             "name": "rhio",
             "image": self.image.0,
             "imagePullPolicy": self.image.1,
             "command": ["rhio"],
             "args": ["-c", format!("{CONFIG_DIR}/config.yaml")],
-            "env": environment(&self.spec.configuration),
+            "env": (!variables.is_empty()).then_some(variables),
             // Here `kubectl exec … -- rhio status` finds the configuration.
             "workingDir": CONFIG_DIR,
             "terminationMessagePolicy": "FallbackToLogsOnError",

@@ -98,7 +98,7 @@ fn the_probes_and_the_operator_use_each_pods_own_scheme() {
         for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
             assert_eq!(container[probe]["httpGet"]["scheme"].as_str(), has_tls.then_some("HTTPS"));
         }
-        assert_eq!(container["env"].as_array().map(Vec::len), has_tls.then_some(3));
+        assert_eq!(container["env"].as_array().map(Vec::len), Some(if has_tls { 4 } else { 1 }));
         pod["metadata"]["uid"] = json!("u");
         pod["metadata"]["ownerReferences"] =
             json!([{"apiVersion": "v", "kind": "StatefulSet", "name": "s", "uid": "s"}]);

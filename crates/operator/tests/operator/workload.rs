@@ -85,6 +85,25 @@ fn the_pods_can_read_their_files_without_an_fs_group() {
 }
 
 #[test]
+fn the_indexes_stay_within_the_storage_limit() {
+    let budget = |limit: Option<Value>, extra: Value| {
+        let mut spec = service_spec();
+        spec["configuration"]["extraConfig"] = extra;
+        spec["clusterConfig"]["resources"] = json!(limit.map(|limit| json!({"limits": {"ephemeral-storage": limit}})));
+        let manifest = stateful_set(&from_value(spec).unwrap());
+        let variables = manifest["spec"]["template"]["spec"]["containers"][0]["env"].as_array();
+        let found = variables.into_iter().flatten().find(|variable| variable["name"] == "RHIO_INDEX_MAX_SIZE");
+        json!(found.map(|variable| &variable["value"]))
+    };
+    assert_eq!(budget(None, json!({})), "10240Mi");
+    assert_eq!(budget(None, json!({"blobs_max_size": "512MiB"})), "10240Mi");
+    assert_eq!(budget(None, json!({"index_max_size": "40GiB"})), Value::Null);
+    assert_eq!(budget(Some(json!("4Gi")), json!({"blobs_max_size": "1536MiB"})), "2304Mi");
+    assert_eq!(budget(Some(json!(1 << 30)), json!({})), "102Mi");
+    assert_eq!(budget(Some(json!("1Ti")), json!({})), "10240Mi");
+}
+
+#[test]
 fn a_grace_period_that_is_no_duration_is_refused() {
     let mut spec = service();
     spec.cluster_config.graceful_shutdown_timeout = Some("soon".into());
