@@ -17,6 +17,7 @@ mod idle_streams;
 mod latency;
 mod links;
 mod load;
+mod memory_s3;
 mod options;
 mod pair;
 mod plot;
@@ -58,6 +59,7 @@ async fn main() -> ExitCode {
 async fn run(options: &Options) -> anyhow::Result<()> {
     let mut report = Report::default();
     let noise = usage::noise().await;
+    report.noise = noise;
     if noise > usage::QUIET {
         report.note(format!("{noise:.2} processors were busy before this began: the numbers are worth little"));
         eprintln!("this machine is not quiet: {noise:.2} processors are busy");
@@ -66,7 +68,7 @@ async fn run(options: &Options) -> anyhow::Result<()> {
     let result = watched(options, &mut report).await;
     if !report.is_empty() {
         println!("\n{}", report.table());
-        let path = report.write(options, noise)?;
+        let path = report.write(options)?;
         println!("{} s; written to {}", begun.elapsed().as_secs(), path.display());
         plots(options, &[path])?;
     }

@@ -7,6 +7,9 @@ use clap::{Parser, ValueEnum};
 
 use crate::load::{Payload, Shape};
 
+/// The most objects whose generated keys sort by their number.
+const MAX_COUNT: u64 = 1_000_000_000;
+
 /// Measures rhio beside what one would use without it: messages beside NATS's own leaf-node source, buckets beside
 /// `rclone copy`. All in one run, in turns, on this machine.
 ///
@@ -75,13 +78,20 @@ pub struct Options {
     /// MiB of the large object; also scales the counts of `medium` and `photos` [default: 1024, quick: 128]
     #[arg(long, value_name = "MIB")]
     object: Option<u64>,
-    /// Small objects, of 10 KiB [default: 2000, quick: 200]
+    /// Small objects, of 10 KiB [default: 2000, with `--only many`: 100000, quick: 200]
     #[arg(long)]
     objects: Option<u64>,
     /// Object counts of `--only scale`, separated by commas
-    #[arg(long, value_name = "COUNTS", value_delimiter = ',', default_values_t = [100_000, 1_000_000])]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "COUNTS", value_delimiter = ',', default_values_t = [10_000, 1_000_000])]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=MAX_COUNT))]
     pub scale_objects: Vec<u64>,
+    /// Entry counts of `--only catalogs`, separated by commas
+    #[arg(long, value_name = "COUNTS", value_delimiter = ',', default_values_t = [100_000, 10_000_000])]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=MAX_COUNT))]
+    pub catalog_entries: Vec<u64>,
+    /// Leave the standbys out of `--only catalogs`, which saves two of its five index builds
+    #[arg(long)]
+    pub no_standbys: bool,
     /// Links of only this many milliseconds one way (may be given several times)
     #[arg(long, value_name = "MS")]
     pub delay: Vec<u64>,
@@ -223,10 +233,12 @@ pub enum Part {
     Resume,
     /// An object of 20 GiB: only when it is named, for its time and disk space
     Huge,
-    /// 100,000 small objects: only when it is named
+    /// 100,000 small objects between buckets in memory: only when it is named
     Many,
-    /// Time, memory and restart with up to a million files, which need 17 GB and 4 million inodes: only when it is named
+    /// A million objects end to end, and then the requests and delay of single PUTs: only when it is named
     Scale,
+    /// Memory, disk, restart and takeover with synthetic catalogs of up to ten million entries: only when it is named
+    Catalogs,
     /// Messages and objects over emulated links, which need root
     Links,
     /// Of these, only the messages
@@ -285,6 +297,7 @@ impl Part {
             | Self::Huge
             | Self::Many
             | Self::Scale
+            | Self::Catalogs
             | Self::Regions
             | Self::Sites
             | Self::Links
@@ -320,7 +333,10 @@ impl Options {
             return part == Part::Headline;
         }
         if self.only.is_empty() {
-            return !matches!(part, Part::Huge | Part::Many | Part::Scale | Part::FanOut | Part::NoForwarding);
+            return !matches!(
+                part,
+                Part::Huge | Part::Many | Part::Scale | Part::Catalogs | Part::FanOut | Part::NoForwarding
+            );
         }
         self.only.contains(&part) || part.group().is_some_and(|group| self.wants(group))
     }
@@ -428,6 +444,11 @@ impl Options {
     /// Small objects.
     pub fn objects(&self) -> u64 {
         self.objects.unwrap_or(if self.quick { 200 } else { 2_000 }).max(1)
+    }
+
+    /// Small objects of `--only many`.
+    pub fn many(&self) -> u64 {
+        self.objects.unwrap_or(if self.quick { 200 } else { 100_000 }).clamp(1, MAX_COUNT)
     }
 }
 

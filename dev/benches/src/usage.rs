@@ -84,6 +84,14 @@ pub struct Usage {
     pub others: f64,
 }
 
+impl Usage {
+    /// Adds a process that started after the meter, and so was counted among the others. `time` is how long it ran.
+    pub fn add_process(&mut self, who: &'static str, seconds: f64, time: Duration) {
+        self.others = (self.others - seconds / time.as_secs_f64()).max(0.0);
+        self.processes.push(Used { who, seconds, threads: Threads::default() });
+    }
+}
+
 impl Meter {
     /// Starts measuring these processes.
     pub fn start(processes: &[(&'static str, u32)]) -> Self {

@@ -35,6 +35,8 @@ pub struct RcloneSettings {
 }
 
 impl RcloneSettings {
+    /// What [`Rclone::copy_at`] uses.
+    pub const TUNED: Self = Self { name: "rclone, tuned", is_tuned: true, pushes: false };
     pub const ALL: [Self; 4] = [
         Self { name: "rclone, defaults, push", is_tuned: false, pushes: true },
         Self { name: "rclone, tuned, push", is_tuned: true, pushes: true },
@@ -102,10 +104,11 @@ impl Rclone {
         self.run(wan.map(|wan| wan.site(near)), command).await
     }
 
-    /// Copies all of a bucket into another at a site, where the two servers are reached at these endpoints.
+    /// Copies all of a bucket into another with the tuned settings, on loopback or at a site. The two servers are
+    /// reached at these endpoints.
     pub async fn copy_at(
         &self,
-        site: &Site,
+        site: Option<&Site>,
         provider: &str,
         endpoints: [String; 2],
         from: &str,
@@ -116,7 +119,7 @@ impl Rclone {
             set_remote(&mut command, name, &endpoint, provider);
         }
         command.arg("copy").arg(format!("A:{from}")).arg(format!("B:{to}"));
-        self.run(Some(site), command).await
+        self.run(site, command).await
     }
 
     /// Copies a file into a bucket of A.

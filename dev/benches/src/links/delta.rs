@@ -75,7 +75,7 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     // rclone copies a changed object whole, so its bucket needs no earlier version.
     let (destination, before) = (servers.bucket(Place::B).await, carried());
     let endpoints = [format!("http://{}:{from}", wan.site(0).address()), format!("http://127.0.0.1:{to}")];
-    let took = rclone.copy_at(wan.site(1), servers.a.provider(), endpoints, &source, &destination).await?;
+    let took = rclone.copy_at(Some(wan.site(1)), servers.a.provider(), endpoints, &source, &destination).await?;
     let baseline = Cost { seconds: took.time.as_secs_f64(), bytes: carried() - before };
     ensure!(servers.hash_of(Place::B, &destination, KEY).await? == hash, "rclone stored other content");
     report.note(format!("{name}: tuned rclone took {}", baseline.describe()));

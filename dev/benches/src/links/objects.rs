@@ -99,7 +99,7 @@ pub(super) async fn transfer(
         }
         (Side::Source, Some(rclone)) => {
             let endpoints = [format!("http://{}:{from}", wan.site(0).address()), format!("http://127.0.0.1:{to}")];
-            rclone.copy_at(wan.site(1), servers.a.provider(), endpoints, &source.bucket, bucket).await?.time
+            rclone.copy_at(Some(wan.site(1)), servers.a.provider(), endpoints, &source.bucket, bucket).await?.time
         }
         (Side::Source, None) => return Ok(None),
     };

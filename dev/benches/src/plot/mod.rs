@@ -56,7 +56,7 @@ mod tests {
     use crate::report::{Report, Target, sites};
 
     fn json(report: &Report) -> Value {
-        report.json(&Options::parse_from(["bench"]), 0.0)
+        report.json(&Options::parse_from(["bench"]))
     }
 
     #[test]

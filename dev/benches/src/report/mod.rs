@@ -100,6 +100,8 @@ pub struct Report {
     samples: Vec<Sample>,
     /// The current round. Ratios compare samples of one round.
     pub turn: usize,
+    /// The processors that were busy before the run.
+    pub noise: f64,
     notes: Vec<String>,
     /// Every datagram of each reconnect.
     datagrams: Vec<Value>,
@@ -122,7 +124,7 @@ pub struct Report {
     /// A Parquet query through the S3 gateway.
     pub gateway: Vec<gateway::Row>,
     /// The results for buckets with very many objects.
-    pub scale: Vec<scale::Row>,
+    pub scale: Vec<scale::Figure>,
     /// Five sites on an emulated WAN.
     pub regions: Vec<regions::Row>,
     /// The simulation of many sites.
@@ -239,7 +241,7 @@ impl Report {
         }
         if !self.scale.is_empty() {
             line(String::new());
-            line(scale::table(&self.scale));
+            line(scale::tables(&self.scale));
         }
         if !self.regions.is_empty() {
             line(String::new());
@@ -260,7 +262,7 @@ impl Report {
     }
 
     /// The results as JSON.
-    pub fn json(&self, options: &Options, noise: f64) -> Value {
+    pub fn json(&self, options: &Options) -> Value {
         let mut metrics = serde_json::Map::new();
         for metric in METRICS {
             let side = |side| summary(&self.samples(metric.key, side));
@@ -280,7 +282,7 @@ impl Report {
         json!({
             "rhio": env!("CARGO_PKG_VERSION"),
             "processors": std::thread::available_parallelism().map_or(0, usize::from),
-            "busy_before": noise,
+            "busy_before": self.noise,
             "messages": options.messages(),
             "shape": format!("{:?}", options.shape()),
             "repetitions": options.repetitions(),
@@ -308,12 +310,12 @@ impl Report {
     }
 
     /// Writes the JSON, by default into cargo's target folder, and reports the path.
-    pub fn write(&self, options: &Options, noise: f64) -> anyhow::Result<PathBuf> {
+    pub fn write(&self, options: &Options) -> anyhow::Result<PathBuf> {
         let this = std::env::current_exe().context("cannot tell where this program lies")?;
         // It lies in target/<profile>.
         let target = this.ancestors().nth(2).context("a program lies in a folder")?;
         let path = options.json.clone().unwrap_or_else(|| target.join("bench.json"));
-        let text = serde_json::to_string_pretty(&self.json(options, noise))?;
+        let text = serde_json::to_string_pretty(&self.json(options))?;
         std::fs::write(&path, text + "\n").with_context(|| format!("cannot write {}", path.display()))?;
         Ok(path)
     }

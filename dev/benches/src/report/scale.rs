@@ -1,59 +1,79 @@
-//! The results for buckets with very many objects.
+//! The results for buckets with very many objects: one table for each benchmark, with a column for each object count.
 
-use std::fmt::Write as _;
+use std::fmt;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// One object count. Pairs are the author and the subscriber.
-#[derive(Clone, Copy, Debug)]
-pub struct Row {
+use crate::report::spread;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Quantity {
+    Time(Duration),
+    Bytes(u64),
+    Text(String),
+}
+
+impl fmt::Display for Quantity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Time(time) if time.as_secs() == 0 => write!(f, "{} ms", time.as_millis()),
+            Self::Time(time) => write!(f, "{:.1} s", time.as_secs_f64()),
+            Self::Bytes(bytes) => write!(f, "{} MiB", bytes.div_ceil(1 << 20)),
+            Self::Text(text) => f.write_str(text),
+        }
+    }
+}
+
+/// One cell of a table.
+#[derive(Clone, Debug)]
+pub struct Figure {
+    pub benchmark: &'static str,
     pub objects: u64,
-    /// From the first start until all objects are stored.
-    pub replication: Duration,
-    /// Peak RSS in bytes.
-    pub peak: [u64; 2],
-    /// From the second start until the bucket is listed and neither node has lag.
-    pub restart: Duration,
-    pub restart_peak: [u64; 2],
-    /// The content that both nodes hashed or transferred after the restart.
-    pub content_bytes: u64,
-    /// What they read from any file, the configuration included.
-    pub file_bytes: u64,
+    pub name: String,
+    pub quantity: Quantity,
 }
 
-impl Row {
-    fn millis_per_object(&self) -> f64 {
-        self.replication.as_secs_f64() * 1e3 / self.objects as f64
+/// The distinct values, in the order of their first occurrence.
+fn distinct<T: PartialEq>(values: impl Iterator<Item = T>) -> Vec<T> {
+    let mut all = Vec::new();
+    for value in values {
+        if !all.contains(&value) {
+            all.push(value);
+        }
     }
+    all
 }
 
-/// The results as a Markdown table.
-pub fn table(rows: &[Row]) -> String {
-    let mut out = "Folder buckets with objects of 1 KiB\n\n".to_owned();
-    out += "| objects | first replication | per object | peak RSS, A / B | restart | its peak RSS | content read again | all file reads |\n";
-    out += "| --- | --- | --- | --- | --- | --- | --- | --- |\n";
-    let memory = |[a, b]: [u64; 2]| format!("{} / {} MiB", a >> 20, b >> 20);
-    for row in rows {
-        let Row { objects, content_bytes, file_bytes, .. } = row;
-        let (first, each, restart) =
-            (row.replication.as_secs_f64(), row.millis_per_object(), row.restart.as_secs_f64());
-        let (peak, restart_peak) = (memory(row.peak), memory(row.restart_peak));
-        let _ = write!(out, "| {objects} | {first:.1} s | {each:.2} ms | {peak} | {restart:.1} s | {restart_peak} ");
-        let _ = writeln!(out, "| {content_bytes} B | {file_bytes} B |");
-    }
-    out
+/// The results as Markdown tables.
+pub fn tables(figures: &[Figure]) -> String {
+    let row = |first: &str, cells: Vec<String>| format!("| {first} | {} |\n", cells.join(" | "));
+    let table = |benchmark: &str| {
+        let figures = || figures.iter().filter(|figure| figure.benchmark == benchmark);
+        let counts = distinct(figures().map(|figure| figure.objects));
+        let mut out = row(benchmark, counts.iter().map(|count| spread(&[*count as f64], 0)).collect());
+        out += &row("---", vec!["---".to_owned(); counts.len()]);
+        for name in distinct(figures().map(|figure| &figure.name)) {
+            let cell = |count: &u64| {
+                let figure = figures().find(|figure| figure.name == *name && figure.objects == *count);
+                figure.map_or_else(|| "-".to_owned(), |figure| figure.quantity.to_string())
+            };
+            out += &row(name, counts.iter().map(cell).collect());
+        }
+        out
+    };
+    distinct(figures.iter().map(|figure| figure.benchmark)).into_iter().map(table).collect::<Vec<_>>().join("\n")
 }
 
 /// The results as JSON.
-pub fn json(rows: &[Row]) -> Value {
-    let row = |row: &Row| {
-        json!({
-            "objects": row.objects, "seconds": row.replication.as_secs_f64(), "ms_per_object": row.millis_per_object(),
-            "peak_rss_bytes": row.peak, "restart_seconds": row.restart.as_secs_f64(),
-            "restart_peak_rss_bytes": row.restart_peak, "restart_content_bytes": row.content_bytes,
-            "restart_file_bytes": row.file_bytes,
-        })
+pub fn json(figures: &[Figure]) -> Value {
+    let one = |figure: &Figure| {
+        let (unit, value) = match &figure.quantity {
+            Quantity::Time(time) => ("seconds", json!(time.as_secs_f64())),
+            Quantity::Bytes(bytes) => ("bytes", json!(bytes)),
+            Quantity::Text(text) => ("text", json!(text)),
+        };
+        json!({"benchmark": figure.benchmark, "objects": figure.objects, "name": figure.name, unit: value})
     };
-    rows.iter().map(row).collect()
+    figures.iter().map(one).collect()
 }

@@ -13,6 +13,8 @@ use crate::report::workloads::Unit;
 pub enum Work {
     Messages(Messages),
     Objects(Objects),
+    /// This many small objects between stand-in buckets, which listen only on loopback.
+    Many(u64),
     /// Collection writes. They involve only one site.
     Writes(Writes),
 }
@@ -23,6 +25,7 @@ impl Work {
             Self::Messages(_) => Unit::MESSAGES,
             Self::Objects(objects) if objects.is_small() => Unit::OBJECTS,
             Self::Objects(_) => Unit::BYTES,
+            Self::Many(_) => Unit::OBJECTS,
             Self::Writes(_) => Unit::WRITES,
         }
     }
@@ -65,7 +68,9 @@ pub fn selected(options: &Options, network: Network) -> Vec<Workload> {
     all.retain(|workload| workload.parts.iter().any(|part| options.wants(*part)));
     all.retain(|workload| match (network, options.over) {
         (Network::Loopback, over) => over != Some(Network::Link),
-        (Network::Link, Some(over)) => over == Network::Link && !matches!(workload.work, Work::Writes(_)),
+        (Network::Link, Some(over)) => {
+            over == Network::Link && !matches!(workload.work, Work::Writes(_) | Work::Many(_))
+        }
         (Network::Link, None) => options.compare.is_none() && workload.link_target.is_some(),
     });
     all
@@ -106,6 +111,7 @@ fn objects(options: &Options) -> Vec<Workload> {
     let once = |workload| Workload { rounds: options.link_repetitions(), ..workload };
     let large = of(1, options.object_size());
     let large_name = format!("one object of {} MiB", large.size >> 20);
+    let many_name = format!("{} objects of 10 KiB, in memory", options.many());
     vec![
         new("objects of 1 MiB", Part::Photos, of(options.photos(), 1 << 20)).headline(0.9, Some(1.0)),
         new("objects of 20 MiB", Part::Medium, of(options.medium(), 20 << 20)).headline(0.9, Some(1.0)),
@@ -113,7 +119,7 @@ fn objects(options: &Options) -> Vec<Workload> {
         new(&format!("{large_name}, already hashed"), Part::Hashed, Objects { is_hashed: true, ..large }),
         new("objects of 10 KiB", Part::Small, of(options.objects(), SMALL as u64)),
         once(new("one object of 20 GiB", Part::Huge, of(1, 20 << 30))),
-        once(new("100,000 objects of 10 KiB", Part::Many, of(100_000, SMALL as u64))),
+        once(Workload::new(options, &many_name, &[Part::Many], Work::Many(options.many()))),
     ]
 }
 

@@ -5,6 +5,7 @@
 //! when the destination has everything. The run then verifies what the destination holds.
 
 mod list;
+mod many;
 mod messages;
 mod objects;
 
@@ -92,7 +93,7 @@ async fn measure(
 ) -> anyhow::Result<()> {
     let wan = (row.network == Network::Link).then(|| Wan::try_with_offload(2)).transpose()?;
     let wan = wan.as_ref().inspect(|wan| wan.set_all(Line::new(LINK_DELAY_MS, LINK_BITS_PER_SECOND)));
-    let needs_rclone = matches!(workload.work, Work::Objects(_)) && options.compare.is_none();
+    let needs_rclone = matches!(workload.work, Work::Objects(_) | Work::Many(_)) && options.compare.is_none();
     let rclone = if needs_rclone { Rclone::find(options, report).await } else { None };
     let mut contenders = contenders(options, workload.work, rclone.as_ref());
     let mut buckets = None;
@@ -103,6 +104,7 @@ async fn measure(
             let result = match workload.work {
                 Work::Messages(messages) => messages::measure(messages, contender, wan, report).await,
                 Work::Writes(writes) => collections::measure(writes, contender.side(), contender.binary()).await,
+                Work::Many(count) => many::measure(count, contender, report).await,
                 Work::Objects(objects) => {
                     let buckets = match &mut buckets {
                         Some(buckets) => buckets,
@@ -133,7 +135,8 @@ fn contenders<'a>(options: &'a Options, work: Work, rclone: Option<&'a Rclone>) 
         (None, Work::Objects(_), Some(rclone)) => {
             RcloneSettings::ALL.map(|each| Contender::Rclone(rclone, each)).into()
         }
-        (None, Work::Objects(_), None) => Vec::new(),
+        (None, Work::Many(_), Some(rclone)) => vec![Contender::Rclone(rclone, RcloneSettings::TUNED)],
+        (None, Work::Objects(_) | Work::Many(_), None) => Vec::new(),
     };
     contenders.push(Contender::Rhio);
     contenders.retain(|contender| options.wants_side(contender.side()));
@@ -146,7 +149,7 @@ fn add_targets(name: &str, workload: &Workload, row: &Row, report: &mut Report) 
     let baseline = match workload.work {
         Work::Messages(_) => Contender::NatsSource.name(),
         Work::Writes(_) => Contender::PlainKv.name(),
-        Work::Objects(_) => "the fastest of rclone's settings",
+        Work::Objects(_) | Work::Many(_) => "the fastest of rclone's settings",
     };
     for ratio in row.ratios(Run::rate) {
         report.ratio(name, baseline, ratio, Target::AtLeast(target));

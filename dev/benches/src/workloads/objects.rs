@@ -10,7 +10,7 @@ use crate::blobs::{Bucket, Nodes, Place, Proxy, Rclone, RcloneSettings, SMALL, S
 use crate::options::Options;
 use crate::report::Report;
 use crate::report::workloads::Run;
-use crate::usage::{Meter, Threads, Used, settle};
+use crate::usage::{Meter, settle};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Objects {
@@ -74,9 +74,7 @@ impl<'a> Buckets<'a> {
         let from = (&self.servers.a, self.source.bucket.as_str());
         let took = rclone.copy(settings, self.wan, from, (&self.servers.b, bucket)).await?;
         let mut usage = meter.read();
-        // The meter did not know rclone's process, and so counted it among the others.
-        usage.others = (usage.others - took.cpu / took.time.as_secs_f64()).max(0.0);
-        usage.processes.push(Used { who: "rclone", seconds: took.cpu, threads: Threads::default() });
+        usage.add_process("rclone", took.cpu, took.time);
         let mut run = Run::new(self.objects.amount(), took.time, usage);
         run.add_peaks([took.peak]);
         Ok(run)
