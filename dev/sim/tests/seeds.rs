@@ -144,6 +144,14 @@ fn a_skipped_message_is_never_acknowledged() {
     }
 }
 
+/// Two processes start epochs at once, and the one with the older epoch survives.
+#[test]
+fn an_author_takes_over_the_newer_epoch_that_its_subscriber_follows() {
+    let verdict = run(Scenario::Buckets, 2368, None, true);
+    assert!(verdict.problems.is_empty(), "{:?}", verdict.problems);
+    assert!(verdict.trace.iter().any(|line| line.contains("a reader has the newer catalog")), "the seed is stale");
+}
+
 #[test]
 fn a_seed_always_gives_the_same_run() {
     for scenario in [Scenario::Messages, Scenario::Buckets, Scenario::Queues, Scenario::Clusters] {

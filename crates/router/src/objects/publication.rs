@@ -125,6 +125,8 @@ pub struct BucketPublication {
     pub notified: NotifiedKeys,
     /// A subscriber has operations that this node has lost, so a new epoch must start.
     pub log_lost: Notify,
+    /// A subscriber follows a newer epoch that another process has stored, so the catalog must be loaded again.
+    pub log_superseded: Notify,
     /// The allowed and the connected subscribers.
     pub readership: Readership,
     pub redirects: Redirector,
@@ -167,6 +169,7 @@ impl BucketPublication {
             importing: Mutex::default(),
             notified: NotifiedKeys::default(),
             log_lost: Notify::new(),
+            log_superseded: Notify::new(),
             readership: Readership::new(readers),
             redirects: Redirector::default(),
             foreign_authors: Arc::default(),

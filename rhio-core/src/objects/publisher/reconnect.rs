@@ -54,6 +54,20 @@ pub fn compare(
     }
 }
 
+/// Decides what to do about a subscriber that has a signed operation of the epoch `presented`, and so rejects an older one.
+/// `known` are the bucket's stored catalogs. `None` if the author continues with the epoch `served`.
+pub fn compare_epochs(served: u64, presented: u64, known: &[LogDescriptor], now_ms: u64) -> Option<StoredEnd> {
+    if presented <= served {
+        None
+    } else if known.iter().any(|stored| stored.epoch >= presented) {
+        // The other process may still run. If each started a new epoch, they would never agree on one.
+        Some(StoredEnd::Superseded)
+    } else {
+        // A new epoch is numbered by the clock.
+        (presented < now_ms).then_some(StoredEnd::Lost)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -352,6 +352,7 @@ impl<N> CatalogReplica<N> {
         }
         let handle = self.handle.take()?;
         let payload = Checkpoint::of(&self.plan);
+        self.plan.losses.begin_checkpoint();
         self.is_dirty = false;
         self.is_past_checkpoint = false;
         self.checkpointing = self.copy.as_ref().map(|copy| (copy.log(), payload.clone()));
@@ -363,6 +364,7 @@ impl<N> CatalogReplica<N> {
         let Some((log, payload)) = self.checkpointing.take() else { return };
         if self.copy.as_ref().is_some_and(|copy| copy.log() == log) {
             self.handle = Some(handle);
+            self.plan.losses.end_checkpoint();
         }
         if let Some(copy) = self.older.iter_mut().chain(&mut self.copy).find(|copy| copy.log() == log) {
             copy.checkpoint = Some(payload);

@@ -35,6 +35,7 @@ use commits::Commits;
 pub use expectation::{Expectation, Outstanding};
 #[cfg(feature = "unstable")]
 pub use listing::LiveObject;
+use losses::Losses;
 use nesting::Nesting;
 use order::Order;
 use queue::Queues;
@@ -64,6 +65,7 @@ mod folder_index;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
 mod listing;
+mod losses;
 mod nesting;
 mod order;
 mod queue;
@@ -287,6 +289,7 @@ pub struct TransferPlan {
     conflicts: Set<usize>,
     /// The resync in progress.
     check: Option<Check>,
+    pub(super) losses: Losses,
     order: Order,
     commits: Commits,
     withdrawals: Withdrawals,
@@ -346,6 +349,7 @@ impl TransferPlan {
             recent_deletes: RecentDeletes::default(),
             conflicts: Set::scratch(&index),
             check: None,
+            losses: Losses::default(),
             order: Order::new(&index),
             commits: Commits::new(&index),
             withdrawals: Withdrawals::default(),
@@ -405,6 +409,7 @@ impl TransferPlan {
         old.reset_commits();
         old.objects.begin_epoch(old.epoch.wrapping_add(1));
         old.selection.begin_epoch();
+        old.losses.begin_epoch();
         old.withdrawals = Withdrawals::default();
         let next = 0;
         let progress = Progress::default();
@@ -425,9 +430,9 @@ impl TransferPlan {
         self.restored = true;
     }
 
-    /// Whether it has received entries that the restored progress had not.
+    /// Whether it has received entries, or found unselected copies, that the restored checkpoint lacks.
     pub(super) fn is_past_restored(&self) -> bool {
-        self.next > self.restored_end
+        self.next > self.restored_end || self.selection.is_past_restored()
     }
 
     /// Ends the replay. Entries received from now on are new.

@@ -272,13 +272,12 @@ impl<'a> Node<'a> {
     }
 
     /// Removes an object that has no task, and lets the plan find out by an eviction or a resync. A loss that no checkpoint
-    /// records would stay unnoticed, so both happen together. A checkpoint has only the entries of the current epoch.
+    /// records would stay unnoticed, so both happen together.
     fn lose_object(&mut self, random: &mut Random, trace: &mut Trace) {
         let key = random_key(random);
         let is_eviction = random.one_in(2);
         let is_idle = self.in_flight.iter().all(|task| *task.key() != key);
-        let is_stored =
-            self.replica.plan.live_object(&key).is_some_and(|object| object.is_stored && object.entry.is_some());
+        let is_stored = self.replica.plan.live_object(&key).is_some_and(|object| object.is_stored);
         let Some(put) = self.site.bucket.get(&key).filter(|_| is_idle && is_stored) else { return };
         trace.steps.push(format!("lose {key}; eviction: {is_eviction}"));
         if is_eviction {
@@ -407,10 +406,10 @@ impl<'a> Node<'a> {
         if plan.unread().next().is_none() {
             assert_eq!(plan.settled_below(), plan.received());
             let (unselected, _) = plan.unselected_copies_after(None, usize::MAX);
-            // A model object's hash ends with its size.
-            let sizes = unselected.iter().map(|(_, hash)| u64::from(hash.as_bytes()[31]));
-            let bytes = plan.stored_bytes() - sizes.sum::<u64>();
-            lines.push(format!("stored {} objects, {bytes} bytes", plan.stored_objects() - unselected.len()));
+            // A model object's hash ends with its size. A copy of an unknown version has none, and is not counted.
+            let sizes = unselected.iter().map(|(_, hash)| u64::from(hash.as_bytes()[31])).filter(|size| *size > 0);
+            let bytes = plan.stored_bytes() - sizes.clone().sum::<u64>();
+            lines.push(format!("stored {} objects, {bytes} bytes", plan.stored_objects() - sizes.count()));
         }
         lines
     }
@@ -430,11 +429,7 @@ fn compare_loads(node: &Node, saved: Option<MemoryStore>, trace: &mut Trace) {
     let length = trace.steps.len();
     let disk = Disk::new(node.disk.cache_rows, None);
     let mut replayed = Node::replay(node.history, &disk, node.site.clone());
-    // A checkpoint does not record outdated copies of unselected keys, so either node may know one that the other does not.
-    let Site { bucket, settings, .. } = &mut replayed.site;
-    let is_stored = |key: &ObjectKey| replayed.replica.plan.live_object(key).is_some_and(|object| object.is_stored);
-    bucket.retain(|key, _| !settings.unselected.contains('!') || settings.selects(key) || is_stored(key));
-    let mut indexed = Node::load(node.history, &disk, replayed.site.clone(), saved, trace);
+    let mut indexed = Node::load(node.history, &disk, node.site.clone(), saved, trace);
     indexed.drain(trace);
     trace.steps.push("replay".to_owned());
     replayed.drain(trace);

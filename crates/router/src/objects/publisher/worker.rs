@@ -123,6 +123,7 @@ impl Session {
                 () = publication.log_lost.notified() => {
                     return Err(PublishError::LogUncertain("a subscriber has catalog entries that this node has lost"));
                 }
+                () = publication.log_superseded.notified() => return Err(PublishError::Superseded),
                 Some(request) = requests.recv() => match request {
                     Request::Announce(put, done) => catalog.announce(&mut scanner.scheduler, put, done),
                     Request::List => scanner.listings.list_now(),

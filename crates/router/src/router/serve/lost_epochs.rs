@@ -1,11 +1,13 @@
 //! Notices that a subscriber has a newer epoch (generation) of a bucket's catalog than its author.
 //!
-//! A second process with the author's key can start an epoch that a power cut then erases. The subscriber rejects the
-//! older one that remains, and pulls its own to compare them. The author then starts an epoch that replaces both.
+//! A second process with the author's key can start an epoch that the first does not notice. The subscriber rejects the
+//! older one, and pulls its own to compare them. The author then loads the newer epoch from its state stream. If a power
+//! cut has erased that, it starts an epoch that replaces both.
 
 use std::time::Duration;
 
 use rhio_core::id::LogId;
+use rhio_core::objects::publisher::reconnect::{StoredEnd, compare_epochs};
 use rhio_core::wire::Interest;
 use rhio_nats::state::StateError;
 use rhio_net::Incoming;
@@ -32,14 +34,16 @@ pub(super) async fn check(cx: &Contexts, incoming: &Incoming, log: LogId) -> Res
         // A log's id is the hash of its descriptor, so a signed operation also proves the bucket and the epoch.
         let Some(copy) = copies.into_iter().find(|copy| copy.descriptor.id() == log) else { continue };
         let epoch = copy.descriptor.epoch;
-        // A new epoch is numbered by the clock. And if the state stream has the copy's, another process is writing it.
         if copy.descriptor.bucket_name() == Some(bucket)
             && served < epoch
-            && epoch < now_millis()
-            && cx.replication.state.bucket_logs(me, bucket).await?.iter().all(|stored| stored.epoch < epoch)
             && first_operation(&cx.replication, connection.clone(), log).await.is_some()
         {
-            publication.log_lost.notify_one();
+            let known = cx.replication.state.bucket_logs(me, bucket).await?;
+            match compare_epochs(served, epoch, &known, now_millis()) {
+                Some(StoredEnd::Superseded) => publication.log_superseded.notify_one(),
+                Some(StoredEnd::Lost) => publication.log_lost.notify_one(),
+                _ => {}
+            }
         }
         break;
     }

@@ -186,6 +186,9 @@ async fn publish(
         if std::mem::take(&mut shared.borrow_mut().doubted) {
             return Err(End::Doubt);
         }
+        if std::mem::take(&mut shared.borrow_mut().is_superseded) {
+            return Err(End::Superseded);
+        }
         if publishing.needs_compaction() {
             check_stored(cx, nats, publishing).await?;
             let descriptor = begin_next_epoch(cx, nats, &publishing.descriptor).await?;

@@ -11,7 +11,7 @@ use rhio_core::log::operation::{Head, Operation};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::replica::{Append, CatalogAction, CatalogReplica};
 use rhio_core::objects::subscriber::transfer_plan::{Outcome, PriorState, Task, TransferPlan};
-use rhio_core::wire::{Frame, Interest, LogState};
+use rhio_core::wire::{Frame, Interest, LogState, Pull};
 
 use super::BUCKET;
 use super::commits::{CatalogCommit, Unappended};
@@ -237,8 +237,12 @@ impl FollowRun {
         match self.held.on_log_state(&copies, logs.into_iter().next(), self.fetcher.is_held()).await? {
             CatalogAction::Nothing => return Ok(()),
             CatalogAction::More => {}
+            CatalogAction::Anew => return Err(End::Unavailable),
             // Of two processes with the author's key this may be the one that lags behind.
-            CatalogAction::Anew | CatalogAction::Older => return Err(End::Unavailable),
+            CatalogAction::Older => {
+                self.present_epoch(conn).await;
+                return Err(End::Unavailable);
+            }
         }
         let Some(copy) = self.held.copy() else { return Ok(()) };
         if self.pulled.is_none() {
@@ -256,6 +260,14 @@ impl FollowRun {
             }
         }
         Ok(())
+    }
+
+    /// Pulls its own epoch, as the daemon does to look for a fork. That shows the author that it has an older one.
+    async fn present_epoch(&self, conn: &Connection) {
+        let Some((copy, head)) = self.held.copy().zip(self.held.stored_head()) else { return };
+        let wire = conn.open();
+        wire.send(&Frame::Pull(Pull { next: head.seq, held: None, ..copy.pull() }));
+        let _ = wire.next(self.cx.now() + SILENCE).await;
     }
 
     fn receive(&mut self, raw: Bytes) {

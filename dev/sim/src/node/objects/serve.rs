@@ -3,17 +3,20 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use rhio_core::id::LogId;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
 use rhio_core::log::session::{Session, Step, Unsent};
 use rhio_core::log::total::Total;
+use rhio_core::objects::publisher::reconnect::{StoredEnd, compare_epochs};
 use rhio_core::wire::{Batch, CloseCode, Frame, LogState, Pull, Want};
 
+use crate::base::{MS, NodeId};
 use crate::exec::Cx;
 use crate::nats::{Lost, Nats};
 use crate::network::{Closed, Connection, Wire};
-use crate::node::store::{Stored, ops_subject};
+use crate::node::store::{Stored, catalog_copy_subject, catalogs_of, ops_subject};
 
 /// A catalog as far as it is durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +50,8 @@ pub struct Shared {
     view: Option<(Nats, View)>,
     /// A reader holds operations that this node does not know.
     pub doubted: bool,
+    /// A reader follows a newer epoch that another process has stored.
+    pub is_superseded: bool,
     /// Operations that leave before they are stored, where that rule is broken.
     pub early: Vec<Operation>,
 }
@@ -90,6 +95,9 @@ async fn stream(cx: Cx, conn: Connection, wire: Wire, shared: Rc<RefCell<Shared>
     match wire.receive() {
         Ok(Some(Frame::Watch(_))) => watch(&cx, &conn, &wire, &shared).await,
         Ok(Some(Frame::Pull(pull))) => {
+            if pull.held.is_none() {
+                check_epoch(&cx, conn.peer, &shared, pull.log).await;
+            }
             let code = serve(&cx, &wire, &shared, pull).await.err().unwrap_or(CloseCode::Unavailable);
             wire.send(&Frame::Refused { code, reason: String::new() });
             wire.finish();
@@ -151,6 +159,28 @@ async fn serve(cx: &Cx, wire: &Wire, shared: &Rc<RefCell<Shared>>, pull: Pull) -
             _ => cx.changed().await,
         }
     }
+}
+
+/// Notices a pull of a newer epoch than the one that is served.
+///
+/// Not modelled: the requests for the reader's descriptor and first operation. They are read from its state stream.
+async fn check_epoch(cx: &Cx, reader: NodeId, shared: &Rc<RefCell<Shared>>, log: LogId) {
+    let view = shared.borrow().view.clone();
+    let Some((nats, view)) = view.filter(|(_, view)| view.descriptor.id() != log) else { return };
+    let LogDescriptor { author, epoch: served, .. } = view.descriptor;
+    let held: Vec<_> = cx.with(|w| w.sites[reader].state.from(0).cloned().collect());
+    let subject = catalog_copy_subject(author, log);
+    let is_proven = held.iter().any(|message| *message.subject == *subject);
+    let copy = catalogs_of(&held, author).into_iter().find(|copy| copy.id() == log);
+    let Some(copy) = copy.filter(|copy| is_proven && served < copy.epoch) else { return };
+    let Ok(stored) = nats.state(None).await else { return };
+    match compare_epochs(served, copy.epoch, &catalogs_of(&stored, author), cx.now() / MS) {
+        Some(StoredEnd::Superseded) => shared.borrow_mut().is_superseded = true,
+        Some(StoredEnd::Lost) => shared.borrow_mut().doubted = true,
+        _ => return,
+    }
+    cx.note(|| format!("a reader has the newer catalog {log:?}"));
+    cx.touch();
 }
 
 /// The state stream does not have what this node has signed.

@@ -6,17 +6,24 @@
 //!
 //! A partial replica puts in front of that: `0xFE`, its selector, and the unselected entries that are stored, each after its
 //! length as a big-endian `u32`.
+//!
+//! That set also has numbers that no entry reaches, which release 0.4 ignores. From 2^62 on they are outdated copies of
+//! unselected keys, and from 2^63 on the groups of keys with lost copies. A full replica with such a group uses this form too,
+//! with an empty selector.
 
 use bytes::{Buf, Bytes};
 
 use crate::log::catalog::CatalogEntry;
-use crate::log::catalog::progress::Progress;
+use crate::log::catalog::progress::{MAX_RANGES, Progress};
 use crate::objects::publisher::resume::Commits;
 use crate::objects::subscriber::transfer_plan::TransferPlan;
+use crate::ranges::Ranges;
 
 /// Never occurs in UTF-8.
 const DELIMITER: u8 = 0xFF;
 const SELECTION: u8 = 0xFE;
+/// The number of the first lost group.
+const LOST: u64 = 1 << 63;
 
 #[derive(Debug, Default)]
 pub(super) struct Checkpoint {
@@ -24,21 +31,32 @@ pub(super) struct Checkpoint {
     pub progress: Progress,
     pub selection: Bytes,
     pub stored_unselected: Progress,
+    pub lost_groups: Ranges,
 }
 
 impl Checkpoint {
     pub fn of(plan: &TransferPlan) -> Bytes {
         let progress = Self::encode(plan.prefix(), plan.progress());
-        if plan.encoded_selector().is_empty() {
+        let lost_groups = plan.lost_groups();
+        if plan.encoded_selector().is_empty() && lost_groups.is_empty() {
             return progress;
         }
         let mut out = vec![SELECTION];
-        for field in [plan.encoded_selector(), &plan.stored_unselected().encode()] {
+        for field in [plan.encoded_selector(), &Self::encode_copies(plan.stored_unselected(), &lost_groups)] {
             out.extend((field.len() as u32).to_be_bytes());
             out.extend(field);
         }
         out.extend(progress);
         out.into()
+    }
+
+    /// The lost groups always fit, because a copy that is left out is only forgotten.
+    fn encode_copies(stored_unselected: &Progress, lost_groups: &Ranges) -> Bytes {
+        let room = MAX_RANGES.saturating_sub(lost_groups.iter().len()) + usize::from(stored_unselected.contains(0));
+        let lost = lost_groups.iter().map(|groups| LOST + groups.start..LOST + groups.end);
+        let numbers: Ranges = stored_unselected.completed().iter().take(room).chain(lost).collect();
+        let end = numbers.bounds().map_or(0, |(_, last)| last + 1);
+        Progress::new(numbers, end).encode()
     }
 
     pub fn encode(prefix: &str, progress: &Progress) -> Bytes {
@@ -59,7 +77,9 @@ impl Checkpoint {
         };
         let selection = field()?;
         let stored_unselected = Progress::decode(field()?).ok()?;
-        Some(Self { selection, stored_unselected, ..Self::decode_progress(&rest)? })
+        let lost = stored_unselected.completed().within(LOST..u64::MAX);
+        let lost_groups = lost.iter().map(|numbers| numbers.start - LOST..numbers.end - LOST).collect();
+        Some(Self { selection, stored_unselected, lost_groups, ..Self::decode_progress(&rest)? })
     }
 
     fn decode_progress(bytes: &Bytes) -> Option<Self> {

@@ -72,6 +72,7 @@ impl<N> CatalogReplica<N> {
     pub(super) fn restore(&mut self, checkpoint: Checkpoint) {
         let is_known = self.plan.restore_selection(&checkpoint.selection, checkpoint.stored_unselected);
         self.plan.restore(if is_known { checkpoint.progress } else { Progress::default() });
+        self.plan.restore_losses(&checkpoint.lost_groups);
     }
 
     /// Replays the newest copy's next commits, unless the index fails. If the chain is broken, it only finds the copy's

@@ -52,7 +52,7 @@ impl TransferPlan {
         while let Some(lost) = self.objects.select(&mut cursor, |row| is_lost(row.slot, &row.value)) {
             lost.into_iter().for_each(|slot| self.requeue_missing(slot, check.different.contains(slot)));
         }
-        self.selection.end_check();
+        self.selection.end_check(self.epoch, &mut self.losses);
         self.clear_refusals();
         self.queues.small.wake_all();
         self.queues.large.wake_all();
@@ -61,9 +61,10 @@ impl TransferPlan {
 
     /// Requeues a lost copy. `may_exist` means that another object may have the key, so the write needs a HEAD first.
     pub(super) fn requeue_missing(&mut self, slot: usize, may_exist: bool) {
-        let Some((_, object)) = self.objects.get(slot) else { return };
+        let Some((key, object)) = self.objects.get(slot) else { return };
         let stored = object.stored.clone();
         let entry = object.entry.filter(|_| object.epoch == self.epoch);
+        self.losses.add(key, entry.is_some());
         if may_exist {
             self.set_certainty(slot, Certainty::MaybeChanged);
         } else {

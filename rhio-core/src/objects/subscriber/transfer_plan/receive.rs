@@ -1,12 +1,11 @@
 //! Applies catalog entries to the plan.
 
-use super::state::{Certainty, Change, ChangeKind, Object};
+use super::state::{Certainty, Change, ChangeKind, Object, unknown_version};
 use super::{DELETE_DEBOUNCE_MS, Deletes, TransferPlan};
-use crate::id::BlobHash;
 use crate::log::catalog::scope::ScopeMark;
 use crate::log::catalog::{CatalogEntry, Put, Unread};
 use crate::log::operation::Operation;
-use crate::object::{Attributes, ObjectKey};
+use crate::object::ObjectKey;
 use crate::objects::ObjectVersion;
 use crate::objects::index::KeyCursor;
 
@@ -158,9 +157,9 @@ impl TransferPlan {
             return self.prune(slot);
         }
         object.supersede_task();
-        // An earlier delete may be settled only because this entry superseded it, so the copy may still exist.
-        if object.certainty == Certainty::PresumedGone {
-            self.set_certainty(slot, Certainty::MaybeChanged);
+        // An earlier put or delete may be settled only because this entry superseded it, and a loss may precede it.
+        if self.replaying {
+            self.mark_uncertain(slot, None);
         }
         self.add_change(slot, change);
     }
@@ -168,23 +167,18 @@ impl TransferPlan {
     /// A replayed key may have a copy from an epoch that was dropped. A delete must remove it.
     fn assume_copy(&mut self, slot: usize, key: &ObjectKey) {
         if self.objects.get(slot).is_some_and(|(_, object)| object.stored.is_none()) {
-            let hash = BlobHash::from_bytes([0; 32]);
-            let attributes = Attributes::default();
-            let unknown = Put { key: key.clone(), hash, size: 0, modified: 0, etag: String::new(), attributes };
-            let unknown = ObjectVersion::new(&unknown);
-            self.set_stored(slot, Some(unknown), Certainty::MaybeWritten);
+            self.set_stored(slot, Some(unknown_version(key)), Certainty::MaybeWritten);
         }
     }
 
     /// Whether the checkpoint has this delete as outstanding, which means that its key had a copy.
     fn was_removing(&self, index: u64, key: &ObjectKey) -> bool {
-        let deletes_unselected = || self.selection.selector.as_ref().is_some_and(|own| own.deletes_unselected());
         self.replaying
             && index < self.exact_end
             && !self.progress.contains(index)
             && self.deletes == Deletes::Follow
             && self.wants(key)
-            && (self.selection.selects(key) || deletes_unselected())
+            && (self.selection.selects(key) || self.removes_unselected())
     }
 
     fn receive_delete(&mut self, index: u64, key: &ObjectKey, now_ms: u64) {

@@ -11,6 +11,7 @@ use super::folder_index::position_of;
 use super::nesting::Nesting;
 use super::recent_deletes::RecentDeletes;
 use super::renames::Renames;
+use super::selection::OUTDATED;
 use super::state::{Certainty, Change, ChangeKind, Object, Usage};
 use super::{Deletes, TransferPlan};
 use crate::log::catalog::Put;
@@ -45,6 +46,8 @@ pub struct SavedPlan {
     complete: Option<u64>,
     stored: Usage,
     unselected_usage: Usage,
+    unselected_copies: usize,
+    lost_groups: Ranges,
     recent_deletes: RecentDeletes,
     successors: Vec<Successor>,
     objects: TableState,
@@ -58,8 +61,11 @@ impl SavedPlan {
     /// Whether a checkpoint confirms all that this plan regards as done. If not, the checkpoint was rolled back or
     /// deleted, or objects were found missing or evicted since.
     pub fn is_confirmed(&self, settled: &Progress, stored_unselected: &Progress) -> bool {
+        let recorded = stored_unselected.completed();
         self.settled.minus(settled.completed()).is_empty()
-            && self.stored_unselected == stored_unselected.completed().within(0..self.next)
+            && self.stored_unselected.within(0..self.next) == recorded.within(0..self.next)
+            // An outdated copy that is gone costs only a needless delete.
+            && recorded.within(OUTDATED..OUTDATED | self.next).minus(&self.stored_unselected).is_empty()
     }
 }
 
@@ -90,6 +96,8 @@ impl TransferPlan {
             complete: self.complete.map(|(entry, _)| entry),
             stored: self.stored,
             unselected_usage: self.selection.usage,
+            unselected_copies: self.selection.copies,
+            lost_groups: self.lost_groups(),
             recent_deletes: self.recent_deletes.clone(),
             successors: self.withdrawals.successors().map(|(entry, put)| Successor(*entry, put.clone())).collect(),
             objects: self.objects.state(),
@@ -112,8 +120,9 @@ impl TransferPlan {
         self.renames = Renames::restore(&self.index, saved.kept);
         self.busy = Set::persistent(&self.index, tables::BUSY, saved.busy);
         self.nesting = Nesting::restore(&self.index, saved.nesting);
-        self.selection.stored = Progress::new(saved.stored_unselected, saved.next);
+        self.selection.stored = Progress::new(saved.stored_unselected, u64::MAX);
         self.selection.usage = saved.unselected_usage;
+        self.selection.copies = saved.unselected_copies;
         self.epoch = saved.epoch;
         self.next = saved.next;
         self.progress.receive(saved.next);
@@ -123,6 +132,8 @@ impl TransferPlan {
         self.stored = saved.stored;
         self.recent_deletes = saved.recent_deletes;
         self.now = now_ms;
+        self.losses.extend(&saved.lost_groups);
+        self.distrust_lost();
         self.for_each_busy(Self::restore_work);
         for Successor(entry, put) in saved.successors {
             self.receive_put(entry, &put);

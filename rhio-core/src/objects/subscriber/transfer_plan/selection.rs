@@ -2,6 +2,9 @@
 //!
 //! A plan's selection never changes. Entries about unselected keys are settled on receipt, so the checkpoint also records the
 //! selection, and the unselected entries whose objects are stored. A replay under another selection converts it.
+//!
+//! A copy whose own entry is in an older epoch is recorded under its key's first entry in the current one, plus [`OUTDATED`].
+//! A replay without the older epoch then knows that the copy exists, but not its version.
 
 use std::fmt::Debug;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -10,7 +13,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::state::{Certainty, Object, Usage};
+use super::losses::Losses;
+use super::state::{Certainty, Object, Usage, unknown_version};
 use super::{Deletes, TransferPlan};
 use crate::id::BlobHash;
 use crate::log::catalog::progress::Progress;
@@ -18,6 +22,9 @@ use crate::log::catalog::{CatalogEntry, Unread};
 use crate::object::ObjectKey;
 use crate::objects::ObjectVersion;
 use crate::objects::index::{Index, KeyCursor, ObjectTable, Row, repr, tables};
+
+/// Above every entry's index. Part of the checkpoint's format.
+pub(super) const OUTDATED: u64 = 1 << 62;
 
 /// Decides which keys a replica stores.
 pub trait Selector: Debug + Send + Sync {
@@ -48,14 +55,25 @@ pub(super) struct Remote {
 /// What an earlier selection has stored under an unselected key.
 #[derive(Debug, Serialize, Deserialize)]
 struct Leftover {
+    /// `None` if the version is unknown.
     #[serde(with = "repr")]
-    known: ObjectVersion,
-    /// Its entry in the current epoch.
+    known: Option<ObjectVersion>,
+    /// Its number in [`Selection::stored`]. `None` until the current epoch has repeated the key.
     entry: Option<u64>,
     /// It is the listed version.
     is_current: bool,
     /// The running resync has found it.
     is_seen: bool,
+}
+
+/// What a checkpoint says about the copy under an unselected entry's key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Recorded {
+    Nothing,
+    /// The entry's version was stored.
+    Stored,
+    /// Another version may be stored.
+    Outdated,
 }
 
 impl Row for Remote {}
@@ -77,7 +95,10 @@ pub(super) struct Selection {
     pub remote: ObjectTable<Remote>,
     /// The unselected entries whose objects are stored.
     pub stored: Progress,
+    /// The totals of the copies whose version is known.
     pub usage: Usage,
+    /// The number of all copies.
+    pub copies: usize,
     /// During a replay: the checkpoint's `stored`, and its selector if that is another one.
     restored: (Progress, Option<Arc<dyn Selector>>),
 }
@@ -94,6 +115,7 @@ impl Selection {
             remote: ObjectTable::new(index, tables::UNSELECTED),
             stored: Progress::default(),
             usage: Usage::default(),
+            copies: 0,
             restored: Default::default(),
         }
     }
@@ -106,16 +128,27 @@ impl Selection {
         self.restored = Default::default();
     }
 
+    /// During a replay: whether it has copies that the checkpoint lacks.
+    pub fn is_past_restored(&self) -> bool {
+        !self.stored.completed().minus(self.restored.0.completed()).is_empty()
+    }
+
     /// Entry numbers start over.
     pub fn begin_epoch(&mut self) {
         self.stored = Progress::default();
-        self.update_copies(|copy| copy.entry = None);
+        self.update_copies(|_, _| true, |copy| copy.entry = None);
     }
 
-    fn update_copies(&mut self, update: impl Fn(&mut Leftover)) {
+    /// These copies, by key and epoch, no longer count as the listed version.
+    pub fn distrust(&mut self, is_lost: impl Fn(&ObjectKey, u32) -> bool) {
+        self.update_copies(is_lost, |copy| copy.is_current = false);
+    }
+
+    fn update_copies(&mut self, is_wanted: impl Fn(&ObjectKey, u32) -> bool, update: impl Fn(&mut Leftover)) {
         let mut cursor = KeyCursor::default();
-        while self.usage.objects > 0
-            && let Some(slots) = self.remote.select(&mut cursor, |row| row.value.copy.is_some())
+        while self.copies > 0
+            && let Some(slots) =
+                self.remote.select(&mut cursor, |row| row.value.copy.is_some() && is_wanted(&row.key, row.value.epoch))
         {
             for slot in slots {
                 self.remote.get_mut(slot).and_then(|remote| remote.copy.as_deref_mut()).into_iter().for_each(&update);
@@ -125,9 +158,18 @@ impl Selection {
 
     fn take_copy(&mut self, slot: usize) -> Option<Box<Leftover>> {
         let copy = self.remote.get_mut(slot)?.copy.take()?;
-        self.usage.remove(Some(&copy.known));
+        self.usage.remove(copy.known.as_ref());
+        self.copies -= 1;
         copy.entry.into_iter().for_each(|entry| self.stored.remove(entry));
         Some(copy)
+    }
+
+    /// Forgets a copy that has left the bucket.
+    fn lose_copy(&mut self, slot: usize, epoch: u32, losses: &mut Losses) {
+        if let Some((key, remote)) = self.remote.get(slot) {
+            losses.add(key, remote.epoch == epoch);
+        }
+        self.take_copy(slot);
     }
 
     fn remove(&mut self, slot: usize) {
@@ -138,25 +180,25 @@ impl Selection {
     }
 
     pub fn begin_check(&mut self) {
-        self.update_copies(|copy| copy.is_seen = false);
+        self.update_copies(|_, _| true, |copy| copy.is_seen = false);
     }
 
     pub fn see(&mut self, key: &ObjectKey, size: u64, etag: &str) {
         let slot = self.remote.view(key).filter(|row| row.value.copy.is_some()).map(|row| row.slot);
         if let Some(copy) = slot.and_then(|slot| self.remote.get_mut(slot)?.copy.as_mut()) {
-            copy.is_seen = !copy.known.differs(size, etag);
+            copy.is_seen = copy.known.as_ref().is_none_or(|known| !known.differs(size, etag));
         }
     }
 
     /// Forgets the copies that the bucket does not have.
-    pub fn end_check(&mut self) {
+    pub fn end_check(&mut self, epoch: u32, losses: &mut Losses) {
         let is_lost = |remote: &Remote| remote.copy.as_ref().is_some_and(|copy| !copy.is_seen);
         let mut cursor = KeyCursor::default();
-        while self.usage.objects > 0
+        while self.copies > 0
             && let Some(lost) = self.remote.select(&mut cursor, |row| is_lost(&row.value))
         {
             for slot in lost {
-                self.take_copy(slot);
+                self.lose_copy(slot, epoch, losses);
             }
         }
     }
@@ -198,6 +240,13 @@ impl TransferPlan {
         let is_selected = self.selection.selects(key);
         let was_selected = previous.as_ref().map_or(is_selected, |previous| previous.selects(key.as_str()));
         let was_stored = self.was_settled(index) && (was_selected || stored.contains(index));
+        // An entry that was pending under an earlier selection says nothing about what is stored.
+        let was_wanted = was_selected && self.restored_end > 0 && self.removes_unselected();
+        let recorded = match was_stored && matches!(entry, CatalogEntry::Put(_)) {
+            true => Recorded::Stored,
+            false if was_wanted || stored.contains(OUTDATED | index) => Recorded::Outdated,
+            false => Recorded::Nothing,
+        };
         if is_selected {
             if !was_selected {
                 self.reselect(index, entry, was_stored);
@@ -207,9 +256,9 @@ impl TransferPlan {
         match entry {
             CatalogEntry::Put(put) => {
                 let known = ObjectVersion::new(put);
-                self.list_remote(key, index, Ok(known), was_stored);
+                self.list_remote(key, index, Ok(known), recorded);
             }
-            CatalogEntry::Unread(unread) => self.list_remote(key, index, Err(Box::new(unread.clone())), false),
+            CatalogEntry::Unread(unread) => self.list_remote(key, index, Err(Box::new(unread.clone())), recorded),
             CatalogEntry::Delete(_) | CatalogEntry::Complete => {
                 let slot = self.selection.remote.slot(key);
                 let was_settled = self.was_settled(index);
@@ -246,7 +295,7 @@ impl TransferPlan {
         key: &ObjectKey,
         index: u64,
         listed: Result<ObjectVersion, Box<Unread>>,
-        was_stored: bool,
+        recorded: Recorded,
     ) {
         let is_new = !self.was_settled(index);
         let epoch = self.epoch;
@@ -255,17 +304,27 @@ impl TransferPlan {
         let before = slot.and_then(|slot| selection.take_copy(slot));
         // A new epoch repeats stored versions. For a settled entry, the checkpoint decides.
         let is_repeated = |known: &ObjectVersion| {
-            is_new && before.as_ref().is_some_and(|copy| copy.is_current && copy.known.is_like(known))
+            is_new
+                && before
+                    .as_ref()
+                    .is_some_and(|copy| copy.is_current && copy.known.as_ref().is_some_and(|own| own.is_like(known)))
         };
-        let copy = match listed.as_ref().ok().filter(|known| was_stored || is_repeated(known)) {
+        let copy = match listed.as_ref().ok().filter(|known| recorded == Recorded::Stored || is_repeated(known)) {
             Some(known) => {
                 let is_seen = before.is_none_or(|copy| copy.is_seen);
-                Some(Box::new(Leftover { known: known.clone(), entry: Some(index), is_current: true, is_seen }))
+                Some(Box::new(Leftover { known: Some(known.clone()), entry: Some(index), is_current: true, is_seen }))
             }
-            None => before.map(|copy| Box::new(Leftover { is_current: false, ..*copy })),
+            None => {
+                let unknown = || Leftover { known: None, entry: None, is_current: false, is_seen: true };
+                let copy = before.map(|copy| *copy).or_else(|| (recorded == Recorded::Outdated).then(unknown));
+                copy.map(|copy| {
+                    Box::new(Leftover { entry: copy.entry.or(Some(OUTDATED | index)), is_current: false, ..copy })
+                })
+            }
         };
         if let Some(copy) = &copy {
-            selection.usage.add(Some(&copy.known));
+            selection.usage.add(copy.known.as_ref());
+            selection.copies += 1;
             copy.entry.into_iter().for_each(|entry| selection.stored.insert(entry));
         }
         let remote = Remote { listed, entry: index, epoch, copy };
@@ -277,16 +336,20 @@ impl TransferPlan {
         selection.remote.index(slot, replaced.and_then(|old| old.hash()), hash);
     }
 
+    /// Whether the author's deletes remove the copies of unselected keys.
+    pub(super) fn removes_unselected(&self) -> bool {
+        self.deletes == Deletes::Follow && self.selection.selector.as_ref().is_some_and(|own| own.deletes_unselected())
+    }
+
     /// The author has deleted an unselected key.
     fn unlist(&mut self, slot: usize, was_settled: bool) {
-        let selector = self.selection.selector.as_ref().filter(|_| self.deletes == Deletes::Follow && !was_settled);
-        let removes = selector.is_some_and(|selector| selector.deletes_unselected());
+        let removes = self.removes_unselected() && !was_settled;
         let listed =
             self.selection.remote.get(slot).filter(|_| removes).map(|(key, remote)| (key.clone(), remote.epoch));
         if let Some(((key, epoch), copy)) = listed.zip(self.selection.take_copy(slot)) {
             // A replay has to find the copy until its delete is settled.
             copy.entry.into_iter().for_each(|entry| self.selection.stored.insert(entry));
-            self.adopt(&key, copy.known, epoch);
+            self.adopt(&key, copy.known.unwrap_or_else(|| unknown_version(&key)), epoch);
         }
         self.selection.remove(slot);
     }
@@ -318,18 +381,20 @@ impl TransferPlan {
     }
 
     /// The stored objects among the next `max` unselected keys after the given one, and the key to continue after, which
-    /// is `None` at the end. The author may have replaced them since.
+    /// is `None` at the end. The author may have replaced them since. The hash is zero if the version is unknown.
     pub fn unselected_copies_after(
         &self,
         after: Option<&ObjectKey>,
         max: usize,
     ) -> (Vec<(ObjectKey, BlobHash)>, Option<ObjectKey>) {
-        let rows = self.selection.remote.scan_after(after).take_while(|_| self.selection.usage.objects > 0);
+        let rows = self.selection.remote.scan_after(after).take_while(|_| self.selection.copies > 0);
         let mut copies = Vec::new();
         let mut last = None;
         for row in rows.take(max) {
             let copy = row.value.copy.as_ref().filter(|_| row.value.epoch == self.epoch);
-            copies.extend(copy.map(|copy| (row.key.clone(), copy.known.hash())));
+            copies.extend(copy.map(|copy| {
+                (row.key.clone(), copy.known.as_ref().map_or(super::state::UNKNOWN_HASH, ObjectVersion::hash))
+            }));
             last = Some(row);
         }
         (copies, last.map(|row| row.key.clone()))
@@ -340,14 +405,14 @@ impl TransferPlan {
         let remote = &self.selection.remote;
         let has_content = |slot: &usize| {
             let copy = remote.get(*slot).and_then(|(_, remote)| remote.copy.as_ref());
-            copy.is_some_and(|copy| copy.known.hash() == *hash)
+            copy.is_some_and(|copy| copy.known.as_ref().is_none_or(|known| known.hash() == *hash))
         };
         let is_settled = |slot: &usize| {
             let idle = self.objects.get(*slot).filter(|(_, object)| object.is_idle());
             idle.and_then(|(_, object)| object.counted()).is_some_and(|stored| stored.hash() == *hash)
         };
         if let Some(slot) = remote.slot(key).filter(has_content) {
-            self.selection.take_copy(slot);
+            self.selection.lose_copy(slot, self.epoch, &mut self.losses);
         } else if let Some(slot) = self.objects.slot(key).filter(is_settled) {
             self.requeue_missing(slot, true);
         }

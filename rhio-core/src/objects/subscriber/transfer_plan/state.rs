@@ -5,13 +5,28 @@ use serde::{Deserialize, Serialize};
 use super::folder_index::position_of;
 use super::refused::Refusal;
 use super::{Admission, Deletes, MAX_SMALL_OBJECT_SIZE, PriorState, Task, TransferPlan};
+use crate::id::BlobHash;
 use crate::log::catalog::Put;
-use crate::object::ObjectKey;
+use crate::object::{Attributes, ObjectKey};
 use crate::objects::ObjectVersion;
 use crate::objects::index::{Row, hash_prefix, repr};
 
 /// The slots that one step of a pass reads.
 const PASS_LEN: usize = 1024;
+pub const UNKNOWN_HASH: BlobHash = BlobHash::from_bytes([0; 32]);
+
+/// Stands for a copy whose version is not known.
+pub fn unknown_version(key: &ObjectKey) -> ObjectVersion {
+    let attributes = Attributes::default();
+    ObjectVersion::new(&Put {
+        key: key.clone(),
+        hash: UNKNOWN_HASH,
+        size: 0,
+        modified: 0,
+        etag: String::new(),
+        attributes,
+    })
+}
 
 /// How reliable [`Object::stored`] is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

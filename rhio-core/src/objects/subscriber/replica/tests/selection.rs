@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::id::BlobHash;
-use crate::log::catalog::Put;
+use crate::log::catalog::{Put, Unread};
 use crate::object::{Attributes, ObjectKey};
 use crate::objects::subscriber::transfer_plan::Selector;
 
@@ -163,4 +163,82 @@ fn an_expedited_put_overtakes_the_queue_once() {
     assert_eq!(replica.plan.expedite(&key("c")).map(|task| task.entry()), Some(2));
     assert_eq!((replica.plan.expedite(&key("c")), replica.plan.expedite(&key("d"))), (None, None));
     assert_eq!(work(&node, &mut replica), "ab");
+}
+
+/// Evicts a copy, or has a resync miss it.
+fn lose(replica: &mut CatalogReplica<u32>, name: &str, is_eviction: bool) {
+    if is_eviction {
+        replica.plan.evict(&key(name), &hash(name, 0));
+    } else {
+        replica.plan.begin_check();
+        ["a", "b", "c", "d"]
+            .into_iter()
+            .filter(|kept| *kept != name)
+            .for_each(|kept| replica.plan.see(&key(kept), 1, ""));
+        replica.plan.end_check();
+    }
+    replica.mark_dirty();
+}
+
+#[test]
+fn a_copy_lost_around_a_new_epoch_is_the_only_one_fetched_after_a_restart() {
+    for (letters, fetched, stored) in [("*", "c", "ABCD"), ("a", "", "ABcD")] {
+        for (is_eviction, is_before) in [(false, false), (false, true), (true, false), (true, true)] {
+            let node = Node::default();
+            let mut replica = open(&node, "*");
+            follow(&node, &mut replica, 1, &[&first()]);
+            work(&node, &mut replica);
+            let mut replica = open(&node, letters);
+            work(&node, &mut replica);
+            // Either way, no checkpoint of the first epoch has the loss.
+            if is_before {
+                lose(&mut replica, "c", is_eviction);
+            }
+            follow(&node, &mut replica, 2, &[&first()[..1]]);
+            if !is_before {
+                lose(&mut replica, "c", is_eviction);
+            }
+            work(&node, &mut replica);
+            work(&node, &mut open(&node, letters));
+
+            let mut replica = open(&node, letters);
+            follow(&node, &mut replica, 2, &[&first()[..1], &first()[1..]]);
+            assert_eq!((work(&node, &mut replica).as_str(), listing(&replica).as_str()), (fetched, stored));
+        }
+    }
+}
+
+#[test]
+fn an_outdated_unselected_copy_is_deleted_after_its_epoch_is_retired() {
+    // Its key is deselected before or after the new version is received.
+    for letters in ["!", "*"] {
+        let node = Node::default();
+        let mut replica = open(&node, "*");
+        follow(&node, &mut replica, 1, &[&[put("a", 0), CatalogEntry::Complete]]);
+        work(&node, &mut replica);
+        let mut replica = open(&node, letters);
+        let snapshot = [put("a", 1), CatalogEntry::Complete];
+        follow(&node, &mut replica, 2, &[&snapshot]);
+        finish_checkpoint(&node, &mut replica);
+        assert_eq!(replica.retire_old_epochs(|_| false).len(), 1);
+        node.logs.borrow_mut().remove(0);
+        work(&node, &mut open(&node, "!"));
+
+        let mut replica = open(&node, "!");
+        assert_eq!((listing(&replica).as_str(), replica.plan.find(&hash("a", 1))), ("a", None));
+        follow(&node, &mut replica, 2, &[&snapshot, &[CatalogEntry::Delete(key("a"))]]);
+        assert_eq!(work(&node, &mut replica), "A");
+    }
+}
+
+#[test]
+fn a_put_that_became_unreadable_before_its_transfer_is_fetched_when_it_returns() {
+    let node = Node::default();
+    let mut replica = open(&node, "*");
+    let start = [CatalogEntry::Complete, put("a", 0), CatalogEntry::Unread(Unread::new(key("a"), 1, "archived"))];
+    follow(&node, &mut replica, 1, &[&start]);
+    assert_eq!(work(&node, &mut replica), "");
+    let mut replica = open(&node, "*");
+    follow(&node, &mut replica, 1, &[&start, &[put("a", 0)]]);
+    assert_eq!(work(&node, &mut replica), "a");
 }
