@@ -34,6 +34,9 @@ impl Trace {
     }
 }
 
+/// Seeds that have failed. In 2596 a resync forgot an outdated copy of an unselected key.
+const REGRESSIONS: [u64; 1] = [2596];
+
 /// A seeded scenario. It panics on a difference.
 type Scenario = fn(u64, &Disk, &mut Trace);
 
@@ -42,7 +45,7 @@ fn compare_with_replay(scenario: Scenario, count: u64) -> u64 {
     let all = 0..number("RHIO_BUCKETS_SEEDS").unwrap_or(count);
     let mut reused = 0;
     let mut failures = Vec::new();
-    for seed in number("RHIO_BUCKETS_SEED").map_or(all, |seed| seed..seed + 1) {
+    for seed in number("RHIO_BUCKETS_SEED").map_or_else(|| all.chain(REGRESSIONS).collect(), |seed| vec![seed]) {
         let mut trace = Trace::default();
         let disk = Disk::new(1 << (seed % 6), None);
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| scenario(seed, &disk, &mut trace))) {

@@ -186,7 +186,8 @@ impl Selection {
     pub fn see(&mut self, key: &ObjectKey, size: u64, etag: &str) {
         let slot = self.remote.view(key).filter(|row| row.value.copy.is_some()).map(|row| row.slot);
         if let Some(copy) = slot.and_then(|slot| self.remote.get_mut(slot)?.copy.as_mut()) {
-            copy.is_seen = copy.known.as_ref().is_none_or(|known| !known.differs(size, etag));
+            // An outdated copy may be a later version, whose transfer ended after the last checkpoint.
+            copy.is_seen = !copy.is_current || copy.known.as_ref().is_none_or(|known| !known.differs(size, etag));
         }
     }
 
