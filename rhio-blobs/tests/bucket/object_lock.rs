@@ -1,6 +1,8 @@
 //! Buckets that retain data: Object Lock, denied deletes, and metadata that survives an overwrite.
 
-use rhio_blobs::bucket::s3::S3Server;
+use std::time::{Duration, SystemTime};
+
+use rhio_blobs::bucket::s3::{S3Config, S3Server};
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Labels};
 use testkit::{ObjectServer, eventually};
 
@@ -56,7 +58,7 @@ async fn one_probe_object_stays_if_deletes_are_denied() {
 
 /// A retention document that expires in this many seconds.
 fn retention(seconds: u64) -> String {
-    let until = time::OffsetDateTime::now_utc() + std::time::Duration::from_secs(seconds);
+    let until = time::OffsetDateTime::now_utc() + Duration::from_secs(seconds);
     let until = until.format(&time::format_description::well_known::Rfc3339).unwrap();
     format!("<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>{until}</RetainUntilDate></Retention>")
 }
@@ -77,7 +79,11 @@ async fn a_locked_object_is_reported_as_retained() {
         let refused = bucket.put(&k, content("two"), &labels, &condition).await.unwrap_err();
         assert!(matches!(&refused, BucketError::Retained(why) if why.contains("kept until")), "{refused:?}");
     }
+    // By this client's clock the retention has just ended.
+    let ahead = S3Config { clock: || SystemTime::now() + Duration::from_secs(6), ..config_at(server.endpoint()) };
+    let ahead = S3Server::connect(ahead).unwrap().bucket("locked").unwrap();
     let refused = [
+        ahead.delete(&k).await,
         bucket.complete(&upload, std::slice::from_ref(&part), &Condition::None).await.map(drop),
         bucket.copy((&k, &etag), &k, &labels, &Condition::None).await.map(drop),
         bucket.delete(&k).await,
@@ -85,7 +91,7 @@ async fn a_locked_object_is_reported_as_retained() {
     assert!(refused.iter().all(|refused| matches!(refused, Err(BucketError::Retained(_)))), "{refused:?}");
     assert_eq!(get(&bucket, "k").await.unwrap(), b"one");
     // A rejected completion leaves the upload intact.
-    eventually!(std::time::Duration::from_secs(20), "the end of the retention", {
+    eventually!(Duration::from_secs(20), "the end of the retention", {
         bucket.complete(&upload, std::slice::from_ref(&part), &Condition::None).await
     });
     assert_eq!(get(&bucket, "k").await.unwrap(), b"part");

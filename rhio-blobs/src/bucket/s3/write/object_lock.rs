@@ -16,6 +16,8 @@ use crate::bucket::s3::protocol::xml;
 use crate::bucket::s3::read::Reader;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
+/// A retention that has just ended still explains a denial: it is queried later, and judged by another clock.
+const GRACE_MS: u64 = 10_000;
 
 /// Turns a permission error into [`BucketError::Retained`] if the object is locked.
 pub(super) async fn explain_denial(client: &BucketClient, key: &ObjectKey, error: BucketError) -> BucketError {
@@ -34,7 +36,7 @@ async fn lock_reason(client: &BucketClient, key: &ObjectKey) -> Option<String> {
     let object_request = || Request::new(Method::GET).key(key);
     let now = millis((client.server.config.clock)().into());
     let until = |time: OffsetDateTime| {
-        let text = time.format(&Rfc3339).ok().filter(|_| millis(time) > now)?;
+        let text = time.format(&Rfc3339).ok().filter(|_| millis(time).saturating_add(GRACE_MS) > now)?;
         Some(format!("Object Lock retention: kept until {text}"))
     };
     if let Some(text) = get(object_request(), "retention").await
