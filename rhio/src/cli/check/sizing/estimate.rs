@@ -7,16 +7,16 @@ use serde::Serialize;
 
 /// The key length at which the next two figures apply, and that is assumed without a sample.
 pub(super) const TYPICAL_KEY_LEN: u64 = 40;
-/// Bytes per object in an index file.
-const INDEX_BYTES: u64 = 400;
+/// Bytes per object in an index file at its largest: at a subscriber with every object pending.
+const INDEX_BYTES: u64 = 500;
 /// Bytes per object in an index that is kept in memory because the disk is unusable.
 const FALLBACK_BYTES: u64 = 260;
 /// How often an index stores each key.
 const KEY_COPIES: u64 = 2;
 /// While an author writes a new epoch from a listing, it also has an index of the old one.
 const AUTHOR_INDEXES: u64 = 2;
-/// One entry's page cache of 16 MiB, and as much for its row cache and queues. None grows with the bucket.
-const ENTRY_MEMORY: u64 = 32 << 20;
+/// What an entry with ten million objects adds to the process at its peak: caches, queues and the open transaction.
+const ENTRY_MEMORY: u64 = 100 << 20;
 
 /// An encoded put without its key, ETag and attributes: tag, hash, size, time and three lengths.
 const PUT_BYTES: u64 = 48;
