@@ -44,8 +44,10 @@ fn slots_are_reused_and_colliding_hashes_are_candidates() {
 
 #[test]
 fn a_table_agrees_with_a_btree_map_through_restores() {
-    let (mut rng, index) = (fastrand::Rng::with_seed(1), small_index());
-    let (mut table, mut model) = (ObjectTable::new(&index, tables::OBJECTS), BTreeMap::new());
+    let mut rng = fastrand::Rng::with_seed(1);
+    let index = small_index();
+    let mut table = ObjectTable::new(&index, tables::OBJECTS);
+    let mut model = BTreeMap::new();
     // Appends, then random changes, then deletes until almost nothing is left.
     for step in 0..40_000_u64 {
         let changed = key(if step < 1_500 { 2 * step } else { rng.u64(..4_000) });
@@ -85,7 +87,8 @@ fn scans_pin_nothing_and_a_write_trims_what_reads_have_pinned() {
 #[test]
 fn a_set_agrees_with_a_btree_set_as_it_spills_and_drains() {
     let mut rng = fastrand::Rng::with_seed(1);
-    let (mut set, mut model) = (Set::scratch(&small_index()), std::collections::BTreeSet::new());
+    let mut set = Set::scratch(&small_index());
+    let mut model = std::collections::BTreeSet::new();
     for step in 0..20_000 {
         let element = (rng.u64(..5) << 40, rng.usize(..300));
         match (step / 1_000 % 2, rng.u8(..4)) {
@@ -100,7 +103,8 @@ fn a_set_agrees_with_a_btree_set_as_it_spills_and_drains() {
 
 #[test]
 fn a_memory_store_accounts_for_its_bytes() {
-    let (mut rng, mut store) = (fastrand::Rng::with_seed(1), MemoryStore::default());
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut store = MemoryStore::default();
     let mut keys: Vec<[u8; 8]> = (0..5_000_u64).map(u64::to_be_bytes).collect();
     rng.shuffle(&mut keys);
     for key in &keys {

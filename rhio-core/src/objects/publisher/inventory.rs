@@ -169,7 +169,8 @@ fn unseen<'a, V: Row>(
 
 /// Merges two sorted sequences.
 fn merge(a: impl Iterator<Item = ObjectKey>, b: impl Iterator<Item = ObjectKey>) -> impl Iterator<Item = ObjectKey> {
-    let (mut a, mut b) = (a.peekable(), b.peekable());
+    let mut a = a.peekable();
+    let mut b = b.peekable();
     std::iter::from_fn(move || b.next_if(|b| a.peek().is_none_or(|a| b < a)).or_else(|| a.next()))
 }
 

@@ -631,7 +631,8 @@ impl TransferPlan {
         let mut page = Vec::new();
         let mut next = from;
         for row in rest.by_ref().take(max.max(1)) {
-            let (key, object) = (&row.key, &row.value);
+            let key = &row.key;
+            let object = &row.value;
             next = row.slot + 1;
             let wanted = object.change().and_then(|change| match &change.kind {
                 ChangeKind::Put(known) => Some((Some(known.hash()), known.size(), None)),

@@ -176,7 +176,8 @@ fn stored_entries_and_pages_agree_with_a_scan_of_the_plan() {
 /// An index that a release has saved must not be read as another format. When this fails, increment `FORMAT`.
 #[test]
 fn the_stored_encoding_changes_only_with_the_format() {
-    let (inventory, plan) = (Index::default(), Index::default());
+    let inventory = Index::default();
+    let plan = Index::default();
     let mut author = Author { inventory: Inventory::in_index(inventory.clone()), ..Author::new(1) };
     let mut subscriber = TransferPlan::new(Deletes::Keep).with_index(plan.clone());
     let unread = CatalogEntry::Unread(Unread::new(key(9), 1, "denied"));
