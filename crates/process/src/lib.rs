@@ -1,8 +1,7 @@
 //! What the daemon, the relay and the operator share as long-running processes: [`signals`], a [`stderr`] that never blocks,
-//! and a limit on TCP [`connections`] that idle clients cannot exhaust.
+//! a limit on TCP [`connections`] that idle clients cannot exhaust, and the [`allocator`]'s settings.
 
-#![forbid(unsafe_code)]
-
+pub mod allocator;
 pub mod connections;
 pub mod signals;
 pub mod stderr;

@@ -86,12 +86,15 @@ fn raise_file_limit() {
 }
 
 /// Tasks get a thread for every two cores. A message passes through several tasks, and waking another thread for one takes longer
-/// than its work; objects are hashed on further threads. `TOKIO_WORKER_THREADS` overrules this.
+/// than its work; objects are hashed on further threads.
+fn default_workers() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from).div_ceil(2).min(MAX_WORKERS)
+}
+
 fn daemon_runtime() -> std::io::Result<tokio::runtime::Runtime> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        builder.worker_threads(cores.div_ceil(2).min(MAX_WORKERS));
+        builder.worker_threads(default_workers());
     }
     builder.enable_all().build()
 }
@@ -102,6 +105,8 @@ where
     S: FnOnce(Signals) -> F,
     F: Future<Output = anyhow::Result<()>>,
 {
+    // A second arena reduces lock contention between workers, and costs memory.
+    rhio_process::allocator::limit_arenas(if default_workers() == 1 { 1 } else { 2 });
     stderr::start().map_err(|error| failed(&error, json))?;
     let runtime = daemon_runtime().map_err(|error| failed(&error, json))?;
     let signals = runtime.block_on(async { Signals::new() });
