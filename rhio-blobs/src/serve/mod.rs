@@ -173,9 +173,11 @@ pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
     let header_len = if matches!(encoding, Encoding::Plain) { 0 } else { chunks::HEADER_LEN };
     let mut items = ResponseIterRef::new(outboard.tree(), ranges).peekable();
     let mut encoder = Encoder::default();
+    // A small blob gets a small buffer, with space for its size and its parents: at most 64 bytes for each chunk.
+    let capacity = (outboard.size() + outboard.size() / 16 + 8).min((WRITE_LEN + GROUP) as u64) as usize;
     let mut total = 0;
     while total == 0 || items.peek().is_some() {
-        response.out.reserve(header_len + WRITE_LEN + GROUP);
+        response.out.reserve(header_len + capacity);
         response.out.resize(header_len, 0);
         if total == 0 {
             response.out.extend_from_slice(&outboard.size().to_le_bytes());
