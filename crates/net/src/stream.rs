@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use iroh::endpoint::{ReadError, RecvStream, SendStream, VarInt, WriteError};
+use iroh::endpoint::{ReadError, RecvStream, WriteError};
+pub use iroh::endpoint::{SendStream, VarInt};
 use rhio_core::backoff::{Backoff, Delays};
 use rhio_core::codec::DecodeError;
 use rhio_core::wire::{CloseCode, Frame, HEADER_LEN, packed};

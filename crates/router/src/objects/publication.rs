@@ -113,6 +113,9 @@ pub struct BucketPublication {
     /// The oldest epoch that was written under this filter, once the catalog is recovered.
     pub oldest_epoch: OnceLock<u64>,
     inventory: RwLock<Inventory>,
+    /// Queues the lookups of content. Each that waited for `inventory` would take a thread, and each thread's allocator
+    /// arena keeps its own peak of memory.
+    lookups: tokio::sync::Mutex<()>,
     /// The worker has dropped the inventory, and has not loaded another.
     is_inventory_lost: AtomicBool,
     /// A reader has found the index failed, so the worker must load the catalog again.
@@ -161,6 +164,7 @@ impl BucketPublication {
             commit_markers: None,
             oldest_epoch: OnceLock::new(),
             inventory: RwLock::default(),
+            lookups: Default::default(),
             is_inventory_lost: AtomicBool::new(false),
             index_failed: Notify::new(),
             view: watch::Sender::default(),
@@ -359,7 +363,8 @@ impl BucketPublication {
     }
 
     /// An object with this content, preferably one without a recent read failure.
-    pub fn locate(&self, hash: &BlobHash) -> Option<Location> {
+    pub async fn locate(&self, hash: &BlobHash) -> Option<Location> {
+        let _turn = self.lookups.lock().await;
         self.read_inventory(|inventory| {
             let readable = inventory.find(hash).find(|(key, _)| !self.read_failures.has(key.as_str()));
             let (key, known) = readable.or_else(|| inventory.find(hash).next())?;

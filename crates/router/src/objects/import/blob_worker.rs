@@ -214,7 +214,9 @@ async fn find_existing(
     request: &BlobRequest,
     key: &ObjectKey,
 ) -> Result<Option<StoredBlob>, CommandError> {
-    if let Some(location) = target.publication.as_ref().and_then(|publication| publication.locate(&request.hash)) {
+    if let Some(publication) = &target.publication
+        && let Some(location) = publication.locate(&request.hash).await
+    {
         return Ok(Some(StoredBlob { key: location.key, size: location.size }));
     }
     let object = target.bucket.head(key).await.map_err(|error| CommandError::unavailable(error.to_string()))?;

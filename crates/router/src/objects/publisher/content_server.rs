@@ -24,6 +24,7 @@ use tracing::{debug, warn};
 
 use super::hashing::{self, HashError};
 use super::redirect;
+use super::response_stream::ResponseStream;
 use crate::objects::context::Context;
 use crate::objects::forwarder;
 use crate::objects::publication::{BucketPublication, Location};
@@ -109,17 +110,18 @@ pub async fn serve(cx: &Context, incoming: Incoming, options: RequestOptions) ->
     let Incoming { peer, writer, reader, connection } = incoming;
     let mut send = writer.into_stream()?;
     let mut recv = reader.into_stream()?;
-    let cancelled = send.stopped();
     let outcome: Result<(), BlobError> = async {
         let request = tokio::time::timeout(REQUEST_TIMEOUT, serve::read_request(&mut recv)).await;
         let request = request.map_err(|_| StreamError::Timeout)??;
         let lane = connection.schedule_response(options.priority, requested_len(&request));
         let _ = send.set_priority(lane.stream_priority());
+        let stream = ResponseStream::new(&mut send);
+        let mut writer = &stream;
         tokio::select! {
             biased;
-            outcome = respond(cx, peer, options, &lane, &request, &mut send) => outcome,
+            outcome = respond(cx, peer, options, &lane, &request, &mut writer) => outcome,
             // A cancelled request must not hold permits that others wait for.
-            _ = cancelled => Err(BlobError::Cancelled),
+            () = stream.cancelled() => Err(BlobError::Cancelled),
         }
     }
     .await;
@@ -235,7 +237,7 @@ async fn await_catalogs(cx: &Context, publications: &[Arc<BucketPublication>], h
             let _ = publication.view().wait_for(Option::is_some).await;
         }
     };
-    if !timeout.is_zero() && publications.iter().all(|publication| publication.locate(hash).is_none()) {
+    if !timeout.is_zero() && locate(publications, hash).await.is_none() {
         let _ = tokio::time::timeout(timeout, all).await;
     }
 }
@@ -260,16 +262,26 @@ pub(super) async fn find(
     let admitted: Vec<Arc<BucketPublication>> =
         cx.registry.publications().into_iter().filter(|publication| publication.readership.admits(peer)).collect();
     await_catalogs(cx, &admitted, hash).await;
-    let locations = admitted.iter().filter_map(|p| Some((p, p.locate(hash)?)));
-    // Prefers an object without a recent read failure.
-    let best = locations.min_by_key(|(publication, location)| publication.read_failures.has(location.key.as_str()));
-    let Some((publication, location)) = best else {
+    let Some((publication, location)) = locate(&admitted, hash).await else {
         let is_known = admitted.iter().all(|publication| publication.has_inventory());
         let absent = if is_known { BlobError::NotFound } else { BlobError::Loading };
         let location = forwarder::locate(cx, peer, hash).await.ok_or(absent)?;
         return Ok((None, location));
     };
-    Ok((Some(Arc::clone(publication)), location))
+    Ok((Some(publication), location))
+}
+
+/// A published object with this content, preferably one without a recent read failure.
+async fn locate(
+    publications: &[Arc<BucketPublication>],
+    hash: &BlobHash,
+) -> Option<(Arc<BucketPublication>, Location)> {
+    let mut found = Vec::new();
+    for publication in publications {
+        let location = publication.locate(hash).await;
+        found.extend(location.map(|location| (Arc::clone(publication), location)));
+    }
+    found.into_iter().min_by_key(|(publication, location)| publication.read_failures.has(location.key.as_str()))
 }
 
 /// Handles a failure to read an object: schedules a rehash or a listing if it has changed, and reports it if it is

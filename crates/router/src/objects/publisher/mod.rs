@@ -10,6 +10,7 @@ pub mod hashing;
 pub mod notifications;
 pub mod ownership;
 pub mod redirect;
+mod response_stream;
 pub mod scanner;
 pub mod served_log;
 pub mod watch;

@@ -120,7 +120,7 @@ impl SharedDownload {
         let cx = &self.cx;
         let RequestedObject { author, bucket, hash, size, .. } = &self.object;
         if *author == cx.me {
-            return cx.registry.publication(bucket)?.locate(hash);
+            return cx.registry.publication(bucket)?.locate(hash).await;
         }
         for subscription in self.subscriptions() {
             if let Some(location) = forwarder::find(cx, &subscription, hash).await.filter(|found| found.size == *size) {
