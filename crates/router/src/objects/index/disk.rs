@@ -14,7 +14,7 @@ use super::tables::Tables;
 
 /// The bounds of one file's page cache. The kernel's cache is behind it, so a miss usually costs only a system call.
 const MIN_CACHE: u64 = 256 << 10;
-const MAX_CACHE: u64 = 16 << 20;
+const MAX_CACHE: u64 = 8 << 20;
 /// The growth after which a draft commits by itself. redb keeps the number of each uncommitted page in memory.
 const MAX_UNCOMMITTED: u64 = 256 << 20;
 

@@ -11,7 +11,7 @@ use rhio_core::objects::index::{Index, Store, StoreError};
 use super::blocking::blocking;
 use super::budget::{Budget, Share};
 use super::disk::DiskStore;
-use super::folder::{Folder, RETENTION};
+use super::folder::{Folder, IndexFile, RETENTION};
 use super::guard::Guard;
 use super::memory::BoundedStore;
 use super::state::{EntryState, Loading};
@@ -45,7 +45,24 @@ impl Shared {
 
     pub fn sweep(&self) {
         self.folder.remove_unused(&self.used(), RETENTION);
-        self.folder.remove_abandoned();
+        self.folder.remove_abandoned(RETENTION);
+    }
+
+    /// Removes the files of removed entries, and on a full disk those of stopped processes. Returns whether it removed any.
+    fn free_space(&self) -> bool {
+        let has_removed_files = self.folder.remove_unused(&self.used(), Duration::ZERO);
+        (self.folder.take_was_full() && self.folder.remove_abandoned(Duration::ZERO)) || has_removed_files
+    }
+
+    /// The budget may have been lowered since the files were saved. Unused files go first, and then the largest.
+    fn enforce_budget(&self, file: IndexFile) -> Result<IndexFile, StoreError> {
+        if file.check_budget().is_err() {
+            self.free_space();
+        }
+        if file.is_largest() {
+            file.check_budget().inspect_err(|_| file.unlink())?;
+        }
+        Ok(file)
     }
 }
 
@@ -100,6 +117,11 @@ impl EntryIndex {
         self.state.lock().is_disk_due()
     }
 
+    /// Whether a saved index exists. An operator may remove it at any time.
+    pub fn is_saved(&self) -> bool {
+        blocking(|| self.shared.folder.has_saved(&self.name))
+    }
+
     /// The saved index, as of its last commit. `None` if there is none, it is unusable, or it is still open. If another
     /// worker has it open, this first waits for that one to stop.
     pub fn open(&self) -> Option<Index> {
@@ -124,7 +146,8 @@ impl EntryIndex {
             while is_handover && folder.is_open(&self.name) && started.elapsed() < HANDOVER_TIMEOUT {
                 std::thread::sleep(HANDOVER_POLL_INTERVAL);
             }
-            let opened = folder.open(&self.name).transpose()?.and_then(|file| DiskStore::open(file, self.cache()));
+            let file = folder.open(&self.name).transpose()?.and_then(|file| self.shared.enforce_budget(file));
+            let opened = file.and_then(|file| DiskStore::open(file, self.cache()));
             let store = opened.inspect_err(|error| self.on_failure(error)).ok()?;
             self.state.lock().user = self.user;
             Some(self.guard(Box::new(store)))
@@ -175,10 +198,9 @@ impl EntryIndex {
         Box::new(Guard::new(store, move |error: &StoreError| entry.on_failure(error)))
     }
 
-    fn on_failure(&self, error: &StoreError) {
-        // The files of removed entries may have taken the space. If so, the disk gets another try.
-        let has_freed_space = matches!(error, StoreError::Unavailable(_))
-            && self.shared.folder.remove_unused(&self.shared.used(), Duration::ZERO);
+    pub(super) fn on_failure(&self, error: &StoreError) {
+        // Stale files may have taken the space. If so, the disk gets another try.
+        let has_freed_space = matches!(error, StoreError::Unavailable(_)) && self.shared.free_space();
         if !has_freed_space {
             self.state.lock().on_failure(error);
         }

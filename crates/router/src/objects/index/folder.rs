@@ -10,6 +10,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
@@ -31,6 +32,8 @@ pub(super) struct Folder {
     owner: String,
     budget: Arc<Budget>,
     claim: Mutex<Option<Claim>>,
+    /// A write has found the file system full.
+    was_full: AtomicBool,
 }
 
 /// A locked folder.
@@ -93,11 +96,18 @@ impl Claim {
 
 impl Folder {
     pub fn new(root: PathBuf, owner: String, budget: Arc<Budget>) -> Self {
-        Self { root, owner, budget, claim: Mutex::default() }
+        Self { root, owner, budget, claim: Mutex::default(), was_full: AtomicBool::new(false) }
     }
 
-    fn unavailable(&self, error: &io::Error) -> StoreError {
+    pub fn unavailable(&self, error: &io::Error) -> StoreError {
+        let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        self.was_full.fetch_or(is_full, Ordering::Relaxed);
         StoreError::Unavailable(format!("cannot use {}: {error}", self.root.display()))
+    }
+
+    /// Whether the file system was full since the last call.
+    pub fn take_was_full(&self) -> bool {
+        self.was_full.swap(false, Ordering::Relaxed)
     }
 
     fn with_claim<T>(&self, action: impl FnOnce(&mut Claim) -> io::Result<T>) -> Result<T, StoreError> {
@@ -120,6 +130,10 @@ impl Folder {
 
     pub fn is_open(&self, name: &str) -> bool {
         self.claim.lock().as_ref().is_some_and(|claim| claim.is_open(name))
+    }
+
+    pub fn has_saved(&self, name: &str) -> bool {
+        self.claim.lock().as_ref().is_some_and(|claim| claim.path(name, SAVED).exists())
     }
 
     /// The saved file, unless it is still open.
@@ -174,18 +188,20 @@ impl Folder {
         has_removed
     }
 
-    /// Removes the folders that no process has locked for [`RETENTION`]. After a failure, the next call tries again.
-    pub fn remove_abandoned(&self) {
+    /// Removes the folders that no process has locked for at least `age`. Returns whether it removed any.
+    pub fn remove_abandoned(&self, age: Duration) -> bool {
         if let Some(claim) = &*self.claim.lock() {
             claim.lock.set_modified(SystemTime::now()).ok();
         }
+        let mut has_removed = false;
         for entry in fs::read_dir(&self.root).into_iter().flatten().flatten() {
-            if is_older(&entry.path().join(LOCK), RETENTION)
+            if is_older(&entry.path().join(LOCK), age)
                 && let Ok(Some(claim)) = Claim::lock(entry.path())
             {
-                fs::remove_dir_all(&claim.dir).ok();
+                has_removed |= fs::remove_dir_all(&claim.dir).is_ok();
             }
         }
+        has_removed
     }
 }
 
@@ -233,7 +249,16 @@ impl IndexFile {
     /// Fails if the file has grown and all files together exceed the budget.
     pub fn measure(&self) -> Result<(), StoreError> {
         let metadata = self.file.metadata().map_err(|error| self.unavailable(&error))?;
-        if self.share.set(disk_usage(&metadata)) {
+        if self.share.set(disk_usage(&metadata)) { Ok(()) } else { self.check_budget() }
+    }
+
+    pub fn is_largest(&self) -> bool {
+        self.if_current(|claim| claim.files.values().all(|other| other.bytes() <= self.size())).unwrap_or(false)
+    }
+
+    /// Fails if all files together exceed the budget.
+    pub fn check_budget(&self) -> Result<(), StoreError> {
+        if !self.share.budget().is_exceeded() {
             return Ok(());
         }
         let root = self.folder.root.display();

@@ -331,6 +331,48 @@ fn an_index_over_the_disk_budget_moves_to_memory_until_a_later_load() {
 }
 
 #[test]
+fn a_lowered_budget_removes_unused_files_and_then_the_largest() {
+    let dir = TempDir::new().unwrap();
+    let unlimited = process(&dir, 1, None);
+    for (name, records) in [("small", 0), ("large", 2000), ("removed", 3000)] {
+        let mut store = save(&unlimited.entry(name), "value");
+        fill(&mut *store, records).unwrap();
+        store.commit().unwrap();
+    }
+    drop(unlimited);
+
+    let indexes = process(&dir, 1, Some(1 << 20));
+    let (large, status) = watched(&indexes, "large");
+    let small = indexes.entry("small");
+    assert!(saved(&small).is_some() && files(&dir).len() == 2);
+    assert!(saved(&large).is_none() && files(&dir).len() == 1);
+    assert!(status.report().index_notice.unwrap().diagnostic.to_string().contains("'index_max_size'"));
+}
+
+#[test]
+fn only_a_full_disk_removes_the_files_of_a_stopped_process() {
+    let dir = TempDir::new().unwrap();
+    let running = process(&dir, 2, None).entry("running");
+    drop((save(&running, "value"), save(&process(&dir, 3, None).entry("stopped"), "value")));
+    let indexes = process(&dir, 1, None);
+    for (kind, kept) in [(std::io::ErrorKind::PermissionDenied, 2), (std::io::ErrorKind::StorageFull, 1)] {
+        indexes.entry("entry").on_failure(&indexes.0.folder.unavailable(&kind.into()));
+        assert_eq!(files(&dir).len(), kept, "{kind}");
+    }
+    assert!(saved(&running).is_some());
+}
+
+#[test]
+fn a_removed_file_does_not_count_as_saved() {
+    let dir = TempDir::new().unwrap();
+    let entry = process(&dir, 1, None).entry("entry");
+    drop(save(&entry, "value"));
+    assert!(entry.is_saved());
+    fs::remove_dir_all(dir.path().join(INDEX_DIR)).unwrap();
+    assert!(!entry.is_saved());
+}
+
+#[test]
 fn an_index_over_the_memory_budget_stops_alone_and_backs_off() {
     let dir = TempDir::new().unwrap();
     fs::write(dir.path().join(INDEX_DIR), "not a folder").unwrap();
