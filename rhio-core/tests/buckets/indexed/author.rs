@@ -175,3 +175,34 @@ pub fn run(seed: u64, disk: &Disk, trace: &mut Trace) {
         }
     }
 }
+
+#[test]
+fn a_standby_reports_whether_it_has_saved_its_index() {
+    let stream = Stream::default();
+    let disk = Disk::new(1, None);
+    // The result of a round, and whether it has committed an index.
+    let round = |saved| {
+        let commits = disk.commits();
+        let is_usable = block_on(follow(&Storage::new(&stream, &disk, saved), Vec::new)).unwrap();
+        (is_usable, disk.commits() > commits)
+    };
+    let epoch = |number| LogDescriptor::bucket(signer().verifying_key().into(), number, "b");
+    let delete = || vec![CatalogEntry::Delete(ObjectKey::new("a").unwrap())];
+    assert_eq!(round(None), (true, false), "no catalog");
+    stream.create(&epoch(1));
+    assert_eq!(round(None), (true, false), "an empty catalog");
+
+    let log = epoch(1).id();
+    let mut writer = Writer::new(signer(), log, None, Total::default());
+    stream.append(log, vec![sign(&mut writer, vec![CatalogEntry::Complete])]);
+    assert_eq!(round(None), (true, true), "an intact catalog");
+    let saved = disk.pick(&mut Random::new(0)).map(|(_, records)| records);
+    assert!(round(saved.clone()).0, "an unchanged catalog");
+
+    let _lost = sign(&mut writer, delete());
+    stream.append(log, vec![sign(&mut writer, delete())]);
+    assert_eq!(round(saved), (false, false), "a gap after the saved index");
+    assert_eq!(round(None), (false, false), "a gap in a replay");
+    stream.create(&epoch(2));
+    assert_eq!(round(None), (false, false), "an empty epoch after another");
+}

@@ -87,7 +87,7 @@ impl Source {
         match self {
             Self::Publication { entry, .. } => {
                 let outcome = catalog_writer::follow(state, key, &entry.bucket, &entry.filter, index).await;
-                outcome.map(|()| true).map_err(|error| Diagnostic::from(&error))
+                outcome.map_err(|error| Diagnostic::from(&error))
             }
             Self::Subscription { subscription, .. } => {
                 standby::follow(state, index, subscription).await.map_err(|error| Diagnostic::from(&error))
@@ -103,6 +103,8 @@ pub struct Entry {
     followed: Option<Version>,
     /// That update has left an index that a takeover could use.
     is_usable: bool,
+    /// That update has left a file.
+    had_file: bool,
     failure: Option<Failure>,
 }
 
@@ -115,7 +117,8 @@ struct Failure {
 
 impl Entry {
     pub fn new(source: Source, indexes: &IndexDir) -> Self {
-        Self { index: indexes.entry(&source.id()), source, followed: None, is_usable: false, failure: None }
+        let index = indexes.entry(&source.id());
+        Self { index, source, followed: None, is_usable: false, had_file: false, failure: None }
     }
 
     pub fn error(&self) -> Option<&Diagnostic> {
@@ -136,7 +139,8 @@ impl Entry {
             return Ok(None);
         }
         let stored = self.source.version(state, descriptors).await.map_err(|error| Diagnostic::from(&error))?;
-        self.followed.take_if(|followed| !followed.is_continued_by(&stored));
+        let is_removed = self.had_file && !self.index.is_saved();
+        self.followed.take_if(|followed| is_removed || !followed.is_continued_by(&stored));
         Ok((self.followed.as_ref() != Some(&stored)).then_some(stored))
     }
 
@@ -144,6 +148,7 @@ impl Entry {
     pub async fn follow(&mut self, state: &StateStore, key: &SigningKey, version: Version) -> Result<(), Diagnostic> {
         self.is_usable =
             version.is_empty() || while_on_disk(&self.index, self.source.follow(state, key, &self.index)).await?;
+        self.had_file = self.index.is_saved();
         self.followed = Some(version);
         self.failure = None;
         Ok(())

@@ -26,24 +26,28 @@ where
 }
 
 /// Brings a standby's index up to date with the newest catalog, and saves it with the `note`. Writes nothing to the state
-/// stream.
+/// stream. Returns whether it is saved, or there is nothing to index. A catalog with a broken chain is not saved.
 ///
 /// # Errors
 /// If the state stream cannot be read, or a new index fails.
-pub async fn follow<C>(catalogs: &C, note: impl Fn() -> Vec<u8>) -> Result<(), C::Error>
+pub async fn follow<C>(catalogs: &C, note: impl Fn() -> Vec<u8>) -> Result<bool, C::Error>
 where
     C: Catalogs + IndexedLogs<<C as Catalogs>::Commits, <C as Catalogs>::Error>,
 {
-    let Some(newest) = catalogs.known().await?.pop() else { return Ok(()) };
+    let mut older = catalogs.known().await?;
+    let Some(newest) = older.pop() else { return Ok(true) };
     let indexes = OnDisk::new(catalogs);
     let mut replay = match catch_up(catalogs, std::slice::from_ref(&newest)).await? {
         Some(saved) => saved,
         None => Replay::rebuild(catalogs, &indexes, &newest).await?,
     };
-    if replay.is_intact {
+    let is_saved = replay.is_intact && replay.inventory.log_end().is_some();
+    if is_saved {
         replay.inventory.save(&note());
     }
-    indexes.check(replay.inventory.failure())
+    indexes.check(replay.inventory.failure())?;
+    // While the newest epoch is empty, a takeover has to replay the older ones.
+    Ok(is_saved || (replay.end.head.is_none() && older.is_empty()))
 }
 
 /// The saved inventory with its log's tail applied. `None` unless it belongs to one of the `known` catalogs, and is valid.

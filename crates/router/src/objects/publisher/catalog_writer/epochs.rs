@@ -97,14 +97,14 @@ async fn remove_unpublished(remembered: &mut Inventory, filter: &KeyFilter) -> R
 }
 
 /// Brings a standby's index of a published bucket up to date, and saves it. Writes nothing to the state stream.
-/// Cancel-safe.
+/// Returns whether a takeover could use it. Cancel-safe.
 pub async fn follow(
     state: &StateStore,
     key: &SigningKey,
     bucket: &str,
     filter: &KeyFilter,
     index: &EntryIndex,
-) -> Result<(), PublishError> {
+) -> Result<bool, PublishError> {
     let progress = Progress::new(index, filter, key);
     let me = PublicKey::from(key.verifying_key());
     // Following neither checks nor records the server's run.
