@@ -23,7 +23,7 @@ pub struct CatalogSize {
     pub bucket: String,
     /// Counts overwrites and deletes too, until a compaction removes them.
     pub total: Total,
-    /// The entries of one of its first operations.
+    /// The entries of an early operation and of the last. A bucket that was empty at first has no object in the former.
     pub sample: Vec<CatalogEntry>,
 }
 
@@ -56,7 +56,7 @@ pub async fn read(
 async fn size(stream: &Stream, commits: &str, bucket: &str) -> Result<Option<CatalogSize>, Error> {
     let Some(last) = stream.last_message(commits).await?.and_then(last_operation) else { return Ok(None) };
     let first = stream.next_message(commits, 1).await?.and_then(last_operation);
-    let sample = first.as_ref().unwrap_or(&last).entries().to_vec();
+    let sample = first.iter().chain([&last]).flat_map(|operation| operation.entries().to_vec()).collect();
     Ok(Some(CatalogSize { bucket: bucket.to_owned(), total: last.after(), sample }))
 }
 

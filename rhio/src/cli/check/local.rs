@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use rhio_config::{Config, DEFAULT_BLOBS_DIR};
 use rhio_core::shell::operand;
 use rhio_key::IdentityError;
+use rhio_router::INDEX_DIR;
 use rustix::fs::{Access, access};
 
 use super::environment::Environment;
@@ -103,6 +104,14 @@ async fn blocking(check: impl FnOnce() -> CheckResult + Send + 'static) -> Check
 
 /// The default depends on the working directory, which may not be the daemon's, so the result names the full path.
 fn blobs_dir(path: &Path) -> CheckResult {
+    // It may be a mount point with other permissions.
+    let indexes = path.join(INDEX_DIR);
+    if indexes.is_dir()
+        && let Err(error) = check_writable(&indexes)
+    {
+        let detail = format!("{}: {error}, so bucket indexes are kept in memory", indexes.display());
+        return CheckResult::warn(detail, "grant rhio's user read and write access").and(working_folder(path));
+    }
     if path != Path::new(DEFAULT_BLOBS_DIR) {
         return working_folder(path);
     }
@@ -163,6 +172,16 @@ fn import_folder(path: &Path) -> CheckResult {
 mod tests {
     use super::super::Outcome;
     use super::*;
+
+    #[test]
+    fn a_read_only_index_folder_is_a_warning() {
+        let folder = tempfile::tempdir().unwrap();
+        let indexes = folder.path().join(INDEX_DIR);
+        fs::create_dir(&indexes).unwrap();
+        assert_eq!(blobs_dir(folder.path()).outcome, Outcome::Ok);
+        fs::set_permissions(&indexes, std::os::unix::fs::PermissionsExt::from_mode(0o555)).unwrap();
+        assert_eq!(blobs_dir(folder.path()).outcome, Outcome::Warn);
+    }
 
     #[test]
     fn folders() {

@@ -11,12 +11,14 @@ pub(super) const TYPICAL_KEY_LEN: u64 = 40;
 const INDEX_BYTES: u64 = 500;
 /// Bytes per object in an index that is kept in memory because the disk is unusable.
 const FALLBACK_BYTES: u64 = 260;
-/// How often an index stores each key.
-const KEY_COPIES: u64 = 2;
+/// Bytes in an index per byte of a key. It is stored twice, and random inserts fill pages to two thirds.
+const KEY_WEIGHT: u64 = 3;
+/// What an index file takes besides its objects: its tables' roots, and the pages of the previous commit.
+const INDEX_BASE: u64 = 1 << 20;
 /// While an author writes a new epoch from a listing, it also has an index of the old one.
 const AUTHOR_INDEXES: u64 = 2;
 /// What an entry with ten million objects adds to the process at its peak: caches, queues and the open transaction.
-const ENTRY_MEMORY: u64 = 100 << 20;
+const ENTRY_MEMORY: u64 = 64 << 20;
 
 /// An encoded put without its key, ETag and attributes: tag, hash, size, time and three lengths.
 const PUT_BYTES: u64 = 48;
@@ -83,7 +85,7 @@ impl Contents {
 
     /// Scales a figure per object from the typical key length to this one.
     fn index_bytes(&self, typical: u64) -> u64 {
-        self.objects.saturating_mul(typical - KEY_COPIES * TYPICAL_KEY_LEN + KEY_COPIES * self.key_len)
+        self.objects.saturating_mul(typical - KEY_WEIGHT * TYPICAL_KEY_LEN + KEY_WEIGHT * self.key_len)
     }
 }
 
@@ -123,7 +125,7 @@ pub(super) struct Estimate {
 }
 
 pub(super) fn estimate(contents: &Contents, role: Role, settings: &Settings) -> Estimate {
-    let index_bytes = contents.index_bytes(INDEX_BYTES);
+    let index_bytes = contents.index_bytes(INDEX_BYTES).saturating_add(INDEX_BASE);
     let fallback_bytes = contents.index_bytes(FALLBACK_BYTES);
     let indexes = if role == Role::Author { AUTHOR_INDEXES } else { 1 };
     // A small bucket does not fill the caches.
@@ -224,11 +226,18 @@ mod tests {
     #[test]
     fn the_index_grows_with_objects_and_keys_but_memory_does_not() {
         let large = estimate(&contents(10_000_000), Role::Author, &S3);
-        assert_eq!(large.index_bytes, 10_000_000 * INDEX_BYTES);
+        assert_eq!(large.index_bytes, 10_000_000 * INDEX_BYTES + INDEX_BASE);
         assert_eq!(large.memory_bytes, estimate(&contents(50_000_000), Role::Author, &S3).memory_bytes);
         assert_eq!(large.memory_without_disk_bytes - large.memory_bytes, 10_000_000 * FALLBACK_BYTES * AUTHOR_INDEXES);
         let long_keys = Contents { key_len: TYPICAL_KEY_LEN + 100, ..contents(10_000_000) };
-        assert_eq!(estimate(&long_keys, Role::Author, &S3).index_bytes - large.index_bytes, 2_000_000_000);
+        assert_eq!(estimate(&long_keys, Role::Author, &S3).index_bytes - large.index_bytes, 3_000_000_000);
+    }
+
+    #[test]
+    fn a_small_index_of_random_keys_is_not_underestimated() {
+        // Such an index was measured at 3.2 MiB.
+        let random = Contents { key_len: 197, ..contents(3000) };
+        assert!(estimate(&random, Role::Author, &S3).index_bytes > 3300 << 10);
     }
 
     #[test]
