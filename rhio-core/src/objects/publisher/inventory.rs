@@ -411,6 +411,11 @@ impl Inventory {
         self.unread.view(key).map(|unread| self.seen.unread.insert(unread.slot)).is_some()
     }
 
+    /// Whether the catalog has this key as an inaccessible path that may be a folder.
+    pub(super) fn is_hidden_folder(&self, key: &ObjectKey) -> bool {
+        self.hidden.contains(key.as_str())
+    }
+
     /// The number of unreadable objects, not counting inaccessible paths.
     pub fn unread(&self) -> usize {
         self.unread.len() - self.unread_paths

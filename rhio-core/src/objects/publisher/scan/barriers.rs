@@ -63,6 +63,8 @@ struct Round {
     awaited: BTreeMap<ObjectKey, Awaited>,
     /// The lowest rank among the listed markers that are not in this round.
     late: Option<Rank>,
+    /// The highest rank among `markers`.
+    last: Option<Rank>,
     is_listed: bool,
     awaits_deletes: bool,
     /// The table's logged keys have yet to be compared with the listing.
@@ -118,6 +120,16 @@ impl Barriers {
     /// Whether a key is in a table of the running listing.
     fn is_listing(&self, key: &ObjectKey) -> bool {
         !self.listing.is_empty() && markers::folders(key.as_str()).any(|folder| self.listing.contains(folder))
+    }
+
+    /// Whether a key is a marker that follows all those in its table's round, and that no outer table's round needs.
+    fn follows_round(&self, key: &ObjectKey) -> bool {
+        let key = key.as_str();
+        let own = markers::table(key);
+        let round = |name: &str| self.tables.get(name)?.round.as_ref().filter(|round| !round.is_listed);
+        self.markers.contains(key)
+            && round(own).is_some_and(|round| round.last < Some(markers::rank(key)))
+            && markers::folders(own).all(|outer| outer == own || round(outer).is_none())
     }
 
     /// Returns the entries to log.
@@ -244,6 +256,7 @@ impl ScanScheduler {
             let Some(table) = barriers.tables.get_mut(name).filter(|table| table.round.is_none()) else { continue };
             let round = table.round.insert(Round { markers: std::mem::take(&mut table.next), ..Round::default() });
             barriers.held.extend(round.markers.iter().map(|(key, _)| (key.clone(), true)));
+            round.last = round.markers.iter().map(|(key, _)| markers::rank(key.as_str())).max();
             round.awaits_deletes = round.markers.iter().any(|(key, _)| barriers.markers.is_completion(key.as_str()));
             round.needs_sweep = round.awaits_deletes && self.complete;
             if round.needs_sweep {
@@ -264,6 +277,10 @@ impl ScanScheduler {
         }
         if !self.listed {
             self.missing.offer(&seen.key);
+        }
+        if self.is_congested() && self.barriers.follows_round(&seen.key) && !self.deletes.needs_commit(&seen.key) {
+            // Nothing waits for it, so a long commit log is left to the bucket's listing and goes in several rounds.
+            return;
         }
         let observed = inventory.compare(&seen.key, seen.size, seen.modified, &seen.etag);
         // Subscribers wait for an object that is logged as unreadable.

@@ -54,6 +54,12 @@ impl HeldDeletes {
         }
     }
 
+    /// Whether a batch would wait for this commit, if the log lacks it.
+    pub fn needs_commit(&self, key: &ObjectKey) -> bool {
+        let batch = self.tables.get(markers::table(key.as_str())).and_then(|table| table.batch.as_ref());
+        batch.is_some_and(|batch| !batch.is_listed)
+    }
+
     /// Records a listed commit that the log lacks.
     pub fn await_commit(&mut self, seen: &ScannedObject) {
         if let Some(batch) = self.batch(markers::table(seen.key.as_str())).filter(|batch| !batch.is_listed) {

@@ -3,6 +3,7 @@
 use super::ScanScheduler;
 use crate::log::catalog::{CatalogEntry, Unread};
 use crate::object::SIDE_FILE_FOLDER;
+use crate::objects::hidden::REASON_NOT_A_FOLDER;
 use crate::objects::publisher::inventory::Inventory;
 
 /// The logged reason for an inaccessible path.
@@ -13,24 +14,28 @@ impl ScanScheduler {
     /// path is logged before `Complete`, which then does not delete them. A later one is logged too, so that no listing
     /// of the catalog passes for complete.
     pub fn hide(&mut self, inventory: &mut Inventory, name: &str) {
-        let Some(unread) = Unread::hidden(name, REASON_INACCESSIBLE) else { return };
-        // Side files are never published, so their folder matters only to `Complete`.
-        let is_needed = !self.complete || unread.key.as_str() != SIDE_FILE_FOLDER;
-        if !inventory.see_unread(&unread.key) && is_needed && !self.busy.contains(&unread.key) {
-            self.queue_entry(inventory, CatalogEntry::Unread(unread));
-        }
+        self.log_path(inventory, name, true);
     }
 
     /// Like [`hide`](Self::hide), and records whether the path may be a folder. Only then are listings of the catalog
     /// incomplete. A link whose target changes between a file and a folder is logged again.
     #[cfg(feature = "unstable")]
     pub fn hide_path(&mut self, inventory: &mut Inventory, name: &str, may_be_folder: bool) {
-        let reason = if may_be_folder { REASON_INACCESSIBLE } else { crate::objects::hidden::REASON_NOT_A_FOLDER };
-        let unread = Unread::hidden(name, reason).filter(|unread| unread.key.as_str() != SIDE_FILE_FOLDER);
-        let Some(unread) = unread else { return self.hide(inventory, name) };
+        self.log_path(inventory, name, may_be_folder);
+    }
+
+    fn log_path(&mut self, inventory: &mut Inventory, name: &str, may_be_folder: bool) {
+        let is_side_folder = SIDE_FILE_FOLDER.strip_suffix('/') == Some(name);
+        let reason = if may_be_folder || is_side_folder { REASON_INACCESSIBLE } else { REASON_NOT_A_FOLDER };
+        let Some(unread) = Unread::hidden(name, reason) else { return };
         let key = &unread.key;
-        let is_logged = inventory.see_unread(key) && inventory.hidden().contains(key.as_str()) == may_be_folder;
-        if !is_logged && !self.busy.contains(key) {
+        let is_logged = inventory.see_unread(key);
+        let is_needed = match is_side_folder {
+            // Side files are never published, so their folder matters only to `Complete`.
+            true => !is_logged && !self.complete,
+            false => !is_logged || inventory.is_hidden_folder(key) != may_be_folder,
+        };
+        if is_needed && !self.busy.contains(key) {
             self.queue_entry(inventory, CatalogEntry::Unread(unread));
         }
     }

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ScanScheduler, ScannedObject};
+use super::{MAX_CHANGES, REASON_CHANGING, ScanRequest, ScanScheduler, ScannedObject};
 use crate::object::ObjectKey;
 use crate::objects::publisher::inventory::Inventory;
 
@@ -106,5 +106,54 @@ impl ScanScheduler {
 
     pub(super) fn may_mismatch(&self, inventory: &Inventory, key: &ObjectKey) -> bool {
         self.mismatches.has(key) || (self.is_untracked_mismatch(key) && inventory.holds(key))
+    }
+
+    /// Handles a read that found a different version than requested.
+    pub(super) fn on_version_mismatch(
+        &mut self,
+        inventory: &Inventory,
+        request: &ScanRequest,
+        current: Option<ScannedObject>,
+        now_ms: u64,
+    ) {
+        if let (ScanRequest::Read { seen, .. }, Some(current)) = (request, &current) {
+            let served = (current.size, current.modified, current.etag.as_str());
+            if inventory.is_current(&current.key, current.size, current.modified, &current.etag) {
+                // The served version is already logged; only the listing disagrees.
+                self.compare_versions(seen, served);
+                return self.resolve(&current.key);
+            }
+            if seen.is_like(current) {
+                return match self.compare_versions(seen, served) {
+                    true => self.on_unstable_mtime(inventory, current),
+                    false => self.on_new_version(inventory, current.clone(), now_ms),
+                };
+            }
+        }
+        self.fail(inventory, request, REASON_CHANGING, MAX_CHANGES, 0, now_ms);
+        if let Some(seen) = current {
+            self.on_new_version(inventory, seen, now_ms);
+        }
+    }
+
+    /// Handles an object whose mtime differs in every response. Size and ETag alone decide whether it is read.
+    fn on_unstable_mtime(&mut self, inventory: &Inventory, current: &ScannedObject) {
+        match self.known(inventory, current).map(|known| known.put(current.key.clone())) {
+            Some(put) => {
+                self.accept(inventory, put);
+                // The attributes may still have changed.
+                self.hint(current.key.clone());
+            }
+            None => {
+                // The object is not logged yet, so a failed read must be retried.
+                self.mismatches.clear(&current.key);
+                self.enqueue(ScanRequest::Read { seen: current.clone(), exact: false });
+            }
+        }
+    }
+
+    /// The first object whose listed version persistently differs from the served one, and the number of such objects.
+    pub fn version_mismatches(&self) -> Option<(&ObjectKey, usize)> {
+        self.mismatches.first()
     }
 }

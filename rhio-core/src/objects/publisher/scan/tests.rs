@@ -3,6 +3,7 @@ use std::cell::Cell;
 use super::hidden::REASON_INACCESSIBLE;
 use super::*;
 use crate::id::BlobHash;
+use crate::log::catalog::{Put, Unread};
 use crate::object::Attributes;
 
 mod barriers;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::barriers::{author, names};
 use super::*;
 use crate::objects::index::{Index, MemoryStore, Record, Store, TableId};
+use crate::objects::publisher::inventory::ListingOutcome;
 use crate::objects::publisher::scan::capacity::MANY_MARKERS;
 use crate::objects::publisher::scan::failures::{MAX_LOGGED, MAX_PENDING};
 use crate::objects::publisher::scan::mismatches::MAX_MISMATCHES;
@@ -182,6 +183,17 @@ fn markers_are_released_during_a_first_listing_even_if_their_data_fails_once() {
 }
 
 #[test]
+fn a_long_commit_log_is_logged_in_order_without_holding_all_of_it() {
+    let mut all = objects(MANY_MARKERS + 3 * PAGE, |number| format!("t/_delta_log/{number:05}.json"));
+    all.push(seen("t/data", 1));
+    let mut daemon = Daemon::new(&[]);
+    daemon.sync(&all, &bucket(&all));
+    all.rotate_right(1);
+    assert!(daemon.logged.iter().eq(puts(&all).iter().chain([&CatalogEntry::Complete])));
+    assert!(daemon.peak <= MANY_MARKERS + PAGE, "{}", daemon.peak);
+}
+
+#[test]
 fn untracked_failures_are_logged_block_nothing_and_share_a_backoff() {
     let count = MAX_PENDING + MAX_LOGGED + PAGE;
     let mut all = objects(count, |number| format!("ice/{number:05}"));
@@ -205,8 +217,15 @@ fn untracked_failures_are_logged_block_nothing_and_share_a_backoff() {
     reads.set(0);
     daemon.sync(&all, &respond);
     assert_eq!((reads.get(), daemon.author.scheduler.pending()), (0, Some(0)));
+    // A rewritten object is read at once, but only once.
+    let untracked = all.iter_mut().find(|seen| daemon.author.scheduler.failing.get(&seen.key).is_none()).unwrap();
+    *untracked = seen(untracked.key.as_str(), 2);
+    for _ in 0..2 {
+        daemon.sync(&all, &respond);
+        assert_eq!(reads.get(), 1);
+    }
     daemon.author.now += MAX_BACKOFF_MS;
-    daemon.sync(&all, &healthy);
+    daemon.sync(&all, &bucket(&all));
     assert_eq!((daemon.author.inventory.len(), daemon.author.inventory.unread()), (count + 1, 0));
 }
 
