@@ -1,20 +1,50 @@
 //! A set of sequence numbers.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Ascending ranges that neither overlap nor touch. Updates take logarithmic time, since a catalog's progress can have a
-/// gap for every other object.
+use bitmap::{Bitmap, LAST, base_of};
+use runs::Runs;
+
+mod bitmap;
+pub(crate) mod compact;
+mod runs;
+
+/// A set gets its first bitmap above this many ranges. A stream's sets are limited to fewer.
+const MAX_SPARSE_RUNS: usize = 40_000;
+/// A set that has bitmaps is packed again above this many other ranges.
+const MAX_UNPACKED_RUNS: usize = 1024;
+/// A bitmap is smaller than this many ranges.
+const MIN_BITMAP_RUNS: usize = 24;
+
+/// Ascending ranges that neither overlap nor touch. Updates take logarithmic time, amortized.
+///
+/// A range takes about 30 bytes. A large set keeps its scattered parts as bitmaps, at one bit for each number, and shares
+/// them with its clones.
 ///
 /// It serializes as the differences between the half-open bounds. That form and [`iter`](Self::iter) cannot express
 /// `u64::MAX`, which only [`insert_inclusive`](Self::insert_inclusive) can add.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<(u64, u64)>", into = "Vec<(u64, u64)>")]
 pub struct Ranges {
-    /// The last number of each range, by its first.
-    runs: BTreeMap<u64, u64>,
+    /// The numbers outside the bitmaps' chunks.
+    runs: Runs,
+    /// `None` until the set is first packed.
+    dense: Option<Box<Dense>>,
+}
+
+#[derive(Clone, Default)]
+struct Dense {
+    /// By their chunk's first number. One that becomes full or empty is removed.
+    bitmaps: BTreeMap<u64, Arc<Bitmap>>,
+    /// The number of ranges in the whole set. Valid only while there are bitmaps.
+    len: usize,
+    /// The set is packed again above this many runs.
+    max_runs: usize,
 }
 
 impl Ranges {
@@ -34,60 +64,56 @@ impl Ranges {
         if range.is_empty() {
             return;
         }
-        let (first, mut last) = range.into_inner();
-        // Absorbs the touching ranges, highest first, until one can be extended in place.
-        while let Some((&held_first, held_last)) = self.runs.range_mut(..=last.saturating_add(1)).next_back()
-            && held_last.saturating_add(1) >= first
-        {
-            last = last.max(*held_last);
-            if held_first <= first {
-                *held_last = last;
-                return;
-            }
-            self.runs.remove(&held_first);
+        let (first, last) = range.into_inner();
+        if self.is_packed() {
+            let absorbed = self.clipped(first.saturating_sub(1), last.saturating_add(1)).count();
+            self.write_packed(first, last, true, self.len() + 1 - absorbed);
+        } else {
+            self.runs.insert(first, last);
         }
-        self.runs.insert(first, last);
+        self.pack_if_due();
     }
 
     /// Removes one number, and returns whether it was present.
     pub fn remove_one(&mut self, number: u64) -> bool {
-        let Some((first, last)) = self.run_with(number) else { return false };
-        if first < number {
-            self.runs.insert(first, number - 1);
-        } else {
-            self.runs.remove(&first);
-        }
-        if number < last {
-            self.runs.insert(number + 1, last);
-        }
-        true
+        self.remove(number, number)
     }
 
     /// The ranges, ascending.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Range<u64>> + DoubleEndedIterator {
-        self.runs.iter().map(|(&first, &last)| first..last.saturating_add(1))
+        self.pairs().map(|(first, last)| first..last.saturating_add(1))
     }
 
     pub fn iter_inclusive(&self) -> impl ExactSizeIterator<Item = RangeInclusive<u64>> {
-        self.runs.iter().map(|(&first, &last)| first..=last)
+        self.pairs().map(|(first, last)| first..=last)
     }
 
     pub fn is_empty(&self) -> bool {
-        self.runs.is_empty()
+        self.len() == 0
     }
 
     /// How many numbers it has, saturating.
     pub fn count(&self) -> u64 {
-        self.runs.iter().map(|(first, last)| (last - first).saturating_add(1)).sum()
+        let runs = self.runs.iter().map(|(first, last)| (last - first).saturating_add(1));
+        runs.chain(self.bitmaps(0, u64::MAX).map(|(_, bitmap)| bitmap.count())).fold(0, u64::saturating_add)
     }
 
     /// Its lowest and highest number.
     pub fn bounds(&self) -> Option<(u64, u64)> {
-        Some((*self.runs.first_key_value()?.0, *self.runs.last_key_value()?.1))
+        Some((self.pairs().next()?.0, self.pairs().next_back()?.1))
+    }
+
+    /// Its lowest and highest number in `range`.
+    pub fn bounds_within(&self, range: Range<u64>) -> Option<(u64, u64)> {
+        let max = range.clone().next_back()?;
+        Some((self.clipped(range.start, max).next()?.0, self.last_part(max)?.1))
     }
 
     pub fn contains(&self, number: u64) -> bool {
-        self.run_with(number).is_some()
+        match self.dense.as_ref().and_then(|dense| dense.bitmaps.get(&base_of(number))) {
+            Some(bitmap) => bitmap.contains(number & LAST),
+            None => self.runs.last_up_to(number).is_some_and(|(_, last)| last == number),
+        }
     }
 
     #[must_use]
@@ -99,22 +125,18 @@ impl Ranges {
 
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
-        Self { runs: other.runs.iter().flat_map(|(&first, &last)| self.clipped(first, last)).collect() }
+        Self::from_ascending(other.pairs().flat_map(|(first, last)| self.clipped(first, last)))
     }
 
     /// The numbers that `other` lacks.
     #[must_use]
     pub fn minus(&self, other: &Self) -> Self {
-        let mut rest = Vec::new();
-        for (&first, &last) in &self.runs {
-            let mut next = Some(first);
-            for (cut_first, cut_last) in other.clipped(first, last) {
-                rest.extend(next.filter(|next| *next < cut_first).map(|next| (next, cut_first - 1)));
-                next = (cut_last < last).then(|| cut_last + 1);
-            }
-            rest.extend(next.map(|next| (next, last)));
+        if self.is_packed() {
+            let mut rest = self.clone();
+            other.pairs().for_each(|(first, last)| _ = rest.remove(first, last));
+            return rest;
         }
-        Self { runs: rest.into_iter().collect() }
+        Self::from_ascending(self.runs.iter().flat_map(|(first, last)| other.gaps(first, last)))
     }
 
     #[must_use]
@@ -124,40 +146,278 @@ impl Ranges {
 
     /// Drops the lowest ranges until at most `max` are left.
     pub fn keep_highest(&mut self, max: usize) {
-        while self.runs.len() > max {
-            self.runs.pop_first();
+        while self.len() > max {
+            let lowest = self.is_packed().then(|| self.pairs().next()).flatten();
+            match lowest {
+                Some((first, last)) => _ = self.remove(first, last),
+                None => self.runs.pop_first(),
+            }
         }
     }
 
     /// Drops the highest ranges until at most `max` are left.
     pub fn keep_lowest(&mut self, max: usize) {
-        while self.runs.len() > max {
-            self.runs.pop_last();
+        while self.len() > max {
+            let highest = self.is_packed().then(|| self.last_up_to(u64::MAX)).flatten();
+            match highest {
+                Some((first, last)) => _ = self.remove(first, last),
+                None => self.runs.pop_last(),
+            }
         }
-    }
-
-    /// The inclusive bounds of the range that contains `number`.
-    fn run_with(&self, number: u64) -> Option<(u64, u64)> {
-        let (&first, &last) = self.runs.range(..=number).next_back()?;
-        (number <= last).then_some((first, last))
-    }
-
-    /// The inclusive bounds of the ranges, cut to `min..=max`, which must not be empty.
-    fn clipped(&self, min: u64, max: u64) -> impl Iterator<Item = (u64, u64)> {
-        let from = self.run_with(min).map_or(min, |(first, _)| first);
-        self.runs.range(from..=max).map(move |(&first, &last)| (first.max(min), last.min(max)))
     }
 }
 
-/// Sorts and joins ranges, so that none is empty and no two touch.
-pub(crate) fn normalize(ranges: impl IntoIterator<Item = Range<u64>>) -> Vec<Range<u64>> {
-    // Joining before the sort keeps ascending input small in memory.
-    let mut runs: Vec<_> = coalesce(ranges.into_iter()).collect();
-    if !runs.is_sorted_by(|one, next| one.end < next.start) {
-        runs.sort_unstable_by_key(|run| run.start);
-        runs = coalesce(runs.into_iter()).collect();
+/// Bounds are inclusive here, and no range may be empty.
+impl Ranges {
+    /// The ranges must not touch.
+    fn from_ascending(mut ranges: impl Iterator<Item = (u64, u64)>) -> Self {
+        let mut set = Self { runs: ranges.by_ref().take(MAX_SPARSE_RUNS).collect(), dense: None };
+        if set.runs.len() == MAX_SPARSE_RUNS {
+            ranges.for_each(|(first, last)| set.insert_inclusive(first..=last));
+        }
+        set
     }
-    runs
+
+    fn is_packed(&self) -> bool {
+        self.dense.as_ref().is_some_and(|dense| !dense.bitmaps.is_empty())
+    }
+
+    /// The number of ranges.
+    fn len(&self) -> usize {
+        self.dense.as_ref().filter(|_| self.is_packed()).map_or(self.runs.len(), |dense| dense.len)
+    }
+
+    fn pairs(&self) -> impl ExactSizeIterator<Item = (u64, u64)> + DoubleEndedIterator {
+        match self.is_packed() {
+            true => Pairs::Packed { set: self, front: self.joined(0, u64::MAX), back: u64::MAX, len: self.len() },
+            false => Pairs::Sparse(self.runs.iter()),
+        }
+    }
+
+    /// The bitmaps whose chunks overlap `min..=max`, each with its first number.
+    fn bitmaps(&self, min: u64, max: u64) -> impl DoubleEndedIterator<Item = (u64, &Bitmap)> {
+        let bitmaps = self.dense.as_ref().map(|dense| dense.bitmaps.range(base_of(min)..=max));
+        bitmaps.unwrap_or_default().map(|(&base, bitmap)| (base, &**bitmap))
+    }
+
+    /// The ranges, cut to `min..=max`.
+    fn clipped(&self, min: u64, max: u64) -> impl Iterator<Item = (u64, u64)> {
+        let mut packed = self.is_packed().then(|| self.joined(min, max));
+        let mut sparse = packed.is_none().then(|| self.runs.clipped(min, max));
+        std::iter::from_fn(move || match &mut sparse {
+            Some(sparse) => sparse.next(),
+            None => packed.as_mut()?.next(),
+        })
+    }
+
+    /// Like [`clipped`](Self::clipped). It merges the runs with the bitmaps, and joins the parts that touch.
+    fn joined(&self, min: u64, max: u64) -> impl Iterator<Item = (u64, u64)> {
+        let bits = self.bitmaps(min, max).flat_map(move |(base, bitmap)| {
+            let offsets = bitmap.clipped(min.saturating_sub(base), (max - base).min(LAST));
+            offsets.map(move |(first, last)| (base + first, base + last))
+        });
+        let mut bits = bits.peekable();
+        let mut runs = self.runs.clipped(min, max).peekable();
+        let parts = std::iter::from_fn(move || {
+            let run = runs.peek().copied();
+            bits.next_if(|bits| run.is_none_or(|run| *bits < run)).or_else(|| runs.next())
+        });
+        let mut parts = parts.peekable();
+        std::iter::from_fn(move || {
+            let (first, mut last) = parts.next()?;
+            while let Some(next) = parts.next_if(|next| next.0 - 1 == last) {
+                last = next.1;
+            }
+            Some((first, last))
+        })
+    }
+
+    /// The ranges of `min..=max` that it lacks.
+    fn gaps(&self, min: u64, max: u64) -> impl Iterator<Item = (u64, u64)> {
+        let mut present = self.clipped(min, max);
+        let mut next = Some(min);
+        std::iter::from_fn(move || {
+            loop {
+                let from = next.take()?;
+                let Some((first, last)) = present.next() else { return Some((from, max)) };
+                next = (last < max).then(|| last + 1);
+                if from < first {
+                    return Some((from, first - 1));
+                }
+            }
+        })
+    }
+
+    /// The highest run or range of a bitmap, after cutting off the numbers above `max`.
+    fn last_part(&self, max: u64) -> Option<(u64, u64)> {
+        let bits = self.bitmaps(0, max).rev().find_map(|(base, bitmap)| {
+            bitmap.last_up_to((max - base).min(LAST)).map(|(first, last)| (base + first, base + last))
+        });
+        bits.max(self.runs.last_up_to(max))
+    }
+
+    /// The highest range, after cutting off the numbers above `max`.
+    fn last_up_to(&self, max: u64) -> Option<(u64, u64)> {
+        let (mut first, last) = self.last_part(max)?;
+        while first > 0 && self.contains(first - 1) {
+            first = self.last_part(first - 1)?.0;
+        }
+        Some((first, last))
+    }
+
+    /// Returns whether any of the numbers was present.
+    fn remove(&mut self, first: u64, last: u64) -> bool {
+        let was_present = match self.is_packed() {
+            true => self.remove_packed(first, last),
+            false => self.runs.remove(first, last),
+        };
+        self.pack_if_due();
+        was_present
+    }
+
+    fn remove_packed(&mut self, first: u64, last: u64) -> bool {
+        let cut = self.clipped(first, last).count();
+        if cut > 0 {
+            // A range that crosses a bound leaves a part there.
+            let below = first > 0 && self.contains(first) && self.contains(first - 1);
+            let above = last < u64::MAX && self.contains(last) && self.contains(last + 1);
+            self.write_packed(first, last, false, self.len() - cut + usize::from(below) + usize::from(above));
+        }
+        cut > 0
+    }
+
+    /// Adds or removes numbers, after which the set has `len` ranges.
+    fn write_packed(&mut self, first: u64, last: u64, is_present: bool, len: usize) {
+        let Self { runs, dense: Some(dense) } = self else { return };
+        dense.len = len;
+        let mut write_runs =
+            |first, last| if is_present { runs.insert(first, last) } else { _ = runs.remove(first, last) };
+        let mut next = Some(first);
+        let mut uniform = Vec::new();
+        for (&base, bitmap) in dense.bitmaps.range_mut(base_of(first)..=last) {
+            if let Some(from) = next.filter(|from| *from < base) {
+                write_runs(from, base - 1);
+            }
+            let bitmap = Arc::make_mut(bitmap);
+            bitmap.set(first.saturating_sub(base), (last - base).min(LAST), is_present);
+            uniform.extend(bitmap.is_all(is_present).then_some(base));
+            next = (base + LAST).checked_add(1);
+        }
+        if let Some(from) = next.filter(|from| *from <= last) {
+            write_runs(from, last);
+        }
+        for base in uniform {
+            dense.bitmaps.remove(&base);
+            write_runs(base, base + LAST);
+        }
+    }
+
+    fn pack_if_due(&mut self) {
+        if self.runs.len() > self.dense.as_ref().map_or(MAX_SPARSE_RUNS, |dense| dense.max_runs) {
+            self.pack();
+        }
+    }
+
+    /// Turns the chunks in which many runs start into bitmaps.
+    fn pack(&mut self) {
+        let len = self.len();
+        let bases: Vec<_> = self.runs.iter().map(|(first, _)| base_of(first)).collect();
+        let crowded = bases.chunk_by(|one, next| one == next).filter(|runs| runs.len() >= MIN_BITMAP_RUNS);
+        let dense = self.dense.get_or_insert_default();
+        for &base in crowded.filter_map(|runs| runs.first()) {
+            let mut bitmap = Bitmap::empty();
+            for (first, last) in self.runs.clipped(base, base + LAST) {
+                bitmap.set(first - base, last - base, true);
+            }
+            self.runs.remove(base, base + LAST);
+            dense.bitmaps.insert(base, Arc::new(bitmap));
+        }
+        self.reset_dense(len);
+    }
+
+    /// Records the number of ranges after bitmaps were added, and schedules the next packing.
+    fn reset_dense(&mut self, len: usize) {
+        let min_runs = if self.is_packed() { MAX_UNPACKED_RUNS } else { MAX_SPARSE_RUNS };
+        if let Some(dense) = &mut self.dense {
+            dense.len = len;
+            dense.max_runs = min_runs.max(2 * self.runs.len());
+        }
+    }
+}
+
+/// The inclusive bounds of a set's ranges.
+enum Pairs<'a, S, P> {
+    Sparse(S),
+    /// `back` is not below any number that is left, and `len` keeps the two ends from crossing.
+    Packed {
+        set: &'a Ranges,
+        front: P,
+        back: u64,
+        len: usize,
+    },
+}
+
+impl<S, P> Iterator for Pairs<'_, S, P>
+where
+    S: Iterator<Item = (u64, u64)>,
+    P: Iterator<Item = (u64, u64)>,
+{
+    type Item = (u64, u64);
+
+    fn next(&mut self) -> Option<(u64, u64)> {
+        match self {
+            Self::Sparse(runs) => runs.next(),
+            Self::Packed { front, len, .. } => {
+                *len = len.checked_sub(1)?;
+                front.next()
+            }
+        }
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        match self {
+            Self::Sparse(runs) => runs.size_hint(),
+            Self::Packed { len, .. } => (*len, Some(*len)),
+        }
+    }
+}
+
+impl<S, P> ExactSizeIterator for Pairs<'_, S, P>
+where
+    S: ExactSizeIterator<Item = (u64, u64)>,
+    P: Iterator<Item = (u64, u64)>,
+{
+}
+
+impl<S, P> DoubleEndedIterator for Pairs<'_, S, P>
+where
+    S: DoubleEndedIterator<Item = (u64, u64)>,
+    P: Iterator<Item = (u64, u64)>,
+{
+    fn next_back(&mut self) -> Option<(u64, u64)> {
+        match self {
+            Self::Sparse(runs) => runs.next_back(),
+            Self::Packed { set, back, len, .. } => {
+                *len = len.checked_sub(1)?;
+                set.last_up_to(*back).inspect(|(first, _)| *back = first.saturating_sub(1))
+            }
+        }
+    }
+}
+
+/// Sets with the same numbers are equal, whichever parts are bitmaps.
+impl PartialEq for Ranges {
+    fn eq(&self, other: &Self) -> bool {
+        self.len() == other.len() && self.pairs().eq(other.pairs())
+    }
+}
+
+impl Eq for Ranges {}
+
+impl fmt::Debug for Ranges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.iter_inclusive()).finish()
+    }
 }
 
 /// Joins consecutive ranges where the second starts within the first or at its end.
@@ -180,7 +440,13 @@ impl From<Range<u64>> for Ranges {
 
 impl FromIterator<Range<u64>> for Ranges {
     fn from_iter<I: IntoIterator<Item = Range<u64>>>(ranges: I) -> Self {
-        Self { runs: normalize(ranges).into_iter().map(|range| (range.start, range.end - 1)).collect() }
+        let mut ranges = coalesce(ranges.into_iter().fuse());
+        // A tree is built fastest from a sorted list, but only so many ranges are held in one.
+        let mut sorted: Vec<_> = ranges.by_ref().take(MAX_SPARSE_RUNS).collect();
+        sorted.sort_unstable_by_key(|range| range.start);
+        let mut set = Self::from_ascending(coalesce(sorted.into_iter()).map(|range| (range.start, range.end - 1)));
+        ranges.for_each(|range| set.insert(range));
+        set
     }
 }
 
@@ -203,48 +469,4 @@ impl From<Ranges> for Vec<(u64, u64)> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn operations_agree_with_a_bit_set() {
-        let mut rng = fastrand::Rng::with_seed(1);
-        let mut random = || {
-            let (mut set, mut bits) = (Ranges::default(), 0_u64);
-            for _ in 0..rng.usize(..8) {
-                let start = rng.u64(..56);
-                let range = start..start + rng.u64(..8);
-                range.clone().for_each(|number| bits |= 1 << number);
-                set.insert(range);
-            }
-            (set, bits)
-        };
-        let of = |bits: u64| (0..64).filter(|number| bits >> number & 1 == 1).map(|n| n..n + 1).collect::<Ranges>();
-        for _ in 0..2_000 {
-            let ((a, a_bits), (b, b_bits)) = (random(), random());
-            assert_eq!(a.union(&b), of(a_bits | b_bits));
-            assert_eq!(a.intersection(&b), of(a_bits & b_bits));
-            assert_eq!(a.minus(&b), of(a_bits & !b_bits));
-            assert_eq!(a.count(), u64::from(a_bits.count_ones()));
-            assert!((0..64).all(|number| a.contains(number) == (a_bits >> number & 1 == 1)));
-            assert_eq!(Ranges::from(Vec::from(a.clone())), a);
-            assert_eq!(a.within(8..16), of(a_bits & 0xff00));
-            let mut rest = a;
-            assert_eq!(rest.remove_one(20), a_bits >> 20 & 1 == 1);
-            assert_eq!(rest, of(a_bits & !(1 << 20)));
-        }
-    }
-
-    #[test]
-    fn inclusive_ranges_reach_the_highest_number() {
-        let mut all = Ranges::default();
-        all.insert_inclusive(u64::MAX..=u64::MAX);
-        all.insert(0..u64::MAX);
-        assert_eq!(all.count(), u64::MAX);
-        assert!(all.minus(&all).is_empty());
-        let mut ends = all.minus(&(1..u64::MAX).into());
-        assert!(ends.iter_inclusive().eq([0..=0, u64::MAX..=u64::MAX]));
-        ends.keep_lowest(1);
-        assert_eq!(ends.bounds(), Some((0, 0)));
-    }
-}
+mod tests;

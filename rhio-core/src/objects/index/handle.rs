@@ -16,7 +16,7 @@ use super::tables;
 
 /// The layout of the tables and the encoding of their records. An index in another format is rebuilt, so any change to
 /// a stored type, or to what it means, must increment this.
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 const STATE_KEY: &[u8] = b"state";
 /// The rows that a table caches, and the elements that a set keeps in memory.
 const CACHE_ROWS: usize = 4096;

@@ -14,7 +14,7 @@ use super::set::{Element, Set};
 use super::store::TableId;
 use crate::id::BlobHash;
 use crate::object::ObjectKey;
-use crate::ranges::Ranges;
+use crate::ranges::{Ranges, compact};
 
 /// The rows that one step of a [`KeyCursor`] examines.
 const PASS_LEN: usize = 1024;
@@ -66,6 +66,7 @@ pub struct TableState {
     hashes: usize,
     free: usize,
     epoch: u32,
+    #[serde(with = "compact")]
     numbers: Ranges,
 }
 

@@ -6,13 +6,15 @@ use std::ops::Range;
 use bytes::{BufMut, BytesMut};
 
 use crate::codec::{DecodeError, Decoder, bounded, bounded_nonzero, put_bytes16, put_varint};
-use crate::ranges::{coalesce, normalize};
+use crate::ranges::{Ranges, coalesce};
 use crate::receipts::format::merkle;
 
 const RUNS: u8 = 1;
 const BITMAP: u8 = 2;
 const MAX_RUNS: usize = 256;
 const MAX_BITMAP_LEN: usize = 512;
+/// The most runs that fit into one bitmap.
+const MAX_BITMAP_RUNS: usize = 4 * MAX_BITMAP_LEN;
 const MAX_BLOCKS: usize = 1 << merkle::MAX_DEPTH;
 /// Longest encoded block: the most runs, with every varint at its longest.
 pub(crate) const MAX_BLOCK_LEN: usize = 3 + MAX_RUNS * 20;
@@ -142,7 +144,7 @@ fn read_runs(reader: &mut Decoder) -> Result<Vec<Range<u64>>, DecodeError> {
 
 /// A set of source sequences or catalog entry numbers, all below `u64::MAX`.
 ///
-/// This is the signed encoding of a [`Ranges`](crate::ranges::Ranges). It keeps its blocks, which the Merkle root covers.
+/// This is the signed encoding of a [`Ranges`]. It keeps its blocks, which the Merkle root covers.
 /// Collect it from numbers or from ranges, in any order.
 #[derive(Clone, Debug, Default)]
 pub struct NumberSet {
@@ -233,11 +235,25 @@ impl PartialEq for NumberSet {
 
 impl Eq for NumberSet {}
 
+impl From<&Ranges> for NumberSet {
+    fn from(set: &Ranges) -> Self {
+        let mut ranges = coalesce(set.iter());
+        let mut window = Vec::new();
+        let blocks = iter::from_fn(|| {
+            window.extend(ranges.by_ref().take(MAX_BITMAP_RUNS - window.len()));
+            let mut rest = window.as_slice();
+            let block = Block::take(&mut rest)?;
+            let taken = window.len() - rest.len();
+            window.drain(..taken);
+            Some(block)
+        });
+        Self { blocks: blocks.collect() }
+    }
+}
+
 impl FromIterator<Range<u64>> for NumberSet {
     fn from_iter<I: IntoIterator<Item = Range<u64>>>(ranges: I) -> Self {
-        let runs = normalize(ranges);
-        let mut rest = runs.as_slice();
-        Self { blocks: iter::from_fn(|| Block::take(&mut rest)).collect() }
+        Self::from(&Ranges::from_iter(ranges))
     }
 }
 
@@ -279,6 +295,20 @@ mod tests {
         let touching = decode("01 0001 05 02  02 07 0001 05").unwrap();
         assert_eq!(touching, [5, 6, 7, 9].into_iter().collect());
         assert!(touching.contains_range(5..8) && !touching.contains_range(5..9));
+    }
+
+    #[test]
+    fn a_large_set_has_the_blocks_of_its_whole_list_of_runs() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let is_in = |number: &u64| match number / 50_000 % 3 {
+            0 => number.is_multiple_of(2),
+            1 => rng.bool(),
+            _ => rng.u8(..16) == 0,
+        };
+        let runs: Vec<_> = coalesce((0..300_000).filter(is_in).map(|number| number..number + 1)).collect();
+        let mut rest = runs.as_slice();
+        let expected: Vec<_> = iter::from_fn(|| Block::take(&mut rest)).collect();
+        assert_eq!(runs.into_iter().collect::<NumberSet>().blocks, expected);
     }
 
     proptest! {

@@ -309,7 +309,7 @@ impl Task<'_> {
             log: log.replica.log,
             head: log.head,
             scope: ReceiptScope::Messages(self.subscription.filter.clone()),
-            numbers: log.coverage.stored().iter().filter(|_| log.head.is_some()).collect(),
+            numbers: log.head.map(|_| log.coverage.stored().into()).unwrap_or_default(),
         };
         self.next_post =
             self.next_post.max(Instant::now() + self.posting.post(self.logs.iter().map(statement).collect()));

@@ -134,7 +134,7 @@ impl ReceiptTask<'_> {
             log,
             head: Some(head),
             scope: ReceiptScope::Objects,
-            numbers: self.fit(entries.iter().filter(|_| is_copy).collect()),
+            numbers: self.fit(if is_copy { NumberSet::from(&entries) } else { NumberSet::default() }),
         };
         // A timeout withdraws the receipts. Signalling a change causes another post.
         if held.is_err() {

@@ -199,5 +199,5 @@ fn the_stored_encoding_changes_only_with_the_format() {
     {
         index.scan(table, Vec::new()).for_each(|record| _ = hasher.update(&index.encode(&(table, record))));
     }
-    assert_eq!(&hasher.finalize().to_hex()[..16], "349339dd5febe628");
+    assert_eq!(&hasher.finalize().to_hex()[..16], "e15e9a4e47de1b8d");
 }
