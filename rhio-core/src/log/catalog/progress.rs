@@ -33,7 +33,7 @@ pub const MAX_TOLD: usize = 64;
 /// The maximum encoded length of an advertised progress, in bytes.
 pub(crate) const MAX_TOLD_LEN: usize = (3 + 2 * MAX_TOLD) * 10;
 
-/// A set of completed entries. Its memory grows with the number of gaps, not of entries.
+/// A set of completed entries. Its memory grows with the number of gaps, up to about a bit for each entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     completed: Ranges,
@@ -75,8 +75,13 @@ impl Progress {
     /// In a decoded checkpoint, an entry below this one is incomplete unless it is listed. Above it, ranges may have been
     /// left out.
     pub(crate) fn exact_end(&self) -> u64 {
-        let last = self.above().last().filter(|_| self.above().len() >= MAX_RANGES);
-        last.map_or(self.received, |range| range.end() + 1)
+        let last = self.completed.bounds().filter(|_| self.fills_checkpoint());
+        last.map_or(self.received, |(_, last)| last + 1)
+    }
+
+    /// Whether a checkpoint has no room for further ranges.
+    pub(crate) fn fills_checkpoint(&self) -> bool {
+        self.above().len() >= MAX_RANGES
     }
 
     /// Raises the number of received entries to at least `entries`.

@@ -34,6 +34,7 @@ mod checkpoint;
 mod completeness;
 #[cfg(feature = "unstable")]
 mod indexed;
+mod lineage;
 mod replay;
 #[cfg(feature = "unstable")]
 mod resume;
@@ -142,6 +143,8 @@ pub struct CatalogReplica<N> {
     is_dirty: bool,
     /// The replay has gone past the last checkpoint, which may therefore still depend on older epochs.
     is_past_checkpoint: bool,
+    /// The [`lineage`] before the plan's first loss. During a load, that of the checkpoint.
+    first_lineage: Option<u64>,
     unsettled: Unsettled,
     /// The catalog state that the provider last reported.
     listed: Option<LogState>,
@@ -187,6 +190,7 @@ impl<N> CatalogReplica<N> {
             checkpointing: None,
             is_dirty: false,
             is_past_checkpoint: false,
+            first_lineage: None,
             unsettled: Unsettled::default(),
             listed: None,
             unstored: VecDeque::new(),
@@ -351,7 +355,7 @@ impl<N> CatalogReplica<N> {
             return None;
         }
         let handle = self.handle.take()?;
-        let payload = Checkpoint::of(&self.plan);
+        let payload = Checkpoint::of(&self.plan, self.lineage());
         self.plan.losses.begin_checkpoint();
         self.is_dirty = false;
         self.is_past_checkpoint = false;

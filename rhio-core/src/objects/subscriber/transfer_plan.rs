@@ -24,13 +24,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::backoff::Backoff;
-use crate::id::BlobHash;
-use crate::log::catalog::Put;
 use crate::log::catalog::progress::Progress;
 use crate::object::{ObjectKey, is_side_file};
 use crate::objects::index::{Index, KeyCursor, ObjectTable, Set, StoreError, tables};
 use check::Check;
 use commits::Commits;
+pub use delete_guard::{
+    DELETE_DEBOUNCE_MS, MASS_DELETE_THRESHOLD, MAX_DELETE_DELAY_MS, UnconfirmedDeletes, is_mass_delete,
+};
 #[cfg(feature = "unstable")]
 pub use expectation::{Expectation, Outstanding};
 #[cfg(feature = "unstable")]
@@ -50,14 +51,18 @@ use screening::Admission;
 use screening::Screening;
 #[cfg(feature = "unstable")]
 pub use screening::{Admission, AdmissionCounts};
+pub(super) use selection::OUTDATED;
 use selection::Selection;
 #[cfg(feature = "unstable")]
 pub use selection::Selector;
-use state::{Certainty, Change, ChangeKind, Object, Usage};
+use state::{Certainty, Object, Usage};
+pub use status::{Lag, PlannedObject};
+pub use task::{Outcome, PriorState, Task};
 use withdrawals::Withdrawals;
 
 mod check;
 mod commits;
+mod delete_guard;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
 mod expectation;
@@ -77,34 +82,24 @@ mod renames;
 mod resume;
 #[cfg(feature = "unstable")]
 mod saved;
+mod scheduling;
 #[allow(missing_docs)]
 mod screening;
 #[allow(missing_docs)]
 mod selection;
 mod state;
+mod status;
+mod task;
 mod withdrawals;
 
-/// Deletes start once none has arrived for this long, so that a mass delete is counted in full.
-pub const DELETE_DEBOUNCE_MS: u64 = 1_000;
-/// The maximum delay of deletes while more keep arriving.
-pub const MAX_DELETE_DELAY_MS: u64 = 30_000;
 /// The backoff after a task's first failure. It doubles with each further failure.
 pub const MIN_BACKOFF_MS: u64 = 1_000;
-/// The delay of a postponed task.
-const POSTPONE_MS: u64 = 2_000;
 /// The maximum backoff after a failure or a conflict.
 pub const MAX_BACKOFF_MS: u64 = 300_000;
 /// Objects up to this many bytes have their own queue, so they never wait for large transfers, which may take hours.
 pub const MAX_SMALL_OBJECT_SIZE: u64 = 1 << 20;
 /// Maximum transfers in flight of objects larger than [`MAX_SMALL_OBJECT_SIZE`].
 pub const MAX_LARGE_TRANSFERS: usize = 24;
-/// Up to this many deletes never need confirmation.
-pub const MASS_DELETE_THRESHOLD: usize = 10;
-
-/// Whether deleting so many of `total` items needs confirmation: more than [`MASS_DELETE_THRESHOLD`], and more than a fifth.
-pub fn is_mass_delete(deleted: usize, total: usize) -> bool {
-    deleted > MASS_DELETE_THRESHOLD && deleted.saturating_mul(5) > total
-}
 
 /// Whether the author's deletes are replicated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -116,110 +111,9 @@ pub enum Deletes {
     Follow,
 }
 
-/// What the plan knows about a destination key before a transfer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PriorState {
-    /// No copy is known to exist.
-    Nothing,
-    /// An earlier entry stored the same content and attributes. If that copy still exists, no write is needed.
-    Same,
-    /// The copy has the same content but different attributes.
-    Content,
-    /// The copy has different content, or its state is unknown.
-    Other,
-}
-
 /// The retry delay in milliseconds, given the number of earlier failures.
 fn backoff_ms(failures: u32) -> u64 {
     Backoff::new(MIN_BACKOFF_MS, MAX_BACKOFF_MS).delay(failures)
-}
-
-/// A change to make at the destination. The caller must report its end, with the same key and entry, to
-/// [`TransferPlan::settle`], [`TransferPlan::fail`], [`TransferPlan::refuse`] or [`TransferPlan::postpone`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Task {
-    /// Store an object.
-    Land {
-        /// The object key.
-        key: ObjectKey,
-        /// The index of the catalog entry.
-        entry: u64,
-        /// The version to store.
-        put: Put,
-        /// The key's prior state at the destination.
-        before: PriorState,
-    },
-    /// Delete the copy of the author's object.
-    Remove {
-        /// The object key.
-        key: ObjectKey,
-        /// The index of the catalog entry: a delete, or the end of a snapshot that omitted the key.
-        entry: u64,
-        /// The copy's last known hash. A failed transfer may have left another version, so the copy's recorded author,
-        /// not this hash, decides whether it may be deleted.
-        hash: BlobHash,
-    },
-}
-
-impl Task {
-    /// The object key.
-    pub fn key(&self) -> &ObjectKey {
-        match self {
-            Self::Land { key, .. } | Self::Remove { key, .. } => key,
-        }
-    }
-
-    /// The index of the catalog entry that caused the task.
-    pub fn entry(&self) -> u64 {
-        match self {
-            Self::Land { entry, .. } | Self::Remove { entry, .. } => *entry,
-        }
-    }
-}
-
-/// The result of a task that did not fail.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    /// The copy is durably stored or deleted.
-    Done,
-    /// Another writer's object has the key and was left unchanged. A [`Task::Land`] stays a conflict and is retried
-    /// with backoff; a [`Task::Remove`] is finished.
-    Kept,
-}
-
-/// A stored or pending object.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlannedObject {
-    /// The object key.
-    pub key: ObjectKey,
-    /// The content hash; `None` if the author cannot read the object.
-    pub hash: Option<BlobHash>,
-    /// The size in bytes.
-    pub size: u64,
-    /// Whether this version is stored, as far as the plan knows.
-    pub here: bool,
-    /// The author's error, if it cannot read the object.
-    pub unread: Option<String>,
-}
-
-/// The outstanding work at the destination.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Lag {
-    /// Objects to store, including conflicts.
-    pub objects: u64,
-    /// The total size of those objects.
-    pub bytes: u64,
-    /// Objects to delete, including held deletes.
-    pub removals: u64,
-}
-
-/// A mass delete that awaits confirmation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UnconfirmedDeletes {
-    /// The number of objects that would be deleted.
-    pub count: usize,
-    /// The number of stored objects.
-    pub of: usize,
 }
 
 /// What is known to be missing from the entries that were received.
@@ -294,7 +188,7 @@ pub struct TransferPlan {
     commits: Commits,
     withdrawals: Withdrawals,
     renames: Renames,
-    /// Changes that replace a version which has not arrived, by [`Change::since`].
+    /// Changes that replace a version which has not arrived, by [`state::Change::since`].
     overdue: Set<(u64, usize)>,
     backlog: Backlog,
     /// Whether new entries were logged after the subscription began. `None` until a backlog is reported.
@@ -471,244 +365,6 @@ impl TransferPlan {
     pub fn take_missed(&mut self) -> Vec<ObjectKey> {
         std::mem::take(&mut self.missed)
     }
-
-    /// Issues the next task that is due: first attempts before retries, each in log order.
-    pub fn next(&mut self, now_ms: u64) -> Option<Task> {
-        if self.replaying || self.index.is_failed() {
-            return None;
-        }
-        self.release_markers(now_ms);
-        if let Some(slot) = self.next_prefetch() {
-            return self.issue(slot);
-        }
-        loop {
-            let slot = self.next_queued(now_ms)?;
-            if !self.hold(slot) && !self.block(slot) && !self.await_commit(slot) {
-                return self.issue(slot);
-            }
-        }
-    }
-
-    fn next_queued(&mut self, now_ms: u64) -> Option<usize> {
-        let removes = self.deletes_held().is_none() && self.quiet_until().is_none_or(|until| until <= now_ms);
-        let Queues { small, large, removals } = &mut self.queues;
-        let mut queues = vec![small];
-        queues.extend((self.large < MAX_LARGE_TRANSFERS).then_some(large));
-        queues.extend(removes.then_some(removals));
-        queues.iter_mut().for_each(|queue| queue.wake(now_ms));
-        let fresh = queues.iter().filter_map(|queue| queue.fresh()).min();
-        let (_, slot) = fresh.or_else(|| queues.iter().filter_map(|queue| queue.retry()).min())?;
-        Some(slot)
-    }
-
-    /// When [`TransferPlan::next`] may next return a task; 0 means now. `None` if that takes a new entry, a task's end
-    /// or a confirmation.
-    pub fn next_due(&self) -> Option<u64> {
-        if self.replaying || self.index.is_failed() {
-            return None;
-        }
-        let large = self.queues.large.due().filter(|_| self.large < MAX_LARGE_TRANSFERS);
-        let removals = self.queues.removals.due().filter(|_| self.deletes_held().is_none());
-        let removals = removals.map(|due| due.max(self.quiet_until().unwrap_or(0)));
-        [self.queues.small.due(), large, removals, self.markers_due()].into_iter().flatten().min()
-    }
-
-    /// Whether a task in flight is still needed. A superseded task should be cancelled, but its end must still be
-    /// reported.
-    pub fn is_current(&self, key: &ObjectKey, entry: u64) -> bool {
-        let object = self.objects.slot(key).and_then(|slot| self.objects.get(slot));
-        let in_flight = object.and_then(|(_, object)| object.in_flight());
-        in_flight.is_some_and(|in_flight| in_flight.entry == entry && in_flight.is_current)
-    }
-
-    /// Records the outcome of a task that did not fail. A superseded task releases its key and settles no entry.
-    pub fn settle(&mut self, key: &ObjectKey, entry: u64, outcome: Outcome, now_ms: u64) {
-        let Some((slot, in_flight)) = self.take_current(key, entry, outcome == Outcome::Done) else { return };
-        self.mark_seen(slot);
-        self.clear_refusal(slot, outcome == Outcome::Done);
-        match (in_flight.version, outcome) {
-            (Some(stored), Outcome::Done) => self.set_stored(slot, Some(stored), Certainty::Certain),
-            // The key no longer holds a copy of the author's object.
-            (_, Outcome::Kept) | (None, Outcome::Done) => self.set_stored(slot, None, Certainty::Certain),
-        }
-        if outcome == Outcome::Kept && self.change(slot).is_some_and(Change::is_put) {
-            let failures = self.change(slot).map_or(0, |change| change.failures);
-            let due = now_ms.saturating_add(backoff_ms(failures));
-            self.retry(slot, due, |change| (change.conflict, change.failures) = (true, failures.saturating_add(1)));
-            self.conflicts.insert(slot);
-        } else if self.was_rewritten(slot) {
-            self.advance(slot);
-            self.retry(slot, 0, |_| ());
-        } else if self.settle_change(slot).is_some_and(|change| change.is_delete() && !change.confirmed) {
-            self.recent_deletes.add();
-        }
-        self.prune_horizon(slot);
-        self.prune(slot);
-        if let Some((entry, put)) = self.withdrawals.take_successor(key) {
-            self.receive_put(entry, &put);
-        }
-    }
-
-    /// Whether the author rewrote the identical object while its transfer was in flight.
-    fn was_rewritten(&self, slot: usize) -> bool {
-        let Some((_, object)) = self.objects.get(slot) else { return false };
-        match object.change().map(|change| &change.kind) {
-            Some(ChangeKind::Put(wanted)) => object.stored.as_ref().is_some_and(|stored| stored != wanted),
-            _ => false,
-        }
-    }
-
-    /// Records a failed task. It is retried with backoff unless it was superseded.
-    pub fn fail(&mut self, key: &ObjectKey, entry: u64, now_ms: u64) {
-        let Some((slot, _)) = self.take_current(key, entry, false) else { return };
-        self.clear_refusal(slot, false);
-        let failures = self.change(slot).map_or(0, |change| change.failures);
-        let due = now_ms.saturating_add(backoff_ms(failures));
-        self.retry(slot, due, |change| change.failures = failures.saturating_add(1));
-        self.prune(slot);
-    }
-
-    /// Requeues a task that could not run yet, with a short delay and without counting a failure.
-    pub fn postpone(&mut self, key: &ObjectKey, entry: u64, now_ms: u64) {
-        let Some((slot, _)) = self.take_current(key, entry, false) else { return };
-        self.clear_refusal(slot, false);
-        self.retry(slot, now_ms.saturating_add(POSTPONE_MS), |_| {});
-        self.prune(slot);
-    }
-
-    /// The settled entries. They may be checkpointed at any time.
-    pub fn progress(&self) -> &Progress {
-        &self.progress
-    }
-
-    /// The number of entries received in this epoch.
-    pub fn received(&self) -> u64 {
-        self.next
-    }
-
-    /// Whether older epochs must be kept: the snapshot is incomplete, or objects that it omitted are not deleted yet.
-    pub fn needs_older(&self) -> bool {
-        self.complete.is_none_or(|(_, removals)| removals > 0)
-    }
-
-    /// How often the key's pending change has failed.
-    pub fn failures(&self, key: &ObjectKey) -> u32 {
-        self.objects.slot(key).and_then(|slot| self.change(slot)).map_or(0, |change| change.failures)
-    }
-
-    /// The key's pending put, if any.
-    pub fn wanted(&self, key: &ObjectKey) -> Option<Put> {
-        match &self.change(self.objects.slot(key)?)?.kind {
-            ChangeKind::Put(known) => Some(known.put(key.clone())),
-            ChangeKind::Delete | ChangeKind::Unread(..) => None,
-        }
-    }
-
-    /// Every entry below this one is settled. One that was superseded counts only once a later version has arrived.
-    pub fn settled_below(&self) -> u64 {
-        self.overdue.first().map_or(u64::MAX, |(since, _)| since).min(self.progress.low())
-    }
-
-    /// The outstanding work for the entries received so far.
-    pub fn lag(&self) -> Lag {
-        self.lag
-    }
-
-    /// The number of the author's objects that are stored at the destination.
-    pub fn stored_objects(&self) -> usize {
-        self.stored.objects + self.selection.usage.objects
-    }
-
-    /// The total size of the stored objects.
-    pub fn stored_bytes(&self) -> u64 {
-        self.stored.bytes.saturating_add(self.selection.usage.bytes)
-    }
-
-    /// The stored and pending objects among the next `max` keys, and the next cursor, which is `None` after the last
-    /// page. The first cursor is 0.
-    pub fn page(&self, from: usize, max: usize) -> (Vec<PlannedObject>, Option<usize>) {
-        let mut rest = self.objects.scan_slots(from);
-        let mut page = Vec::new();
-        let mut next = from;
-        for row in rest.by_ref().take(max.max(1)) {
-            let key = &row.key;
-            let object = &row.value;
-            next = row.slot + 1;
-            let wanted = object.change().and_then(|change| match &change.kind {
-                ChangeKind::Put(known) => Some((Some(known.hash()), known.size(), None)),
-                ChangeKind::Unread(size, reason) => Some((None, *size, Some(reason.to_string()))),
-                ChangeKind::Delete => None,
-            });
-            let stored = || object.counted().map(|stored| (Some(stored.hash()), stored.size(), None));
-            let missing = wanted.is_some();
-            if let Some((hash, size, unread)) = wanted.or_else(stored) {
-                page.push(PlannedObject { key: key.clone(), hash, size, here: !missing, unread });
-            }
-        }
-        (page, rest.next().is_some().then_some(next))
-    }
-
-    /// The objects that the author cannot read, each with the reason.
-    pub fn unread(&self) -> impl Iterator<Item = (&ObjectKey, &str)> {
-        let objects = self.unreadable.iter().filter_map(|slot| self.objects.get(slot));
-        objects.filter_map(|(key, object)| match &object.change()?.kind {
-            ChangeKind::Unread(_, reason) => Some((key, &**reason)),
-            ChangeKind::Put(_) | ChangeKind::Delete => None,
-        })
-    }
-
-    /// The number of keys that another writer's object occupies.
-    pub fn conflicts(&self) -> usize {
-        self.conflicts.len()
-    }
-
-    /// The keys that another writer's object occupies.
-    pub fn conflicting(&self) -> impl Iterator<Item = &ObjectKey> {
-        self.conflicts.iter().filter_map(|slot| self.objects.get(slot)).map(|(key, _)| key)
-    }
-
-    /// A key that is known to hold this content, as the source of a local copy.
-    pub fn find(&self, hash: &BlobHash) -> Option<&ObjectKey> {
-        let has_content = |object: &Object| {
-            object.is_certain(self.replaying) && object.stored.as_ref().is_some_and(|stored| stored.hash() == *hash)
-        };
-        let selected = self.objects.candidates(hash).find(|row| has_content(&row.value));
-        selected.map(|row| self.objects.pin(row).0).or_else(|| self.selection.find(hash))
-    }
-
-    /// The pending deletes, if they need a confirmation: together with those applied in the minute before, they are more than
-    /// [`MASS_DELETE_THRESHOLD`] and more than a fifth of the objects. A restart forgets what was confirmed.
-    pub fn deletes_held(&self) -> Option<UnconfirmedDeletes> {
-        let count = self.unconfirmed;
-        let of = self.stored_objects();
-        if count == 0 {
-            return None;
-        }
-        let applied = self.recent_deletes.count();
-        is_mass_delete(count + applied, of + applied).then_some(UnconfirmedDeletes { count, of })
-    }
-
-    /// Confirms the deletes that are pending now. Later ones are counted separately.
-    pub fn confirm_deletes(&mut self) {
-        self.recent_deletes.clear();
-        if std::mem::take(&mut self.unconfirmed) == 0 {
-            return;
-        }
-        self.for_each_busy(|plan, slot| {
-            if plan.change(slot).is_some_and(Change::is_delete)
-                && let Some(change) = plan.objects.get_mut(slot).and_then(Object::change_mut)
-            {
-                change.confirmed = true;
-            }
-        });
-    }
-
-    /// When the delay of the current burst of deletes ends.
-    fn quiet_until(&self) -> Option<u64> {
-        let (first, last) = self.delete_burst?;
-        let quiet = if self.backlog == Backlog::Entries { u64::MAX } else { last.saturating_add(DELETE_DEBOUNCE_MS) };
-        Some(quiet.min(first.saturating_add(MAX_DELETE_DELAY_MS)))
-    }
 }
 
 #[cfg(feature = "unstable")]
@@ -723,24 +379,6 @@ impl TransferPlan {
         self.objects.trim();
         self.selection.remote.trim();
         self.renames.trim();
-    }
-
-    /// The task of a new put, ahead of the queue. `None` if it has started, has failed before, or has to wait for another.
-    pub fn expedite(&mut self, key: &ObjectKey) -> Option<Task> {
-        let slot = self.objects.slot(key).filter(|_| !self.replaying)?;
-        let (_, object) = self.objects.get(slot).filter(|(_, object)| object.in_flight().is_none())?;
-        let is_ready = |change: &Change| change.is_put() && !change.tried && !change.is_parked();
-        if !object.change().is_some_and(is_ready) || self.hold(slot) || self.block(slot) {
-            return None;
-        }
-        self.issue(slot)
-    }
-
-    /// Whether this key is to be deleted only because the current epoch omits it. A marker that has returned since is not:
-    /// the author would never confirm its delete.
-    pub fn is_omitted(&self, key: &ObjectKey) -> bool {
-        let change = self.objects.slot(key).and_then(|slot| self.change(slot));
-        change.is_some_and(|change| change.implied) && !self.withdrawals.has_successor(key)
     }
 }
 

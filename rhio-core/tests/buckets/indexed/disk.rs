@@ -43,6 +43,10 @@ impl Disk {
         self.all_commits().len()
     }
 
+    pub fn last(&self) -> Option<MemoryStore> {
+        self.all_commits().last().cloned()
+    }
+
     /// The last commit, or any earlier one. Also returns its number.
     pub fn pick(&self, random: &mut Random) -> Option<(usize, MemoryStore)> {
         let back = [1, 3, 1000][random.below(3) as usize];

@@ -4,6 +4,7 @@
 mod author;
 mod disk;
 mod history;
+mod scattered;
 mod stream;
 mod subscriber;
 

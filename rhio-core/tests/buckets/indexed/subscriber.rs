@@ -23,7 +23,7 @@ use crate::random::Random;
 
 /// Selects the keys that do not end with one of its characters. With `!`, it deletes unselected copies.
 #[derive(Debug)]
-struct Except(String);
+pub struct Except(pub String);
 
 impl Selector for Except {
     fn selects(&self, key: &str) -> bool {

@@ -143,7 +143,8 @@ async fn forget(subscription: &BucketSubscription, key: &ObjectKey, hash: BlobHa
     let _ = timeout(RESPONSE_TIMEOUT, subscription.queries.evicted(key.clone(), hash)).await;
 }
 
-/// Corrects the plan where it lists a copy that is gone, as after a crash between a delete and the next checkpoint.
+/// Corrects the plan where it lists a copy that is gone, as after a crash between a delete and the next checkpoint, or a
+/// rebuild from a partial one. Only the copies that stay count against the limit, because only they are checked again.
 pub async fn forget_absent(subscription: &BucketSubscription) {
     let mut after = None;
     let mut checked = 0;
@@ -151,12 +152,13 @@ pub async fn forget_absent(subscription: &BucketSubscription) {
         let page = subscription.queries.read(move |plan| plan.unselected_copies_after(after.as_ref(), PAGE_LEN));
         let Ok(Some((copies, Some(last)))) = timeout(RESPONSE_TIMEOUT, page).await else { return };
         after = Some(last);
-        checked += copies.len();
         for (key, hash) in copies {
             if let Ok(local) = subscription.keys.local(&key)
                 && let Ok(None) = subscription.bucket.head(&local).await
             {
                 forget(subscription, &key, hash).await;
+            } else {
+                checked += 1;
             }
         }
     }

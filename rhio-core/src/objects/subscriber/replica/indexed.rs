@@ -1,7 +1,7 @@
 //! Saves a replica with its index, and loads it from there, replaying only what the state stream has gained since.
 //!
 //! The state stream overrides the index. An index is used only if the stream has the operations that it has received,
-//! and a checkpoint with every entry that it has settled. Otherwise it is rebuilt.
+//! and a checkpoint with every entry that it has settled, or with its [lineage](super::lineage). Otherwise it is rebuilt.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +20,8 @@ struct Saved {
     older: Vec<(LogEnd, Option<Vec<u8>>)>,
     newest: LogEnd,
     plan: SavedPlan,
+    /// That of the partial checkpoint which it was saved with.
+    lineage: Option<u64>,
     unsettled: Unsettled,
     completeness: Completeness,
 }
@@ -45,9 +47,10 @@ impl<N> CatalogReplica<N> {
     where
         C: CatalogCopies<Note = N> + IndexedLogs<<C as CatalogCopies>::Commits, <C as CatalogCopies>::Error>,
     {
-        if let Some(replica) = Self::catch_up(copies, empty(), Extent::All, now_ms).await?
+        if let Some(mut replica) = Self::catch_up(copies, empty(), Extent::All, now_ms).await?
             && replica.is_whole(copies).await?
         {
+            replica.begin_lineage(now_ms);
             return Ok(replica);
         }
         Self::rebuild(copies, &OnDisk::new(copies), empty, now_ms).await
@@ -95,11 +98,12 @@ impl<N> CatalogReplica<N> {
         let saved = Saved {
             older: self.older.iter().map(|copy| (copy.end(), copy.checkpoint.as_deref().map(Vec::from))).collect(),
             newest: LogEnd { head: self.stored_head, total, ..copy.end() },
+            lineage: checkpoint.lineage.filter(|lineage| *lineage == self.lineage()),
             plan: self.plan.saved(),
             unsettled: self.unsettled.clone(),
             completeness: self.completeness.clone(),
         };
-        checkpoint.confirms(&saved.plan, &self.plan).then_some(saved)
+        checkpoint.confirms(&saved, &self.plan).then_some(saved)
     }
 
     /// The saved replica, with all that the state stream has gained since. `None` unless it is valid.
@@ -118,7 +122,7 @@ impl<N> CatalogReplica<N> {
 
         let (handle, payload) = copies.settled(descriptor.id()).await?;
         let checkpoint = payload.as_ref().and_then(Checkpoint::decode);
-        let Some(checkpoint) = checkpoint.filter(|checkpoint| checkpoint.confirms(&saved.plan, &empty)) else {
+        let Some(checkpoint) = checkpoint.filter(|checkpoint| checkpoint.confirms(&saved, &empty)) else {
             return Ok(None);
         };
         if !saved.newest.is_stored(copies).await? {
@@ -182,10 +186,13 @@ impl<N> CatalogReplica<N> {
 
 impl Checkpoint {
     /// Whether it confirms a saved plan with the settings of `plan`.
-    fn confirms(&self, saved: &SavedPlan, plan: &TransferPlan) -> bool {
+    fn confirms(&self, saved: &Saved, plan: &TransferPlan) -> bool {
         self.covers(plan.prefix())
             && self.selection == plan.encoded_selector()
-            && saved.is_confirmed(&self.progress, &self.stored_unselected)
+            && match self.lineage.is_some() && self.lineage == saved.lineage {
+                true => saved.plan.is_confirmed_in_part(&self.progress),
+                false => saved.plan.is_confirmed(&self.progress, &self.stored_unselected),
+            }
     }
 }
 

@@ -43,6 +43,7 @@ impl<N> CatalogReplica<N> {
             }
             replica.plan.start();
             indexes.check(replica.plan.index_failure())?;
+            replica.begin_lineage(now_ms);
             return Ok(replica);
         }
     }
@@ -73,6 +74,7 @@ impl<N> CatalogReplica<N> {
         let is_known = self.plan.restore_selection(&checkpoint.selection, checkpoint.stored_unselected);
         self.plan.restore(if is_known { checkpoint.progress } else { Progress::default() });
         self.plan.restore_losses(&checkpoint.lost_groups);
+        self.first_lineage = checkpoint.lineage;
     }
 
     /// Replays the newest copy's next commits, unless the index fails. If the chain is broken, it only finds the copy's

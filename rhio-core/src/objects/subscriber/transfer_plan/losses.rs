@@ -19,7 +19,7 @@ fn group(key: &ObjectKey) -> u64 {
     (u16::from_be_bytes([first, second]) % GROUPS).into()
 }
 
-/// Sets of groups.
+/// Sets of groups, and a count.
 #[derive(Debug, Default)]
 pub struct Losses {
     /// Those with a lost copy that an older epoch's checkpoint may have as stored.
@@ -28,12 +28,15 @@ pub struct Losses {
     recent: Ranges,
     /// Those with a loss that only an unacknowledged checkpoint has.
     in_flight: Ranges,
+    /// The losses since the plan was loaded.
+    count: u64,
 }
 
 impl Losses {
     /// `is_repeated`: the current epoch has an entry for the key.
     pub fn add(&mut self, key: &ObjectKey, is_repeated: bool) {
         let group = group(key);
+        self.count += 1;
         self.recent.insert_one(group);
         if !is_repeated {
             self.older.insert_one(group);
@@ -50,7 +53,11 @@ impl Losses {
     /// The ending epoch gets no further checkpoint, so the next one takes over what that lacks.
     pub fn begin_epoch(&mut self) {
         let recent = self.recent.union(&self.in_flight);
-        *self = Self { older: recent.clone(), recent, in_flight: Ranges::default() };
+        *self = Self { older: recent.clone(), recent, in_flight: Ranges::default(), count: self.count };
+    }
+
+    pub fn count(&self) -> u64 {
+        self.count
     }
 
     pub fn begin_checkpoint(&mut self) {

@@ -18,7 +18,7 @@ use crate::log::catalog::Put;
 use crate::log::catalog::progress::Progress;
 use crate::objects::index::{Index, ObjectTable, Set, TableState, repr, tables};
 use crate::objects::markers;
-use crate::ranges::Ranges;
+use crate::ranges::{Ranges, compact};
 
 /// The settings that decide what the rows contain.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +39,9 @@ pub struct SavedPlan {
     settings: Settings,
     epoch: u32,
     next: u64,
+    #[serde(with = "compact")]
     settled: Ranges,
+    #[serde(with = "compact")]
     stored_unselected: Ranges,
     scopes: BTreeMap<u32, Box<str>>,
     hidden: BTreeSet<String>,
@@ -66,6 +68,11 @@ impl SavedPlan {
             && self.stored_unselected.within(0..self.next) == recorded.within(0..self.next)
             // An outdated copy that is gone costs only a needless delete.
             && recorded.within(OUTDATED..OUTDATED | self.next).minus(&self.stored_unselected).is_empty()
+    }
+
+    /// Whether a checkpoint has every entry that this plan has settled, as far as it lists them.
+    pub fn is_confirmed_in_part(&self, settled: &Progress) -> bool {
+        self.settled.minus(settled.completed()).bounds().is_none_or(|(first, _)| first >= settled.exact_end())
     }
 }
 
@@ -125,7 +132,9 @@ impl TransferPlan {
         self.selection.copies = saved.unselected_copies;
         self.epoch = saved.epoch;
         self.next = saved.next;
-        self.progress.receive(saved.next);
+        // A partial checkpoint lacks some of the saved entries.
+        let settled = saved.settled.union(self.progress.completed());
+        self.progress = Progress::new(settled, self.progress.received().max(saved.next));
         self.scopes = saved.scopes;
         self.hidden = saved.hidden;
         self.complete = saved.complete.map(|entry| (entry, 0));

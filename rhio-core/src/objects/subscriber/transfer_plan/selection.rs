@@ -24,7 +24,7 @@ use crate::objects::ObjectVersion;
 use crate::objects::index::{Index, KeyCursor, ObjectTable, Row, repr, tables};
 
 /// Above every entry's index. Part of the checkpoint's format.
-pub(super) const OUTDATED: u64 = 1 << 62;
+pub(in crate::objects::subscriber) const OUTDATED: u64 = 1 << 62;
 
 /// Decides which keys a replica stores.
 pub trait Selector: Debug + Send + Sync {
@@ -240,12 +240,16 @@ impl TransferPlan {
         };
         let is_selected = self.selection.selects(key);
         let was_selected = previous.as_ref().map_or(is_selected, |previous| previous.selects(key.as_str()));
-        let was_stored = self.was_settled(index) && (was_selected || stored.contains(index));
+        let was_stored = match was_selected {
+            true => self.was_settled(index),
+            false => self.may_have_settled(index) && stored.contains(index),
+        };
         // An entry that was pending under an earlier selection says nothing about what is stored.
         let was_wanted = was_selected && self.restored_end > 0 && self.removes_unselected();
+        let is_left_out = was_selected && !was_stored && self.may_have_settled(index);
         let recorded = match was_stored && matches!(entry, CatalogEntry::Put(_)) {
             true => Recorded::Stored,
-            false if was_wanted || stored.contains(OUTDATED | index) => Recorded::Outdated,
+            false if was_wanted || is_left_out || stored.contains(OUTDATED | index) => Recorded::Outdated,
             false => Recorded::Nothing,
         };
         if is_selected {
@@ -270,6 +274,11 @@ impl TransferPlan {
         }
         self.progress.insert(index);
         true
+    }
+
+    /// Whether the checkpoint has the entry as settled, or had no room for it.
+    fn may_have_settled(&self, index: u64) -> bool {
+        self.was_settled(index) || (self.replaying && (self.exact_end..self.restored_end).contains(&index))
     }
 
     /// The checkpoint has skipped an entry that is selected. A copy is checked again: nothing has maintained it.
@@ -298,7 +307,7 @@ impl TransferPlan {
         listed: Result<ObjectVersion, Box<Unread>>,
         recorded: Recorded,
     ) {
-        let is_new = !self.was_settled(index);
+        let is_new = !self.may_have_settled(index);
         let epoch = self.epoch;
         let selection = &mut self.selection;
         let slot = selection.remote.slot(key);

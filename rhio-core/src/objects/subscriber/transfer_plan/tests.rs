@@ -1,5 +1,6 @@
 use super::*;
-use crate::log::catalog::{CatalogEntry, Unread};
+use crate::id::BlobHash;
+use crate::log::catalog::{CatalogEntry, Put, Unread};
 use crate::object::Attributes;
 
 mod commits;
