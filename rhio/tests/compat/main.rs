@@ -8,6 +8,7 @@
     reason = "a test fails by a panic"
 )]
 
+mod checkpoints;
 mod collections;
 mod failover;
 mod fixtures;
