@@ -13,6 +13,8 @@ use tokio::time::Instant;
 
 /// How long readiness waits at most. A Deployment's default progress deadline is twice as long.
 const MAX_DELAY: Duration = Duration::from_secs(5 * 60);
+/// How long a rollout waits at most for a new process to become a standby or the leader.
+const MAX_START: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub struct IndexStatus(Mutex<State>);
@@ -47,6 +49,16 @@ impl IndexStatus {
         let is_building = state.report.as_ref().is_some_and(|report| report.borrow().is_first_round);
         is_building && state.deadline.is_some_and(|deadline| now < deadline)
     }
+
+    /// Why a rollout that ignores the health checks has to wait. That includes the start, before the follower runs.
+    pub fn delays_rollout(&self, now: Instant, uptime: Duration) -> Option<&'static str> {
+        let has_role = self.0.lock().deadline.is_some();
+        if has_role {
+            self.delays_readiness(now).then_some("building the bucket indexes")
+        } else {
+            (uptime < MAX_START).then_some("connecting to NATS")
+        }
+    }
 }
 
 #[cfg(test)]
@@ -68,5 +80,19 @@ mod tests {
         report.send_modify(|report| report.is_first_round = true);
         status.attach(report.subscribe());
         assert!(!status.delays_readiness(Instant::now()), "a former leader");
+    }
+
+    #[test]
+    fn a_rollout_waits_from_the_start_of_a_process_and_not_for_ever() {
+        let report = watch::Sender::new(FollowerReport { is_first_round: true, ..FollowerReport::default() });
+        let status = IndexStatus::default();
+        let waits = |later, uptime| status.delays_rollout(Instant::now() + later, uptime).is_some();
+        assert!(waits(Duration::ZERO, Duration::ZERO));
+        assert!(!waits(Duration::ZERO, MAX_START), "without NATS");
+        status.attach(report.subscribe());
+        assert!(waits(Duration::ZERO, MAX_START));
+        assert!(!waits(MAX_DELAY, MAX_START));
+        status.detach();
+        assert!(!waits(Duration::ZERO, Duration::ZERO), "the leader");
     }
 }

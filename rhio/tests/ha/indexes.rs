@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use testkit::{LogEvent, PublishBucket, eventually};
 
 const PAUSE: &str = "RHIO_TEST_FOLLOWER_PAUSE_MILLIS";
+const OPERATOR_PROBE: &str = "/livez?require=indexes";
 
 async fn indexes(replica: &Replica) -> Value {
     replica.get("/api/v1/status").await.json()["ha"]["indexes"].take()
@@ -52,8 +53,12 @@ async fn standbys_of_an_author_and_a_subscriber_take_over_without_a_rebuild() {
     let checkpoints = format!("$RHIO.{}.landed.>", b.rhio.public_key());
     eventually!(SOON, "a checkpoint", state.get_last_raw_message_by_subject(&checkpoints).await.is_ok());
 
-    // A rolling update relies on readiness alone.
-    tokio::join!(start_until_ready(&mut a.replicas[1]), start_until_ready(&mut b.replicas[1]));
+    // A rolling update relies on readiness alone: the operator's probe at one site, and the chart's at the other.
+    a.replicas[1].start().await;
+    eventually!(SOON, "the operator's probe", a.replicas[1].get(OPERATOR_PROBE).await.status == 200);
+    assert_eq!(indexes(&a.replicas[1]).await, all_current(1));
+    assert_eq!(a.replicas[0].get(OPERATOR_PROBE).await.status, 200, "the leader");
+    start_until_ready(&mut b.replicas[1]).await;
     for site in [&a, &b] {
         assert_eq!((saved_at(&site.replicas[1]).len(), rebuilds(&site.replicas[1])), (1, 1), "{}", site.rhio.name());
         assert_eq!(indexes(&site.replicas[1]).await, all_current(1));

@@ -15,7 +15,7 @@ pub fn describe(op: HttpOp, generator: &mut SchemaGenerator) -> Option<Descripti
     Some(match op {
         HttpOp::Dashboard => text("An HTML page.", "text/html"),
         HttpOp::Icon => return None,
-        HttpOp::Liveness => text("The process is alive.", "text/plain"),
+        HttpOp::Liveness => liveness(),
         HttpOp::Readiness => readiness(generator),
         HttpOp::Health => health(generator),
         HttpOp::Metrics => text("Prometheus's text format.", "text/plain"),
@@ -62,6 +62,14 @@ fn paged<T: JsonSchema>(generator: &mut SchemaGenerator, filters: impl IntoItera
     Description::ok("A page; the Link header leads to the next one.", json_of::<Vec<T>>(generator))
         .parameters(filters.into_iter().chain([limit]))
         .failures(&[("400", "Invalid parameters.")])
+}
+
+fn liveness() -> Description {
+    let conditions = json!({ "type": "string", "enum": ["indexes"] });
+    let require = parameter("query", "require", "Also fail while a new process builds its indexes.", conditions);
+    text("The process is alive.", "text/plain")
+        .parameters([require])
+        .failures(&[("503", "The required indexes are not built yet.")])
 }
 
 fn readiness(generator: &mut SchemaGenerator) -> Description {

@@ -14,6 +14,7 @@ use tracing::debug;
 use crate::plan::config::HTTP_PORT;
 use crate::plan::keyring::Keyring;
 use crate::plan::pods::Pod;
+use crate::plan::workload::READINESS_PATH;
 use crate::report::daemon::Report;
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -41,6 +42,16 @@ impl Daemons {
         }
         let readiness: Readiness = self.get(pod, keyring, "/readyz", PROBE_TIMEOUT).await?;
         Some(readiness.config_revision.unwrap_or_default())
+    }
+
+    /// Why the pod fails its readiness probe. `None` if it passes, or does not respond.
+    pub async fn waits_for(&self, pod: &Pod, keyring: &Keyring) -> Option<String> {
+        #[derive(Deserialize)]
+        struct Failure {
+            error: String,
+        }
+        let failure: Failure = self.get(pod, keyring, READINESS_PATH, PROBE_TIMEOUT).await?;
+        Some(failure.error)
     }
 
     pub async fn report(&self, pod: &Pod, keyring: &Keyring) -> Option<Report> {

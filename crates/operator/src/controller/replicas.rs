@@ -64,13 +64,17 @@ impl Replicas {
             async move {
                 let is_live = pod.is_ours && pod.deadline.is_none();
                 let revision = if is_live { this.daemons.revision(&pod, &this.keyring).await } else { None };
-                if let Some(removal) = rollout.and_then(|rollout| removal(&pod, rollout, Timestamp::now())) {
+                let may_wait = revision.is_some() && !pod.is_ready;
+                let waits_for = if may_wait { this.daemons.waits_for(&pod, &this.keyring).await } else { None };
+                let is_waiting = waits_for.is_some();
+                if let Some(removal) = rollout.and_then(|rollout| removal(&pod, is_waiting, rollout, Timestamp::now()))
+                {
                     this.delete(&pod, removal).await;
                 } else if let Some(wanted) = wanted {
                     let is_stale = is_live && pod.address.is_some() && revision.as_deref() != Some(wanted);
                     refresh = if is_stale { Some(this.refresh(&pod, wanted, refresh).await) } else { None };
                 }
-                (Replica { pod, revision }, refresh)
+                (Replica { pod, revision, waits_for }, refresh)
             }
         }));
         let mut replicas = Vec::new();

@@ -111,16 +111,20 @@ pub enum Removal {
     /// It is stuck terminating, and a StatefulSet replaces a pod only once it is gone. Forcing it is safe, because the
     /// lease fences a process that still runs.
     Lost,
-    /// It is unready and has an old template, so a rolling update may wait for it forever.
+    /// It is unready without a reason and has an old template, so a rolling update may wait for it forever.
     Outdated,
 }
 
-/// Whether the pod blocks its StatefulSet.
-pub fn removal(pod: &Pod, rollout: &Rollout, now: Timestamp) -> Option<Removal> {
+/// Whether the pod blocks its StatefulSet. One that `is_waiting` for its indexes is unready for a bounded time, and may have to
+/// take over meanwhile.
+pub fn removal(pod: &Pod, is_waiting: bool, rollout: &Rollout, now: Timestamp) -> Option<Removal> {
     match pod.deadline {
         Some(deadline) => {
             (pod.is_ours && !pod.is_forced && now.duration_since(deadline) > OVERDUE).then_some(Removal::Lost)
         }
-        None => (!pod.is_ready && rollout.template.is_some() && !rollout.is_current(pod)).then_some(Removal::Outdated),
+        None => {
+            let is_outdated = rollout.template.is_some() && !rollout.is_current(pod);
+            (is_outdated && !pod.is_ready && !is_waiting).then_some(Removal::Outdated)
+        }
     }
 }

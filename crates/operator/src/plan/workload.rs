@@ -21,6 +21,9 @@ pub const SELECTOR: &str =
 /// Is `https` on a pod that serves TLS.
 pub(super) const SCHEME_ANNOTATION: &str = "rhio.hiro.io/scheme";
 pub(super) const KEY_ANNOTATION: &str = "rhio.hiro.io/public-key";
+/// Fails for a bounded time while a new standby builds its indexes, which holds back the rollout. A daemon of 0.4 or earlier
+/// ignores the query. Not `/readyz`: one resource with a missing stream would take every pod out of the Service.
+pub const READINESS_PATH: &str = "/livez?require=indexes";
 
 /// The daemon shuts down within 10 s.
 const DEFAULT_GRACE_SECONDS: i64 = 15;
@@ -196,9 +199,8 @@ impl<'a> Workload<'a> {
 
     fn container(&self) -> Value {
         let scheme = self.spec.configuration.has_api_tls().then_some("HTTPS");
-        // Not /readyz: one resource with a missing stream would take every pod out of the Service.
-        let probe = |period: u32, failures: u32| {
-            let request = json!({"path": "/livez", "port": HTTP_PORT, "scheme": scheme});
+        let probe = |path: &str, period: u32, failures: u32| {
+            let request = json!({"path": path, "port": HTTP_PORT, "scheme": scheme});
             json!({"httpGet": request, "periodSeconds": period, "timeoutSeconds": 5, "failureThreshold": failures})
         };
         let resources = || json!({"requests": {"cpu": "250m", "memory": "128Mi"}, "limits": {"memory": "1Gi"}});
@@ -221,9 +223,9 @@ impl<'a> Workload<'a> {
             "workingDir": CONFIG_DIR,
             "terminationMessagePolicy": "FallbackToLogsOnError",
             "ports": ports,
-            "startupProbe": probe(1, 60),
-            "livenessProbe": probe(10, 3),
-            "readinessProbe": probe(2, 3),
+            "startupProbe": probe("/livez", 1, 60),
+            "livenessProbe": probe("/livez", 10, 3),
+            "readinessProbe": probe(READINESS_PATH, 2, 3),
             "resources": self.spec.cluster_config.resources.clone().unwrap_or_else(resources),
             "securityContext": {
                 "allowPrivilegeEscalation": false,

@@ -25,6 +25,8 @@ pub struct Replica {
     pub pod: Pod,
     /// `None` if it does not answer.
     pub revision: Option<String>,
+    /// Why it runs and is not ready yet.
+    pub waits_for: Option<String>,
 }
 
 /// Everything that is known of a service.
@@ -134,8 +136,8 @@ fn unfinished(applied: &Applied, replicas: &[Replica]) -> Option<Problem> {
     let Applied { revision, rollout, .. } = applied;
     let current = replicas.iter().filter(|replica| is_up(&replica.pod) && rollout.is_current(&replica.pod)).count();
     if current != replicas.len() || i32::try_from(current) != Ok(rollout.replicas) {
-        let trouble = trouble(replicas).map(|trouble| format!("; {trouble}")).unwrap_or_default();
-        let message = format!("{current} of {} pods are updated and ready{trouble}", rollout.replicas);
+        let cause = trouble(replicas).or_else(|| wait(replicas)).map(|cause| format!("; {cause}")).unwrap_or_default();
+        let message = format!("{current} of {} pods are updated and ready{cause}", rollout.replicas);
         return Some(Problem::new("RollingOut", message));
     }
     let stale = replicas.iter().find(|replica| replica.revision.as_ref() != Some(revision))?;
@@ -154,6 +156,10 @@ pub fn unavailable(operation: ClusterOperation, replicas: &[Replica]) -> Problem
 
 fn trouble(replicas: &[Replica]) -> Option<String> {
     replicas.iter().find_map(|Replica { pod, .. }| Some(format!("pod {}: {}", pod.name, pod.trouble.as_ref()?)))
+}
+
+fn wait(replicas: &[Replica]) -> Option<String> {
+    replicas.iter().find_map(|replica| Some(format!("pod {}: {}", replica.pod.name, replica.waits_for.as_ref()?)))
 }
 
 fn is_up(pod: &Pod) -> bool {

@@ -111,7 +111,7 @@ fn a_service_is_ready_when_its_pods_are_current_and_its_credentials_work() {
             resource: &resource,
             operation: Default::default(),
             applied: Ok(&applied),
-            replicas: &[Replica { pod, revision: Some(revision.into()) }],
+            replicas: &[Replica { pod, revision: Some(revision.into()), waits_for: None }],
             report: Ok(&report(revision, 0, None, Value::from_iter(problems))),
             members: &[],
         };
@@ -126,6 +126,30 @@ fn a_service_is_ready_when_its_pods_are_current_and_its_credentials_work() {
         outline(&status("new", "1", Some("config-reload-refused"))),
         (State::Degraded, false, "ConfigReloadRefused")
     );
+}
+
+#[test]
+fn a_rollout_names_the_pod_that_it_waits_for() {
+    let resource = resource(Kind::Service, "site", 0, service_spec());
+    let rollout = Rollout { replicas: 2, template: Some("new".into()) };
+    let leader = Pod { name: "site-0".into(), template: "old".into(), is_ready: true, ..Pod::default() };
+    let standby = Pod { name: "site-1".into(), template: "new".into(), ..Pod::default() };
+    let observed = Observed {
+        resource: &resource,
+        operation: Default::default(),
+        applied: Ok(&Applied { revision: "1".into(), public_key: "key".into(), rollout }),
+        replicas: &[
+            Replica { pod: leader, revision: Some("1".into()), waits_for: None },
+            Replica { pod: standby, revision: Some("1".into()), waits_for: Some("building indexes".into()) },
+        ],
+        report: Ok(&report("1", 0, None, json!([]))),
+        members: &[],
+    };
+    let summary = service::status(observed, &ServiceStatus::default()).summary;
+    assert_eq!(outline(&summary), (State::Pending, false, "RollingOut"));
+    let message = summary.condition("Progressing").unwrap().message.as_deref().unwrap();
+    assert_eq!(message, "0 of 2 pods are updated and ready; pod site-1: building indexes");
+    assert_eq!(summary.condition("Available").unwrap().status, ConditionStatus::True);
 }
 
 fn unhealthy_report(status: &str, code: &str, leader: Option<&str>) -> Report {
@@ -147,7 +171,7 @@ fn a_service_without_a_leader_is_neither_ready_nor_available() {
         resource: &resource,
         operation: Default::default(),
         applied: Ok(&Applied { revision: "1".into(), public_key: "key".into(), rollout }),
-        replicas: &[Replica { pod, revision: Some("1".into()) }],
+        replicas: &[Replica { pod, revision: Some("1".into()), waits_for: None }],
         report: Ok(&unhealthy_report("Degraded", "no-leader", None)),
         members: &[],
     };

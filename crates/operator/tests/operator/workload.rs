@@ -30,6 +30,14 @@ fn the_stateful_set_has_only_fields_that_kubernetes_knows() {
 }
 
 #[test]
+fn only_the_readiness_probe_waits_for_the_indexes() {
+    let manifest = stateful_set(&service());
+    let container = &manifest["spec"]["template"]["spec"]["containers"][0];
+    let paths = ["startupProbe", "livenessProbe", "readinessProbe"].map(|probe| &container[probe]["httpGet"]["path"]);
+    assert_eq!(json!(paths), json!(["/livez", "/livez", "/livez?require=indexes"]));
+}
+
+#[test]
 fn only_the_original_image_is_replaced() {
     let image = |image: Value| {
         let spec = ServiceSpec { image: from_value(image).unwrap(), ..service() };
@@ -144,15 +152,16 @@ fn a_takeover_claims_the_fields_of_the_creator_and_no_others() {
 fn only_pods_that_block_the_stateful_set_are_deleted() {
     let (now, rollout) = (Timestamp::now(), Rollout { replicas: 1, template: Some("new".into()) });
     let old = Pod { template: "old".into(), is_ours: true, ..Pod::default() };
-    assert_eq!(removal(&old, &rollout, now), Some(Removal::Outdated));
-    assert_eq!(removal(&old, &Rollout { template: None, ..rollout }, now), None);
-    assert_eq!(removal(&Pod { is_ready: true, ..old.clone() }, &rollout, now), None);
-    assert_eq!(removal(&Pod { template: "new".into(), ..old.clone() }, &rollout, now), None);
+    assert_eq!(removal(&old, false, &rollout, now), Some(Removal::Outdated));
+    assert_eq!(removal(&old, true, &rollout, now), None, "a standby that builds its indexes");
+    assert_eq!(removal(&old, false, &Rollout { template: None, ..rollout }, now), None);
+    assert_eq!(removal(&Pod { is_ready: true, ..old.clone() }, false, &rollout, now), None);
+    assert_eq!(removal(&Pod { template: "new".into(), ..old.clone() }, false, &rollout, now), None);
 
     let (deleted, later) = (Pod { deadline: Some(now), ..old }, now + SignedDuration::from_secs(6));
-    assert_eq!(removal(&deleted, &rollout, now), None);
-    assert_eq!(removal(&deleted, &rollout, later), Some(Removal::Lost));
+    assert_eq!(removal(&deleted, false, &rollout, now), None);
+    assert_eq!(removal(&deleted, false, &rollout, later), Some(Removal::Lost));
     // The original rhio has no lease that would fence it.
-    assert_eq!(removal(&Pod { is_ours: false, ..deleted.clone() }, &rollout, later), None);
-    assert_eq!(removal(&Pod { is_forced: true, ..deleted }, &rollout, later), None);
+    assert_eq!(removal(&Pod { is_ours: false, ..deleted.clone() }, false, &rollout, later), None);
+    assert_eq!(removal(&Pod { is_forced: true, ..deleted }, false, &rollout, later), None);
 }

@@ -13,6 +13,7 @@ use rhio_config::HealthFormat;
 use rhio_core::id::{LogId, OpSeq};
 use rhio_router::{ObjectPage, is_object_cursor};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::error::{ErrorResponse, HttpResult, TryQuery};
 use crate::status::overview::Overview;
@@ -20,8 +21,14 @@ use crate::status::{health, metrics, operations, original};
 
 pub type Shared = State<Arc<Overview>>;
 
-pub async fn livez() -> &'static str {
-    "ok\n"
+/// With `require=indexes` it is the readiness probe of the operator's pods. Other parameters are ignored.
+pub async fn livez(State(overview): Shared, uri: Uri) -> HttpResult<&'static str> {
+    let needs_indexes = uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "require=indexes"));
+    let uptime = overview.started.elapsed().unwrap_or_default();
+    if needs_indexes && let Some(reason) = overview.indexes.delays_rollout(Instant::now(), uptime) {
+        return Err(ErrorResponse::unavailable(reason));
+    }
+    Ok("ok\n")
 }
 
 pub async fn readyz(State(overview): Shared) -> Response {
