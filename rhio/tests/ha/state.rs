@@ -1,12 +1,15 @@
-//! Reads and conditional writes on rhio's own streams, with three stream replicas.
+//! Reads and conditional writes on rhio's own streams, most with three stream replicas.
 
+use common::SOON;
 use common::ha::FAILOVER;
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use rhio_core::id::PublicKey;
 use rhio_core::settings::nats::{Endpoint, Nats};
 use rhio_nats::client::connect::{ConnectSettings, connect};
 use rhio_nats::managed::{Layout, ManagedStream, Spec};
 use rhio_nats::state::subject::StateSubject;
-use rhio_nats::state::{StateError, StateStore};
+use rhio_nats::state::{StateError, StateStore, SubscriptionScope};
 use testkit::{Cluster, NatsOptions, eventually};
 
 const STREAMS: [&str; 2] = ["RHIO", "M"];
@@ -60,4 +63,33 @@ async fn the_state_of_a_replica_without_a_leader_is_rejected() {
     for error in [logs.unwrap_err().to_string(), info.unwrap_err().to_string(), subjects.unwrap_err().to_string()] {
         assert!(error.contains("no leader"), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_node_reads_only_its_own_filters_from_a_shared_state_stream() {
+    let cluster = Cluster::new("a").await;
+    let endpoint = Endpoint { host: "127.0.0.1".into(), port: cluster.nats.port(), ..Endpoint::default() };
+    let settings = Nats { endpoint: vec![endpoint], ..Nats::default() };
+    let client = connect(&settings, "test", ConnectSettings::default()).await.unwrap();
+    let node = |seed| PublicKey::from(p2panda_core::SigningKey::from_bytes(&[seed; 32]).verifying_key());
+    let scope = |filter| SubscriptionScope::parse(filter).unwrap();
+    let ours = StateStore::open(&client, &settings.state, node(1)).await.unwrap();
+    let theirs = StateStore::open(&client, &settings.state, node(2)).await.unwrap();
+    ours.put_filter("S", 7, "b", &scope("s.old")).await.unwrap();
+    theirs.put_filter("S", 7, "b", &scope("s.theirs")).await.unwrap();
+    ours.put_filter("S", 7, "a", &scope("s.new")).await.unwrap();
+    ours.put_filter("S", 8, "a", &scope("s.recreated")).await.unwrap();
+
+    let observer = cluster.client().await;
+    let mut requests = observer.subscribe("$JS.API.CONSUMER.CREATE.>").await.unwrap();
+    // The server has the subscription once it responds to a later request.
+    async_nats::jetstream::new(observer.clone()).query_account().await.unwrap();
+    assert_eq!(ours.filters("S", 7).await.unwrap(), [scope("s.old"), scope("s.new")]);
+    // The server does the filtering.
+    let request = tokio::time::timeout(SOON, requests.next()).await.unwrap().unwrap();
+    let request = String::from_utf8_lossy(&request.payload);
+    assert!(request.contains(&format!("$RHIO.{}.", node(1))), "{request}");
+
+    let all = [(node(1), scope("s.old")), (node(2), scope("s.theirs")), (node(1), scope("s.new"))];
+    assert_eq!(ours.filters_of_all_nodes("S", 7).await.unwrap(), all);
 }
