@@ -1,9 +1,10 @@
 //! Subjects that move between the authors of one stream, and between the subscribers of one destination.
 
-use common::admin::{info, restore_in_place, work_off};
-use common::{SOON, expect_restarts, publish, records, texts, wait_for_commits, waits_with};
+use common::admin::{api, info, restore_in_place, work_off};
+use common::{SOON, delete_stream, expect_restarts, publish, records, texts, wait_for_commits, waits_with};
 use rhio_core::codec::Decoder;
 use rhio_core::log::descriptor::LogDescriptor;
+use serde_json::json;
 use testkit::{Cluster, Rhio, eventually};
 
 const ALL: &str = "s.>";
@@ -145,6 +146,82 @@ async fn shares_of_one_author_without_shared_state_merge_only_after_a_takeover()
     merge_without_shared_state(&[ALL], 0, 0, 0).await;
 }
 
+/// Two subscribers with state streams of their own have stopped, the northern one a message behind. The destination has
+/// dropped its first message. Returns with a node that has no state, which waits for the author `merged`.
+async fn merge_at_a_third_node(published: &[&str], north: usize, south: usize, merged: usize) -> Sites {
+    let mut sites = sites(published).await;
+    let Sites { authors, second, a, b } = &mut sites;
+    second.rewrite_config(|config| config.nats_lines.push_str("  state: { stream: SECOND }\n"));
+    b.rhio.allow_event("history-unverified");
+    send(a, 0, &[SOUTH]).await;
+    subscribe(second, &authors[south], SOUTH).await;
+    delivered(b, second, 1).await;
+    send(a, 0, &[NORTH]).await;
+    subscribe(&mut b.rhio, &authors[north], NORTH).await;
+    delivered(b, &b.rhio, 2).await;
+    b.rhio.terminate().await;
+    send(a, 1, &[NORTH, SOUTH]).await;
+    delivered(b, second, 3).await;
+    second.terminate().await;
+    keep_last(b, 2).await;
+    delete_stream(b, "RHIO").await;
+
+    subscribe(&mut b.rhio, &authors[merged], ALL).await;
+    let entry = waits_with(b, "history-unverified", "'start'").await;
+    assert!(entry.to_string().contains("subjects alone"), "{entry}");
+    assert_eq!(info(b, "S").await["state"]["last_seq"], 3);
+    sites
+}
+
+async fn keep_last(b: &Cluster, messages: u64) {
+    api(&b.client().await, "STREAM.PURGE.S", json!({ "keep": messages })).await;
+}
+
+#[tokio::test]
+async fn a_third_node_merges_shares_of_one_author_only_after_a_takeover() {
+    let Sites { authors, a, mut b, .. } = merge_at_a_third_node(&[ALL], 0, 0, 0).await;
+    subscribe(&mut b.rhio, &authors[0], NORTH).await;
+    delivered(&b, &b.rhio, 4).await;
+    subscribe(&mut b.rhio, &authors[0], SOUTH).await;
+    send(&a, 2, &[SOUTH]).await;
+    delivered(&b, &b.rhio, 5).await;
+    subscribe(&mut b.rhio, &authors[0], ALL).await;
+    send(&a, 3, &[NORTH, SOUTH]).await;
+    holds(&b, NORTH, &[0, 1, 3]).await;
+    holds(&b, SOUTH, &[1, 2, 3]).await;
+    assert_eq!(info(&b, "S").await["state"]["last_seq"], 7);
+    b.rhio.finish().await;
+}
+
+#[tokio::test]
+async fn a_third_node_that_accepts_duplicates_loses_no_backlog_of_two_authors() {
+    let Sites { authors, a, mut b, .. } = merge_at_a_third_node(&[NORTH, SOUTH, ALL], 0, 1, 2).await;
+    subscribe(&mut b.rhio, &authors[2], "s.>, start: 1").await;
+    send(&a, 2, &[NORTH]).await;
+    holds(&b, NORTH, &[0, 0, 1, 2]).await;
+    b.rhio.finish().await;
+}
+
+/// One subscriber has written everything, and applications have consumed messages at the start and in the middle.
+#[tokio::test]
+async fn a_node_without_state_continues_one_subscribers_consumed_messages() {
+    let Sites { authors, a, mut b, .. } = sites(&[ALL, ALL]).await;
+    for round in 0..3 {
+        send(&a, round, &[NORTH, SOUTH]).await;
+    }
+    subscribe(&mut b.rhio, &authors[0], ALL).await;
+    delivered(&b, &b.rhio, 6).await;
+    b.rhio.terminate().await;
+    keep_last(&b, 5).await;
+    api(&b.client().await, "STREAM.PURGE.S", json!({ "filter": NORTH })).await;
+    delete_stream(&b, "RHIO").await;
+    subscribe(&mut b.rhio, &authors[1], ALL).await;
+    send(&a, 3, &[NORTH, SOUTH]).await;
+    holds(&b, NORTH, &[3]).await;
+    holds(&b, SOUTH, &[0, 1, 2, 3]).await;
+    b.rhio.finish().await;
+}
+
 #[tokio::test]
 async fn subjects_that_move_back_to_an_author_are_not_repeated() {
     let Sites { authors, a, mut b, .. } = sites(&[SOUTH, SOUTH]).await;
@@ -281,6 +358,38 @@ async fn a_share_whose_commits_are_pruned_waits_for_a_start() {
 #[tokio::test]
 async fn a_share_of_a_source_with_two_ids_whose_commits_are_pruned_waits_for_a_start() {
     pruned_share(true).await;
+}
+
+/// The share's first message follows the restore, so none predates the second author's id.
+#[tokio::test]
+async fn a_pruned_share_waits_for_a_start_although_nothing_shows_the_restore() {
+    let mut sites = sites_with_a_late_author(&[ALL, SOUTH]).await;
+    sites.b.rhio.set_env("RHIO_TEST_PRUNE_SECONDS", "1");
+    sites.b.rhio.allow_event("history-unverified");
+    let Sites { mut authors, a, mut b, .. } = sites;
+    subscribe(&mut b.rhio, &authors[0], ALL).await;
+    send(&a, 0, &[NORTH]).await;
+    delivered(&b, &b.rhio, 1).await;
+    restore_under_another_id(&mut authors, &a).await;
+    send(&a, 1, &[SOUTH]).await;
+    eventually!(SOON, "a log under the new id", authors[1].get("/api/v1/operations/count").await.json()["count"] == 1);
+    authors[0].start().await;
+    wait_for_commits(&b, 2).await;
+    for round in 2..4 {
+        send(&a, round, &[NORTH]).await;
+        wait_for_commits(&b, round + 1).await;
+    }
+    work_off(&b, 4).await;
+    eventually!(SOON, "the commits to be pruned", b.rhio.get("/api/v1/operations/count").await.json()["count"] == 2);
+
+    subscribe(&mut b.rhio, &authors[1], SOUTH).await;
+    send(&a, 4, &[SOUTH]).await;
+    let entry = waits_with(&b, "history-unverified", "'start'").await;
+    assert!(entry.to_string().contains("'start: 5'"), "{entry}");
+    assert_eq!(b.stream_len("S").await, 0);
+    subscribe(&mut b.rhio, &authors[1], "s.south, start: 5").await;
+    holds(&b, SOUTH, &[4]).await;
+    b.rhio.finish().await;
 }
 
 async fn pruned_share(is_restored: bool) {

@@ -40,6 +40,19 @@ impl StateStore {
         }
     }
 
+    /// When a subscription's [filter](Self::put_filter) was stored, in nanoseconds since the Unix epoch.
+    pub async fn filter_time(&self, stream: &str, created: u64, subscription: &str) -> Result<Option<u64>, StateError> {
+        let subject =
+            StateSubject::Filter { stream: stream.to_owned(), created, subscription: subscription.to_owned() };
+        Ok(self.stream.last_message(&subject.of(self.node)).await?.map(|message| message.time))
+    }
+
+    /// When any node first stored a filter for this incarnation of a destination stream.
+    pub async fn first_filter_time(&self, stream: &str, created: u64) -> Result<Option<u64>, StateError> {
+        let pattern = StatePattern::Filters { stream: stream.to_owned(), created };
+        Ok(self.stream.next_message(&pattern.of("*"), 1).await?.map(|message| message.time))
+    }
+
     /// The filters of all subscriptions that have ever written to this incarnation of a destination stream, oldest first.
     pub async fn filters(&self, stream: &str, created: u64) -> Result<Vec<SubscriptionScope>, StateError> {
         let pattern = StatePattern::Filters { stream: stream.to_owned(), created };

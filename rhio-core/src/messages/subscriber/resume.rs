@@ -124,6 +124,13 @@ pub trait LocalStream {
         async { Ok(false) }
     }
 
+    /// Whether the record at this sequence was stored before the state stream knew any subscription to this stream. A later one
+    /// may be an application's copy of another subscription's message.
+    #[cfg(feature = "unstable")]
+    fn predates_state(&self, _at: LocalSeq) -> impl Future<Output = Result<bool, Self::Error>> {
+        async { Ok(false) }
+    }
+
     /// If `found` may have overtaken a rejected write: the last record that was acknowledged before that one.
     #[cfg(feature = "unstable")]
     fn gap_before(&self, _found: Position) -> impl Future<Output = Result<Option<Position>, Self::Error>> {
@@ -343,6 +350,12 @@ where
         true => Some(first),
         false => found.since(cursor.through).map(|(position, _)| position).find(is_new),
     });
+    // The log may be known only through another subscription, so that this one has no checkpoint to lose.
+    #[cfg(feature = "unstable")]
+    let is_reset = match first.and_then(|first| found.local_of(first)) {
+        Some(at) if !is_reset && !has_begun && ahead.is_empty() => local.predates_state(at).await?,
+        _ => is_reset,
+    };
     watermarks = watermarks.split_off(watermarks.len().saturating_sub(MAX_FLOORS - 1));
     // A record beyond the lost commit was written after a restore, and says nothing about those before it.
     if let Some(first) = first.filter(|first| reconciled.lost.is_none_or(|lost| !is_before(lost, *first)))

@@ -119,11 +119,13 @@ pub enum ApplyError {
         .through.0.saturating_add(1)
     )]
     HistoryUnverified { filter: Filter, through: SourceSeq },
-    /// A widened subscription has found messages of its new subjects, and no checkpoint of them.
+    /// A subscription has found messages that no checkpoint explains, and that cannot stand for all of its subjects.
     #[error(
-        "the destination stream has messages of the added subjects, up to source sequence {0}, from a subscriber that \
-         this state stream does not know, so messages could be skipped or repeated; subscribe to that subscriber's \
-         subjects alone until they are synced, then widen the subscription; or set 'start: 1' to accept duplicates"
+        "the destination stream has messages of only some subjects up to source sequence {0}, from subscribers that \
+         this state stream does not know, so messages could be skipped or repeated; subscribe to each such \
+         subscriber's subjects alone until they are synced, then widen the subscription; or set 'start: 1' to accept \
+         duplicates; or, if one subscriber wrote them all, set 'start: {next}'",
+        next = .0.0.saturating_add(1)
     )]
     HistoryUnrecorded(SourceSeq),
     /// The log has to be compared with the destination again.

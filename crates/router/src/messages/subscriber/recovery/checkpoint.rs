@@ -226,6 +226,15 @@ impl LocalStream for Recovery<'_> {
         Ok(capabilities.is_queue || keeps_few && self.sink.first_seq().await? > after.next())
     }
 
+    /// The message at `at` may have expired since it was found, so the next one answers for it.
+    async fn predates_state(&self, at: LocalSeq) -> Result<bool, ApplyError> {
+        let Self { cx, subscription, sink, destination, .. } = *self;
+        let subscribed_at = cx.state.first_filter_time(&subscription.stream, destination.id).await?;
+        let mut walk = sink.read_headers(&subscription.local_filter, at, sink.last_seq().await?);
+        let next = Box::pin(walk.next()).await.map_err(SinkError::from)?;
+        Ok(next.zip(subscribed_at).is_some_and(|(message, subscribed_at)| message.time < subscribed_at))
+    }
+
     /// If the message at `found` may have overtaken a rejected write, returns the last position acknowledged before.
     async fn gap_before(&self, found: Position) -> Result<Option<Position>, ApplyError> {
         Ok(Box::pin(self.retry.rejections.gap_before(&self.cx.state, self.descriptor, self.id, found)).await?)

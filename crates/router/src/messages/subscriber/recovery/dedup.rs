@@ -26,8 +26,10 @@ use super::other_logs::{OtherLog, rivals};
 use crate::messages::subscriber::error::{ApplyError, Recheck};
 use crate::messages::subscriber::manifests::ManifestReader;
 use crate::messages::{Context, Subscription, records};
+use holes::HoleSearch;
 use twins::{Twins, Watermarks};
 
+mod holes;
 mod same_source;
 mod twins;
 
@@ -59,11 +61,13 @@ fn start_time(log: &LogDescriptor) -> u64 {
 }
 
 /// Compares a log from its checkpoint `cursor` on, and adds the resulting watermarks to `floors`. `logs` are those that
-/// the peer announces. `recheck.seen` is the operation at which a guard requested this comparison, if one did.
+/// the peer announces, and `skipped` is the watermark of the `start` setting. `recheck.seen` is the operation at which a
+/// guard requested this comparison, if one did.
 pub async fn compare(
     recovery: &Recovery<'_>,
     cursor: &Cursor,
     floors: &mut Vec<Floor>,
+    skipped: Option<Position>,
     connection: &Connection,
     logs: &watch::Receiver<Vec<LogState>>,
     recheck: Recheck,
@@ -118,12 +122,15 @@ pub async fn compare(
         let marker = records::original(&subscription.stream, destination.id, subscription.author);
         cx.state.put_record(&marker, &true).await?;
     }
+    let holes = HoleSearch { recovery, cursor, connection, logs, skipped };
     let horizon = twins.newest();
     let scanned_from = (after > LocalSeq(0)).then_some(reached);
     guard.horizon = horizon;
     guard.scanned_from = scanned_from;
     // Nothing is compared if no twin is possible, or if a partial scan found no candidate later than `reached`.
     let Some(horizon) = horizon.filter(|horizon| *horizon > reached || scanned_from.is_none()) else {
+        let refuted = Box::pin(holes.find(&twins, recheck.seen)).await?;
+        refuse_refuted(start, refuted, floors)?;
         return Ok(Some(DedupGuard { horizon: None, ..guard }));
     };
 
@@ -153,6 +160,11 @@ pub async fn compare(
         }
     }
     drop(manifests);
+    let last_compared = guard.compared.0.checked_sub(1).map(OpSeq).max(recheck.seen);
+    let refuted = Box::pin(holes.find(&twins, last_compared)).await?;
+    if refuse_refuted(start, refuted, floors)? {
+        return Ok(Some(guard));
+    }
     let Watermarks { mut verified, unverified, unrecorded } = twins.watermarks(prefix).await?;
     refuse_unrecorded(start, unrecorded, &mut verified)?;
     guard.unverified = apply_start(start, unverified, &mut verified);
@@ -208,6 +220,17 @@ fn apply_start(start: Start, doubtful: Vec<Floor>, floors: &mut Vec<Floor>) -> V
 fn refuse_unrecorded(start: Start, unrecorded: Vec<Floor>, floors: &mut Vec<Floor>) -> Result<(), ApplyError> {
     let through = apply_start(start, unrecorded, floors).iter().map(|floor| floor.through.seq).max();
     through.map_or(Ok(()), |through| Err(ApplyError::HistoryUnrecorded(through)))
+}
+
+/// Fails on a watermark that a [hole](holes) refutes, unless `start` decides. Returns whether the operator accepts
+/// duplicates. No watermark holds then, because any may rest on the same messages.
+fn refuse_refuted(start: Start, refuted: Option<Floor>, floors: &mut Vec<Floor>) -> Result<bool, ApplyError> {
+    let repeats = refuted.is_some() && start == Start::Sequence(1);
+    if repeats {
+        floors.clear();
+    }
+    refuse_unrecorded(start, Vec::from_iter(refuted), floors)?;
+    Ok(repeats)
 }
 
 impl DedupGuard {

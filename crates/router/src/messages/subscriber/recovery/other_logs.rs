@@ -109,6 +109,13 @@ impl OtherLog {
         let mut records = operations.iter().flat_map(|operation| operation.records());
         Ok(records.find(|record| record.position.seq == seq).copied())
     }
+
+    /// Whether the commit that would list this source sequence is pruned.
+    pub async fn is_pruned(&self, state: &StateStore, seq: SourceSeq) -> Result<bool, StateError> {
+        let Some(oldest) = state.first(&self.subject, 1).await? else { return Ok(true) };
+        let operations = format1::operations(state, &oldest)?;
+        Ok(operations.first().is_some_and(|first| first.seq().0 > 0 && seq < first.first().seq))
+    }
 }
 
 /// Other authors' subscriptions that can write the same messages into the same stream.

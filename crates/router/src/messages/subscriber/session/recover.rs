@@ -140,7 +140,7 @@ async fn find_stored(
     recheck: Recheck,
 ) -> Result<(ResumePoint, TransformedRecords, Option<DedupGuard>), ApplyError> {
     let Recovery { cx, subscription, descriptor, sink, retry, .. } = *recovery;
-    let Assignment { provider, logs, earlier_logs_end, .. } = opening.assignment;
+    let Assignment { provider, logs, earlier_logs_end, start, .. } = opening.assignment;
     // Related logs and previous filters.
     let mut point = checkpoint::load(recovery, is_interrupted).await?;
     let transformed = match count_writers(cx, subscription) {
@@ -161,8 +161,9 @@ async fn find_stored(
         return Err(ApplyError::DestinationChanged);
     }
     // Other origins: a backup or mirror, the author's earlier key, or a failback.
+    let connection = &provider.connection;
     let comparing =
-        Box::pin(dedup::compare(recovery, &point.cursor, &mut point.floors, &provider.connection, logs, recheck));
+        Box::pin(dedup::compare(recovery, &point.cursor, &mut point.floors, *start, connection, logs, recheck));
     let guard = opening.halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Halted)??;
     Ok((point, transformed, guard))
 }

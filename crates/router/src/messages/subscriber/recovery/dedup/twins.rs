@@ -21,6 +21,7 @@ use rhio_core::wire::Floor;
 use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::SinkError;
 
+use super::same_source::{Evidence, Verdict};
 use crate::messages::provenance::source_header;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::recovery::checkpoint::Recovery;
@@ -60,15 +61,17 @@ pub(super) struct Twins<'a> {
     logs: Vec<OtherLog>,
     /// The last records of `logs`, each with its log's index. Subscriptions to different subjects can list the same.
     anchors: BTreeMap<Position, Vec<(usize, Digest)>>,
-    /// The indexes of earlier authors' `logs` with the same stream name, each with the last record before its checkpoint.
-    same_source: Vec<(usize, Option<ManifestEntry>)>,
-    /// The timestamp of the first record that was compared.
-    oldest: Option<u64>,
+    /// The indexes of earlier authors' `logs` with the same stream name, each with what the compared records show.
+    same_source: Vec<(usize, Evidence)>,
     origins: Vec<Origin>,
     /// The subscription replaces another filter for the log's subjects, and has no checkpoint of its own yet.
     has_new_filter: bool,
     /// The last [unrecorded](Self::is_unrecorded) message from the log's own stream that recovery does not find.
     last_unrecorded: Option<Position>,
+    /// When the state stream first recorded the subscription. Earlier messages are not its own, unless that state was lost.
+    subscribed_at: u64,
+    /// The greatest source timestamp of an [unattributed](Self::is_unattributed) message.
+    pub newest_unattributed: Option<u64>,
     index: DestinationIndex,
     /// The earlier rhio implementation has delivered some of the author's messages. Those have no source position, so
     /// they are not twins.
@@ -98,10 +101,11 @@ impl<'a> Twins<'a> {
             logs: Vec::new(),
             anchors: BTreeMap::new(),
             same_source: Vec::new(),
-            oldest: None,
             origins: Vec::new(),
             has_new_filter: !has_checkpoint && scopes.earlier.iter().any(|(_, scope)| is_published(&scope.filter)),
             last_unrecorded: None,
+            subscribed_at: 0,
+            newest_unattributed: None,
             index: DestinationIndex::default(),
             has_original: false,
         };
@@ -109,10 +113,16 @@ impl<'a> Twins<'a> {
         if last == LocalSeq(0) {
             return Ok(twins);
         }
-        twins.read_checkpoints().await?;
+        twins.read_checkpoints(checkpoint).await?;
+        let subscribed_at = recovery.cx.state.filter_time(&subscription.stream, recovery.destination.id, recovery.id);
+        twins.subscribed_at = subscribed_at.await?.unwrap_or_default();
         let author = recovery.subscription.author.to_string();
         let mut walk = recovery.sink.read_headers(&recovery.subscription.local_filter, after.next(), last);
         while let Some(message) = walk.next().await.map_err(SinkError::from)? {
+            if twins.is_unattributed(&message) {
+                twins.newest_unattributed =
+                    twins.newest_unattributed.max(source_header(&message).map(|(_, at)| at.time));
+            }
             if let Some(position) = twins.position(&message) {
                 twins.index.add_to_zone_map(LocalSeq(message.seq), position);
             } else if message.seq <= checkpoint.0 && twins.is_unrecorded(&message) {
@@ -124,7 +134,7 @@ impl<'a> Twins<'a> {
         Ok(twins)
     }
 
-    async fn read_checkpoints(&mut self) -> Result<(), ApplyError> {
+    async fn read_checkpoints(&mut self, checkpoint: LocalSeq) -> Result<(), ApplyError> {
         let Recovery { cx, scopes, descriptor, .. } = *self.recovery;
         self.logs = other_logs::read(&cx.state, scopes, descriptor, |_, _| true).await?;
         for (index, log) in self.logs.iter().enumerate() {
@@ -132,7 +142,7 @@ impl<'a> Twins<'a> {
                 self.anchors.entry(record.position).or_default().push((index, record.digest));
             }
             if log.may_share_source_with(descriptor) && !self.rivals.contains(&log.descriptor.author.to_string()) {
-                self.same_source.push((index, None));
+                self.same_source.push((index, Evidence::new(checkpoint)));
             }
         }
         Ok(())
@@ -149,6 +159,25 @@ impl<'a> Twins<'a> {
         let logs = self.logs.iter().filter(|log| log.incarnation.as_bytes() == incarnation).map(|log| &log.filter);
         descriptor.filter().is_some_and(|published| published.matches(&subject))
             && !scopes.chain(logs).chain(&own.primaries).any(|filter| filter.matches(&subject))
+    }
+
+    /// Whether a replicated message predates the subscription, and is neither a rival's nor in a log with a checkpoint.
+    pub fn is_unattributed(&self, message: &ScannedMessage) -> bool {
+        if message.time >= self.subscribed_at {
+            return false;
+        }
+        let Some((incarnation, _)) = source_header(message) else { return false };
+        let author = headers::get(&message.headers, headers::PUBLIC_KEY);
+        let subject = self.source_subject(message);
+        let logs = self.logs.iter().filter(|log| log.incarnation.as_bytes() == incarnation).map(|log| &log.filter);
+        self.recovery.descriptor.filter().is_some_and(|published| published.matches(&subject))
+            && !self.rivals.iter().any(|rival| author == Some(rival.as_bytes()))
+            && !logs.chain(&self.recovery.subscription.scope.primaries).any(|filter| filter.matches(&subject))
+    }
+
+    /// Whether another log's checkpoint has passed a record's position for its subject.
+    pub fn is_checkpointed(&self, position: Position, subject: &[u8]) -> bool {
+        self.logs.iter().any(|log| precedes(position, log.through) && log.filter.matches(subject))
     }
 
     /// The watermark of the unrecorded messages from the log's own stream.
@@ -184,7 +213,7 @@ impl<'a> Twins<'a> {
         })
     }
 
-    fn source_subject<'m>(&self, message: &'m ScannedMessage) -> Cow<'m, [u8]> {
+    pub fn source_subject<'m>(&self, message: &'m ScannedMessage) -> Cow<'m, [u8]> {
         self.recovery.subscription.subjects.to_source(&message.subject).unwrap_or_default()
     }
 
@@ -250,7 +279,6 @@ impl<'a> Twins<'a> {
     /// `accepts` refuses it once any record has lacked a twin. The exception is a record that is older than its source
     /// stream, which the log's author has itself copied from elsewhere.
     pub async fn compare(&mut self, record: &ManifestEntry, prefix: &mut TwinPrefix<Twin>) -> Result<(), ApplyError> {
-        self.oldest.get_or_insert(record.position.time);
         let mut has_twin = false;
         for (origin, twin) in self.find(record.position).await? {
             if let Some(&Origin { writer, .. }) = self.origins.get(origin)
@@ -264,15 +292,15 @@ impl<'a> Twins<'a> {
         if !has_twin {
             prefix.miss();
         }
-        for (index, last) in &mut self.same_source {
-            if self.logs.get(*index).is_some_and(|log| precedes(record.position, log.through)) {
-                *last = Some(*record);
+        for (index, evidence) in &mut self.same_source {
+            if let Some(log) = self.logs.get(*index) {
+                evidence.add(record, log);
             }
         }
         Ok(())
     }
 
-    async fn has_digest(&self, twin: Twin, digest: Digest) -> Result<bool, ApplyError> {
+    pub async fn has_digest(&self, twin: Twin, digest: Digest) -> Result<bool, ApplyError> {
         let local = match twin {
             Twin::Checkpoint(_, listed) => return Ok(listed == digest),
             Twin::Message(local) => local,
@@ -309,31 +337,21 @@ impl<'a> Twins<'a> {
         Ok(watermarks)
     }
 
-    /// Whether a log is probably of the same source stream, although none of its records is left to confirm that.
-    fn is_probably_same_source(&self, log: &OtherLog) -> bool {
-        let descriptor = self.recovery.descriptor;
-        let Some((theirs, ours)) = log.descriptor.source().zip(descriptor.source()) else { return false };
-        // This stream is a restored copy with messages from the other's lifetime, and could not list the other's last ones.
-        let is_copy = self.oldest.is_some_and(|oldest| (theirs.created..ours.created).contains(&oldest));
-        log.has_source_id_of(descriptor) || is_copy && !ours.filter.covers(&theirs.filter)
-    }
-
     /// The watermarks of all twins. A checkpoint's last records may all have other subjects than this log's, so its
     /// earlier commits are searched for the last record that it should cover.
     pub async fn watermarks(&self, prefix: TwinPrefix<Twin>) -> Result<Watermarks, ApplyError> {
         let Watermarks { mut verified, mut unverified, unrecorded } = self.floors(prefix).await?;
-        for &(index, last) in &self.same_source {
-            let Some((log, last)) = self.logs.get(index).zip(last) else { continue };
+        for (index, evidence) in &self.same_source {
+            let Some((log, last)) = self.logs.get(*index).zip(evidence.last) else { continue };
             let covers = |floor: &Floor| floor.filter.covers(&log.filter) && precedes(last.position, floor.through);
             if verified.iter().any(covers) || !log.is_held(self.recovery.sink).await? {
                 continue;
             }
             let filter = log.filter.clone();
-            match log.record(&self.recovery.cx.state, last.position.seq).await? {
-                Some(listed) if listed == last => verified.push(Floor { filter, through: last.position }),
-                None if self.is_probably_same_source(log) => unverified.push(Floor { filter, through: log.through }),
-                // The two streams are unrelated, or have diverged.
-                Some(_) | None => {}
+            match evidence.verdict(self.recovery, log).await? {
+                Verdict::Same => verified.push(Floor { filter, through: last.position }),
+                Verdict::Probable => unverified.push(Floor { filter, through: log.through }),
+                Verdict::Different => {}
             }
         }
         Ok(Watermarks { verified, unverified, unrecorded })
