@@ -40,10 +40,12 @@ use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
 use notified::NotifiedKeys;
 use read_failures::ReadFailures;
+use recent::RecentOperations;
 use source_folder::SourceFolder;
 
 pub mod notified;
 pub mod read_failures;
+pub mod recent;
 pub mod source_folder;
 
 const QUEUE_LEN: usize = 64;
@@ -121,6 +123,7 @@ pub struct BucketPublication {
     /// A reader has found the index failed, so the worker must load the catalog again.
     pub index_failed: Notify,
     view: watch::Sender<Option<CatalogEnd>>,
+    pub recent: RecentOperations,
     complete: AtomicBool,
     requests: mpsc::Sender<Request>,
     importing: Mutex<HashSet<ObjectKey>>,
@@ -168,6 +171,7 @@ impl BucketPublication {
             is_inventory_lost: AtomicBool::new(false),
             index_failed: Notify::new(),
             view: watch::Sender::default(),
+            recent: RecentOperations::default(),
             complete: AtomicBool::new(false),
             requests,
             importing: Mutex::default(),
@@ -287,6 +291,7 @@ impl BucketPublication {
 
     /// Stops serving the catalog while it cannot be written.
     pub fn clear_view(&self) {
+        self.recent.clear();
         self.complete.store(false, Ordering::Relaxed);
         self.view.send_if_modified(|view| view.take().is_some());
     }

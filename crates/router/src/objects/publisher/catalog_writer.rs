@@ -8,6 +8,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rhio_core::log::catalog::scope::ScopeMark;
@@ -43,6 +44,12 @@ mod history;
 mod reconnect;
 mod saving;
 mod scope_marks;
+
+/// The time between small operations while reads are queued. NATS acknowledges an append after a few reads, and each
+/// operation costs both sites as much as several small objects.
+const BACKLOG_SPACING: Duration = Duration::from_millis(25);
+/// The entries from which an operation is not small.
+const MIN_LARGE_OPERATION: usize = 128;
 
 /// Where an operation's entries come from: the scheduler's changes, or the [`CatalogWriter`] field of that name.
 #[derive(Clone, Copy)]
@@ -82,6 +89,8 @@ pub struct CatalogWriter {
     snapshot: Option<Snapshot>,
     /// The source of the last operation that was signed.
     source: Source,
+    /// When the last operation was signed, if it was small.
+    small_signed_at: Option<Instant>,
     /// Entries taken from the scheduler.
     taken: u64,
     /// The `done` senders of `announce`. Each is signalled when this many of the scheduler's entries are durable.
@@ -144,6 +153,7 @@ impl CatalogWriter {
             unused_epoch: None,
             snapshot: None,
             source: Source::Scan,
+            small_signed_at: None,
             taken: 0,
             waiters: VecDeque::new(),
         };
@@ -193,11 +203,17 @@ impl CatalogWriter {
         let next = if self.log.staged().is_none() { self.next_entries(scheduler) } else { None };
         self.check_index(scheduler)?;
         if let Some((source, changes)) = next {
+            self.small_signed_at = (changes.entries().len() < MIN_LARGE_OPERATION).then(Instant::now);
             self.log.stage(changes, now_micros());
             self.source = source;
             self.append_staged();
         }
         Ok(())
+    }
+
+    /// Until when changes should collect while further reads are queued.
+    pub fn spaced_until(&self) -> Option<Instant> {
+        self.small_signed_at.map(|at| at + BACKLOG_SPACING).filter(|until| *until > Instant::now())
     }
 
     /// Whether [`flush`](Self::flush) has work left that no event triggers.
@@ -237,7 +253,7 @@ impl CatalogWriter {
     pub async fn commit(&mut self, state_seq: u64, scheduler: &mut ScanScheduler) -> Result<(), PublishError> {
         self.state_seq = state_seq;
         failpoint::hit("catalog-stored");
-        let Some(operation) = self.log.appended() else { return Ok(()) };
+        let Some(operation) = self.log.appended().map(Arc::new) else { return Ok(()) };
         let entries = operation.entries();
         self.publication.status.count_operation();
         if let Some(marks) = &mut self.marks {
@@ -251,6 +267,7 @@ impl CatalogWriter {
             Source::Marks => &[],
             Source::Snapshot => return Ok(self.commit_snapshot(&operation).await?),
         };
+        self.publication.recent.push(Arc::clone(&operation), Instant::now());
         if self.apply(&operation, changes, scheduler) {
             self.check_index(scheduler)?;
             self.next_save = Instant::now();

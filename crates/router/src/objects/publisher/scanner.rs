@@ -116,6 +116,11 @@ impl Scanner {
         self.scheduler.pending().map(|pending| pending + self.unreplicable)
     }
 
+    /// Whether more changes follow soon, because reads of small objects are queued.
+    pub fn has_backlog(&self) -> bool {
+        self.lanes.has_backlog()
+    }
+
     /// Whether this or the older epochs' index has failed. Nothing that was computed since may be acted on.
     fn is_index_failed(&self) -> bool {
         self.publication.inventory().failure().is_some() || self.scheduler.failure().is_some()

@@ -1,11 +1,11 @@
 //! Adapts this node's catalog of a bucket, the signed log of its changes, to the generic log server, for one
-//! subscriber. The log's entries (operations) are read from the state stream, rhio's own JetStream stream. They have no
+//! subscriber. The log's entries (operations) are read from the state stream, unless they are recent. They have no
 //! payloads to load, because object content is requested separately. `view` follows the end of the current catalog.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rhio_core::id::{LogId, PublicKey};
+use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::session::Mismatch;
 use rhio_core::wire::CloseCode;
@@ -17,7 +17,7 @@ use tracing::debug;
 use crate::objects::context::Context;
 use crate::objects::publication::{BucketPublication, CatalogEnd};
 use crate::replication::server::readership::Readership;
-use crate::replication::server::{EncodedBatch, LIVE_PRIORITY, LogAccess, ServedLog, without_payloads};
+use crate::replication::server::{EncodedBatch, LIVE_PRIORITY, LogAccess, PreparedBatch, ServedLog, without_payloads};
 use crate::replication::session_error::SessionError;
 use crate::status::{Count, EntryStatus};
 
@@ -97,11 +97,21 @@ impl ServedLog for ServedCatalog {
     fn payload_reader(&self) {}
 
     async fn load(&self, (): &mut (), operation: &Operation, _: Option<&Bytes>) -> Result<EncodedBatch, SessionError> {
-        let count = Count { messages: operation.entries().len() as u64, bytes: operation.raw().len() as u64 };
-        Ok(without_payloads(operation, count))
+        Ok(encode(operation))
+    }
+
+    fn cached(&self, next: OpSeq, _: Instant) -> Option<PreparedBatch> {
+        let operation = self.publication.recent.get(self.log, next)?;
+        let batch = encode(&operation);
+        Some((operation, batch))
     }
 
     fn sent(&self, _: &Operation, _: &PublicKey, _: Instant, _: Count) {
         failpoint::hit("catalog-sent");
     }
+}
+
+fn encode(operation: &Operation) -> EncodedBatch {
+    let count = Count { messages: operation.entries().len() as u64, bytes: operation.raw().len() as u64 };
+    without_payloads(operation, count)
 }

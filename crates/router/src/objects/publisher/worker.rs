@@ -7,9 +7,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use rhio_core::objects::index::StoreError;
 use rhio_nats::state::StateError;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tracing::info;
 
 use super::catalog_writer::{CatalogWriter, PublishError};
@@ -102,7 +104,10 @@ impl Session {
             catalog.update_view(scanner.pending());
             scanner.start_reads();
             catalog.start_compaction().await?;
-            catalog.flush(&mut scanner.scheduler)?;
+            let spaced_until = catalog.spaced_until().filter(|_| scanner.has_backlog());
+            if spaced_until.is_none() {
+                catalog.flush(&mut scanner.scheduler)?;
+            }
             scanner.start_listing().await;
             tokio::select! {
                 biased;
@@ -113,6 +118,7 @@ impl Session {
                     }
                     catalog.on_tick();
                     cx.store.content_cache.sweep();
+                    publication.recent.expire(Instant::now());
                     scanner.on_tick();
                 }
                 appended = catalog.appended() => match appended {
@@ -134,7 +140,8 @@ impl Session {
                 // `start_reads` takes the keys that bucket notifications have reported.
                 () = publication.notified.added() => {}
                 () = publication.index_failed.notified() => {}
-                () = tokio::task::yield_now(), if catalog.needs_flush() => {}
+                Some(()) = OptionFuture::from(spaced_until.map(tokio::time::sleep_until)) => {}
+                () = tokio::task::yield_now(), if spaced_until.is_none() && catalog.needs_flush() => {}
             }
         }
     }

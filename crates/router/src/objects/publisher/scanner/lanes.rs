@@ -73,6 +73,11 @@ impl Lanes {
         [&mut self.heads, &mut self.small, &mut self.large].into_iter().find_map(Lane::next)
     }
 
+    /// Whether reads of small objects wait for a slot.
+    pub fn has_backlog(&self) -> bool {
+        !self.small.waiting.is_empty() || !self.small.urgent.is_empty()
+    }
+
     /// Whether the listing may continue.
     pub fn has_capacity(&self) -> bool {
         [&self.heads, &self.small, &self.large].into_iter().all(|lane| lane.waiting.len() < lane.max_waiting)
