@@ -6,7 +6,8 @@ use super::*;
 fn operations_agree_with_a_bit_set() {
     let mut rng = fastrand::Rng::with_seed(1);
     let mut random = || {
-        let (mut set, mut bits) = (Ranges::default(), 0_u64);
+        let mut set = Ranges::default();
+        let mut bits = 0_u64;
         for _ in 0..rng.usize(..8) {
             let start = rng.u64(..56);
             let range = start..start + rng.u64(..8);
@@ -17,7 +18,8 @@ fn operations_agree_with_a_bit_set() {
     };
     let of = |bits: u64| (0..64).filter(|number| bits >> number & 1 == 1).map(|n| n..n + 1).collect::<Ranges>();
     for _ in 0..2_000 {
-        let ((a, a_bits), (b, b_bits)) = (random(), random());
+        let (a, a_bits) = random();
+        let (b, b_bits) = random();
         assert_eq!(a.union(&b), of(a_bits | b_bits));
         assert_eq!(a.intersection(&b), of(a_bits & b_bits));
         assert_eq!(a.minus(&b), of(a_bits & !b_bits));
