@@ -9,7 +9,7 @@
 # RHIO_NODES='[{public_key: "…", endpoints: ["host:9102"]}]'.
 #
 # Changes apply within seconds or on SIGHUP. A restart is needed for ports, bind addresses, network_id, private_key_path,
-# blobs_dir, blobs_max_size, index_max_size, log_format, ha, and network.relays, relay_ca and compression.
+# blobs_dir, blobs_max_size, index_max_size, log_format, ha, and network.relays, relay_ca, compression, proxy and metered.
 #
 # Durations: 500ms, 1m30s, 7d. Sizes: 512Mi, 1GB (2^30 bytes, as in NATS), 1G (10^9). Rates: 10Mbit/s, 100Mbps, 2MB/s, 10MiB/s.
 # Put secrets in single quotes, so that YAML does not interpret characters such as ! & * #. Every secret can be read from a
@@ -122,6 +122,19 @@
 
   # Send rate limit for all peers together. Default: unlimited.
 #  max_rate: "10Mbit/s"
+
+  # Weekly windows with another limit. The first that matches overrides max_rate, also for transfers in progress. By default
+  # a window covers every day from 00:00 to 24:00 in UTC. One that crosses midnight belongs to the day on which it starts.
+#  rate_schedule:
+#    - { days: "mon-fri", from: "08:00", to: "18:00", time_zone: "Europe/Berlin", max_rate: "1Mbit/s" }
+#    - { from: "22:00", to: "06:00", max_rate: "unlimited" }
+
+  # HTTP proxy for connections to relays: "http://user:password@host:port". Percent-encode special characters in the
+  # credentials. To read the URL from a file, use proxy_file: "/path". Default: HTTPS_PROXY and NO_PROXY; "none" ignores them.
+#  proxy: "http://proxy.example.org:3128"
+
+  # Send keep-alives, gossip and dials rarely, for a link that is paid by volume. Failures are detected later.
+#  metered: false
 
 # ---- Relay ------------------------------------------------------------------------------------------------------------
 

@@ -32,6 +32,8 @@ pub enum Role {
     Secret,
     /// URLs, in which a user might put credentials.
     Url,
+    /// A URL that is a secret if it has credentials. It has a `_file` form.
+    SecretUrl,
     /// A file that is read and may hold a secret. This is the default for a path.
     File,
     /// A PEM file with trusted certificates.

@@ -17,7 +17,9 @@ mod logging;
 mod mistakes;
 mod names;
 mod original;
+mod proxy;
 mod reader;
+mod schedule;
 mod secrets;
 mod sections;
 mod source;
@@ -31,6 +33,7 @@ pub use given::{Environment, Files, Overrides, PRIVATE_KEY, environment};
 pub use key_info::{KeyInfo, KeyKind, Role, Syntax};
 pub use logging::{LogFilter, LogFilterError, LogFormat};
 pub use original::{DEFAULT_PRIVATE_KEY_PATH, KeyVariable, ORIGINAL_KEY_FILE, default_key_file};
+pub use proxy::Proxy;
 pub use rhio_core::messages::signed::Signatures;
 pub use rhio_core::secret::Secret;
 pub use rhio_core::settings::nats::{
@@ -44,6 +47,7 @@ pub use rhio_core::settings::router::{
 };
 pub use rhio_core::settings::traces::Sample;
 pub use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
+pub use schedule::{RateInEffect, RateSchedule};
 pub use sections::api::read_api_token;
 pub use sections::collections::{Collection, MAX_MEMBERS, Validation};
 pub use sections::network::Network;

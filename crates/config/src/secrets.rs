@@ -37,7 +37,8 @@ pub(super) fn either<'a>(table: &Table<'a>, key: &Key, file_key: &Key) -> Option
 
 /// The secret under a key that has no `_file` form.
 pub(super) fn inline<'a>(table: &Table<'a>, key: &Key) -> Option<Given<'a>> {
-    debug_assert_eq!(key.info.role(), Role::Secret, "{} is not declared as a secret", key.info.path);
+    let is_secret = matches!(key.info.role(), Role::Secret | Role::SecretUrl);
+    debug_assert!(is_secret, "{} is not declared as a secret", key.info.path);
     table.get_secret(key.name()).map(Given::Inline).or_else(|| table.is_swallowed(key.name()).then_some(Given::Invalid))
 }
 

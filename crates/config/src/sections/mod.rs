@@ -15,6 +15,7 @@ pub mod network;
 mod nodes;
 mod obsolete;
 mod publish;
+mod rate_schedule;
 pub mod relay;
 pub mod root;
 mod s3;
@@ -31,7 +32,7 @@ use crate::reader::Table;
 /// The keys under each heading of the reference page, which lists legacy keys separately.
 pub const CHAPTERS: &[(&str, &[&[KeyInfo]])] = &[
     ("Node", &[root::KEYS, api::KEYS, tracing::KEYS]),
-    ("Peers and network", &[nodes::KEYS, network::KEYS, forwarding::KEYS]),
+    ("Peers and network", &[nodes::KEYS, network::KEYS, rate_schedule::KEYS, forwarding::KEYS]),
     ("NATS", &[nats::KEYS]),
     ("S3", &[s3::KEYS, root::BLOBS_KEYS, import::KEYS]),
     ("S3 gateway", &[s3_gateway::KEYS]),
@@ -86,7 +87,7 @@ mod tests {
     #[test]
     fn no_plain_setting_is_named_like_a_secret_a_path_or_a_command() {
         let endings =
-            "ca cert command dir dirs endpoint exec file headers key password path process secret token url urls";
+            "ca cert command dir dirs endpoint exec file headers key password path process proxy secret token url urls";
         let harmless = ["public_key", "require_token"];
         for key in keys().filter(|key| key.role() == Role::Setting && !harmless.contains(&key.name())) {
             let last = key.name().rsplit('_').next().unwrap();

@@ -4,11 +4,14 @@ use std::path::PathBuf;
 
 use rhio_core::settings::net::{Compression, NodeEndpoint};
 
+use super::rate_schedule;
 use crate::key::{Key, key, keys, raw};
 use crate::key_info::Role;
+use crate::proxy::Proxy;
 use crate::reader::Table;
+use crate::schedule::RateSchedule;
 use crate::types::Choice;
-use crate::values;
+use crate::{secrets, values};
 
 keys! {
     pub KEYS;
@@ -31,6 +34,14 @@ keys! {
     RELAY_CA: Key<PathBuf> = key("network.relay_ca", &values::PATH)
         .role(Role::CaFile)
         .default_doc("public web PKI roots");
+    /// HTTP proxy for connections to relays, as `http://[user:password@]host:port`. `none` ignores the variables.
+    PROXY: Key = raw("network.proxy", &values::SECRET)
+        .role(Role::SecretUrl)
+        .default_doc("`HTTPS_PROXY` and `NO_PROXY`");
+    /// A [file](#secret-files) with the proxy's URL.
+    PROXY_FILE: Key = raw("network.proxy_file", &values::PATH);
+    /// Send keep-alives, gossip and dials rarely, for a link that is paid by volume. Failures are detected later.
+    METERED: Key<bool> = key("network.metered", &values::BOOLEAN).default("false");
 }
 
 /// How peers are reached.
@@ -46,6 +57,9 @@ pub struct Network {
     pub compression: Compression,
     /// In bytes per second.
     pub max_rate: Option<u64>,
+    pub rate_schedule: RateSchedule,
+    pub proxy: Proxy,
+    pub metered: bool,
 }
 
 pub fn decode(root: &Table) -> Network {
@@ -59,9 +73,17 @@ pub fn decode(root: &Table) -> Network {
         relay_ca: RELAY_CA.get(&table),
         compression: COMPRESSION.value(&table),
         max_rate: MAX_RATE.get(&table),
+        rate_schedule: rate_schedule::decode(&table),
+        proxy: proxy(&table).unwrap_or_default(),
+        metered: METERED.value(&table),
     };
     table.done();
     network
+}
+
+fn proxy(table: &Table) -> Option<Proxy> {
+    let expected = "a URL such as \"http://proxy.example.org:3128\", or \"none\"";
+    secrets::either(table, &PROXY, &PROXY_FILE)?.parse(expected, Proxy::parse)
 }
 
 const COMPRESSIONS: Choice<Compression> =

@@ -269,7 +269,6 @@ impl Config {
             name: self.name.clone(),
             nodes: self.nodes.clone(),
             is_open: self.access == Access::Open,
-            max_rate: self.network.max_rate,
             publish: self.publish.clone(),
             subscribe: self.subscribe.clone(),
         }
@@ -293,7 +292,19 @@ impl Config {
             blobs_max_size,
             index_max_size,
             network:
-                Network { relays, relay_ca, compression, gossip: _, discovery: _, mdns: _, addresses: _, max_rate: _ },
+                Network {
+                    relays,
+                    relay_ca,
+                    compression,
+                    proxy,
+                    metered,
+                    gossip: _,
+                    discovery: _,
+                    mdns: _,
+                    addresses: _,
+                    max_rate: _,
+                    rate_schedule: _,
+                },
             name: _,
             revision: _,
             log_level: _,
@@ -334,6 +345,8 @@ impl Config {
             ("network.relays", *relays != new.network.relays),
             ("network.relay_ca", *relay_ca != new.network.relay_ca),
             ("network.compression", *compression != new.network.compression),
+            ("network.proxy", *proxy != new.network.proxy),
+            ("network.metered", *metered != new.network.metered),
         ];
         differs.iter().filter(|(_, differs)| *differs).map(|(key, _)| *key).collect()
     }

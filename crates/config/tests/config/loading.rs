@@ -56,7 +56,7 @@ forwarding: {{ enabled: false, valid_for: 0 }}
 blobs_dir: "b"
 network:
   {{ gossip: false, discovery: true, mdns: true, addresses: ["rhio.example.org", "192.0.2.7"],
-     relays: ["https://r.example"], relay_ca: "r.pem", compression: never, max_rate: 8Mbit/s }}
+     relays: ["https://r.example"], relay_ca: "r.pem", compression: never, max_rate: 8Mbit/s, proxy: none, metered: true }}
 relay: {{ bind_port: 443, tls: {{ cert: "c.pem", key: "k.pem" }}, address_port: 0, max_connections: 9, max_rate: 1MB/s,
   urls: ["https://r.example"], require_bound_login: true }}
 nats:
@@ -103,6 +103,9 @@ subscribe:
         relay_ca,
         compression: Compression::Never,
         max_rate: Some(1_000_000),
+        rate_schedule: RateSchedule::default(),
+        proxy: Proxy::Direct,
+        metered: true,
     };
     assert_eq!(config.network, network);
     let tls = Some(TlsFiles { cert: "c.pem".into(), key: "k.pem".into() });

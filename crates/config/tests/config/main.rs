@@ -12,6 +12,7 @@ mod buckets;
 mod entries;
 mod examples;
 mod loading;
+mod network;
 mod notations;
 mod reference;
 mod s3_gateway;

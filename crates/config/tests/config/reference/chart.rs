@@ -44,6 +44,7 @@ fn note(key: &KeyInfo) -> Option<&'static str> {
         "ha.enabled" => Some("Always true in this chart."),
         "blobs_max_size" => Some("Default: 75% of blobs.sizeLimit, or 10GiB on a claim."),
         "network.addresses" => Some("Default: the Service's."),
+        "network.proxy" => Some("Stored in a Secret if it has credentials."),
         "relay" => Some("To deploy a relay with this chart, use the top-level relay value instead."),
         "tracing.headers" => None,
         path if path.ends_with("_file") || path == "network.relay_ca" => Some("Mount it with extraVolumes."),

@@ -75,7 +75,31 @@ newlines at its end are ignored. A missing, unreadable or empty file is a config
 Setting both forms is an error, except that a variable for one form overrides the other form in `config.yaml`.
 "#;
 
-const APPENDIX: &str = r"
+const APPENDIX: &str = r#"
+## Rate schedule
+
+```yaml
+network:
+  max_rate: "20Mbit/s"   # outside all windows
+  rate_schedule:
+    - { days: "mon-fri", from: "08:00", to: "18:00", time_zone: "Europe/Berlin", max_rate: "1Mbit/s" }
+    - { from: "22:00", to: "06:00", max_rate: "unlimited" }
+```
+
+The schedule limits what this node sends. `nodes[].max_rate` applies as well. rhio reads the clock every second, so a new window, a
+reload or a clock adjustment also changes the rate of transfers in progress. Data that is already in flight is not delayed.
+`rhio status` shows the rate in effect, and each change logs `send_rate_changed`.
+
+| Case | Rule |
+| --- | --- |
+| `days` | English names or their first three letters, in any case; as one string or as a list. |
+| `to` before `from` | The window crosses midnight and belongs to the day on which it starts. |
+| `to` equal to `from` | The window lasts 24 hours. |
+| No `from` and no `to` | The window is the whole day. |
+| Daylight saving | Windows follow the local clock. A skipped time never matches, and a repeated one matches twice. |
+| Zone data | From the host's zoneinfo, or from a built-in copy if the host lacks the zone. An unknown zone is an error. |
+| A rate of 0 | An error, because acknowledgements must flow. To stop a subscription, use `rhio pause`. |
+
 ## Reload
 
 rhio loads the configuration on SIGHUP, and when the file, a secret file, `creds_file`, a `nats.tls` file or `s3.ca` changes. It
@@ -83,10 +107,10 @@ polls them every two seconds and waits until they have been stable for half a se
 
 | Change | Effect |
 | --- | --- |
-| `nodes`, `publish`, `subscribe`, `collections`, `validation`, `access`, `name`, `api`, `config_revision`, `health_format`, `log_level`, `network.max_rate`, `s3_gateway.credentials`, `s3_gateway.buckets` | Applied in place. Unchanged entries are not disturbed. |
+| `nodes`, `publish`, `subscribe`, `collections`, `validation`, `access`, `name`, `api`, `config_revision`, `health_format`, `log_level`, `network.max_rate`, `network.rate_schedule`, `s3_gateway.credentials`, `s3_gateway.buckets` | Applied in place. Unchanged entries are not disturbed. |
 | `nats.credentials`, `s3.credentials`, the content of `creds_file` and the `nats.tls` files | Tested, then applied in place. |
 | The rest of `nats`, `s3` and `network`; `import`, `forwarding`, `tracing` | Replication restarts inside the process. HTTP stays up and peers reconnect. |
-| `bind_port`, `bind_address`, `http_bind_port`, `http_bind_address`, `api.tls`, `network_id`, `private_key_path`, `blobs_dir`, `blobs_max_size`, `index_max_size`, `log_format`, `network.relays`, `network.relay_ca`, `network.compression`, `s3_gateway.bind_port`, adding or removing `s3_gateway` | Needs a restart (`config-restart-required`). |
+| `bind_port`, `bind_address`, `http_bind_port`, `http_bind_address`, `api.tls`, `network_id`, `private_key_path`, `blobs_dir`, `blobs_max_size`, `index_max_size`, `log_format`, `network.relays`, `network.relay_ca`, `network.compression`, `network.proxy`, `network.metered`, `s3_gateway.bind_port`, adding or removing `s3_gateway` | Needs a restart (`config-restart-required`). |
 
 An invalid file is rejected as a whole. New `nats` or `s3` settings that do not work are tested again every two seconds, while the
 other sections apply. In both cases the previous settings stay in effect (`config-reload-refused`). See
@@ -117,7 +141,7 @@ the source in use.
 | 3 | Shared files | `~/.aws/credentials` and `~/.aws/config`, re-read every minute. `AWS_PROFILE`, `AWS_SHARED_CREDENTIALS_FILE` and `AWS_CONFIG_FILE` apply; `credential_process` does not. |
 | 4 | Container | An ECS task role or an EKS pod identity association. |
 | 5 | Instance | An EC2 instance role; from a container, the metadata hop limit must be 2. `AWS_EC2_METADATA_DISABLED=true` skips it. |
-";
+"#;
 
 fn table(heading: &str, keys: impl Iterator<Item = &'static KeyInfo>) -> String {
     let mut table = format!("\n## {heading}\n\n| Key | Default | Meaning |\n| --- | --- | --- |\n");
