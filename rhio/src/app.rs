@@ -7,6 +7,7 @@
 //! | `port` | the UDP port in either role |
 //! | `instance` | one router with the tasks that use it |
 //! | `collections` | what each configured collection needs of the engine and the router |
+//! | `send_rate` | applies the rate limit and its schedule |
 //! | `nats` | connects at startup, and tests new settings |
 //! | `source` | loads the configuration on SIGHUP and when its files change |
 //! | `revision` | what a reload changes; no IO |
@@ -21,6 +22,7 @@ mod port;
 mod reload_health;
 mod replica;
 mod revision;
+mod send_rate;
 mod source;
 mod summary;
 
@@ -155,6 +157,7 @@ impl Listeners {
             tasks.spawn(http::run_s3_gateway(listener, self.tls, Arc::clone(overview), stop.clone()));
         }
         if let Some(certificate) = self.certificate {
+            overview.certificates.set_served(Arc::clone(&certificate));
             tasks.spawn(http::reload_certificate(certificate, stop.clone()));
         }
     }

@@ -52,8 +52,6 @@ pub struct DesiredEntries {
     pub nodes: Vec<Node>,
     /// Whether any node may read a publication without an `allow` list.
     pub is_open: bool,
-    /// Bytes per second that are sent to all peers together.
-    pub max_rate: Option<u64>,
     pub publish: Publish,
     pub subscribe: Subscribe,
     /// Streams whose missing messages a layer above recovers from other peers. A loss there does not degrade health.

@@ -24,6 +24,7 @@ use super::collection_peers::CollectionPeers;
 use super::collections::{self, Reconciler};
 use super::nats::Connection;
 use super::port::Endpoint;
+use super::send_rate::SendRate;
 use crate::server;
 use crate::status::overview::{Overview, Running};
 use crate::validation::Validation;
@@ -55,6 +56,7 @@ pub struct Instance {
     pub collections: Arc<Collections>,
     reconciler: Arc<Reconciler>,
     validation: Arc<Validation>,
+    send_rate: Arc<SendRate>,
     me: PublicKey,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -72,6 +74,8 @@ impl Instance {
     ) -> Self {
         let overview = &host.overview;
         let Connection { client, state } = clients.nats.clone();
+        // Before the router starts, so that it sends nothing without the limit.
+        let send_rate = SendRate::new(endpoint.network.clone(), Arc::clone(overview), config);
         let (accepted, connections) = mpsc::channel(1);
         let resources = Resources {
             key: host.key.clone(),
@@ -113,6 +117,7 @@ impl Instance {
         overview.set_running(Some(running.clone()));
 
         tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&reconciler).run()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&send_rate).run()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(forward(endpoint.connections, accepted)));
         let validate = Arc::clone(&validation).run(Arc::clone(&router), client.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(validate));
@@ -122,11 +127,12 @@ impl Instance {
             tasks.spawn(stop.clone().run_until_cancelled_owned(advertise(endpoint.network, addresses)));
         }
         tasks.close();
-        Self { router, collections, reconciler, validation, me, stop, tasks }
+        Self { router, collections, reconciler, validation, send_rate, me, stop, tasks }
     }
 
     /// Applies a reloaded configuration. Unchanged entries are not interrupted.
     pub fn reconcile(&self, config: &Config) {
+        self.send_rate.configure(config);
         self.router.reconcile(&collections::desired(config, self.me));
         self.reconciler.configure(config);
         self.validation.configure(config);

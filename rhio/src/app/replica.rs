@@ -226,9 +226,10 @@ pub fn lease_record(port: u16) -> Record {
     Record { replica_id, replica, socket_id: socket_id(port).unwrap_or_default(), ..Record::default() }
 }
 
-/// Equal for replicas of one build that have the same peers, publications, subscriptions and collections.
+/// Equal for replicas of one build that have the same peers, publications, subscriptions, collections and send rates.
 fn config_digest(config: &Config) -> String {
-    let entries = (config.desired(), &config.collections, &config.validation);
+    let rates = (config.network.max_rate, &config.network.rate_schedule);
+    let entries = (config.desired(), &config.collections, &config.validation, rates);
     blake3::hash(format!("{entries:?}").as_bytes()).to_hex()[..16].to_owned()
 }
 

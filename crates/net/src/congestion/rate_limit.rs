@@ -5,6 +5,7 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::priority::{Priority, WriteQueue};
 
@@ -24,12 +25,15 @@ pub(crate) struct RateLimit {
     /// Bulk writers wait here. Only the first is counted by the pacer, so an urgent write has little ahead of it
     /// however many wait.
     queue: WriteQueue,
+    rate_changed: Notify,
 }
 
 impl RateLimit {
-    /// Changes the rate, in bytes per second; `None` for no limit.
+    /// Changes the rate, in bytes per second; `None` for no limit. Writers that wait start over at the new rate.
     pub(crate) fn set(&self, rate: Option<u64>) {
-        self.pacer.lock().set(rate);
+        if self.pacer.lock().set(rate) {
+            self.rate_changed.notify_waiters();
+        }
     }
 
     /// Bytes per second; `None` for no limit.
@@ -42,11 +46,25 @@ impl RateLimit {
         self.pacer.lock().max_write_len()
     }
 
-    /// Waits until `bytes` may be written. Without a priority the write is urgent.
-    pub(crate) async fn acquire(&self, bytes: usize, priority: Option<Priority>) {
-        if self.pacer.lock().rate.is_none() {
-            return;
+    /// Waits until some of `bytes` may be written, and returns how many. That is all of them unless they exceed
+    /// [`Self::max_write_len`], as a write that was sized for a higher rate does. Without a priority the write is urgent.
+    pub(crate) async fn acquire(&self, bytes: usize, priority: Option<Priority>) -> usize {
+        loop {
+            // Created before the rate is read, so that no change is missed.
+            let rate_changed = self.rate_changed.notified();
+            if self.rate().is_none() {
+                return bytes;
+            }
+            let len = bytes.min(self.max_write_len());
+            tokio::select! {
+                biased;
+                () = rate_changed => {}
+                () = self.pace(len, priority) => return len,
+            }
         }
+    }
+
+    async fn pace(&self, bytes: usize, priority: Option<Priority>) {
         let wait = match priority {
             Some(priority) => self.queue.acquire(priority, || self.pacer.lock().take_bulk(bytes, Instant::now())).await,
             None => self.pacer.lock().take(bytes, Instant::now()).saturating_sub(URGENT_LEAD),
@@ -68,10 +86,14 @@ pub(crate) struct Pacer {
 }
 
 impl Pacer {
-    pub(crate) fn set(&mut self, rate: Option<u64>) {
-        if self.rate != rate {
-            *self = Self { rate: rate.map(|rate| rate.max(1)), ..Self::default() };
+    /// Returns whether the rate changed. Neither debt nor credit carries over to a new rate.
+    pub(crate) fn set(&mut self, rate: Option<u64>) -> bool {
+        let rate = rate.map(|rate| rate.max(1));
+        let is_change = self.rate != rate;
+        if is_change {
+            *self = Self { rate, ..Self::default() };
         }
+        is_change
     }
 
     pub(crate) fn max_write_len(&self) -> usize {
@@ -102,7 +124,46 @@ impl Pacer {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt as _;
+
     use super::*;
+
+    /// A limit that is an hour in debt.
+    fn exhausted(rate: u64) -> RateLimit {
+        let limit = RateLimit::default();
+        limit.set(Some(rate));
+        limit.pacer.lock().take_bulk(rate as usize * 3600, Instant::now()).unwrap();
+        limit
+    }
+
+    #[tokio::test]
+    async fn waiting_writers_wake_when_the_rate_rises() {
+        for priority in [None, Some(Priority::History)] {
+            for rate in [None, Some(1_000_000)] {
+                let limit = exhausted(8000);
+                let mut write = pin!(limit.acquire(1200, priority));
+                assert_eq!(write.as_mut().now_or_never(), None);
+                limit.set(Some(8000));
+                assert_eq!(write.as_mut().now_or_never(), None, "the same rate keeps the debt");
+                limit.set(rate);
+                assert_eq!(write.now_or_never(), Some(1200), "{priority:?}, {rate:?}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_waiting_write_shrinks_when_the_rate_falls() {
+        for priority in [None, Some(Priority::History)] {
+            let limit = exhausted(1_000_000);
+            let mut write = pin!(limit.acquire(100_000, priority));
+            assert_eq!(write.as_mut().now_or_never(), None);
+            limit.set(Some(8000));
+            assert_eq!(write.now_or_never(), Some(1200), "no burst");
+            assert!(limit.pacer.lock().take(0, Instant::now()) <= Duration::from_millis(150), "no debt");
+        }
+    }
 
     #[test]
     fn writes_are_delayed_according_to_the_rate() {

@@ -20,8 +20,6 @@ pub struct Directory {
     pub authors: BTreeSet<PublicKey>,
     /// Whether to keep connections with other known nodes too, to exchange addresses by gossip.
     pub dials_known_peers: bool,
-    /// The node's total send rate limit, in bytes per second.
-    pub max_rate: Option<u64>,
     /// Send rate limits for single peers, in bytes per second.
     pub max_rates: BTreeMap<PublicKey, u64>,
 }

@@ -63,7 +63,6 @@ fn directory(desired: &DesiredEntries, settings: &Settings, me: PublicKey) -> Di
         subscribers: subjects.chain(buckets).flatten().flatten().filter_map(|peer| peer.resolve(nodes)).collect(),
         authors: authors.chain(members).filter_map(|peer| peer.resolve(nodes)).collect(),
         dials_known_peers: settings.discovery,
-        max_rate: desired.max_rate,
         max_rates: nodes.iter().filter_map(|node| Some((node.public_key, node.max_rate?))).collect(),
     }
 }
