@@ -99,6 +99,7 @@ def example_config(chart, binary, work):
     for key in ("private_key_path", "blobs_dir", "http_bind_address"):
         config.pop(key, None)
     config["tracing"].pop("headers")
+    config["network"]["proxy"] = "http://me:sesame@proxy.example.org:3128"
     values = work / "example.yaml"
     values.write_text(yaml.safe_dump({"config": config}))
     objects = chart.render("--values", values)
@@ -106,6 +107,7 @@ def example_config(chart, binary, work):
     file.write_text(only(objects, "ConfigMap")["data"]["config.yaml"])
     text = file.read_text()
     check(not re.search(r": ['\"]?secret\b", text), "a secret of config.example.yaml is in the ConfigMap")
+    check("sesame" not in text and "proxy_file" in text, "the proxy's password is not moved into the Secret")
     mounted = work / "example-secrets"
     mounted.mkdir()
     for name, content in only(objects, "Secret", "link-rhio-credentials")["data"].items():
@@ -152,8 +154,8 @@ def relays(chart):
     objects = chart.render("--values", values, "--set", "config.network.relays={https://relay.example.org:9443}")
     rules = [rule for rule in only(objects, "NetworkPolicy")["spec"]["egress"] if "to" not in rule]
     let_out = [(ports.get("port"), ports["protocol"]) for rule in rules for ports in rule["ports"]]
-    # The relay itself, and where nodes ask how they are seen from outside.
-    for port in ((9443, "TCP"), (7842, "UDP")):
+    # The relay itself, the proxy, and where nodes ask how they are seen from outside.
+    for port in ((9443, "TCP"), (3128, "TCP"), (7842, "UDP")):
         check(port in let_out, f"the NetworkPolicy cuts off relays at {port}: {let_out}")
     say("the NetworkPolicy lets out what goes to relays")
 
@@ -192,6 +194,8 @@ def restarts(chart, work):
         "network.relays": ["https://a"],
         "network.relay_ca": "/a",
         "network.compression": "never",
+        "network.proxy": "none",
+        "network.metered": True,
     }
     source = (ROOT / "crates/config/src/sections/root.rs").read_text().partition("pub fn needs_restart")[2]
     fixed_by_chart = {"private_key_path", "blobs_dir", "ha", "ha.enabled"}
@@ -200,6 +204,11 @@ def restarts(chart, work):
     for key, value in changes.items():
         section, _, inner = key.partition(".")
         check(checksum({section: {inner: value} if inner else value}) != before, f"{key} does not restart rhio")
+    schedule = {"network": {"rate_schedule": [{"max_rate": "unlimited"}]}}
+    check(checksum(schedule) == before, "a change of network.rate_schedule restarts rhio, which reloads it")
+    proxies = [checksum({"network": {"proxy": f"http://me:{rest}"}}) for rest in ("a@one", "b@one", "a@two")]
+    check(proxies[0] == proxies[1], "the pod template depends on the proxy's password")
+    check(proxies[0] != proxies[2], "another proxy does not restart rhio")
     tokens = [{"nats": {"credentials": {"token": token}}} for token in ("a", "b")]
     check(checksum(tokens[0]) == checksum(tokens[1]), "a change of a token restarts rhio, which re-reads it")
     check(

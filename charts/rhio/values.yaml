@@ -4,7 +4,7 @@
 
 # The contents of config.yaml, rendered into a ConfigMap. See config.example.yaml in the rhio repository for the keys.
 # Changes are reloaded live. Only the ports, bind addresses, network_id, log_format, api.tls, and network.relays,
-# relay_ca and compression replace the pods.
+# relay_ca, compression, proxy and metered replace the pods.
 #
 # The chart manages private_key_path and blobs_dir: see privateKey and blobs. Credentials and api.token are stored in a
 # Secret, never in the ConfigMap. Prefer an existing Secret: see nats.auth, s3.auth, s3Gateway and api.

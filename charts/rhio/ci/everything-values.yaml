@@ -50,6 +50,10 @@ config:
     relays: ["https://relay.example.org"]
     compression: always
     max_rate: 10Mbit/s
+    rate_schedule:
+      - { days: "mon-fri", from: "08:00", to: "18:00", time_zone: "Europe/Berlin", max_rate: 1Mbit/s }
+    proxy: "http://proxy.example.org:3128"
+    metered: true
   nodes:
     - name: hamburg
       public_key: "d04ab232742bb4ab3a1368bd4615e4e6d0224ab71a016baf8520a332c9778737"

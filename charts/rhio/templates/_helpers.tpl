@@ -123,6 +123,11 @@ app.kubernetes.io/component: relay
 {{- printf "%s-credentials" (include "rhio.fullname" .) }}
 {{- end }}
 
+{{/* config.network.proxy without its credentials. */}}
+{{- define "rhio.proxyAddress" -}}
+{{- regexReplaceAll "(?s)://.*@" ((.Values.config.network).proxy | default "" | toString | trim) "://" }}
+{{- end }}
+
 {{/*
 The secrets that stand in config, as a map from their key in the chart's Secret to the text. They are taken out of the
 ConfigMap. Each key is named like the secret's environment variable.
@@ -154,6 +159,10 @@ ConfigMap. Each key is named like the secret's environment variable.
 {{- with $text }}
 {{- $_ := set $found (printf "RHIO_S3_GATEWAY__CREDENTIALS__%s" (upper $key)) (toString .) }}
 {{- end }}
+{{- end }}
+{{- $proxy := (.Values.config.network).proxy | default "" | toString }}
+{{- if contains "@" $proxy }}
+{{- $_ := set $found "RHIO_NETWORK__PROXY" $proxy }}
 {{- end }}
 {{- toYaml $found }}
 {{- end }}
@@ -225,13 +234,16 @@ cannot start a second active process. The one that is running keeps its configur
 {{- if kindIs "invalid" $network.addresses }}
 {{- $_ := set $config "network" (set $network "addresses" (list (include "rhio.address" .))) }}
 {{- end }}
-{{- $files := dict "nats" dict "s3" dict "api" dict "s3_gateway" dict }}
+{{- $files := dict "nats" dict "s3" dict "api" dict "s3_gateway" dict "network" dict }}
 {{- range $volume, $source := include "rhio.secretFiles" . | fromYaml }}
 {{- range $section, $keys := $source.keys }}
 {{- range $name, $key := $keys }}
 {{- $_ := set (get $files $section) $name (printf "/etc/rhio-%s/%s" $volume $key) }}
 {{- end }}
 {{- end }}
+{{- end }}
+{{- with $files.network }}
+{{- $_ := set $config "network" (set (omit $config.network "proxy") "proxy_file" .proxy_file) }}
 {{- end }}
 {{- $api := merge $files.api (omit (get $config "api" | default dict) "token" "tls") }}
 {{- if (.Values.api | default dict).requireToken }}
@@ -294,7 +306,11 @@ cannot start a second active process. The one that is running keeps its configur
 {{- $secrets := include "rhio.secretsInConfig" . }}
 {{- if not .Values.restart.onEveryChange }}
 {{- $secrets = "{}" }}
-{{- $network := pick $config.network "relays" "relay_ca" "compression" }}
+{{- $network := pick $config.network "relays" "relay_ca" "compression" "metered" "proxy_file" }}
+{{- /* The checksum is visible in the pod template, so it does not cover the proxy's password. */}}
+{{- with include "rhio.proxyAddress" . }}
+{{- $_ := set $network "proxy" . }}
+{{- end }}
 {{- $config = pick $config "bind_port" "bind_address" "http_bind_port" "http_bind_address" "network_id" "blobs_max_size" "index_max_size" "log_format" }}
 {{- $_ := set $config "network" $network }}
 {{- end }}
@@ -330,7 +346,7 @@ cannot start a second active process. The one that is running keeps its configur
 {{- $api := get $config "api" | default dict }}
 {{- include "rhio.api.check" . }}
 {{- include "rhio.s3Gateway.check" . }}
-{{- range $path, $section := dict "api" $api "nats.credentials" (get $nats "credentials") "s3.credentials" (get $s3 "credentials") "s3_gateway.credentials" ($config.s3_gateway).credentials }}
+{{- range $path, $section := dict "api" $api "network" $config.network "nats.credentials" (get $nats "credentials") "s3.credentials" (get $s3 "credentials") "s3_gateway.credentials" ($config.s3_gateway).credentials }}
 {{- range $key, $value := $section | default dict }}
 {{- if and $value (get $section (printf "%s_file" $key)) }}
 {{- fail (printf "config.%s has both %s and %s_file: use one of them." $path $key $key) }}

@@ -135,6 +135,12 @@ spec:
         - port: {{ regexFind ":[0-9]+$" (urlParse .).host | trimPrefix ":" | default (hasPrefix "https:" . | ternary "443" "80") | int }}
           protocol: TCP
         {{- end }}
+        {{- $proxy := include "rhio.proxyAddress" $ | lower | trimSuffix "/" }}
+        {{- if hasPrefix "http" $proxy }}
+        # The proxy.
+        - port: {{ regexFind ":[0-9]+$" $proxy | trimPrefix ":" | default (hasPrefix "https:" $proxy | ternary "443" "80") | int }}
+          protocol: TCP
+        {{- end }}
         # Where nodes ask how they are seen from outside, to find a direct way.
         - port: 7842
           protocol: UDP

@@ -21,6 +21,7 @@
 {{- end }}
 {{- $_ := unset ($values.config.api | default dict) "token_file" }}
 {{- $_ := unset ($values.config.tracing | default dict) "headers_file" }}
+{{- $_ := unset ($values.config.network | default dict) "proxy_file" }}
 {{- /* A token that was left out cannot be required. */}}
 {{- $_ := unset ($values.config.api | default dict) "require_token" }}
 {{- $_ := unset ($values.api | default dict) "requireToken" }}
