@@ -91,6 +91,14 @@ impl OutboardStore {
         &self.0.dir
     }
 
+    /// Creates a temporary file in the store's folder. It has no name, so its space is freed when it is closed.
+    #[doc(hidden)]
+    pub fn unnamed_file(&self) -> io::Result<File> {
+        let (file, path) = self.0.create_draft()?;
+        fs::remove_file(path)?;
+        Ok(file)
+    }
+
     /// Starts an outboard. Nothing is written to disk until the content exceeds 16 MiB or the draft is kept.
     pub fn draft(&self) -> OutboardDraft {
         OutboardDraft { folder: self.0.clone(), buffer: Vec::new(), file: None, written: 0 }
@@ -353,8 +361,7 @@ pub struct Assembly {
 impl Assembly {
     /// Starts on a blob of more than one group.
     pub fn new(store: &OutboardStore, hash: BlobHash, size: u64) -> io::Result<Self> {
-        let (leaves, path) = store.0.create_draft()?;
-        fs::remove_file(path)?;
+        let leaves = store.unnamed_file()?;
         Ok(Self { store: store.clone(), hash, size, leaves, added: AtomicU64::new(0) })
     }
 

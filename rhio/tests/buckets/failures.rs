@@ -443,6 +443,7 @@ async fn a_folder_on_a_full_disk() {
     }
     let uploads = disk.path().join(".rhio/uploads/inbox");
     eventually!(SOON, "no upload to be left", std::fs::read_dir(&uploads).is_ok_and(|left| left.count() == 0));
+    assert!(common::counted(&b, "rhio_transfer_bytes_total").await <= 8.0, "only what fits is fetched");
     std::fs::remove_file(&ballast).expect("it can be removed");
     arrives("medium", &medium).await;
     arrives("large", &large).await;

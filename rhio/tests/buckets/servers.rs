@@ -265,6 +265,8 @@ async fn a_full_bucket_is_reported_and_recovers() {
     wait_for_object(&b, "inbox", "medium", &medium).await;
     // The server needs space for both the parts and the assembled object.
     wait_for_object(&b, "inbox", "large", &large).await;
+    let fetched = common::counted(&b, "rhio_transfer_bytes_total").await;
+    assert!(fetched <= (medium.len() + LARGE + 4) as f64, "{fetched} bytes were fetched");
     finish(a, b).await;
     drop(disk);
 }

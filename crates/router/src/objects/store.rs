@@ -25,11 +25,15 @@ use crate::status::metrics::Metrics;
 use buckets::Buckets;
 use checksums::EtagChecks;
 use content_cache::ContentCache;
+use partial::PartialObjects;
+use spool::Spool;
 use transfers::Transfers;
 
 pub mod buckets;
 pub mod checksums;
 pub mod content_cache;
+pub mod partial;
+mod spool;
 pub mod transfers;
 
 /// From this size on, an object is read in concurrent ranges, and hashing it is logged.
@@ -61,6 +65,8 @@ pub struct ObjectStore {
     /// Detects reads that do not match their ETag.
     pub checksums: EtagChecks,
     pub transfers: Transfers,
+    /// What interrupted downloads have received.
+    pub(crate) partial_objects: Arc<PartialObjects>,
     /// One permit for each object that is read and hashed.
     hashing: Semaphore,
     large_hashing: Semaphore,
@@ -70,6 +76,10 @@ pub struct ObjectStore {
     replication_requests: Quotas,
     /// Further requests for objects that were just written, so that a backlog cannot use up their permits.
     live_requests: Quotas,
+    /// Further requests, each for a bucket from which its peer is being sent nothing else.
+    first_requests: Quotas,
+    /// Peers' requests whose content is being looked up, before they wait for one of those permits.
+    pub lookups: Quotas,
     /// Further requests for users' reads on demand.
     user_requests: Quotas,
     /// One permit for each KiB in flight.
@@ -93,6 +103,7 @@ impl ObjectStore {
         Self {
             buckets,
             lease: Lease::default(),
+            partial_objects: PartialObjects::new(Spool::new(outboards.clone())),
             outboards,
             indexes,
             content_cache: ContentCache::default(),
@@ -104,6 +115,8 @@ impl ObjectStore {
             large_uploads: Arc::new(Semaphore::new(MAX_LARGE_UPLOADS)),
             replication_requests: Quotas::new(128, 32),
             live_requests: Quotas::new(16, 8),
+            first_requests: Quotas::new(32, 16),
+            lookups: Quotas::new(128, 32),
             user_requests: Quotas::new(32, 16),
             large_memory: Pool::new(MAX_LARGE_KIB as usize, MAX_LARGE_KIB as usize),
             small_memory: Pool::new(MAX_SMALL_KIB as usize, MAX_SMALL_KIB as usize),
@@ -183,6 +196,17 @@ impl ObjectStore {
             false => (&self.large_memory, large, MAX_LARGE_KIB),
         };
         pool.acquire(permits, u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).clamp(1, max_kib)).await
+    }
+
+    /// Further memory for a large write, if no other write waits for it.
+    pub(crate) fn spare_memory(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
+        self.large_memory
+            .try_acquire_open(u32::try_from(bytes.div_ceil(1024)).ok().filter(|kib| *kib <= MAX_LARGE_KIB)?)
+    }
+
+    /// Waits for a permit that the backlogs of other buckets cannot use up. `None` when the node stops.
+    pub async fn first_serve_permit(&self, peer: PublicKey) -> Option<QuotaPermit> {
+        self.first_requests.acquire(peer).await
     }
 
     /// Waits until one more request of a peer may be served. `None` when the node stops.

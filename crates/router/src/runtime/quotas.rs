@@ -42,8 +42,13 @@ impl Pool {
         }
     }
 
+    /// Takes open permits that nobody waits for.
+    pub fn try_acquire_open(&self, count: u32) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.open).try_acquire_many_owned(count).ok()
+    }
+
     pub fn try_acquire(&self, reserve_limit: &Arc<Semaphore>, count: u32) -> Option<PoolPermit> {
-        if let Ok(open) = Arc::clone(&self.open).try_acquire_many_owned(count) {
+        if let Some(open) = self.try_acquire_open(count) {
             return Some((open, None));
         }
         let reserve_limit = Arc::clone(reserve_limit).try_acquire_owned().ok()?;

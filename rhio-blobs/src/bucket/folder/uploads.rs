@@ -8,15 +8,13 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use rhio_core::object::ObjectKey;
-use rustix::fs::{FallocateFlags, fallocate};
-use rustix::io::Errno;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncSeekExt as _;
 
 use super::read::{is_absent, millis};
 use super::sidecar::Sidecar;
-use super::write::{sync_folder, unique_id, write_content};
+use super::write::{allocate, sync_folder, unique_id, write_content};
 use super::{BucketDir, MAX_PARTS, MAX_PUT};
 use crate::bucket::{BucketError, Condition, Content, Etag, Labels, ListedUpload, Part, Upload};
 
@@ -66,16 +64,11 @@ impl BucketDir {
         Ok(Upload { key: key.clone(), id })
     }
 
-    /// Preallocates the data file. Without `fallocate`, a full disk shows when a part is written.
+    /// Preallocates the data file.
     pub(super) fn reserve(&self, upload: &Upload, size: u64) -> Result<(), BucketError> {
         let data = self.upload(upload)?.join(DATA);
         let Ok(file) = fs::OpenOptions::new().write(true).open(data) else { return Ok(()) };
-        match fallocate(&file, FallocateFlags::empty(), 0, size) {
-            Err(error @ (Errno::NOSPC | Errno::DQUOT)) => {
-                Err(self.error("allocate disk space for the object", &io::Error::from(error)))
-            }
-            _ => Ok(()),
-        }
+        allocate(&file, size).map_err(|e| self.error("allocate disk space for the object", &e))
     }
 
     pub(super) async fn put_part(

@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 use tokio::io::AsyncWriteExt as _;
 
 use super::BucketDir;
@@ -17,6 +19,8 @@ use crate::bucket::{BucketError, CheckedBody, Condition, Content, Etag, Labels};
 
 /// A temporary file that has not been modified for this long is abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
+/// Space for a longer file is allocated before its content is read, so that a full disk costs no download.
+const MAX_UNALLOCATED: u64 = 1 << 20;
 
 /// A temporary file, which is removed on drop unless it has been moved.
 #[derive(Debug)]
@@ -53,6 +57,14 @@ pub(super) fn sweep(folder: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Allocates a file's space, and fails only if there is none. Without `fallocate`, a full disk shows in a write.
+pub(super) fn allocate(file: &File, len: u64) -> io::Result<()> {
+    match fallocate(file, FallocateFlags::empty(), 0, len) {
+        Err(error @ (Errno::NOSPC | Errno::DQUOT)) => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Makes a directory's entries durable.
@@ -95,8 +107,15 @@ impl BucketDir {
     pub(super) async fn write_temporary(&self, content: Content) -> Result<TempFile, BucketError> {
         let dir = self.clone();
         // If this future is dropped, the task still creates the file, and its guard then removes it.
-        let created =
-            tokio::task::spawn_blocking(move || dir.create_temporary()).await.map_err(io::Error::other).flatten();
+        let len = content.len;
+        let create = move || {
+            let (file, temporary) = dir.create_temporary()?;
+            if len > MAX_UNALLOCATED {
+                allocate(&file, len)?;
+            }
+            Ok((file, temporary))
+        };
+        let created = tokio::task::spawn_blocking(create).await.map_err(io::Error::other).flatten();
         let (file, temporary) = created.map_err(|e| self.error("create a file", &e))?;
         let mut file = tokio::fs::File::from_std(file);
         write_content(self, &mut file, content, |_| {}).await?;

@@ -278,6 +278,7 @@ impl<'a> Scheduler<'a> {
     /// Stops the transfers that newer entries have replaced, except those of small objects. One also continues if its
     /// object keeps being replaced and the new version is not much smaller, or else no version might ever arrive.
     pub fn cancel_superseded(&self, plan: &TransferPlan) {
+        drop_obsolete_downloads(self.destination, plan, |key| self.in_flight.contains_key(key));
         for (key, transfer) in self.in_flight.iter().filter(|(key, transfer)| !plan.is_current(key, transfer.entry)) {
             let continues = transfer.attempt.zip(plan.wanted(key)).is_some_and(|(old, new)| old.continues(new.size));
             // A superseded transfer aborts its multipart upload.
@@ -362,7 +363,7 @@ impl<'a> Scheduler<'a> {
 
     /// Records a result in the plan and the status. Returns whether it was a success.
     async fn complete(&mut self, completed: Completed, catalog: &mut LocalCatalog) -> Result<bool, SubscribeError> {
-        let Completed { task, outcome, has_fetched } = completed;
+        let Completed { task, outcome, has_fetched, has_advanced } = completed;
         let key = task.key();
         let entry = task.entry();
         let subscription = &*self.destination.subscription;
@@ -390,7 +391,10 @@ impl<'a> Scheduler<'a> {
                 return Ok(true);
             }
             Err(TransferError::State(error)) => return Err(error.into()),
-            Err(error) if error.is_connection() => return Err(SubscribeError::Write(error)),
+            Err(error) if error.is_connection() => {
+                self.destination.admission.interrupt();
+                return Err(SubscribeError::Write(error));
+            }
             // If the whole bucket fails, the session ends.
             Err(TransferError::Bucket(error)) if error.is_general() && subscription.bucket.check().await.is_err() => {
                 return Err(error.into());
@@ -407,9 +411,17 @@ impl<'a> Scheduler<'a> {
                 missing::report_failure(subscription, &task, &error, catalog.plan.failures(key));
                 if let (Task::Land { put, .. }, TransferError::Bucket(BucketError::Full { .. })) = (&task, &error) {
                     self.destination.quota.rejected(put.size, error.to_string());
+                    // The spool may be on the same disk.
+                    if self.destination.cx.store.buckets().are_folders() {
+                        self.destination.resume_states.free_disk_space();
+                    }
                 }
+                let is_interrupted =
+                    matches!(error, TransferError::Fetch(_) | TransferError::Stalled | TransferError::NoSource);
                 match refusal((&error).into()).filter(|_| matches!(task, Task::Land { .. })) {
                     Some(why) => catalog.plan.refuse(key, entry, why, now_millis()),
+                    // A download that advances needs no backoff.
+                    None if is_interrupted && has_advanced => catalog.plan.postpone(key, entry, now_millis()),
                     None => catalog.plan.fail(key, entry, now_millis()),
                 }
             }
@@ -419,10 +431,20 @@ impl<'a> Scheduler<'a> {
 
     /// Aborts all transfers, and only then releases the permit.
     pub async fn shutdown(&mut self) {
+        if self.is_transferring() && self.connection.close_reason().is_some() {
+            self.destination.admission.interrupt();
+        }
         self.transfers.shutdown().await;
         self.repairs.shutdown().await;
         self.state = State::Paused;
     }
+}
+
+/// Drops what was downloaded of versions that the plan no longer wants.
+fn drop_obsolete_downloads(destination: &Destination, plan: &TransferPlan, is_in_flight: impl Fn(&ObjectKey) -> bool) {
+    destination
+        .resume_states
+        .retain(|key, hash| is_in_flight(key) || plan.wanted(key).is_some_and(|put| put.hash == *hash));
 }
 
 /// Aborts the multipart uploads of versions that the plan no longer wants. Local uploads and backups (*imports*) stay.
@@ -431,6 +453,7 @@ pub async fn abort_obsolete_uploads(
     plan: &TransferPlan,
     _: &Permit,
 ) -> Result<(), SubscribeError> {
+    drop_obsolete_downloads(destination, plan, |_| false);
     let keys = &destination.subscription.keys;
     let is_wanted = |upload: &MultipartCheckpoint| {
         upload.bucket != destination.bucket().name()

@@ -66,6 +66,20 @@ impl Sources {
         self.state.lock().provider
     }
 
+    pub fn provider_connection(&self) -> Option<Connection> {
+        let shared = self.state.lock();
+        shared.connections.get(&shared.provider?).cloned()
+    }
+
+    /// How many peers have this content, by their own account.
+    pub fn count(&self, wanted: WantedContent) -> usize {
+        let has = |availability: &&Availability| match availability {
+            Availability::All => true,
+            Availability::Of(log, entries) => *log == wanted.log && entries.contains(wanted.entry),
+        };
+        self.state.lock().availability.values().filter(has).count()
+    }
+
     /// Adds or updates a replica from its report. `state.settled` has the catalog entries whose objects it stores.
     pub fn join(&self, peer: PublicKey, connection: &Connection, state: &LogState) {
         let mut shared = self.state.lock();

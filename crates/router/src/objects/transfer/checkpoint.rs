@@ -15,6 +15,7 @@ use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_nats::state::RecordHandle;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::error::TransferError;
@@ -27,8 +28,10 @@ use crate::runtime::supervisor::retry;
 const MAX_ABORT_BACKOFF: Duration = Duration::from_secs(300);
 /// The tolerated clock skew of the bucket when an upload is found by its start time, in milliseconds.
 const MAX_SKEW_MS: u64 = 60_000;
-/// A record is rewritten whole, with about 30 bytes per part, so that happens at most this often.
+/// A record is rewritten whole, with about 30 bytes per part, so a fast upload does that at most this often.
 const MAX_REWRITES: u64 = 128;
+/// A part that is confirmed this long after the last one that was saved is saved too, as on a slow link.
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MultipartCheckpoint {
@@ -81,6 +84,10 @@ impl MultipartCheckpoint {
         self.hash == put.hash && self.size == put.size && self.modified == put.modified
     }
 
+    pub(crate) fn add_confirmed(&mut self, part: &Part) {
+        self.confirmed.insert(part.number, fingerprint(&part.etag));
+    }
+
     /// Whether this part was confirmed with this ETag.
     pub(crate) fn has_confirmed(&self, part: &Part) -> bool {
         self.confirmed.get(&part.number).is_some_and(|recorded| *recorded == fingerprint(&part.etag))
@@ -106,6 +113,8 @@ pub(crate) struct CheckpointedUpload<'a> {
     pub is_resumed: bool,
     /// Parts that were confirmed since the record was stored.
     unsaved: u64,
+    /// When this attempt last stored its parts.
+    saved: Option<Instant>,
 }
 
 impl<'a> CheckpointedUpload<'a> {
@@ -122,7 +131,7 @@ impl<'a> CheckpointedUpload<'a> {
             match &record.id {
                 Some(id) if record.is_of(put) && can_complete => {
                     let id = Upload { key: put.key.clone(), id: id.clone() };
-                    return Ok(Self { cx, bucket, handle, record, id, is_resumed: true, unsaved: 0 });
+                    return Ok(Self { cx, bucket, handle, record, id, is_resumed: true, unsaved: 0, saved: None });
                 }
                 _ => abandon(bucket, &record).await?,
             }
@@ -163,17 +172,19 @@ impl<'a> CheckpointedUpload<'a> {
         failpoint::hit("upload-begun");
         record.id = Some(id.id.clone());
         write(cx, &mut handle, &record).await?;
-        Ok(Self { cx, bucket, handle, record, id, is_resumed: false, unsaved: 0 })
+        Ok(Self { cx, bucket, handle, record, id, is_resumed: false, unsaved: 0, saved: None })
     }
 
-    /// Records a confirmed part. A large upload stores the record only every few parts.
+    /// Records a confirmed part. A large, fast upload stores the record only every few parts.
     pub async fn confirm(&mut self, part: &Part) -> Result<(), TransferError> {
-        self.record.confirmed.insert(part.number, fingerprint(&part.etag));
+        self.record.add_confirmed(part);
         self.unsaved += 1;
         let parts = self.record.size.div_ceil(self.record.part.max(1));
-        if self.unsaved >= parts.div_ceil(MAX_REWRITES).max(1) {
+        let is_due = self.saved.is_none_or(|saved| saved.elapsed() >= SAVE_INTERVAL);
+        if is_due || self.unsaved >= parts.div_ceil(MAX_REWRITES).max(1) {
             write(self.cx, &mut self.handle, &self.record).await?;
             self.unsaved = 0;
+            self.saved = Some(Instant::now());
         }
         Ok(())
     }

@@ -25,16 +25,15 @@ use rhio_core::objects::writer::delta::{DeltaPlanner, DeltaStep, first_segment, 
 use rhio_net::connection::Connection;
 use rhio_net::protocol::delta::{self, HashRequest, Proof};
 use rhio_net::rpc;
-use rhio_net::savings::{SavingMethod, Savings};
+use rhio_net::savings::SavingMethod;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
-use crate::objects::store::transfers::Counter;
 use crate::objects::transfer::content_stream::idle_timeout;
-use crate::objects::transfer::download::Download;
 use crate::objects::transfer::error::TransferError;
-use crate::objects::writer::download::{BalancedSources, RemoteContent, reject_content};
+use crate::objects::writer::download::{Downloader, RangeDownload, RemoteContent, reject_content};
+use crate::objects::writer::resume::{ResumeState, Window};
 
 /// A read of the copy ends after this long with the blocks that it has, so that the waiting upload does not time out.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,13 +62,17 @@ impl Basis {
     }
 
     /// The hashes of the window that contains this block.
-    async fn window(&self, block: u64) -> Option<Arc<Window>> {
+    async fn window(&self, block: u64, state: &ResumeState) -> Option<Arc<Window>> {
         let blocks = self.planner.lock().window(block);
         let mut windows = self.windows.lock().await;
         if let Some((_, window)) = windows.iter().find(|(first, _)| *first == blocks.start) {
             return window.clone();
         }
-        let window = fetch_hashes(&self.remote, blocks.clone()).await.map(Arc::new);
+        let mut window = state.window.lock().clone().filter(|window| window.blocks == blocks);
+        if window.is_none() {
+            window = fetch_hashes(&self.remote, blocks.clone()).await.map(Arc::new);
+            state.window.lock().clone_from(&window);
+        }
         windows.truncate(CACHED_WINDOWS - 1);
         windows.push_front((blocks.start, window.clone()));
         window
@@ -123,13 +126,13 @@ enum Span {
     /// A range within a segment. Those of one segment download concurrently, into memory.
     Buffered { chunks: mpsc::Receiver<Result<Bytes, TransferError>>, _task: AbortOnDropHandle<()> },
     /// A range of any length.
-    Streamed(Box<Download<BalancedSources>>),
+    Streamed(Box<RangeDownload>),
 }
 
 /// Yields one range of the new version, and holds at most one segment in memory.
 pub(super) struct DeltaReader {
     basis: Arc<Basis>,
-    counter: Counter,
+    downloader: Downloader,
     /// The blocks that have no span yet.
     left: Range<u64>,
     spans: VecDeque<Span>,
@@ -137,9 +140,14 @@ pub(super) struct DeltaReader {
 
 impl DeltaReader {
     /// `None` unless the range starts at a block, and ends at one or at the object's end.
-    pub fn new(basis: &Arc<Basis>, range: &Range<u64>, counter: Counter) -> Option<Self> {
+    pub fn new(basis: &Arc<Basis>, range: &Range<u64>, downloader: Downloader) -> Option<Self> {
         let left = range.start / BLOCK..range.end.div_ceil(BLOCK);
-        (basis.bytes(&left) == *range).then(|| Self { basis: Arc::clone(basis), counter, left, spans: VecDeque::new() })
+        (basis.bytes(&left) == *range).then(|| Self {
+            basis: Arc::clone(basis),
+            downloader,
+            left,
+            spans: VecDeque::new(),
+        })
     }
 
     /// The next verified bytes; `None` at the end. Not cancel-safe.
@@ -154,16 +162,17 @@ impl DeltaReader {
                 Some(Span::Local(bytes, window)) => {
                     let bytes = std::mem::take(bytes);
                     window.savings.add(SavingMethod::Delta, bytes.len() as u64);
-                    self.counter.reuse(bytes.len() as u64);
+                    self.downloader.counter.reuse(bytes.len() as u64);
+                    // They widen the admission window, so that mostly unchanged parts are compared in parallel.
+                    self.downloader.retention.ticket.receive(bytes.len() as u64);
                     self.spans.pop_front();
                     return Ok(Some(bytes));
                 }
                 Some(Span::Buffered { chunks, .. }) => chunks.recv().await.transpose()?,
                 Some(Span::Streamed(download)) => download.next().await?,
             };
-            if let Some(bytes) = downloaded {
-                self.counter.add(bytes.len() as u64);
-                return Ok(Some(bytes));
+            if downloaded.is_some() {
+                return Ok(downloaded);
             }
             self.spans.pop_front();
         }
@@ -178,7 +187,8 @@ impl DeltaReader {
             DeltaStep::Compare(blocks) => (blocks, Vec::new()),
             DeltaStep::Sample { span: blocks, samples } => (blocks, samples),
         };
-        let Some(window) = basis.window(blocks.start).await else { return self.stream(blocks).await };
+        let window = basis.window(blocks.start, &self.downloader.retention.state).await;
+        let Some(window) = window else { return self.stream(blocks).await };
         if !samples.is_empty() {
             let read = join_all(samples.into_iter().map(|block| basis.read(&window, block..block + 1))).await;
             if read.iter().flatten().all(Option::is_none) {
@@ -204,7 +214,7 @@ impl DeltaReader {
     }
 
     async fn stream(&mut self, blocks: Range<u64>) -> Result<(), TransferError> {
-        let download = self.basis.remote.download(self.basis.bytes(&blocks)).await?;
+        let download = self.downloader.download(self.basis.bytes(&blocks)).await?;
         self.spans.push_back(Span::Streamed(Box::new(download)));
         self.left.start = blocks.end;
         Ok(())
@@ -217,7 +227,7 @@ impl DeltaReader {
         self.left.start += read.len() as u64;
         for (block, content) in (first..).zip(read) {
             self.spans.extend(match ranges.iter().find(|range| range.contains(&block)) {
-                Some(range) if range.start == block => Some(buffer(self.basis.remote.clone(), self.basis.bytes(range))),
+                Some(range) if range.start == block => Some(buffer(self.downloader.clone(), self.basis.bytes(range))),
                 Some(_) => None,
                 None => content.map(|bytes| Span::Local(bytes, Arc::clone(window))),
             });
@@ -226,11 +236,11 @@ impl DeltaReader {
 }
 
 /// The channel can buffer the whole range, so a download never holds the provider's permit while it waits for another.
-fn buffer(remote: RemoteContent, range: Range<u64>) -> Span {
+fn buffer(downloader: Downloader, range: Range<u64>) -> Span {
     let (sender, chunks) = mpsc::channel((range.end - range.start) as usize / GROUP + 2);
     let task = tokio::spawn(async move {
         let downloading = async {
-            let mut download = remote.download(range).await?;
+            let mut download = downloader.download(range).await?;
             while let Some(bytes) = download.next().await? {
                 let _ = sender.send(Ok(bytes)).await;
             }
@@ -245,13 +255,6 @@ fn buffer(remote: RemoteContent, range: Range<u64>) -> Span {
 
 const _: () = assert!(rhio_core::objects::writer::delta::WINDOW <= delta::MAX_BLOCKS);
 
-/// The verified hashes of a range of blocks.
-struct Window {
-    hashes: BlockHashes,
-    /// Counts the bytes that the peer which sent them did not have to send.
-    savings: Savings,
-}
-
 /// Tries each source that has the capability. `None` if none delivers.
 async fn fetch_hashes(remote: &RemoteContent, blocks: Range<u64>) -> Option<Window> {
     let RemoteContent { subscription, wanted, put, priority, .. } = remote;
@@ -264,7 +267,7 @@ async fn fetch_hashes(remote: &RemoteContent, blocks: Range<u64>) -> Option<Wind
         }
         source.permit = source.connection.content_permit(*priority).await;
         match request_hashes(remote, &source.connection, blocks.clone()).await {
-            Ok(hashes) => return Some(Window { hashes, savings: source.connection.savings().clone() }),
+            Ok(hashes) => return Some(Window { blocks, hashes, savings: source.connection.savings().clone() }),
             Err(error) if error.is_violation() => reject_content(subscription, source.peer, &put.key, &error),
             Err(error) => {
                 let span = subscription.status.span();

@@ -20,6 +20,8 @@ use rhio_nats::state::StateStore;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
+use super::admission::Admission;
+use super::resume::ResumeStates;
 use crate::objects::bucket::side_files::SideFiles;
 use crate::objects::context::Context;
 use crate::objects::fencing::bucket::fenced;
@@ -51,6 +53,8 @@ pub struct Destination {
     /// The metadata objects of the original rhio, this project's predecessor.
     pub side_files: SideFiles,
     pub quota: Quota,
+    pub admission: Admission,
+    pub resume_states: ResumeStates,
     /// Held by the one write that is sent twice to test whether the server enforces `If-None-Match`.
     pub put_probe: tokio::sync::Mutex<()>,
     /// Permits for large and for small writes, in that order, for when others have taken the shared memory budget.
@@ -89,6 +93,8 @@ impl Destination {
             hashes: Default::default(),
             side_files,
             quota: Default::default(),
+            admission: Default::default(),
+            resume_states: Default::default(),
             put_probe: Default::default(),
             reserved,
             reserved_live,

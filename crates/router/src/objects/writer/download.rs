@@ -1,12 +1,13 @@
 //! Downloads a range of an object for replication, from the author or from other subscribers (replicas). The
 //! subscription's balancer ranks these sources. One is replaced if it fails, sends invalid data, stalls, or is much
-//! slower than another.
+//! slower than another. Bytes that an earlier attempt has received are not requested again.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::StreamExt;
 use rhio_blobs::fetch::Fetch;
 use rhio_blobs::outboard::Assembly;
@@ -15,9 +16,12 @@ use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::sources::balancer::WantedContent;
 use rhio_net::priority::Priority;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
+use super::retention::Retention;
+use crate::objects::store::transfers::Counter;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::sources::ContentSource;
 use crate::objects::transfer::content_stream::{fetch_range, idle_timeout};
@@ -30,6 +34,9 @@ use crate::status::diagnostic::Diagnostic;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of switches for speed alone.
 const MAX_SWITCHES: u32 = 4;
+/// How long an abandoned request is read for what has arrived already: on a closed connection, and on an open one.
+const CLOSED_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const OPEN_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The object to download. `put` has its key, hash and size.
 #[derive(Clone)]
@@ -43,7 +50,95 @@ pub(super) struct RemoteContent {
     pub assembly: Option<Arc<Assembly>>,
 }
 
-pub(super) struct BalancedSources {
+/// The downloads for one PUT or part.
+#[derive(Clone)]
+pub(super) struct Downloader {
+    pub remote: RemoteContent,
+    pub retention: Arc<Retention>,
+    pub counter: Counter,
+}
+
+/// Yields a range: the pieces that earlier attempts have left, and between them those of requests.
+pub(super) struct RangeDownload {
+    downloader: Downloader,
+    left: Range<u64>,
+    request: Option<Box<Download<BalancedSources>>>,
+    /// A request is sent only when it is first read.
+    is_sent: bool,
+}
+
+impl Downloader {
+    /// Returns once the first bytes are at hand, or a source has accepted the request for them.
+    pub(super) async fn download(&self, range: Range<u64>) -> Result<RangeDownload, TransferError> {
+        let is_at_hand = self.retention.state.content.contains(range.start);
+        let mut download = RangeDownload { downloader: self.clone(), left: range, request: None, is_sent: false };
+        if !is_at_hand {
+            download.request_gap().await?;
+        }
+        Ok(download)
+    }
+}
+
+impl RangeDownload {
+    /// The next verified bytes; `None` at the end.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, TransferError> {
+        loop {
+            let Downloader { remote, retention, counter } = &self.downloader;
+            let offset = self.left.start;
+            if let Some(request) = &mut self.request {
+                self.is_sent = true;
+                if let Some(piece) = request.next().await? {
+                    self.left.start += piece.len() as u64;
+                    counter.add(piece.len() as u64);
+                    retention.add(offset, &piece).await;
+                    return Ok(Some(piece));
+                }
+                self.request = None;
+            }
+            if self.left.is_empty() {
+                return Ok(None);
+            }
+            if let Some(piece) = retention.state.content.read(&self.left).await {
+                self.left.start += piece.len() as u64;
+                counter.reuse(piece.len() as u64);
+                retention.ticket.skip(piece.len() as u64);
+                remote.assembly.iter().for_each(|assembly| assembly.add(offset, &piece));
+                return Ok(Some(piece));
+            }
+            self.request_gap().await?;
+        }
+    }
+
+    async fn request_gap(&mut self) -> Result<(), TransferError> {
+        let gap = self.downloader.retention.state.content.gap(&self.left);
+        self.request = Some(Box::new(self.downloader.remote.request(gap).await?));
+        Ok(())
+    }
+}
+
+/// Retains what QUIC has received and nobody has read. A session that loses its connection aborts its transfers.
+impl Drop for RangeDownload {
+    fn drop(&mut self) {
+        let request = self.request.take().filter(|_| self.is_sent && !self.left.is_empty());
+        let Some((source, mut body)) = request.and_then(|request| request.sources.current) else { return };
+        let Ok(runtime) = Handle::try_current() else { return };
+        let timeout = source.connection.close_reason().map_or(OPEN_DRAIN_TIMEOUT, |_| CLOSED_DRAIN_TIMEOUT);
+        let Downloader { retention, counter, .. } = self.downloader.clone();
+        let mut offset = self.left.start;
+        runtime.spawn(async move {
+            let draining = async {
+                while let Some(Ok(piece)) = body.next().await {
+                    counter.add(piece.len() as u64);
+                    retention.add(offset, &piece).await;
+                    offset += piece.len() as u64;
+                }
+            };
+            let _ = tokio::time::timeout(timeout, draining).await;
+        });
+    }
+}
+
+struct BalancedSources {
     remote: RemoteContent,
     /// A replica advertised the content before the first request.
     was_advertised: bool,
@@ -58,7 +153,7 @@ pub(super) struct BalancedSources {
 
 impl RemoteContent {
     /// Returns once a source has accepted the request.
-    pub(super) async fn download(&self, range: Range<u64>) -> Result<Download<BalancedSources>, TransferError> {
+    async fn request(&self, range: Range<u64>) -> Result<Download<BalancedSources>, TransferError> {
         let sources = BalancedSources {
             was_advertised: self.subscription.sources.is_advertised(self.wanted),
             remote: self.clone(),

@@ -17,15 +17,17 @@ use rhio_net::priority::Priority;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use super::admission::Place;
 use super::delta::{Basis, DeltaReader};
 use super::destination::Destination;
-use super::download::{BalancedSources, RemoteContent};
-use crate::objects::store::transfers::{Counter, TransferMeter};
-use crate::objects::transfer::download::Download;
+use super::download::{Downloader, RangeDownload, RemoteContent};
+use super::resume::ResumeState;
+use super::retention::Retention;
+use crate::objects::store::transfers::TransferMeter;
 use crate::objects::transfer::error::TransferError;
 
-/// The bytes that a streamed body counts against the memory budget: what a delta transfer buffers. Other bodies use
-/// less, but more concurrency gains nothing.
+/// The bytes that a streamed body counts against the memory budget: what a delta transfer buffers, and what is retained
+/// for a retry.
 const STREAMED_COST: u64 = 8 * 1024 * 1024;
 
 pub struct Fetcher<'a> {
@@ -33,6 +35,10 @@ pub struct Fetcher<'a> {
     pub put: &'a Put,
     pub wanted: WantedContent,
     pub priority: Priority,
+    /// Decides when its downloads start.
+    pub place: Place,
+    /// What earlier attempts have left, and this one leaves.
+    pub resume: Arc<ResumeState>,
     /// Cancelled when a newer change to the object supersedes this one.
     pub stop: &'a CancellationToken,
     /// Set once content is requested from a peer.
@@ -48,10 +54,10 @@ pub struct Fetcher<'a> {
 }
 
 enum Source {
-    Full(Box<Download<BalancedSources>>, Counter),
+    Full(Box<RangeDownload>),
     /// Its content is partly local, so it is hashed for the outboard here. `offset` is that of the next byte.
     Delta {
-        reader: DeltaReader,
+        reader: Box<DeltaReader>,
         assembly: Option<Arc<Assembly>>,
         offset: u64,
     },
@@ -60,9 +66,7 @@ enum Source {
 impl Source {
     async fn next(&mut self) -> Result<Option<Bytes>, TransferError> {
         match self {
-            Self::Full(download, counter) => {
-                Ok(download.next().await?.inspect(|bytes| counter.add(bytes.len() as u64)))
-            }
+            Self::Full(download) => download.next().await,
             Self::Delta { reader, assembly, offset } => Ok(reader.next().await?.inspect(|bytes| {
                 assembly.iter().for_each(|assembly| assembly.add(*offset, bytes));
                 *offset += bytes.len() as u64;
@@ -89,14 +93,32 @@ impl Fetcher<'_> {
         }
     }
 
-    async fn source(&self, range: Range<u64>, meter: &TransferMeter) -> Result<Source, TransferError> {
+    async fn source(&self, range: Range<u64>, mut downloader: Downloader) -> Result<Source, TransferError> {
         let basis = self.basis.get().and_then(Option::as_ref);
         let assembly = self.assembly();
-        if let Some(reader) = basis.and_then(|basis| DeltaReader::new(basis, &range, meter.counter.clone())) {
-            return Ok(Source::Delta { reader, assembly, offset: range.start });
+        if let Some(reader) = basis.and_then(|basis| DeltaReader::new(basis, &range, downloader.clone())) {
+            return Ok(Source::Delta { reader: Box::new(reader), assembly, offset: range.start });
         }
-        let download = RemoteContent { assembly, ..self.remote() }.download(range).await?;
-        Ok(Source::Full(Box::new(download), meter.counter.clone()))
+        downloader.remote.assembly = assembly;
+        Ok(Source::Full(Box::new(downloader.download(range).await?)))
+    }
+
+    /// Waits until the link has capacity for a range, and then for the memory to write it.
+    async fn reserve(&self, range: &Range<u64>) -> Result<Retention, TransferError> {
+        let destination = self.destination;
+        let sources = &destination.subscription.sources;
+        let connection = sources.provider_connection();
+        let ticket = self.place.admit(range, sources.count(self.wanted), connection.as_ref()).await;
+        let len = range.end - range.start;
+        // The bucket buffers a body of up to `held` bytes whole, and streams a larger one.
+        let cost = if len <= destination.bucket().limits().held { len } else { len.min(STREAMED_COST) };
+        // Each subscription has a few permits beside the shared budget. New objects have their own, so that they do not
+        // wait for a backlog (`History`).
+        let reserved =
+            if self.priority == Priority::History { &destination.reserved } else { &destination.reserved_live };
+        let store = &destination.cx.store;
+        let memory = store.reserve_memory(reserved, cost).await.ok_or(TransferError::Stopped)?;
+        Ok(Retention::new(Arc::clone(store), Arc::clone(&self.resume), ticket, range.clone(), memory, cost))
     }
 
     /// Caches the outboard, if all of the content was downloaded. Otherwise it is rebuilt when it is needed.
@@ -127,20 +149,17 @@ impl Fetcher<'_> {
         if let Some(bytes) = &self.prefetched {
             return Ok(upload(Content::from_bytes(bytes.slice(range.start as usize..range.end as usize))).await?);
         }
-        let destination = self.destination;
         let len = range.end - range.start;
-        // The bucket buffers a body of up to `held` bytes whole, and streams a larger one.
-        let cost = if len <= destination.bucket().limits().held { len } else { len.min(STREAMED_COST) };
-        // Each subscription has a few permits beside the shared budget. New objects have their own, so that they do not
-        // wait for a backlog (`History`).
-        let reserved =
-            if self.priority == Priority::History { &destination.reserved } else { &destination.reserved_live };
-        let memory = self.stop.run_until_cancelled(destination.cx.store.reserve_memory(reserved, cost));
-        let _memory = memory.await.ok_or(TransferError::Superseded)?.ok_or(TransferError::Stopped)?;
+        let retention =
+            self.stop.run_until_cancelled(self.reserve(&range)).await.ok_or(TransferError::Superseded)??;
+        // It holds the memory until both the upload and the download have ended.
+        let retention = Arc::new(retention);
 
         self.is_requested.store(true, Ordering::Relaxed);
-        let source =
-            self.stop.run_until_cancelled(self.source(range, meter)).await.ok_or(TransferError::Superseded)??;
+        let downloader =
+            Downloader { remote: self.remote(), retention: Arc::clone(&retention), counter: meter.counter.clone() };
+        let source = self.stop.run_until_cancelled(self.source(range.clone(), downloader));
+        let source = source.await.ok_or(TransferError::Superseded)??;
         let failure = Arc::new(Mutex::new(None));
         let state = (source, Arc::clone(&failure), self.stop.clone());
         let body = futures_util::stream::unfold(Some(state), |state| async {
@@ -159,6 +178,9 @@ impl Fetcher<'_> {
             }
         });
         let result = upload(Content { len, body: Box::pin(body) }).await;
+        if result.is_ok() {
+            self.resume.record_stored(&range);
+        }
         result.map_err(|error| failure.lock().take().unwrap_or(error.into()))
     }
 }

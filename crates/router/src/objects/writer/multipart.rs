@@ -57,6 +57,7 @@ async fn run(
     let Fetcher { destination, put, .. } = *content;
     let bucket = destination.bucket();
     let span = destination.subscription.status.span();
+    content.resume.parts(&upload.id).iter().for_each(|part| upload.record.add_confirmed(part));
     let stored = match stored_parts(bucket, &upload).await {
         Err(BucketError::NoUpload) => {
             upload.forget().await?;
@@ -199,6 +200,7 @@ async fn upload_part(
     failpoint::hit("part-stored");
     let mut upload = upload.lock().await;
     upload.record_checksum(part.checked).await?;
+    content.resume.record_part(id, &part.what);
     upload.confirm(&part.what).await?;
     failpoint::hit("part-noted");
     Ok(part)

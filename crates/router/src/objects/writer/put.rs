@@ -316,7 +316,7 @@ impl<'a> ObjectWriter<'a> {
         // The source keeps replacing a volatile object. One open request outlasts that, but later parts would be gone.
         let is_streamed = self.content.is_volatile && put.size <= subscription.capabilities().max_put;
         let needs_parts = subscription.capabilities().needs_multipart_for(precondition(&condition), put.size);
-        let single = if (needs_parts || subscription.strategy().is_multipart(put.size)) && !is_streamed {
+        let single = if !is_streamed && (needs_parts || self.prefers_parts().await?) {
             Err(BucketError::NotAtOnce("the object is too large for a single PUT".to_owned()).into())
         } else {
             self.content.pipe(0..put.size, &meter, |content| self.single_put(content, &condition)).await
@@ -338,6 +338,20 @@ impl<'a> ObjectWriter<'a> {
         };
         meter.done();
         Ok(etag)
+    }
+
+    /// Parts survive a crash. So an object of several parts also uses them on a link that drops, or if it has before.
+    async fn prefers_parts(&self) -> Result<bool, TransferError> {
+        let Fetcher { destination, put, .. } = self.content;
+        let subscription = &destination.subscription;
+        if subscription.strategy().is_multipart(put.size) {
+            return Ok(true);
+        }
+        if put.size <= subscription.capabilities().part_size(put.size) {
+            return Ok(false);
+        }
+        Ok(destination.admission.was_interrupted()
+            || Box::pin(checkpoint::exists(&destination.cx, destination.bucket(), &put.key)).await?)
     }
 
     /// Sends one PUT, with its precondition in a header (`by_condition`), checked by a HEAD (`by_head`), or both. The

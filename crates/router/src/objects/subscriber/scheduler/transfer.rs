@@ -79,6 +79,8 @@ pub struct Completed {
     pub outcome: Result<Outcome, TransferError>,
     /// It requested content from a peer.
     pub has_fetched: bool,
+    /// It failed, but got further than every earlier attempt.
+    pub has_advanced: bool,
 }
 
 impl Transfer {
@@ -104,7 +106,16 @@ impl Transfer {
             },
             outcome => outcome,
         };
-        Completed { task: self.task, outcome, has_fetched: is_requested.into_inner() }
+        let has_advanced = match &outcome {
+            Err(error) if !self.superseded.is_cancelled() && !error.is_violation() => {
+                destination.resume_states.fail(self.task.key())
+            }
+            _ => {
+                destination.resume_states.remove(self.task.key());
+                false
+            }
+        };
+        Completed { task: self.task, outcome, has_fetched: is_requested.into_inner(), has_advanced }
     }
 
     async fn apply(
@@ -126,6 +137,7 @@ impl Transfer {
             }
             return delete::delete(destination, &key, delete::DeleteReason::Author, stop).await.map(|()| Outcome::Done);
         };
+        let resume = destination.resume_states.begin(put, &destination.cx.store.partial_objects);
         let put = &Put { key: keys.local(&put.key)?, ..put.clone() };
         let copy_from = self.copy_from.as_ref().and_then(|key| keys.local(key).ok());
         if self.is_nested {
@@ -136,6 +148,8 @@ impl Transfer {
             put,
             wanted: self.wanted,
             priority: self.priority,
+            place: destination.admission.place(self.wanted.entry, put.size, self.priority, self.is_volatile),
+            resume,
             stop,
             is_requested,
             prefetched: None,

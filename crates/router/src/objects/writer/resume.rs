@@ -1,0 +1,114 @@
+//! What a failed attempt to store an object leaves to the next, so that nothing is fetched twice. It outlives
+//! connections but not the process, and ends when the object is stored or no longer wanted.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use rhio_blobs::blocks::BlockHashes;
+use rhio_blobs::bucket::{Part, Upload};
+use rhio_core::id::BlobHash;
+use rhio_core::log::catalog::Put;
+use rhio_core::object::ObjectKey;
+use rhio_net::savings::Savings;
+
+use crate::objects::store::partial::{PartialObject, PartialObjects};
+
+/// With this many objects, a further one that fails keeps nothing.
+const MAX_OBJECTS: usize = 1024;
+
+/// One subscription's, by the author's key.
+#[derive(Default)]
+pub struct ResumeStates(Mutex<HashMap<ObjectKey, Arc<ResumeState>>>);
+
+pub struct ResumeState {
+    hash: BlobHash,
+    pub content: Arc<PartialObject>,
+    /// The latest block hashes of a delta transfer.
+    pub window: Mutex<Option<Arc<Window>>>,
+    /// An upload's id and its confirmed parts, which its checkpoint may not have yet.
+    parts: Mutex<(String, Vec<Part>)>,
+    /// The bytes that the destination has acknowledged.
+    stored: AtomicU64,
+    /// The most bytes that were stored or kept at the end of an attempt.
+    furthest: AtomicU64,
+}
+
+/// The verified hashes of a range of blocks.
+pub struct Window {
+    pub blocks: Range<u64>,
+    pub hashes: BlockHashes,
+    /// Counts the bytes that the peer which sent them did not have to send.
+    pub savings: Savings,
+}
+
+impl ResumeStates {
+    /// The state of this version. That of another version is dropped.
+    pub fn begin(&self, put: &Put, partial_objects: &Arc<PartialObjects>) -> Arc<ResumeState> {
+        let mut states = self.0.lock();
+        if let Some(state) = states.get(&put.key).filter(|state| state.hash == put.hash) {
+            return Arc::clone(state);
+        }
+        let state = Arc::new(ResumeState {
+            hash: put.hash,
+            content: partial_objects.create(),
+            window: Mutex::default(),
+            parts: Mutex::default(),
+            stored: AtomicU64::new(0),
+            furthest: AtomicU64::new(0),
+        });
+        states.insert(put.key.clone(), Arc::clone(&state));
+        state
+    }
+
+    /// Ends a failed attempt. Returns whether it got further than every earlier one.
+    pub fn fail(&self, key: &ObjectKey) -> bool {
+        let mut states = self.0.lock();
+        let Some(state) = states.get(key) else { return false };
+        let reached = state.stored.load(Ordering::Relaxed) + state.content.size();
+        let has_advanced = reached > state.furthest.fetch_max(reached, Ordering::Relaxed);
+        if reached == 0 || states.len() > MAX_OBJECTS {
+            states.remove(key);
+            return false;
+        }
+        has_advanced
+    }
+
+    pub fn remove(&self, key: &ObjectKey) {
+        self.0.lock().remove(key);
+    }
+
+    /// Keeps the versions that are still wanted.
+    pub fn retain(&self, is_wanted: impl Fn(&ObjectKey, &BlobHash) -> bool) {
+        let versions: Vec<_> = self.0.lock().iter().map(|(key, state)| (key.clone(), state.hash)).collect();
+        versions.iter().filter(|(key, hash)| !is_wanted(key, hash)).for_each(|(key, _)| self.remove(key));
+    }
+
+    pub fn free_disk_space(&self) {
+        self.0.lock().values().for_each(|state| state.content.remove_from_disk());
+    }
+}
+
+impl ResumeState {
+    /// The destination has acknowledged this range.
+    pub fn record_stored(&self, range: &Range<u64>) {
+        self.content.remove(range);
+        self.stored.fetch_add(range.end - range.start, Ordering::Relaxed);
+    }
+
+    pub fn record_part(&self, upload: &Upload, part: &Part) {
+        let mut parts = self.parts.lock();
+        if parts.0 != upload.id {
+            *parts = (upload.id.clone(), Vec::new());
+        }
+        parts.1.retain(|other| other.number != part.number);
+        parts.1.push(part.clone());
+    }
+
+    pub fn parts(&self, upload: &Upload) -> Vec<Part> {
+        let parts = self.parts.lock();
+        if parts.0 == upload.id { parts.1.clone() } else { Vec::new() }
+    }
+}
