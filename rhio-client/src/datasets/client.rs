@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::error::Error;
 use super::http_transport::HttpTransport;
+use super::retry::LastProgress;
 use super::transport::{Body, Transport};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,6 +33,8 @@ pub struct Client {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) timeout: Duration,
     pub(super) first_byte_timeout: Duration,
+    /// Set for the downloads of a folder, which wait for a link to return if any of them has used it.
+    pub(super) shared_progress: Option<LastProgress>,
 }
 
 impl Client {
@@ -45,7 +48,12 @@ impl Client {
 
     /// A client over any transport.
     pub fn new(transport: Arc<dyn Transport>) -> Self {
-        Self { transport, timeout: DEFAULT_TIMEOUT, first_byte_timeout: DEFAULT_FIRST_BYTE_TIMEOUT }
+        Self {
+            transport,
+            timeout: DEFAULT_TIMEOUT,
+            first_byte_timeout: DEFAULT_FIRST_BYTE_TIMEOUT,
+            shared_progress: None,
+        }
     }
 
     /// How long a request may go without moving any data. It does not limit a transfer's duration. By default

@@ -69,13 +69,14 @@ impl Client {
         let prefix = query.prefix.clone();
         let mut pages = self.pages(query);
         let mut tally = Tally::new(&[401]);
+        let client = Self { shared_progress: Some(Default::default()), ..self.clone() };
         while let Some(page) = pages.next().await? {
             // Checked after the listing, so that a wrong address is reported first.
             if !page.objects.is_empty() && tokio::fs::metadata(&folder).await.is_ok_and(|metadata| !metadata.is_dir()) {
                 return Err(Error::file(folder.as_ref())(io::ErrorKind::NotADirectory.into()));
             }
             events(Event::Queued(page.objects.iter().fold(0, |sum, object| object.size.saturating_add(sum))));
-            let downloads = page.objects.iter().map(|object| self.fetch(object, &prefix, folder.as_ref(), &events));
+            let downloads = page.objects.iter().map(|object| client.fetch(object, &prefix, folder.as_ref(), &events));
             tally.run(downloads, MAX_DOWNLOADS, &events).await?;
         }
         Ok(tally.summary)

@@ -9,12 +9,13 @@ use futures_util::TryStreamExt;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, ETAG, RANGE};
 use http::{HeaderName, Request, Response, StatusCode};
 use rhio_core::id::BlobHash;
+use tokio::time::Instant;
 
 use super::address;
 use super::catalog::Object;
 use super::client::{Client, request};
 use super::error::Error;
-use super::retry::Retry;
+use super::retry::{LastProgress, Retry};
 use super::transport::Body;
 
 /// One version of an object, from [`Client::stat`] or from a listed [`Object`]. A read returns this version or fails.
@@ -79,7 +80,8 @@ impl Client {
         let client = self.clone();
         let uri = content_uri(&object.address)?;
         let retry = Retry::default();
-        Ok(Reader { client, uri, size: object.size, hash: object.hash, rest, body: None, hasher, retry })
+        let progress = self.shared_progress.clone().unwrap_or_default();
+        Ok(Reader { client, uri, size: object.size, hash: object.hash, rest, body: None, hasher, retry, progress })
     }
 }
 
@@ -96,6 +98,7 @@ pub struct Reader {
     body: Option<Body>,
     hasher: Option<Hasher>,
     retry: Retry,
+    progress: LastProgress,
 }
 
 impl Reader {
@@ -110,18 +113,22 @@ impl Reader {
     /// When no provider is reachable, the object changed, or the hash is wrong.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         while !self.rest.is_empty() {
+            let attempted = Instant::now();
             match self.receive().await {
                 Ok(chunk) if chunk.is_empty() => {}
                 Ok(chunk) => {
                     self.rest.start += chunk.len() as u64;
                     self.hasher.as_mut().map(|hasher| hasher.update(&chunk));
                     self.retry.progressed();
+                    self.progress.record();
                     return Ok(Some(chunk));
                 }
                 Err(error) => {
                     // Without a hash, another request may return the rest of another version.
                     let can_resume = self.hash.is_some() || self.rest.start == 0;
-                    let backoff = self.retry.backoff(&error, self.client.timeout).filter(|_| can_resume);
+                    let timeout = self.client.timeout;
+                    let backoff = self.progress.outage_backoff(&error, attempted, timeout);
+                    let backoff = backoff.or_else(|| self.retry.backoff(&error, timeout)).filter(|_| can_resume);
                     tokio::time::sleep(backoff.ok_or(error)?).await;
                 }
             }

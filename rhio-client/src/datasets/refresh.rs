@@ -9,12 +9,11 @@ use tokio::time::{Instant, sleep};
 use super::client::Client;
 use super::error::Error;
 use super::read::Stat;
+use super::retry::SLOW_FAILURE;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 /// How long the catalog may take to list the new version.
 const MAX_LAG: Duration = Duration::from_secs(10);
-/// A provider refuses a replaced version at once, whereas a node dials an unreachable one for 5 s. Both can be a 503.
-const SLOW_FAILURE: Duration = Duration::from_secs(4);
 
 /// The attempts to read the current version of one key.
 pub struct Refresh {

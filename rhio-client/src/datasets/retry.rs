@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use rhio_core::backoff::Backoff;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::error::Error;
@@ -13,6 +14,31 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 const MAX_OUTAGE: Duration = Duration::from_secs(20);
 /// Retries of a transfer that has not started.
 const MAX_EARLY_RETRIES: u32 = 2;
+/// A provider refuses a replaced version at once, whereas a node dials an unreachable one for 5 s. Both can be a 503.
+pub const SLOW_FAILURE: Duration = Duration::from_secs(4);
+
+/// When a download last received data. Clones share it.
+#[derive(Clone, Debug)]
+pub struct LastProgress(watch::Sender<Option<Instant>>);
+
+impl Default for LastProgress {
+    fn default() -> Self {
+        Self(watch::Sender::new(None))
+    }
+}
+
+impl LastProgress {
+    pub fn record(&self) {
+        self.0.send_replace(Some(Instant::now()));
+    }
+
+    /// The backoff if the node has lost its link to the provider, and data has moved within `timeout`. `attempted` is
+    /// when the failed request began.
+    pub fn outage_backoff(&self, error: &Error, attempted: Instant, timeout: Duration) -> Option<Duration> {
+        let is_unreachable = error.status() == Some(503) && attempted.elapsed() >= SLOW_FAILURE;
+        (is_unreachable && self.0.borrow().is_some_and(|last| last.elapsed() < timeout)).then(|| BACKOFF.delay(0))
+    }
+}
 
 /// The failures of one transfer since its last progress.
 #[derive(Debug, Default)]

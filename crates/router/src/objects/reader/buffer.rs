@@ -3,8 +3,10 @@
 //! A segment is a byte range that one task fetches. It fills with pieces, the verified chunks that arrive. Boundaries
 //! are aligned to `GROUP`, the 16 KiB unit of verification. Readers of the same content share its segments, which stay
 //! until memory is needed or the last reader leaves. A reader whose segment was evicted fetches it again.
+//!
+//! If the last reader has failed, as when the link drops, its segments are kept for the client's retry.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +32,9 @@ const WINDOW_PERIOD: Duration = Duration::from_secs(1);
 const MAX_READERS: usize = 1024;
 /// A reader that has not polled for this long is stalled.
 const STALLED: Duration = Duration::from_secs(2);
+/// For how many contents, and how long, segments are kept after a failure.
+const MAX_KEPT: usize = 64;
+const KEEP_FOR: Duration = Duration::from_secs(600);
 
 /// Author, bucket, hash and size: these determine the providers and the bytes.
 type ContentId = (PublicKey, String, BlobHash, u64);
@@ -55,7 +60,16 @@ pub enum Poll {
 #[derive(Default)]
 pub struct Buffer {
     contents: HashMap<ContentId, Content>,
+    /// Oldest first. They are evicted before any other segment.
+    kept: VecDeque<Kept>,
     serial: u64,
+}
+
+/// What was fetched of a content whose last reader has failed.
+struct Kept {
+    id: ContentId,
+    since: Instant,
+    segments: BTreeMap<u64, Segment>,
 }
 
 struct Content {
@@ -80,7 +94,7 @@ struct Segment {
     /// Verified pieces with their offsets, up to `filled`.
     pieces: Vec<(u64, Bytes)>,
     filled: u64,
-    _task: AbortOnDropHandle<()>,
+    task: AbortOnDropHandle<()>,
 }
 
 struct Cursor {
@@ -93,6 +107,8 @@ struct Cursor {
     is_eager: bool,
     polled: Instant,
     failure: Option<CommandError>,
+    /// It was given a failure.
+    has_failed: bool,
 }
 
 /// How far a reader fetches ahead: about what it consumes in a second.
@@ -141,15 +157,19 @@ impl Buffer {
         }
         let object = &download.object;
         let id = (object.author, object.bucket.clone(), object.hash, object.size);
+        self.kept.retain(|kept| kept.since.elapsed() < KEEP_FOR);
+        let kept = self.kept.iter().position(|kept| kept.id == id).and_then(|index| self.kept.remove(index));
+        let segments = kept.filter(|_| !download.is_denied()).map(|kept| kept.segments).unwrap_or_default();
         let content = self.contents.entry(id.clone()).or_insert_with(|| Content {
             download: Arc::new(download),
-            segments: BTreeMap::new(),
+            segments,
             readers: HashMap::new(),
             flow: Flow::Starting,
         });
         let now = Instant::now();
         let window = Window { since: now, current: 0, previous: 0 };
-        let cursor = Cursor { left: range, window, ahead: MIN_SEGMENT, is_eager, polled: now, failure: None };
+        let cursor =
+            Cursor { left: range, window, ahead: MIN_SEGMENT, is_eager, polled: now, failure: None, has_failed: false };
         self.serial += 1;
         content.readers.insert(self.serial, cursor);
         Some((ReaderId(id, self.serial), Arc::clone(&content.download)))
@@ -159,10 +179,19 @@ impl Buffer {
     pub fn leave(&mut self, reader: &ReaderId) {
         let ReaderId(id, reader) = reader;
         let Some(Content { segments, readers, download, .. }) = self.contents.get_mut(id) else { return };
-        if readers.remove(reader).is_some_and(|cursor| cursor.left.is_empty()) {
+        let cursor = readers.remove(reader);
+        if cursor.as_ref().is_some_and(|cursor| cursor.left.is_empty()) {
             download.completed();
         }
         let now = Instant::now();
+        if readers.is_empty() && cursor.is_some_and(|cursor| cursor.has_failed) {
+            segments.values_mut().for_each(Segment::cancel);
+            segments.retain(|_, segment| !segment.range.is_empty());
+            if !segments.is_empty() {
+                self.kept.drain(..self.kept.len().saturating_sub(MAX_KEPT - 1));
+                self.kept.push_back(Kept { id: id.clone(), since: now, segments: std::mem::take(segments) });
+            }
+        }
         segments.retain(|_, segment| segment.is_complete() || segment.need(readers, now) > Need::None);
         if readers.is_empty() {
             self.contents.remove(id);
@@ -176,6 +205,7 @@ impl Buffer {
         let Some(Content { segments, readers, .. }) = self.contents.get_mut(&id.0) else { return Poll::End };
         let Some(cursor) = readers.get_mut(&id.1).filter(|cursor| !cursor.left.is_empty()) else { return Poll::End };
         if let Some(error) = cursor.failure.take() {
+            cursor.has_failed = true;
             return Poll::Failed(error);
         }
         let piece = containing(segments, cursor.left.start).and_then(|segment| segment.piece(&cursor.left));
@@ -193,9 +223,9 @@ impl Buffer {
             self.serial += 1;
             let start = range.start;
             let serial = self.serial;
-            let _task = spawn(SegmentId { content: id.0.clone(), start, serial }, range.clone());
+            let task = spawn(SegmentId { content: id.0.clone(), start, serial }, range.clone());
             let Some(content) = self.contents.get_mut(&id.0) else { break };
-            content.segments.insert(start, Segment { serial, range, pieces: Vec::new(), filled: start, _task });
+            content.segments.insert(start, Segment { serial, range, pieces: Vec::new(), filled: start, task });
         }
         piece.map_or(if is_full { Poll::Full } else { Poll::Pending }, Poll::Piece)
     }
@@ -204,8 +234,13 @@ impl Buffer {
     fn evict_for(&mut self, bytes: u64, need: Need, now: Instant) -> bool {
         loop {
             let all = || self.contents.iter().flat_map(|(id, of)| of.segments.values().map(move |one| (id, of, one)));
-            if all().map(|(.., segment)| cost(&segment.range)).sum::<u64>() + bytes <= MAX_BYTES {
+            let kept = self.kept.iter().flat_map(|kept| kept.segments.values());
+            let segments = all().map(|(.., segment)| segment).chain(kept);
+            if segments.map(|segment| cost(&segment.range)).sum::<u64>() + bytes <= MAX_BYTES {
                 return true;
+            }
+            if self.kept.pop_front().is_some() {
+                continue;
             }
             let ranked = all().map(|(id, of, one)| ((one.need(&of.readers, now), one.serial), id, one.range.start));
             let least = ranked.filter(|((other, _), ..)| *other < need).min_by_key(|(rank, ..)| *rank);
@@ -271,6 +306,13 @@ impl Content {
 impl Segment {
     fn is_complete(&self) -> bool {
         self.filled >= self.range.end
+    }
+
+    /// Ends it after the bytes that have arrived. No fetch has the serial 0.
+    fn cancel(&mut self) {
+        self.task.abort();
+        self.serial = 0;
+        self.range.end = self.filled;
     }
 
     /// The first bytes of `wanted`, if they have arrived.
