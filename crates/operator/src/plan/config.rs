@@ -142,7 +142,10 @@ pub(super) fn entry_field(path: &str, extra_keys: &[String]) -> String {
 fn restart_digest(loaded: &Config, extra: &Value, credentials: &Credentials) -> Option<String> {
     let mut settings = Map::new();
     for key in Config::default().needs_restart(loaded) {
-        if let Some(value) = get(extra, key) {
+        if key == "network.proxy" {
+            // It may come from a Secret.
+            settings.insert(key.to_owned(), json!(loaded.network.proxy.without_credentials()));
+        } else if let Some(value) = get(extra, key) {
             let file = credentials.files().find(|(name, _)| *name == key && is_ca_file(key));
             settings.insert(key.to_owned(), file.map_or_else(|| value.clone(), |(_, pem)| digest(pem).into()));
         }

@@ -127,14 +127,18 @@ impl Extra {
             return Err(why);
         }
         let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        let has_credentials = || items.iter().filter_map(Value::as_str).any(|url| url.contains(['@', '?', '#']));
         match key.role() {
             _ if key.is_legacy => Err("is a key of the original rhio; remove it"),
             Role::Setting => Ok(self.children(key, value, field)),
             Role::Secret => Err("a secret would end up in a ConfigMap; set its _file key to {secretName: NAME}"),
-            Role::Url if items.iter().filter_map(Value::as_str).any(|url| url.contains(['@', '?', '#'])) => {
+            Role::Url if has_credentials() => {
                 Err("credentials or a query in a URL would end up in a ConfigMap; remove them")
             }
-            Role::Url => Ok(value.clone()),
+            Role::SecretUrl if has_credentials() => {
+                Err("credentials would end up in a ConfigMap; set its _file key to {secretName: NAME}")
+            }
+            Role::Url | Role::SecretUrl => Ok(value.clone()),
             Role::File | Role::CaFile | Role::Folder if key.path.contains("[]") => Err("an entry cannot name a path"),
             Role::File | Role::CaFile => {
                 let source = source(value).ok_or("expected a path in a ConfigMap volume, or {secretName: NAME}")?;

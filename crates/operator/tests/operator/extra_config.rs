@@ -117,6 +117,8 @@ fn secrets_owned_keys_and_mistakes_are_refused_without_their_values() {
         (json!({"network": {"relays": ["https://me:hidden@relay.example.org"]}}), "network.relays"),
         (json!({"network": {"relays": ["https://relay.example.org?token=hidden"]}}), "network.relays"),
         (json!({"network": {"relay_ca": {"secretName": "../hidden"}}}), "network.relay_ca"),
+        (json!({"network": {"proxy": "http://me:hidden@proxy.example.org"}}), "network.proxy"),
+        (json!({"network": {"rate_schedule": [{"max_rate": "0"}]}}), "network.rate_schedule[0].max_rate"),
         (json!({"protocol": {"poll_interval_seconds": "hidden"}}), "protocol"),
         (json!({"import.dirs": ["/hidden"]}), "import.dirs"),
         (json!({"network": {"gossip": "perhaps"}}), "network.gossip"),
@@ -193,6 +195,29 @@ fn only_keys_that_need_a_restart_replace_the_pods() {
         check_with(&site(json!({"network": {"relay_ca": "/etc/relay/ca.pem"}})), &credentials).unwrap()
     });
     assert_ne!(first, renewed);
+
+    assert_eq!(digest(json!({"rate_schedule": [{"time_zone": "Europe/Berlin", "max_rate": "1MB/s"}]})), None);
+    assert_ne!(digest(json!({"metered": true})), None);
+    assert_ne!(digest(json!({"proxy": "none"})), None);
+}
+
+#[test]
+fn a_proxy_password_comes_from_a_secret_and_stays_out_of_the_pod_template() {
+    let key = "network.proxy_file";
+    let spec = site(json!({"network": {"proxy_file": {"secretName": "proxy"}}}));
+    assert_eq!(Extra::of(&spec.configuration).files[0].source, Source::Secret("proxy".into()));
+    let digest = |url: &str| {
+        let mut credentials = Credentials::default();
+        credentials.add_from_secret(key, "proxy", &[(key.into(), url.into())].into()).unwrap();
+        let text = config::render(&spec.configuration, [].into_iter(), &credentials, "1").text;
+        assert!(text.contains(key) && !text.contains("hidden"), "{text}");
+        check_with(&spec, &credentials)
+    };
+    let inline = check(&site(json!({"network": {"proxy": "http://a.example.org:3128"}}))).unwrap();
+    assert_eq!(digest("http://me:hidden@a.example.org:3128\n").unwrap(), inline);
+    assert_ne!(digest("http://me:hidden@b.example.org:3128").unwrap(), inline);
+    let message = digest("me:hidden@a.example.org").unwrap_err().message;
+    assert!(message.contains(key) && !message.contains("hidden"), "{message}");
 }
 
 #[test]
