@@ -18,6 +18,7 @@ mod checkpoint;
 mod chunks;
 mod collections;
 mod compact;
+mod config;
 mod decode;
 mod digests;
 mod filter;
@@ -50,7 +51,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 42] = [
+pub const TARGETS: [Target; 44] = [
     Target { name: "frame", run: protocol::run, seeds: protocol::seeds },
     Target { name: "compact", run: compact::run, seeds: compact::seeds },
     Target { name: "join_token", run: join::token, seeds: join::tokens },
@@ -77,6 +78,8 @@ pub const TARGETS: [Target; 42] = [
     Target { name: "json_integers", run: collections::json_integers, seeds: collections::json_texts },
     Target { name: "lines", run: text::lines, seeds: text::bodies },
     Target { name: "duration", run: text::duration, seeds: text::durations },
+    Target { name: "rate_schedule", run: config::rate_schedule, seeds: config::windows },
+    Target { name: "proxy_setting", run: config::proxy, seeds: config::proxies },
     Target { name: "anti_entropy", run: anti_entropy::run, seeds: anti_entropy::seeds },
     Target { name: "blob_request", run: blob_request::run, seeds: blob_request::seeds },
     Target { name: "content_chunks", run: chunks::run, seeds: chunks::seeds },
