@@ -1,21 +1,23 @@
 //! Priorities of bulk data on one connection, and the queues that enforce them.
 //!
 //! Priority decides who may write next. QUIC's stream priorities are strict, so they would starve a backlog for as long
-//! as a large read lasts. Here a lower priority that waits gets one write in eight.
+//! as a large read lasts. Here a lower priority that waits gets one write in eight. Within a priority, each log and
+//! each bucket's [`Flow`] takes its turn.
 
 #![expect(clippy::indexing_slicing, reason = "arrays have one element per priority")]
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
 /// How many writes of higher priorities may pass a lower one that waits.
 const MAX_SKIPPED: u32 = 7;
 
 /// How urgent bulk data is, in ascending order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Priority {
     /// A backlog of objects or messages.
     History,
@@ -77,6 +79,57 @@ impl WriteQueue {
 fn next(skipped: &[Option<u32>; 3]) -> Option<usize> {
     let overdue = skipped.iter().position(|skipped| skipped.is_some_and(|turns| turns >= MAX_SKIPPED));
     overdue.or_else(|| skipped.iter().rposition(Option::is_some))
+}
+
+/// The requests of one priority for one bucket's content, on one connection. However many there are, they have one place
+/// in each queue, so that a bucket with a backlog does not crowd out the others.
+#[derive(Debug, Default)]
+pub struct Flow {
+    /// The bytes that are left of its last turn to write. Its first writer holds the lock.
+    pub(crate) credit: tokio::sync::Mutex<usize>,
+    admission: tokio::sync::Mutex<()>,
+    /// Has a receiver for each request that is being served.
+    active: watch::Sender<()>,
+}
+
+/// Counts a request as being served, until it is dropped.
+#[derive(Debug)]
+pub struct ActiveRequest {
+    _receiver: watch::Receiver<()>,
+}
+
+impl Flow {
+    /// Waits until the caller is the first of the flow's requests that are not being served yet.
+    pub async fn admission_turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.admission.lock().await
+    }
+
+    pub fn begin(&self) -> ActiveRequest {
+        ActiveRequest { _receiver: self.active.subscribe() }
+    }
+
+    /// Waits until none of its requests is being served.
+    pub async fn idle(&self) {
+        self.active.closed().await;
+    }
+}
+
+/// The flows of one connection that are in use, by bucket and priority.
+#[derive(Debug, Default)]
+pub(crate) struct Flows(Mutex<HashMap<(String, Priority), Weak<Flow>>>);
+
+impl Flows {
+    pub(crate) fn get(&self, bucket: &str, priority: Priority) -> Arc<Flow> {
+        let mut flows = self.0.lock();
+        let key = (bucket.to_owned(), priority);
+        if let Some(flow) = flows.get(&key).and_then(Weak::upgrade) {
+            return flow;
+        }
+        flows.retain(|_, flow| flow.strong_count() > 0);
+        let flow = Arc::default();
+        flows.insert(key, Arc::downgrade(&flow));
+        flow
+    }
 }
 
 /// Limits the streams for object content that this node opens on one connection. Each priority has its own limit.

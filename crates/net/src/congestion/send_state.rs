@@ -18,7 +18,7 @@ use rhio_core::wire::packed::Effort;
 use tokio::sync::Notify;
 
 use super::rate_limit::RateLimit;
-use crate::priority::{Priority, WriteQueue};
+use crate::priority::{Flow, Flows, Priority, WriteQueue};
 
 /// Frames up to this length are urgent at any stream priority: requests, responses and single messages.
 pub(crate) const SMALL_FRAME_LEN: usize = 4 * 1024;
@@ -35,6 +35,8 @@ pub(super) const MAX_BURST: u64 = 3 * 1024 * 1024;
 /// [`MIN_WRITE_LEN`] bytes.
 const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 const MIN_WRITE_LEN: u64 = 16 * 1024;
+/// The most bytes that a flow's short writes may share in one turn: as many as the longest write of object content.
+const MAX_TURN_LEN: usize = 128 * 1024;
 /// A waiting writer checks again after this long, even without a notification.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -65,6 +67,7 @@ pub(crate) struct SendState {
     capacity: Notify,
     /// Bulk writers wait here for capacity, and rejoin at the back after each write.
     queue: WriteQueue,
+    pub(crate) flows: Flows,
     /// What is left of [`MAX_BURST`].
     pub(super) burst: AtomicU64,
     /// The rate limits of this connection and of the whole node.
@@ -130,31 +133,52 @@ impl SendState {
     }
 
     /// Waits until `bytes` may be written. A small urgent write waits only for the rate limits. A write that is not
-    /// urgent has the lowest priority.
-    pub(crate) async fn acquire(&self, bytes: usize, urgent: bool) {
+    /// urgent has the lowest priority. Returns how many may be written, which is fewer if a rate limit fell meanwhile.
+    pub(crate) async fn acquire(&self, bytes: usize, urgent: bool) -> usize {
         if !urgent {
             return self.acquire_bulk(bytes, Priority::History, false).await;
         }
-        for limit in &self.limits {
-            limit.acquire(bytes, None).await;
-        }
+        let bytes = self.pace(bytes, None).await;
         if bytes <= SMALL_FRAME_LEN {
             self.unacked.fetch_add(bytes as u64, Ordering::Relaxed);
         } else {
             self.wait_for_urgent_capacity(bytes).await;
         }
+        bytes
+    }
+
+    /// Waits for the rate limits, and returns how many of `bytes` they allow. Without a priority the write is urgent.
+    async fn pace(&self, mut bytes: usize, priority: Option<Priority>) -> usize {
+        for limit in &self.limits {
+            bytes = limit.acquire(bytes, priority).await;
+        }
+        bytes
     }
 
     /// Waits until `bytes` of bulk data may be written. Expedited writes queue only for the rate limits.
-    pub(crate) async fn acquire_bulk(&self, bytes: usize, priority: Priority, is_expedited: bool) {
-        for limit in &self.limits {
-            limit.acquire(bytes, Some(priority)).await;
-        }
+    pub(crate) async fn acquire_bulk(&self, bytes: usize, priority: Priority, is_expedited: bool) -> usize {
+        let bytes = self.pace(bytes, Some(priority)).await;
         if is_expedited {
             self.wait_for_urgent_capacity(bytes).await;
         } else {
             self.queue.acquire(priority, || self.try_reserve(bytes, false).then_some(()).ok_or(RECHECK_INTERVAL)).await;
         }
+        bytes
+    }
+
+    /// Waits until `bytes` of a flow may be written. Short writes share a turn, so that flows get equal bytes whatever the
+    /// size of their objects.
+    pub(crate) async fn acquire_in_flow(&self, flow: &Flow, bytes: usize, priority: Priority) -> usize {
+        let mut credit = flow.credit.lock().await;
+        if bytes > *credit {
+            let bytes = self.acquire_bulk(bytes, priority, false).await;
+            *credit = self.max_write_len().min(MAX_TURN_LEN).saturating_sub(bytes);
+            return bytes;
+        }
+        let bytes = self.pace(bytes, None).await;
+        *credit -= bytes;
+        self.unacked.fetch_add(bytes as u64, Ordering::Relaxed);
+        bytes
     }
 
     /// Takes `bytes` from the allowance for expedited reads. `false` if too little is left.
@@ -243,6 +267,37 @@ mod tests {
             }
         }
         assert!(counts().iter().all(|turns| *turns >= 2), "{:?}", counts());
+    }
+
+    #[tokio::test]
+    async fn flows_get_equal_bytes_whatever_their_writers() {
+        let send_state = send_state(Compression::Auto);
+        send_state.unacked.store(u64::MAX / 2, Ordering::Relaxed);
+        let written: Arc<[AtomicU64; 2]> = Arc::default();
+        let mut tasks = tokio::task::JoinSet::new();
+        for (index, bucket, writers, len) in [(0, "bulk", 32, MAX_TURN_LEN), (1, "small", 1, MAX_TURN_LEN / 8)] {
+            for _ in 0..writers {
+                let send_state = Arc::clone(&send_state);
+                let written = Arc::clone(&written);
+                let flow = send_state.flows.get(bucket, Priority::History);
+                tasks.spawn(async move {
+                    loop {
+                        send_state.acquire_in_flow(&flow, len, Priority::History).await;
+                        written[index].fetch_add(len as u64, Ordering::Relaxed);
+                    }
+                });
+            }
+        }
+        let turns = || written.each_ref().map(|bytes| bytes.load(Ordering::Relaxed) / MAX_TURN_LEN as u64);
+        for turn in 1..=10 {
+            // There is capacity for one write.
+            send_state.unacked.store(send_state.max_unacked(false) - 1, Ordering::Relaxed);
+            send_state.wake();
+            while turns().iter().sum::<u64>() < turn {
+                tokio::task::yield_now().await;
+            }
+        }
+        assert!(turns().iter().all(|turns| *turns >= 4), "{:?}", turns());
     }
 
     #[test]

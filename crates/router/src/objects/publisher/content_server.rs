@@ -15,13 +15,14 @@ use rhio_core::objects::publisher::scan::NotifiedChange;
 use rhio_core::wire::CloseCode;
 use rhio_net::connection::ResponseScheduler;
 use rhio_net::links::Incoming;
-use rhio_net::priority::Priority;
+use rhio_net::priority::{Flow, Priority};
 use rhio_net::protocol::{content as frames, extension};
 use rhio_net::stream::{StreamError, abort};
 use thiserror::Error;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
+use super::admission::{self, ServePermit};
 use super::hashing::{self, HashError};
 use super::redirect;
 use super::response_stream::ResponseStream;
@@ -37,6 +38,8 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A request that has waited this long for its permit is looked up again.
+const LOOKUP_TTL: Duration = Duration::from_secs(1);
 /// How long after the router's start a request may wait for the catalogs.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -154,6 +157,41 @@ async fn send_status(send: &mut impl serve::SendStream, status: &[u8]) -> Result
     sending.await.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(ServeError::Send)
 }
 
+/// A request that may be served now.
+pub(super) struct Admitted {
+    /// `None` if the object is a replica.
+    pub publication: Option<Arc<BucketPublication>>,
+    pub location: Location,
+    pub flow: Arc<Flow>,
+    pub permit: ServePermit,
+}
+
+/// Finds the content, and waits for its bucket's turn.
+pub(super) async fn admit(
+    cx: &Context,
+    peer: PublicKey,
+    priority: Priority,
+    lane: &ResponseScheduler,
+    hash: &BlobHash,
+) -> Result<Admitted, BlobError> {
+    // A higher priority need not wait for the lookups of a backlog.
+    let lookup = tokio::select! {
+        biased;
+        permit = cx.store.lookups.acquire(peer) => permit,
+        permit = cx.store.serve_permit(peer, priority), if priority > Priority::History => permit,
+    };
+    let lookup = lookup.ok_or(BlobError::Stopped)?;
+    let (mut publication, mut location) = find(cx, &peer, hash).await?;
+    drop(lookup);
+    let found_at = Instant::now();
+    let flow = lane.flow(location.bucket.name());
+    let permit = admission::admit(&cx.store, peer, priority, &flow).await.ok_or(BlobError::Stopped)?;
+    if found_at.elapsed() > LOOKUP_TTL {
+        (publication, location) = find(cx, &peer, hash).await?;
+    }
+    Ok(Admitted { publication, location, flow, permit })
+}
+
 /// Waits for a permit, and sends the requested ranges.
 async fn respond(
     cx: &Context,
@@ -165,8 +203,8 @@ async fn respond(
 ) -> Result<(), BlobError> {
     let RequestOptions { priority, is_chunked } = options;
     let is_user = priority == Priority::User;
-    let mut permit = Some(cx.store.serve_permit(peer, priority).await.ok_or(BlobError::Stopped)?);
-    let (publication, location) = find(cx, &peer, &request.hash).await?;
+    let Admitted { publication, location, flow, permit } = admit(cx, peer, priority, lane, &request.hash).await?;
+    let mut permit = Some(permit);
     let publication = publication.as_deref();
     // A user's read is never redirected to replicas, and does not make the user's node one.
     let fanned_out = publication.filter(|_| !is_user);
@@ -192,7 +230,7 @@ async fn respond(
     };
     let _share = match permit {
         Some(permit) => permit,
-        None => cx.store.serve_permit(peer, priority).await.ok_or(BlobError::Stopped)?,
+        None => admission::admit(&cx.store, peer, priority, &flow).await.ok_or(BlobError::Stopped)?,
     };
     if is_user {
         send_status(send, &frames::READY).await?;
@@ -208,7 +246,7 @@ async fn respond(
     let sent = tokio::select! {
         biased;
         () = access_revoked(cx, &peer, &location) => return Err(BlobError::NotFound),
-        sent = serve::respond_as(encoding, request, &source, send, |bytes| lane.acquire(bytes)) => sent,
+        sent = serve::respond_as(encoding, request, &source, send, |bytes| lane.acquire(&flow, bytes)) => sent,
     };
     let sent = match sent {
         Ok(sent) => sent,
@@ -254,7 +292,7 @@ async fn access_revoked(cx: &Context, peer: &PublicKey, location: &Location) {
 }
 
 /// Finds content that the peer may read: in a published bucket, or else among the replicas that this node may forward.
-pub(super) async fn find(
+async fn find(
     cx: &Context,
     peer: &PublicKey,
     hash: &BlobHash,

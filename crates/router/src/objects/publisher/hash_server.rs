@@ -4,6 +4,7 @@
 
 use rhio_blobs::blocks;
 use rhio_core::id::PublicKey;
+use rhio_net::connection::Connection;
 use rhio_net::links::Incoming;
 use rhio_net::protocol::delta::{HashRequest, Proof};
 use rhio_net::rpc;
@@ -11,18 +12,18 @@ use rhio_net::stream::{FrameWriter, StreamError};
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::content_server::{BlobError, find, handle_read_error};
+use super::content_server::{Admitted, BlobError, admit, handle_read_error};
 use super::{hashing, redirect};
 use crate::objects::context::Context;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT};
 
 /// Responds to one request. A refusal resets the stream with its reason.
 pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> {
-    let Incoming { peer, mut writer, mut reader, .. } = incoming;
+    let Incoming { peer, mut writer, mut reader, connection } = incoming;
     let request = timeout(RESPONSE_TIMEOUT, rpc::receive(&mut reader)).await.map_err(|_| StreamError::Timeout)??;
     let responded = tokio::select! {
         biased;
-        responded = timeout(FRAME_TIMEOUT, respond(cx, peer, request, &mut writer)) => responded,
+        responded = timeout(FRAME_TIMEOUT, respond(cx, peer, &connection, request, &mut writer)) => responded,
         // The peer keeps its side open for as long as it waits.
         _ = reader.next() => Ok(Err(BlobError::Cancelled)),
     };
@@ -39,12 +40,14 @@ pub async fn serve(cx: &Context, incoming: Incoming) -> Result<(), StreamError> 
 async fn respond(
     cx: &Context,
     peer: PublicKey,
+    connection: &Connection,
     request: HashRequest,
     writer: &mut FrameWriter,
 ) -> Result<(), BlobError> {
     let HashRequest { hash, blocks, priority } = request;
-    let _share = cx.store.serve_permit(peer, priority).await.ok_or(BlobError::Stopped)?;
-    let (publication, location) = find(cx, &peer, &hash).await?;
+    let lane = connection.schedule_response(priority, 0);
+    let Admitted { publication, location, flow: _flow, permit: _permit } =
+        admit(cx, peer, priority, &lane, &hash).await?;
     let publication = publication.as_deref();
     // There is no publication if this node only forwards the object. A publisher at its limit of direct subscribers
     // refuses a large object, so that the peer fetches it from another subscriber.

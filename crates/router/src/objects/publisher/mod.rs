@@ -1,5 +1,6 @@
 //! Lists and hashes a bucket, signs its changes into a log (the catalog), and serves catalog and content to peers.
 
+mod admission;
 pub mod catalog_writer;
 pub mod content_server;
 pub mod exists_server;

@@ -115,9 +115,10 @@ async fn send(connection: &Connection, epoch: Instant) -> anyhow::Result<()> {
     let ((mut bulk, _), (mut live, _)) = (open().await?, open().await?);
     live.set_priority(1)?;
     let lane = connection.schedule_response(Priority::History, u64::MAX);
+    let flow = lane.flow("bulk");
     let bulk = async {
         loop {
-            let len = lane.acquire(CHUNK.len()).await;
+            let len = lane.acquire(&flow, CHUNK.len()).await;
             bulk.write_chunk(Bytes::from_static(&CHUNK[..len])).await?;
         }
     };
