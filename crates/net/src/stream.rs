@@ -2,7 +2,10 @@
 //!
 //! A frame is a basic [`Frame`], or an [`extension`] of an optional protocol feature. A batch is the frame that carries
 //! messages. On a slow link it is sent packed (compressed with zstd), or [`compact`] (without the fields that the
-//! receiver can compute, and compressed against the history of earlier batches).
+//! receiver can compute, and compressed against the history of earlier batches). A later stream can [`resume`] a batch
+//! that was interrupted.
+
+mod buffer;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -18,8 +21,10 @@ use thiserror::Error;
 
 use crate::congestion::send_state::{SMALL_FRAME_LEN, SendState};
 use crate::connection::Connection;
-use crate::protocol::{Header, UNSUPPORTED, Version, compact, extension};
+use crate::protocol::{Header, UNSUPPORTED, Version, compact, extension, resume};
 use crate::savings::{SavingMethod, Savings};
+pub use buffer::FramePrefix;
+use buffer::ReadBuffer;
 
 /// How long a partial frame may make no progress. On a slow link, other streams may go first for minutes. A frame as a
 /// whole has no timeout.
@@ -98,8 +103,7 @@ impl From<WriteError> for StreamError {
 pub struct FrameReader {
     stream: RecvStream,
     version: Version,
-    /// The received part of the next frame, which survives a cancelled read.
-    buffer: BytesMut,
+    buffer: ReadBuffer,
     received: u64,
     compact: Option<Box<compact::Decoder>>,
     /// Compact frames are accepted only on streams that this node opened, which bounds the number of histories.
@@ -110,7 +114,7 @@ pub struct FrameReader {
 impl FrameReader {
     /// Reads frames of protocol version 1 from this stream.
     pub fn new(stream: RecvStream) -> Self {
-        let buffer = BytesMut::new();
+        let buffer = ReadBuffer::default();
         Self { stream, version: Version::V1, buffer, received: 0, compact: None, is_requester: false, savings: None }
     }
 
@@ -119,10 +123,19 @@ impl FrameReader {
         Self { version: connection.version(), savings: Some(connection.savings().clone()), ..Self::new(stream) }
     }
 
+    /// Takes over the prefix that an earlier stream has left in `keeper`, and leaves its own there when it is dropped.
+    /// Returns the request with which the peer continues that frame. Call it before the first read.
+    pub fn resume(&mut self, keeper: &FramePrefix) -> Option<resume::Request> {
+        self.buffer.inherit(keeper)
+    }
+
     /// The next frame, or `None` when the peer has finished the stream. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Frame>, StreamError> {
+        if self.is_requester {
+            self.read_preamble().await?;
+        }
         let Some(header) = self.peek_header().await? else {
-            return if self.buffer.is_empty() { Ok(None) } else { Err(StreamError::Truncated) };
+            return if self.buffer.bytes.is_empty() { Ok(None) } else { Err(StreamError::Truncated) };
         };
         if self.is_requester && self.version >= Version::V2 && extension::kind(header) == Some(compact::KIND) {
             return self.next_compact(header).await.map(Some);
@@ -136,6 +149,30 @@ impl FrameReader {
             self.count_saved(SavingMethod::Compression, unpacked_len.saturating_sub(header.len));
         }
         Ok(Some(frame))
+    }
+
+    /// Handles the [`resume`] frame that may precede a batch. Cancel-safe.
+    async fn read_preamble(&mut self) -> Result<(), StreamError> {
+        let Some(header) = self.peek_header().await? else { return Ok(()) };
+        match extension::kind(header).filter(|_| self.version >= Version::V2) {
+            Some(resume::RESPONSE) if !self.buffer.inherited.is_empty() => {
+                self.take_empty(header, resume::RESPONSE).await?;
+                self.buffer.bytes = std::mem::take(&mut self.buffer.inherited);
+            }
+            Some(resume::COMPACT_RESET) => {
+                self.take_empty(header, resume::COMPACT_RESET).await?;
+                self.compact = None;
+            }
+            _ => self.buffer.inherited = BytesMut::new(),
+        }
+        Ok(())
+    }
+
+    /// Reads an [`extension`] frame without a payload. Cancel-safe.
+    async fn take_empty(&mut self, header: [u8; HEADER_LEN], kind: u8) -> Result<(), StreamError> {
+        let frame = self.take_frame(frame_len(header, extension::max_frame_len(0))?).await?;
+        extension::decode(kind, 0, frame)?;
+        Ok(())
     }
 
     async fn next_compact(&mut self, header: [u8; HEADER_LEN]) -> Result<Frame, StreamError> {
@@ -155,21 +192,21 @@ impl FrameReader {
 
     /// Reads the rest of a frame of `total_len` bytes. Cancel-safe.
     async fn take_frame(&mut self, total_len: usize) -> Result<Bytes, StreamError> {
-        self.buffer.reserve(total_len.min(MAX_PREALLOCATION).saturating_sub(self.buffer.len()));
-        while self.buffer.len() < total_len {
-            let next = total_len.min(self.buffer.len() + MIN_PROGRESS);
+        self.buffer.bytes.reserve(total_len.min(MAX_PREALLOCATION).saturating_sub(self.buffer.bytes.len()));
+        while self.buffer.bytes.len() < total_len {
+            let next = total_len.min(self.buffer.bytes.len() + MIN_PROGRESS);
             let filled = tokio::time::timeout(STALL_TIMEOUT, self.fill(next, total_len)).await;
             if !filled.map_err(|_| StreamError::Timeout)?? {
                 return Err(StreamError::Truncated);
             }
         }
-        Ok(split_frame(&mut self.buffer, total_len))
+        Ok(split_frame(&mut self.buffer.bytes, total_len))
     }
 
     /// The payload of the next frame, which must be an [`extension`] of this kind; `None` when the peer has finished.
     /// Cancel-safe. The caller sets the timeout.
     pub async fn next_extension(&mut self, kind: u8, max_len: usize) -> Result<Option<Bytes>, StreamError> {
-        if self.peek_header().await?.is_none() && self.buffer.is_empty() {
+        if self.peek_header().await?.is_none() && self.buffer.bytes.is_empty() {
             return Ok(None);
         }
         let frame = self.next_raw(extension::max_frame_len(max_len)).await?;
@@ -185,7 +222,7 @@ impl FrameReader {
     /// The header of the next frame, which stays unread; `None` when the stream ends first.
     pub(crate) async fn peek_header(&mut self) -> Result<Option<[u8; HEADER_LEN]>, StreamError> {
         self.fill(HEADER_LEN, HEADER_LEN).await?;
-        Ok(self.buffer.first_chunk().copied())
+        Ok(self.buffer.bytes.first_chunk().copied())
     }
 
     /// The next frame with its header, undecoded. The caller sets the timeout.
@@ -194,24 +231,24 @@ impl FrameReader {
         if !self.fill(total_len, total_len).await? {
             return Err(StreamError::Truncated);
         }
-        Ok(split_frame(&mut self.buffer, total_len))
+        Ok(split_frame(&mut self.buffer.bytes, total_len))
     }
 
     /// Buffers at least `len` bytes and at most `total_len`. `false` if the stream ends first.
     async fn fill(&mut self, len: usize, total_len: usize) -> Result<bool, StreamError> {
-        while self.buffer.len() < len {
+        while self.buffer.bytes.len() < len {
             // Never read past the frame: after `Frame::Blob`, the stream continues in the blob transfer protocol.
-            let want = (total_len - self.buffer.len()).min(MAX_READ_LEN);
+            let want = (total_len - self.buffer.bytes.len()).min(MAX_READ_LEN);
             let Some(chunk) = self.stream.read_chunk(want).await? else { return Ok(false) };
             self.received += chunk.len() as u64;
-            self.buffer.extend_from_slice(&chunk);
+            self.buffer.bytes.extend_from_slice(&chunk);
         }
         Ok(true)
     }
 
     /// Unwraps the stream, to continue in another protocol. Fails if unread bytes are buffered.
     pub fn into_stream(self) -> Result<RecvStream, StreamError> {
-        if self.buffer.is_empty() { Ok(self.stream) } else { Err(StreamError::Unexpected) }
+        if self.buffer.bytes.is_empty() { Ok(self.stream) } else { Err(StreamError::Unexpected) }
     }
 
     /// Total bytes read from the stream.
@@ -251,6 +288,8 @@ pub struct FrameWriter {
     skip_compression: u32,
     compression_backoff: Delays<u32>,
     compact: Option<Box<compact::Encoder>>,
+    /// The prefix that the peer has of an interrupted batch. It applies only to the stream's first frame.
+    interrupted: Option<resume::Request>,
     written: u64,
 }
 
@@ -274,6 +313,7 @@ impl FrameWriter {
             skip_compression: 0,
             compression_backoff: COMPRESSION_BACKOFF.start(),
             compact: None,
+            interrupted: None,
             written: 0,
         }
     }
@@ -295,10 +335,21 @@ impl FrameWriter {
         self.send_bytes(extension::encode(kind, payload)).await
     }
 
+    /// If the first frame is a batch with this prefix, only its remainder is sent.
+    pub fn resume(&mut self, request: resume::Request) {
+        self.interrupted = Some(request);
+    }
+
     /// Sends the chunks of an encoded batch on a stream that the peer opened: as a [`compact`] frame where the path gains
     /// from that and the peer is known to accept it. Not cancel-safe.
     pub async fn send_batch(&mut self, connection: &Connection, chunks: Vec<Bytes>) -> Result<(), StreamError> {
+        if let Some(remainder) = self.interrupted.take().and_then(|prefix| prefix.remainder(&chunks.concat().into())) {
+            drop(chunks);
+            self.compact = remainder.encoder;
+            return self.write_frame(&[extension::encode(resume::RESPONSE, &[]), remainder.bytes]).await;
+        }
         let send_state = &connection.send_state;
+        let supports = |name| connection.capabilities().is_some_and(|peer| peer.contains(name));
         let frame = match chunks.as_slice() {
             [frame] => frame.clone(),
             // Only compression needs the frame in one piece.
@@ -314,10 +365,18 @@ impl FrameWriter {
         let effort = send_state.effort().filter(|_| {
             let is_cheap =
                 frame.len() <= SMALL_FRAME_LEN || send_state.usable_rate() < Some(MAX_COMPACT_RATE) || is_local;
-            is_cheap && connection.capabilities().is_some_and(|peer| peer.contains(compact::CAPABILITY))
+            is_cheap && supports(compact::CAPABILITY)
         });
-        let compact = effort.and_then(|effort| self.compact.get_or_insert_default().encode(&frame, effort));
-        self.send_bytes(compact.unwrap_or(frame)).await
+        let Some(effort) = effort else { return self.send_bytes(frame).await };
+        if self.compact.is_none() || frame.len() < resume::MIN_RESET_LEN || !supports(resume::CAPABILITY) {
+            let compact = self.compact.get_or_insert_default().encode(&frame, effort);
+            return self.send_bytes(compact.unwrap_or(frame)).await;
+        }
+        let mut encoder = Box::<compact::Encoder>::default();
+        let Some(compact) = encoder.encode(&frame, effort) else { return self.send_bytes(frame).await };
+        drop(frame);
+        self.compact = Some(encoder);
+        self.write_frame(&[extension::encode(resume::COMPACT_RESET, &[]), compact]).await
     }
 
     /// Whether [`Self::release_history`] may free anything.
@@ -348,17 +407,18 @@ impl FrameWriter {
         let Some(stream) = &mut self.stream else { return Err(StreamError::Unexpected) };
         let len: usize = chunks.iter().map(Bytes::len).sum();
         let urgent = self.priority.load(Ordering::Relaxed) > 0 || len <= SMALL_FRAME_LEN;
+        self.interrupted = None;
         self.is_mid_frame = true;
         self.written += len as u64;
         for mut rest in chunks.iter().cloned() {
             while !rest.is_empty() {
                 let max_len = self.send_state.as_deref().map_or(MAX_WRITE_LEN, SendState::max_write_len);
-                let chunk = rest.split_to(rest.len().min(max_len).min(MAX_WRITE_LEN));
+                let mut len = rest.len().min(max_len).min(MAX_WRITE_LEN);
                 let write = async {
                     if let Some(send_state) = &self.send_state {
-                        send_state.acquire(chunk.len(), urgent).await;
+                        len = send_state.acquire(len, urgent).await;
                     }
-                    stream.write_chunk(chunk).await
+                    stream.write_chunk(rest.split_to(len)).await
                 };
                 tokio::time::timeout(STALL_TIMEOUT, write).await.map_err(|_| StreamError::Timeout)??;
             }

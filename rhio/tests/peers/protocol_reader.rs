@@ -9,6 +9,7 @@ use rhio_core::id::{LogId, OpHash, OpSeq};
 use rhio_core::log::operation::Head;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Batch, CloseCode, Frame, Interest, Pull, VERSION, Want};
+use rhio_net::protocol::resume;
 use rhio_net::stream;
 use testkit::{Cluster, LogEvent, eventually};
 
@@ -51,6 +52,8 @@ async fn a_protocol_violation_is_logged_and_closes_the_connection() {
         (&[VERSION, 0x41, 0, 0, 0, 3, 0, 1, 0], "an optional field"),
         (&[VERSION, 3, 0xff, 0xff, 0xff, 0xff], "frame length is 4294967295"),
         (&[VERSION, 1, 0, 0, 0, 4, 1, 0, 1, b' '], "filter"),
+        (&[VERSION, resume::REQUEST, 0xff, 0xff, 0xff, 0xff], "frame length"),
+        (&[VERSION, resume::REQUEST, 0, 0, 0, 1, 4], "prefix length"),
         (&[VERSION, 7, 0, 0, 0, 0], "unexpected frame"),
         (&[VERSION, 4, 0, 0, 0, 4, 0, 0, 0, 0], "unexpected frame"),
     ] {
@@ -77,6 +80,30 @@ async fn a_stream_that_ends_in_the_middle_of_a_frame_breaks_the_protocol() {
     assert_eq!(closed_with(&connection).await, CloseCode::Protocol);
     let line = a.rhio.wait_for_event(BROKE, SOON).await;
     assert!(line.raw.contains("truncated frame"), "{}", line.raw);
+    assert_unharmed(a, b).await;
+}
+
+#[tokio::test]
+async fn a_batch_is_resumed_only_after_its_own_prefix() {
+    let (a, b, peer) = scene().await;
+    let connection = peer.dial(&a).await;
+    let (_watch_writer, _watch_reader, logs) = watch(&connection, "s.>").await;
+    let pull_after = async |prefix: &[u8]| {
+        let (mut writer, reader) = stream::open(&connection).await.expect("a stream");
+        let request = resume::Request::of(prefix).expect("a prefix");
+        writer.send_extension(resume::REQUEST, &request.encode()).await.expect("it is sent");
+        writer.send(&pull(&logs[0])).await.expect("it is sent");
+        (writer, reader)
+    };
+    let (_writer, mut reader) = pull_after(&[VERSION, 4, 0, 0, 0, 0, 1, 2, 3]).await;
+    let Ok(Some(batch @ Frame::Batch(_))) = reader.next().await else { panic!("not a whole batch") };
+    let frame = batch.encode();
+
+    let (_writer, mut reader) = pull_after(&frame[..100]).await;
+    assert_eq!(reader.next_extension(resume::RESPONSE, 0).await.expect("a response"), Some(Bytes::new()));
+    let mut rest = vec![0; frame.len() - 100];
+    reader.into_stream().expect("nothing is buffered").read_exact(&mut rest).await.expect("the remainder");
+    assert_eq!(rest, frame[100..]);
     assert_unharmed(a, b).await;
 }
 

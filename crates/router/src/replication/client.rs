@@ -20,6 +20,8 @@ use rhio_core::log::operation::Head;
 use rhio_core::sources::providers::{Gap, Providers};
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState, Pull};
 use rhio_nats::state::StateError;
+use rhio_net::protocol::resume;
+use rhio_net::stream::FramePrefix;
 use rhio_net::{Connection, FrameReader, FrameWriter, StreamError, stream};
 use tokio::time::Instant;
 use tracing::warn;
@@ -105,8 +107,23 @@ pub async fn pull<E: PeerError>(
     pull: Pull,
     head: Option<Head>,
 ) -> Result<(FrameWriter, FrameReader), E> {
+    resume_pull(connection, pull, head, &FramePrefix::default()).await
+}
+
+/// Like [`pull`], but continues the batch at which the last pull with this `interrupted` ended.
+pub async fn resume_pull<E: PeerError>(
+    connection: &Connection,
+    pull: Pull,
+    head: Option<Head>,
+    interrupted: &FramePrefix,
+) -> Result<(FrameWriter, FrameReader), E> {
     let request = async {
-        let (mut writer, reader) = stream::open(connection).await?;
+        let (mut writer, mut reader) = stream::open(connection).await?;
+        if let Some(prefix) = reader.resume(interrupted)
+            && connection.supports(resume::CAPABILITY).await
+        {
+            writer.send_extension(resume::REQUEST, &prefix.encode()).await?;
+        }
         writer.send(&Frame::Pull(pull)).await?;
         if let Some(head) = head {
             writer.send(&Frame::Applied(head)).await?;

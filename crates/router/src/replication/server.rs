@@ -484,18 +484,20 @@ impl<S: ServedLog> ServerSession<'_, S> {
             self.source.status().count_sent(batch.count);
             self.source.sent(&operation, &self.peer, started, batch.count);
             self.flow.lock().sent(operation.seq(), writer.written());
-            tokio::time::timeout(FRAME_TIMEOUT, self.wait_for_capacity()).await.map_err(|_| PeerTimeout)?;
+            self.wait_for_capacity().await?;
         }
         Ok(())
     }
 
-    async fn wait_for_capacity(&self) {
+    async fn wait_for_capacity(&self) -> Result<(), PeerTimeout> {
+        let started = Instant::now();
         loop {
             let applied = self.session.lock().durable().map(|head| head.seq);
             if self.flow.lock().has_capacity(applied, self.connection.bdp()) {
-                return;
+                return Ok(());
             }
-            self.acked.notified().await;
+            let deadline = started + FRAME_TIMEOUT + self.flow.lock().transit_timeout();
+            tokio::time::timeout_at(deadline, self.acked.notified()).await.map_err(|_| PeerTimeout)?;
         }
     }
 

@@ -9,6 +9,7 @@ use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::wire::{Absent, encode_batch, encode_batch_with};
 
 use super::*;
+use crate::protocol::resume;
 
 /// Signs consecutive operations.
 #[derive(Default)]
@@ -121,6 +122,23 @@ fn large_or_irreproducible_batches_stay_plain_and_keep_the_stream_intact() {
         let next = log.frame(b"an ordinary message, long enough to be compressed");
         let compact = encoder.encode(&next, Effort::Little).unwrap();
         assert_eq!(Frame::Batch(decode(&mut decoder, &compact).unwrap().batch).encode(), next);
+    }
+}
+
+#[test]
+fn an_interrupted_frame_is_completed_and_the_stream_continues() {
+    for effort in [Effort::Little, Effort::Much] {
+        let mut log = Log::default();
+        let text: String = (0..300).map(|number| format!("reading {} ", number * number)).collect();
+        let [first, second] = [(); 2].map(|()| log.frame(text.as_bytes()));
+        let sent = Encoder::default().encode(&first, effort).unwrap();
+        let remainder = resume::Request::of(&sent[..300]).unwrap().remainder(&first).unwrap();
+        let completed = [&sent[..300], &remainder.bytes].concat().into();
+        let next = remainder.encoder.unwrap().encode(&second, effort).unwrap();
+        let mut decoder = Decoder::default();
+        for (compact, plain) in [(completed, first), (next, second)] {
+            assert_eq!(Frame::Batch(decode(&mut decoder, &compact).unwrap().batch).encode(), plain);
+        }
     }
 }
 

@@ -15,6 +15,7 @@ use rhio_core::subject::Filter;
 use rhio_core::wire::{Batch, CloseCode, Floor, Frame, Pull, Slot, Want};
 use rhio_net::connection::Connection;
 use rhio_net::stream::{FrameReader, FrameWriter, StreamError};
+use tokio::time::Instant;
 
 use super::error::{ApplyError, STALL_TIMEOUT};
 use crate::replication::client;
@@ -23,6 +24,8 @@ use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
 /// The bytes that are read per pull. The peer stops 6 MiB ahead of the last acknowledgement. None is sent here, because
 /// a work queue would then delete its messages.
 const PAGE_BYTES: u64 = 4 << 20;
+/// The bytes of a batch that restart its timeout.
+const MIN_PROGRESS: u64 = 16 * 1024;
 /// How often the connection of a silent peer is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -97,12 +100,21 @@ pub async fn next_batch(
     let mut idle = IdleTimeout::new(STALL_TIMEOUT, FRAME_TIMEOUT).with_poll_interval(POLL_INTERVAL);
     let mut is_pruned = false;
     loop {
+        let received = reader.received();
         let frame = match grace {
             Some(grace) => match tokio::time::timeout(grace, reader.next()).await {
                 Ok(frame) => frame,
                 Err(_) => return Ok(None),
             },
-            None => idle.run(connection, reader.next()).await.ok_or(ApplyError::Stalled)?,
+            None => match idle.run(connection, reader.next()).await {
+                Some(frame) => frame,
+                // A large batch on a slow link.
+                None if reader.received() - received >= MIN_PROGRESS => {
+                    idle.restart(Instant::now());
+                    continue;
+                }
+                None => return Err(ApplyError::Stalled),
+            },
         };
         match frame? {
             Some(Frame::Batch(batch)) => return Ok(Some(batch)),

@@ -72,7 +72,7 @@ enum Feed {
     Closed,
     Open {
         acks: FrameWriter,
-        operations: FrameReader,
+        operations: Box<FrameReader>,
     },
 }
 
@@ -296,8 +296,11 @@ impl<'a> Session<'a> {
         let Some(copy) = self.catalog.copy() else { return Err(StreamError::Unexpected.into()) };
         let pull = copy.pull();
         let head = copy.chain.head();
-        let (acks, operations) = client::pull::<SubscribeError>(&self.provider.connection, pull, head).await?;
-        self.feed = Feed::Open { acks, operations };
+        let replica = self.subscription.catalog_copies.find(copy.log());
+        let interrupted = replica.map(|replica| replica.interrupted.clone()).unwrap_or_default();
+        let connection = &self.provider.connection;
+        let (acks, operations) = client::resume_pull::<SubscribeError>(connection, pull, head, &interrupted).await?;
+        self.feed = Feed::Open { acks, operations: Box::new(operations) };
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use rhio_core::log::descriptor::{Kind, LogDescriptor};
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::subject::Filter;
 use rhio_nats::state::{LogSubject, StateError, StateStore};
+use rhio_net::stream::FramePrefix;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -27,6 +28,8 @@ pub struct LogReplica {
     pub subject: LogSubject,
     /// When a forwarding session last timed out asking the author about missing messages. Later queries back off.
     pub query_timed_out: Mutex<Option<Instant>>,
+    /// What has arrived of the batch at which the last pull ended.
+    pub interrupted: FramePrefix,
     end: watch::Sender<Tail>,
 }
 
@@ -144,5 +147,12 @@ impl LogReplicas {
 
 fn replica(descriptor: LogDescriptor, subject: LogSubject, end: Tail) -> Arc<LogReplica> {
     let end = watch::Sender::new(end);
-    Arc::new(LogReplica { log: descriptor.id(), descriptor, subject, query_timed_out: Mutex::default(), end })
+    Arc::new(LogReplica {
+        log: descriptor.id(),
+        descriptor,
+        subject,
+        query_timed_out: Mutex::default(),
+        interrupted: FramePrefix::default(),
+        end,
+    })
 }

@@ -18,7 +18,7 @@ mod replica_watch;
 use std::time::Duration;
 
 use rhio_core::wire::{CloseCode, Frame, Interest, Pull, Want};
-use rhio_net::protocol::{content, delta, exists, join, notices, partial, receipts, service, shard};
+use rhio_net::protocol::{content, delta, exists, join, notices, partial, receipts, resume, service, shard};
 use rhio_net::{Incoming, StreamError, stream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
@@ -121,6 +121,7 @@ async fn serve_stream(cx: &Contexts, services: &PeerRequests, mut incoming: Inco
         }
         Ok(Ok(Some(receipts::AUDIT_REQUEST))) => Box::pin(audits::serve(cx, incoming)).await,
         Ok(Ok(Some(service::REQUEST))) => Box::pin(services.serve(incoming)).await,
+        Ok(Ok(Some(resume::REQUEST))) => Box::pin(serve_resumed(cx, incoming, deadline)).await,
         Ok(Ok(_)) => serve_request(cx, incoming, deadline).await,
         Ok(Err(error)) => Err(error.into()),
         Err(_) => Err(StreamError::Timeout.into()),
@@ -139,6 +140,14 @@ async fn serve_stream(cx: &Contexts, services: &PeerRequests, mut incoming: Inco
         }
         Err(error) => debug!(peer = %peer, %error, "peer request ended"),
     }
+}
+
+/// Serves a pull whose sender has a prefix of the first batch.
+async fn serve_resumed(cx: &Contexts, mut incoming: Incoming, deadline: Instant) -> Result<(), SessionError> {
+    let reading = timeout_at(deadline, incoming.reader.next_extension(resume::REQUEST, resume::REQUEST_LEN));
+    let payload = reading.await.map_err(|_| StreamError::Timeout)??.ok_or(StreamError::Truncated)?;
+    incoming.writer.resume(resume::Request::decode(payload).map_err(StreamError::from)?);
+    serve_request(cx, incoming, deadline).await
 }
 
 async fn serve_request(cx: &Contexts, mut incoming: Incoming, deadline: Instant) -> Result<(), SessionError> {

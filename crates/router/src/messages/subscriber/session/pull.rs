@@ -55,7 +55,8 @@ pub(super) async fn pull(
         }
     }
     // With `None`, the request does not acknowledge the checkpoint's last operation, its `head`. That follows below.
-    let (mut acks, reader) = client::pull::<ApplyError>(connection, applier.pull(), None).await?;
+    let (mut acks, reader) =
+        client::resume_pull::<ApplyError>(connection, applier.pull(), None, &replica.interrupted).await?;
     // A work-queue or interest source must learn of skipped messages before it gets an acknowledgement.
     if state.consumed {
         Box::pin(skipped::notify(&cx.state, descriptor, &subscription.filter, connection, &mut acks)).await?;

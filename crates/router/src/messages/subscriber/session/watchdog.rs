@@ -25,7 +25,7 @@ use crate::messages::subscriber::recovery::dedup::DedupGuard;
 use crate::replication::client::source_selection::Provider;
 use crate::runtime::poll_timer::PollTimer;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout};
-use crate::status::Lag;
+use crate::status::{ErrorCode, Lag, State};
 
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -172,7 +172,8 @@ impl Session<'_> {
             received_bytes: reader.received(),
             sent_records: self.writer.state().sent(),
         };
-        if state.is_some() && !is_behind {
+        let is_receiving = progress.received_bytes > watchdog.progress.received_bytes && self.applier.is_idle();
+        if state.is_some() && !is_behind || is_receiving && self.awaits_only_the_author() {
             self.subscription.status.set_active();
         }
         if is_behind || !self.applier.is_idle() {
@@ -205,6 +206,17 @@ impl Session<'_> {
             watchdog.logged_lag = lag;
         }
         Ok(())
+    }
+
+    /// Whether the author's bytes show that the subscription works. On a slow link, one batch may take minutes. Any
+    /// other problem, such as the destination's, ends only with a commit.
+    fn awaits_only_the_author(&self) -> bool {
+        !self.provider.is_replica()
+            && match self.subscription.status.report().state {
+                State::Starting => true,
+                State::Waiting(why) => matches!(why.error_code(), ErrorCode::NotConnected | ErrorCode::NoAddress),
+                State::Active | State::Paused => false,
+            }
     }
 
     /// Fails if the provider is a replica that should be left for another. Only commits count as progress: any peer can
