@@ -1,16 +1,21 @@
-//! A listener's TLS certificate, reloaded when its files change.
+//! A listener's TLS certificate, reloaded when its files change, and the validity period of any certificate.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, anyhow};
 use parking_lot::RwLock;
+use rhio_api::times::rfc3339;
 use rhio_config::TlsFiles;
+use rhio_router::{Diagnostic, ErrorCode};
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::pem::{self, PemObject as _};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::{ClientHello, NoServerSessionStorage, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, RootCertStore};
 use tokio::sync::Mutex;
 use tokio_rustls::TlsAcceptor;
 
@@ -18,6 +23,60 @@ use crate::config_file::FileWatcher;
 
 /// How often the files are polled. The CLI pins the file's certificate, so a renewal must take effect soon.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Expiry is announced this long before, or for the last sixth of a shorter lifetime. Issuers renew earlier than that.
+const NOTICE_PERIOD: Duration = Duration::from_secs(14 * 24 * 60 * 60);
+
+/// The gauges of the daemon and the relay. Their label `certificate` is the configuration key.
+pub const EXPIRY_METRIC: &str = "rhio_certificate_expiry_timestamp_seconds";
+pub const EXPIRY_HELP: &str = "End of a certificate's validity, in Unix seconds";
+pub const START_METRIC: &str = "rhio_certificate_start_timestamp_seconds";
+pub const START_HELP: &str = "Start of a certificate's validity, in Unix seconds";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Validity {
+    pub not_before: SystemTime,
+    pub not_after: SystemTime,
+}
+
+impl Validity {
+    /// That of the chain's certificate that expires first. `None` if none can be parsed.
+    pub fn of(chain: &[CertificateDer<'_>]) -> Option<Self> {
+        chain.iter().filter_map(Self::of_one).min_by_key(|validity| validity.not_after)
+    }
+
+    /// The same for the chain in a PEM file.
+    pub fn of_file(path: &Path) -> Option<Self> {
+        Self::of(&CertificateDer::pem_file_iter(path).ok()?.map_while(Result::ok).collect::<Vec<_>>())
+    }
+
+    /// rustls has no accessor for the dates. But it checks them first, and its errors state them.
+    fn of_one(certificate: &CertificateDer<'_>) -> Option<Self> {
+        let parsed = ParsedCertificate::try_from(certificate).ok()?;
+        let violated_at = |seconds| {
+            let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+            match verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], time, &[]) {
+                Err(rustls::Error::InvalidCertificate(
+                    CertificateError::NotValidYetContext { not_before: date, .. }
+                    | CertificateError::ExpiredContext { not_after: date, .. },
+                )) => UNIX_EPOCH.checked_add(Duration::from_secs(date.as_secs())),
+                _ => None,
+            }
+        };
+        Some(Self { not_before: violated_at(0).unwrap_or(UNIX_EPOCH), not_after: violated_at(u64::MAX)? })
+    }
+
+    /// Whether it expires soon, or has expired.
+    pub fn problem(self, now: SystemTime) -> Option<Diagnostic> {
+        let date = rfc3339(self.not_after);
+        let Ok(left) = self.not_after.duration_since(now) else {
+            return Some(Diagnostic::new(ErrorCode::CertificateExpired, format!("the certificate expired at {date}")));
+        };
+        let lifetime = self.not_after.duration_since(self.not_before).unwrap_or_default();
+        let is_soon = left < NOTICE_PERIOD.min(lifetime / 6);
+        is_soon.then(|| Diagnostic::new(ErrorCode::CertificateExpiring, format!("the certificate expires at {date}")))
+    }
+}
 
 pub struct Certificate {
     section: &'static str,
@@ -34,6 +93,16 @@ impl Certificate {
         watcher.watch([files.cert.clone(), files.key.clone()].into_iter());
         let current = RwLock::new(Arc::new(read(section, files)?));
         Ok(Arc::new(Self { section, files: files.clone(), watcher: Mutex::new(watcher), current }))
+    }
+
+    /// The validity of the chain that is presented now.
+    pub fn validity(&self) -> Option<Validity> {
+        Validity::of(&self.current.read().cert)
+    }
+
+    /// The same without the issuers. A client may not need an expired one.
+    pub fn leaf_validity(&self) -> Option<Validity> {
+        Validity::of_one(self.current.read().cert.first()?)
     }
 
     /// An acceptor that presents the current certificate in each handshake.
@@ -85,5 +154,21 @@ impl ResolvesServerCert for Certificate {
 impl fmt::Debug for Certificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Certificate").field("files", &self.files).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notice_of_expiry_is_shorter_for_a_short_lifetime() {
+        let hour = |hour: u64| UNIX_EPOCH + Duration::from_secs(hour * 3600);
+        let code = |lifetime, now| {
+            Validity { not_before: hour(0), not_after: hour(lifetime) }.problem(hour(now)).map(|problem| problem.code())
+        };
+        assert_eq!([code(24, 19), code(24, 21)], [None, Some("certificate-expiring")]);
+        assert_eq!([code(365 * 24, 350 * 24), code(365 * 24, 352 * 24)], [None, Some("certificate-expiring")]);
+        assert_eq!(code(24, 25), Some("certificate-expired"));
     }
 }

@@ -563,6 +563,77 @@ tests:
       - alertname: RhioConfigNotApplied
         eval_time: 12m
         exp_alerts: []
+  # A peer's clock is behind, on a link that drops. Then it is corrected.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_peer_clock_skew_seconds{namespace="messaging",service="link-rhio-http",instance="rhio:3000",peer="0123456789"}', values: '-30x3 stale _ -30x3 stale _ -30x3 0x9' }
+    alert_rule_test:
+      - alertname: RhioClockSkew
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", peer: "0123456789", severity: "warning" }
+      - alertname: RhioClockSkew
+        eval_time: 17m
+        exp_alerts: []
+  # The clocks differ by a second.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_peer_clock_skew_seconds{namespace="messaging",service="link-rhio-http",instance="rhio:3000",peer="0123456789"}', values: '1x20' }
+    alert_rule_test:
+      - alertname: RhioClockSkew
+        eval_time: 15m
+        exp_alerts: []
+  # A value has a future timestamp, then its key is written again.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_problems{namespace="messaging",service="link-rhio-http",instance="rhio:3000",code="value-from-future"}', values: '1x9 stale' }
+    alert_rule_test:
+      - alertname: RhioValueFromFuture
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", code: "value-from-future", severity: "warning" }
+      - alertname: RhioValueFromFuture
+        eval_time: 12m
+        exp_alerts: []
+  # A certificate for one hour expires, and is then renewed.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_certificate_start_timestamp_seconds{namespace="messaging",service="link-rhio-http",instance="rhio:3000",certificate="api.tls"}', values: '0x69 4200x20' }
+      - { series: 'rhio_certificate_expiry_timestamp_seconds{namespace="messaging",service="link-rhio-http",instance="rhio:3000",certificate="api.tls"}', values: '3600x69 7800x20' }
+    alert_rule_test:
+      - alertname: RhioCertificateExpiring
+        eval_time: 45m
+        exp_alerts: []
+      - alertname: RhioCertificateExpiring
+        eval_time: 55m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", certificate: "api.tls", severity: "warning" }
+      - alertname: RhioCertificateExpired
+        eval_time: 55m
+        exp_alerts: []
+      - alertname: RhioCertificateExpiring
+        eval_time: 65m
+        exp_alerts: []
+      - alertname: RhioCertificateExpired
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", certificate: "api.tls", severity: "critical" }
+      - alertname: RhioCertificateExpired
+        eval_time: 75m
+        exp_alerts: []
+  # A certificate for a year has 14 days and 10 minutes left.
+  - interval: 1m
+    input_series:
+      - { series: 'rhio_certificate_start_timestamp_seconds{namespace="messaging",service="link-rhio-http",instance="rhio:3000",certificate="api.tls"}', values: '-30000000x20' }
+      - { series: 'rhio_certificate_expiry_timestamp_seconds{namespace="messaging",service="link-rhio-http",instance="rhio:3000",certificate="api.tls"}', values: '1210200x20' }
+    alert_rule_test:
+      - alertname: RhioCertificateExpiring
+        eval_time: 9m
+        exp_alerts: []
+      - alertname: RhioCertificateExpiring
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { namespace: "messaging", service: "link-rhio-http", instance: "rhio:3000", certificate: "api.tls", severity: "warning" }
   # Messages were lost before they were replicated, then the cause is gone.
   - interval: 1m
     input_series:

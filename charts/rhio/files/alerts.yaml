@@ -97,6 +97,29 @@
       {{ $labels.instance }} rejected a reload, or changed keys require a restart ({{ $labels.code }}). The previous
       settings, including access rules, remain in effect. /health shows the error or the keys.
 
+- alert: RhioCertificateExpiring
+  # The last 14 days, or the last sixth of a shorter lifetime. Relays export these series too.
+  expr: >-
+    rhio_certificate_expiry_timestamp_seconds{SELECTOR} - time() > 0
+    and rhio_certificate_expiry_timestamp_seconds{SELECTOR} - time() < clamp_max(
+    (rhio_certificate_expiry_timestamp_seconds{SELECTOR} - rhio_certificate_start_timestamp_seconds{SELECTOR}) / 6, 14 * 86400)
+  for: 2m
+  labels: { severity: warning }
+  annotations:
+    summary: A rhio certificate expires soon
+    description: >-
+      The certificate in {{ $labels.certificate }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
+      Renew it and replace its files.
+
+- alert: RhioCertificateExpired
+  expr: rhio_certificate_expiry_timestamp_seconds{SELECTOR} <= time()
+  labels: { severity: critical }
+  annotations:
+    summary: A rhio certificate has expired
+    description: >-
+      The certificate in {{ $labels.certificate }} of {{ $labels.instance }} has expired, so new TLS connections fail.
+      Renew it and replace its files.
+
 - alert: RhioMessagesLost
   expr: rhio_problems{SELECTOR,code="messages-lost"} > 0
   labels: { severity: critical }
@@ -317,6 +340,27 @@
     summary: A peer connection is flapping
     description: >-
       {{ $labels.instance }} connected to {{ $labels.peer }} {{ $value | humanize }} times in 30 minutes.
+
+- alert: RhioClockSkew
+  # The series is absent while the peer is disconnected, so the range bridges a link that drops.
+  expr: abs(last_over_time(rhio_peer_clock_skew_seconds{SELECTOR}[5m])) > 2
+  for: 10m
+  labels: { severity: warning }
+  annotations:
+    summary: The clocks of two rhio nodes differ
+    description: >-
+      The clocks of {{ $labels.instance }} and its peer {{ $labels.peer }} differ by {{ $value | humanizeDuration }}. KV
+      keys that both sites write can diverge. Synchronize the clocks of both hosts and of their NATS servers.
+
+- alert: RhioValueFromFuture
+  expr: rhio_problems{SELECTOR,code="value-from-future"} > 0
+  for: 5m
+  labels: { severity: warning }
+  annotations:
+    summary: A KV value with a future timestamp beats later writes
+    description: >-
+      {{ $labels.instance }} has found a KV key or object whose future timestamp makes the sites differ. /health shows the
+      key, and the site at which to write it again.
 
 - alert: RhioRefusedByPeer
   expr: increase(rhio_connections_refused_total{SELECTOR,by="peer"}[15m]) > 0

@@ -17,6 +17,18 @@ pub fn setting(_name: &str) -> Option<u64> {
     None
 }
 
+/// A number that a test changes while the process runs. The variable names the file that holds it.
+#[cfg(debug_assertions)]
+pub fn live_setting(name: &str) -> Option<i64> {
+    std::fs::read_to_string(std::env::var_os(name)?).ok()?.parse().ok()
+}
+
+/// A number that a test changes: never in a release build.
+#[cfg(not(debug_assertions))]
+pub fn live_setting(_name: &str) -> Option<i64> {
+    None
+}
+
 /// Dies here when asked to.
 #[cfg(debug_assertions)]
 pub fn hit(name: &str) {

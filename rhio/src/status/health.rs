@@ -261,6 +261,8 @@ mod tests {
             protocol_version: None,
             capabilities: None,
             path: None,
+            clock_skew_seconds: None,
+            metered: None,
             round_trip_seconds: None,
             loss: None,
             path_bytes_per_second: None,

@@ -19,6 +19,7 @@ use super::health::is_reached_via_replica;
 use super::original;
 use super::overview::Overview;
 use super::role::RoleState;
+use crate::certificate::{EXPIRY_HELP, EXPIRY_METRIC, START_HELP, START_METRIC};
 use crate::telemetry::logging;
 
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -65,6 +66,7 @@ pub fn render(overview: &Overview) -> Result<String> {
     node(&page, overview, &overview.health_of(&status))?;
     role(&page, &state)?;
     process(&page)?;
+    certificates(&page, overview)?;
     s3_gateway(&page, overview)?;
     // A standby replicates nothing. Zeros, or the counters of its last term, would be mistaken for the node's.
     if state.role == Role::Standby {
@@ -72,6 +74,13 @@ pub fn render(overview: &Overview) -> Result<String> {
     }
     let forks = status.recent_forks.len() as f64;
     page.single("rhio_forks", "Recently detected log forks (conflicting signed operations)", forks)?;
+    if let Some(rate) = overview.rate_limit().and_then(|limit| limit.bytes_per_second) {
+        page.single(
+            "rhio_send_rate_limit_bytes_per_second",
+            "Send rate limit in effect, for all peers together",
+            rate as f64,
+        )?;
+    }
     objects(&page, &status)?;
     let original = original::metrics(&status)?;
     let Status { publications, mut subscriptions, peers: known, .. } = status;
@@ -144,6 +153,16 @@ fn process(page: &Page) -> Result<()> {
         page.add(CounterVec::new(opts, &[]))?.with_label_values::<&str>(&[]).inc_by(ticks);
     }
     me.fd_count().map_or(Ok(()), |open| page.single("rhio_process_open_fds", "Open file descriptors", open as f64))
+}
+
+fn certificates(page: &Page, overview: &Overview) -> Result<()> {
+    let start = page.gauge(START_METRIC, START_HELP, &["certificate"])?;
+    let expiry = page.gauge(EXPIRY_METRIC, EXPIRY_HELP, &["certificate"])?;
+    for (key, validity) in overview.certificates.list() {
+        start.with_label_values(&[key]).set(epoch_seconds(validity.not_before));
+        expiry.with_label_values(&[key]).set(epoch_seconds(validity.not_after));
+    }
+    Ok(())
 }
 
 fn kind(kind: Kind) -> &'static str {
@@ -363,6 +382,8 @@ fn peers(page: &Page, peers: &[Peer], subscriptions: &[Subscription]) -> Result<
     let wanted = page.gauge("rhio_peer_wanted", "1 if this node maintains a connection to the peer", &["peer"])?;
     let rtt = page.gauge("rhio_peer_round_trip_seconds", "Round-trip time of the current connection", &["peer"])?;
     let relayed = page.gauge("rhio_peer_relayed", "1 while the connection is relayed", &["peer"])?;
+    let skew = page.gauge("rhio_peer_clock_skew_seconds", "The peer's clock minus this node's", &["peer"])?;
+    let metered = page.gauge("rhio_peer_metered", "1 while the connection is metered", &["peer"])?;
     let loss = page.gauge("rhio_peer_loss_ratio", "Fraction of packets sent to the peer that were lost", &["peer"])?;
     let path = page.gauge("rhio_peer_path_bytes_per_second", "Estimated bandwidth to the peer", &["peer"])?;
     let received =
@@ -379,6 +400,8 @@ fn peers(page: &Page, peers: &[Peer], subscriptions: &[Subscription]) -> Result<
         wanted.with_label_values(&label).set(flag(peer.wanted && !is_forwarded));
         set_known(&rtt, &label, peer.round_trip_seconds);
         set_known(&relayed, &label, peer.path.map(|kind| flag(kind == model::Way::Relayed)));
+        set_known(&skew, &label, peer.clock_skew_seconds);
+        set_known(&metered, &label, peer.metered.map(flag));
         set_known(&loss, &label, peer.loss);
         set_known(&path, &label, peer.path_bytes_per_second.map(|rate| rate as f64));
         received.with_label_values(&label).inc_by(peer.received_bytes);

@@ -3,6 +3,7 @@
 //! [`checks`] probes the node's dependencies. [`overview`] combines the results with the router's status, in the types of
 //! [`rhio_api::model`]. [`health`] derives problems and readiness from them, and [`metrics`] renders them for Prometheus.
 
+pub mod certificates;
 pub mod checks;
 pub mod collection_status;
 pub mod conditions;

@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use rhio_api::model;
 use rhio_api::times::rfc3339;
 use rhio_collections::Collections;
-use rhio_config::{Config, HealthFormat, PeerRef, S3Gateway, Secret, SubscribeSubject};
+use rhio_config::{Config, HealthFormat, PeerRef, RateInEffect, S3Gateway, Secret, SubscribeSubject};
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_nats::client::Client;
 use rhio_nats::state::{StateError, StateStore};
@@ -20,6 +20,7 @@ use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::certificates::Certificates;
 use super::checks::Checks;
 use super::collection_status;
 use super::conditions::ReloadStatus;
@@ -45,6 +46,7 @@ pub struct Overview {
     listens: Vec<String>,
     pub started: SystemTime,
     pub checks: Checks,
+    pub certificates: Certificates,
     pub reload: ReloadStatus,
     pub role: RoleStatus,
     pub indexes: IndexStatus,
@@ -54,6 +56,7 @@ pub struct Overview {
     pub commands: Arc<Semaphore>,
     pub gateway_traffic: GatewayTraffic,
     denied_subjects: RwLock<Vec<String>>,
+    rate: RwLock<RateInEffect>,
     running: RwLock<Option<Running>>,
     standby: RwLock<Option<(Client, SigningKey)>>,
     configured: RwLock<Arc<Configured>>,
@@ -112,6 +115,7 @@ impl Overview {
             listens,
             started: SystemTime::now(),
             checks: Checks::default(),
+            certificates: Certificates::default(),
             reload: ReloadStatus::default(),
             role: RoleStatus::default(),
             indexes: IndexStatus::default(),
@@ -120,6 +124,7 @@ impl Overview {
             commands: Arc::new(Semaphore::new(MAX_COMMANDS)),
             gateway_traffic: GatewayTraffic::default(),
             denied_subjects: RwLock::default(),
+            rate: RwLock::default(),
             running: RwLock::default(),
             standby: RwLock::default(),
             configured: RwLock::default(),
@@ -141,6 +146,7 @@ impl Overview {
             redundancy: Redundancy::new(config),
         };
         *self.configured.write() = Arc::new(configured);
+        self.certificates.configure(config);
     }
 
     fn configured(&self) -> Arc<Configured> {
@@ -174,6 +180,18 @@ impl Overview {
     /// Records the subjects for commands that the NATS user may not subscribe to.
     pub fn set_denied_subjects(&self, subjects: Vec<String>) {
         *self.denied_subjects.write() = subjects;
+    }
+
+    /// Records the send rate limit that the router applies.
+    pub fn set_rate(&self, rate: RateInEffect) {
+        *self.rate.write() = rate;
+    }
+
+    /// That limit; `None` if nothing sets one, and while there is no router.
+    pub fn rate_limit(&self) -> Option<model::RateLimit> {
+        let rate = *self.rate.read();
+        let limit = model::RateLimit { bytes_per_second: rate.max_rate, schedule_index: rate.window };
+        (rate != RateInEffect::default() && self.is_serving()).then_some(limit)
     }
 
     /// Sets the router that requests go to, replacing the previous one. `None` while it restarts.
@@ -263,6 +281,8 @@ impl Overview {
         let mut conditions = self.reload.conditions();
         conditions.extend_from_slice(&status.conditions);
         conditions.extend(self.checks.s3_retries().map(|problem| ("S3 server".to_owned(), problem)));
+        let certificates = self.certificates.problems().into_iter();
+        conditions.extend(certificates.map(|(key, problem)| (format!("certificate '{key}.cert'"), problem)));
         // Without NATS every collection fails, and that is reported once.
         if self.nats().is_some_and(|client| client.is_connected()) {
             conditions.extend(self.collections().iter().flat_map(collection_status::conditions));
@@ -315,6 +335,7 @@ impl Overview {
             started: rfc3339(self.started),
             uptime_seconds: now.duration_since(self.started).unwrap_or_default().as_secs_f64(),
             listens: self.listens.clone(),
+            rate_limit: self.rate_limit(),
             commands_enabled: configured.api_token.is_some(),
             denied_subjects: self.denied_subjects.read().clone(),
             under_replicated,
@@ -371,11 +392,12 @@ impl Overview {
     }
 }
 
-/// Samples every entry into the history, until stopped.
+/// Samples every entry into the history and checks the certificates, until stopped.
 pub async fn record(overview: Arc<Overview>, stop: CancellationToken) {
     let mut tick = tokio::time::interval(INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     while stop.run_until_cancelled(tick.tick()).await.is_some() {
+        overview.certificates.refresh();
         let sample = |done: model::Totals, lag: model::Lag, backlog| Sample {
             messages: done.messages,
             bytes: done.bytes,

@@ -217,6 +217,10 @@ pub struct NodeStatus {
     pub uptime_seconds: f64,
     /// UDP sockets on which other nodes reach it.
     pub listens: Vec<String>,
+    /// The limit on what it sends to all peers together; `null` if neither `network.max_rate` nor an item of
+    /// `network.rate_schedule` applies.
+    #[serde(default)]
+    pub rate_limit: Option<RateLimit>,
     /// Whether an API token is configured, which the HTTP routes for commands require.
     #[serde(default)]
     pub commands_enabled: bool,
@@ -249,6 +253,15 @@ pub struct NodeStatus {
     pub operations: OperationCount,
     /// Known objects.
     pub blobs: BlobTotals,
+}
+
+/// The send rate limit that is in effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RateLimit {
+    /// The limit; `null` for none.
+    pub bytes_per_second: Option<u64>,
+    /// The index of the item of `network.rate_schedule` that sets it; `null` if `network.max_rate` does.
+    pub schedule_index: Option<usize>,
 }
 
 impl NodeStatus {

@@ -99,6 +99,13 @@ pub struct Peer {
     pub path: Option<Way>,
     /// Round-trip time of the present connection.
     pub round_trip_seconds: Option<f64>,
+    /// Its clock minus this node's, without what the round trip can explain; `null` while it is not connected or not
+    /// measured, and if it runs rhio 0.4 or earlier.
+    #[serde(default)]
+    pub clock_skew_seconds: Option<f64>,
+    /// Whether the present connection is metered, so that it is kept alive with less traffic.
+    #[serde(default)]
+    pub metered: Option<bool>,
     /// Share of the packets sent on the present connection that were lost, from 0 to 1.
     pub loss: Option<f64>,
     /// Estimated bandwidth in bytes per second; `null` until data has been sent.

@@ -18,6 +18,8 @@ pub const DESCRIBE: &str = "stream-describe";
 pub const LOCATE: &str = "stream-locate";
 /// Service and capability: how many messages in a range of a source stream match a consumer.
 pub const BACKLOG: &str = "consumer-backlog";
+/// Service and capability: the node's wall clock.
+pub const CLOCK: &str = "clock";
 /// Service and capability: a subscriber that cannot reach the publisher asks a forwarding node whether an object that
 /// the publisher's rebuilt listing lacks was deleted. That node relays the question, or answers from its own bucket.
 pub const CONFIRM_DELETE: &str = "object-confirm-delete";

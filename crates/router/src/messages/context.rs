@@ -19,6 +19,7 @@ use rhio_nats::state::{StateError, StateStore};
 use tokio::sync::watch;
 
 use super::consumer_state::ConsumerState;
+use super::future_values::FutureValues;
 use super::intent_log::IntentLogs;
 use super::publication::Publication;
 use super::subscription::Subscription;
@@ -61,6 +62,8 @@ pub struct Context {
     /// The write-ahead records of the destination streams to which only rhio writes (the setting `exclusive`).
     pub intent_logs: IntentLogs,
     pub consumers: ConsumerState,
+    /// The values in KV buckets and object stores whose timestamp is in the future.
+    pub future_values: Arc<FutureValues>,
     pub blob_requests: Arc<dyn BlobQueue>,
     pub metrics: Arc<Metrics>,
     pub traces: Traces,
@@ -106,6 +109,15 @@ impl Registry {
 
     pub fn set_subscriptions(&self, subscriptions: Vec<Arc<Subscription>>) {
         self.subscriptions.send_replace(subscriptions);
+    }
+
+    /// Whether a subscription's keys can have several writers: local applications, or other authors.
+    pub fn is_contested(&self, ours: &Subscription) -> bool {
+        let is_rival = |other: &Arc<Subscription>| {
+            other.author != ours.author && ours.writes_to(&other.stream, &other.local_filter)
+        };
+        let is_published = self.publications.borrow().iter().any(|own| ours.writes_to(&own.stream, &own.filter));
+        is_published || self.subscriptions.borrow().iter().any(is_rival)
     }
 
     pub fn publisher_of(&self, log: LogId) -> Option<Arc<Publication>> {

@@ -10,6 +10,8 @@ pub mod context;
 pub mod describe;
 pub mod description;
 pub mod forwarder;
+pub mod future_monitor;
+pub mod future_values;
 pub mod intent_log;
 pub mod journal;
 pub mod omissions;

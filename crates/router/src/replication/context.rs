@@ -8,11 +8,13 @@ use rhio_core::settings::router::Forwarding;
 use rhio_nats::state::StateStore;
 use rhio_net::discovery::gossip::Gossip;
 use rhio_net::links::Links;
+use rhio_net::relay::failure::{FailureKind, RelayFailure};
 
 use super::grants::Grants;
 use super::instances::Instances;
 use super::logs::forks::Forks;
 use super::notices::store::NoticeStore;
+use super::peer_clocks::PeerClocks;
 use super::receipt_store::Receipts;
 use crate::runtime::barrier::Barrier;
 use crate::runtime::log_throttle::LogThrottle;
@@ -33,6 +35,7 @@ pub struct Context {
     pub forks: Forks,
     /// Detects several processes that use one peer's key.
     pub instances: Instances,
+    pub clocks: PeerClocks,
     /// Warnings about what publications do not deliver.
     pub notices: NoticeStore,
     /// Subscribers' signed statements of what they store.
@@ -51,12 +54,20 @@ impl Context {
         self.links.name(peer).unwrap_or_else(|| peer.short())
     }
 
+    /// The TLS or proxy error that keeps this node from its relays. It explains a failed dial better than UDP does.
+    pub fn relay_fault(&self) -> Option<RelayFailure> {
+        let mut failures = self.links.relay_failures().into_iter();
+        failures.find(|failure| matches!(failure.kind, FailureKind::Tls | FailureKind::Proxy))
+    }
+
     pub fn unreachable(&self, peer: &PublicKey, refused: bool) -> Diagnostic {
         if refused {
             let me = self.me;
             let message =
                 format!("peer {peer} refused the connection: its 'nodes' does not list this node's public key {me}");
             Diagnostic::new(ErrorCode::PeerRefusesConnection, message)
+        } else if let Some(failure) = self.relay_fault() {
+            Diagnostic::new(failure.kind.into(), format!("not connected to peer {peer}: {failure}"))
         } else if self.links.can_dial(peer) {
             Diagnostic::new(ErrorCode::NotConnected, format!("not connected to peer {peer}"))
         } else {

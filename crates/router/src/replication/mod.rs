@@ -11,11 +11,13 @@
 //! | [`control`] | pause and resync |
 //! | [`services`] | requests to a peer's named services |
 //! | [`duplicate_keys`], [`instances`] | detect several nodes with one key |
+//! | [`clock_skew`], [`peer_clocks`] | measure peers' clocks |
 //! | [`peer_records`] | persists discovered addresses |
 //!
 //! [`context`] holds shared stores, such as [`receipt_store`]. Their tasks are separate modules to avoid import cycles.
 
 pub mod client;
+pub mod clock_skew;
 pub mod coalescing;
 pub mod context;
 pub mod control;
@@ -25,6 +27,7 @@ pub mod grants;
 pub mod instances;
 pub mod logs;
 pub mod notices;
+pub mod peer_clocks;
 pub mod peer_records;
 pub mod receipt_store;
 pub mod receipts;

@@ -37,7 +37,7 @@ use crate::replication::instances::Instances;
 use crate::replication::logs::forks::Forks;
 use crate::replication::receipt_store::Receipts;
 use crate::replication::receipts::exchange;
-use crate::replication::{duplicate_keys, server};
+use crate::replication::{clock_skew, duplicate_keys, server};
 use crate::runtime::clock::now_millis;
 use crate::status::metrics::Metrics;
 use crate::status::traces::Traces;
@@ -142,6 +142,7 @@ impl Router {
             grants,
             forks: Forks::new(Arc::clone(&state)),
             instances: Instances::new(fastrand::u128(..).to_be_bytes()),
+            clocks: Default::default(),
             notices: Default::default(),
             receipts: Receipts::new(me),
             forwarding: settings.forwarding,
@@ -178,6 +179,7 @@ impl Router {
             writers: Default::default(),
             intent_logs: Default::default(),
             consumers: Default::default(),
+            future_values: Default::default(),
             blob_requests: Arc::clone(&objects.blob_requests) as Arc<dyn BlobQueue>,
             metrics,
             traces,
@@ -233,6 +235,8 @@ impl Router {
         // Load the proofs that an author has signed conflicting operations, and watch for peers that share one key.
         tasks.spawn_cancellable(async move { cx.forks.load().await });
         tasks.spawn_cancellable(duplicate_keys::run(Arc::clone(replication)));
+        tasks.spawn_cancellable(clock_skew::run(Arc::clone(replication)));
+        tasks.spawn_cancellable(messages::future_monitor::run(Arc::clone(&self.contexts.messages)));
         // The uplink sends receipts, which are subscribers' signed statements of what they store, towards the authors.
         tasks.spawn_cancellable(exchange::run_uplink(Arc::clone(replication)));
         tasks.spawn_cancellable(notices::run(self.contexts.clone()));

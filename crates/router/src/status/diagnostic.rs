@@ -17,6 +17,7 @@ use rhio_core::objects::index::StoreError;
 use rhio_core::text::without_digits;
 use rhio_core::wire::CloseCode;
 use rhio_net::links::report::ConnectionFailure;
+use rhio_net::relay::failure::FailureKind;
 use rhio_net::stream::StreamError;
 
 pub use codes::ErrorCode;
@@ -98,6 +99,16 @@ impl From<&StreamError> for ErrorCode {
 impl From<&ConnectionFailure> for ErrorCode {
     fn from(reason: &ConnectionFailure) -> Self {
         if reason.is_refusal() { Self::PeerRefusesConnection } else { Self::NotConnected }
+    }
+}
+
+impl From<FailureKind> for ErrorCode {
+    fn from(kind: FailureKind) -> Self {
+        match kind {
+            FailureKind::Tls => Self::RelayTls,
+            FailureKind::Proxy => Self::RelayProxy,
+            FailureKind::Refused | FailureKind::Unreachable => Self::RelayNotConnected,
+        }
     }
 }
 

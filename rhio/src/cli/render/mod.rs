@@ -7,7 +7,7 @@ mod sections;
 pub mod table;
 pub mod text;
 
-use rhio_api::model::{Check, CheckState, Health, NodeStatus, Problem, Verdict};
+use rhio_api::model::{Check, CheckState, Health, NodeStatus, Problem, RateLimit, Verdict};
 
 use numbers::{bytes, count, counted, duration};
 use text::{Tone, paint, plain, wrapped};
@@ -98,6 +98,7 @@ fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         ("node", status.public_key.clone()),
         ("role", status.role_summary().unwrap_or_default()),
         ("network", format!("{}, listening on {listens} (UDP)", status.network_id)),
+        ("sending", status.rate_limit.map(rate_limit).unwrap_or_default()),
         ("rhio", format!("{}, up {}", status.version, duration(status.uptime_seconds))),
         ("checks", checks_summary(&status.health)),
         ("state", format!("{operations} signed operations; {objects} ({})", bytes(status.blobs.bytes))),
@@ -118,6 +119,19 @@ fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         lines.extend(wrapped);
     }
     lines
+}
+
+/// The limit in the unit of line speeds, and the key that sets it.
+fn rate_limit(limit: RateLimit) -> String {
+    let rate = match limit.bytes_per_second.map(|rate| rate as f64 * 8.0) {
+        None => "unlimited".to_owned(),
+        Some(bits) if bits < 1e6 => format!("at most {} kbit/s", (bits / 10.0).round() / 100.0),
+        Some(bits) => format!("at most {} Mbit/s", (bits / 1e4).round() / 100.0),
+    };
+    match limit.schedule_index {
+        Some(index) => format!("{rate} (rate_schedule[{index}])"),
+        None => format!("{rate} (max_rate)"),
+    }
 }
 
 fn denied(subjects: &[String]) -> String {

@@ -389,7 +389,8 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<St
             peer.last_error.as_ref().filter(|_| !peer.connected && peer.wanted && (alone || !is_listed(status, peer)));
         let loss = peer.loss.map(|loss| format!("packet loss {:.1} %", loss * 100.0));
         let rate = peer.path_bytes_per_second.map(|rate| format!("estimated bandwidth {}/s", bytes(rate)));
-        let path: Vec<_> = loss.into_iter().chain(rate).collect();
+        let metered = (peer.metered == Some(true)).then(|| "metered".to_owned());
+        let path: Vec<_> = metered.into_iter().chain(loss).chain(rate).collect();
         let cells = vec![
             Cell::new(peer.title()),
             Cell::toned(tone, state),

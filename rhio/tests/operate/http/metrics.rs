@@ -123,6 +123,8 @@ async fn every_metric_is_documented_and_every_documented_one_is_there() {
         .filter_map(|line| line.split(['`', '{']).next())
         .collect();
     assert!(documented.len() > 50, "{}", documented.len());
+    // These need TLS or a rate limit, and the tests of those check them.
+    let is_expected = |name: &&&str| !name.starts_with("certificate_") && !name.starts_with("send_rate_limit_");
     let named = eventually!(SOON, "every documented metric", {
         let body = b.rhio.get("/metrics").await.body;
         let named: BTreeMap<String, String> = body
@@ -130,7 +132,8 @@ async fn every_metric_is_documented_and_every_documented_one_is_there() {
             .filter_map(|line| line.strip_prefix("# TYPE rhio_")?.split_once(' '))
             .map(|(name, kind)| (name.to_owned(), kind.to_owned()))
             .collect();
-        let missing: Vec<_> = documented.iter().filter(|name| !named.contains_key(**name)).collect();
+        let missing: Vec<_> =
+            documented.iter().filter(is_expected).filter(|name| !named.contains_key(**name)).collect();
         if missing.is_empty() { Ok(named) } else { Err(format!("{missing:?}")) }
     });
     for (name, kind) in &named {

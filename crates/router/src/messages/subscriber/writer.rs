@@ -26,6 +26,7 @@ use super::recovery::original;
 use super::recovery::retry::RetryState;
 use super::stores::keys::KeyPolicy;
 use super::stores::removal::Removal;
+use crate::messages::future_values::FutureValues;
 use crate::messages::{Context, Subscription};
 use destination::NatsDestination;
 use exclusive::Exclusive;
@@ -62,6 +63,7 @@ pub struct StreamWriter<'a> {
     is_from_queue: bool,
     /// This node's key. Values that local applications write count as its own.
     node: PublicKey,
+    future_values: Arc<FutureValues>,
     opened_at: Instant,
     /// `None` when the stream allows no removals.
     removal: Option<Removal>,
@@ -99,6 +101,7 @@ impl<'a> StreamWriter<'a> {
             subscription,
             is_from_queue: log.consumed,
             node: cx.me,
+            future_values: Arc::clone(&cx.future_values),
             opened_at: Instant::now(),
             removal,
             superseded: Vec::new(),

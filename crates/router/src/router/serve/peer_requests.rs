@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use super::author_queries;
 use crate::messages::{consumers, describe, verify};
 use crate::objects::writer::omitted;
+use crate::replication::clock_skew;
 use crate::replication::services::{self, PeerRequestError};
 use crate::replication::session_error::SessionError;
 use crate::router::contexts::Contexts;
@@ -50,7 +51,10 @@ impl PeerRequests {
     pub(crate) fn new(contexts: Contexts) -> Self {
         let quotas = Arc::new(Quotas::new(MAX_CONCURRENT, MAX_CONCURRENT_PER_PEER));
         let requests = Self { contexts, handlers: Arc::default(), quotas };
-        let services: [(&'static str, Builtin); 7] = [
+        let services: [(&'static str, Builtin); 8] = [
+            (service::CLOCK, |cx, peer, body| {
+                Box::pin(async move { Some(clock_skew::serve(&cx.replication, peer, &body)) })
+            }),
             (service::DESCRIBE, |cx, peer, body| Box::pin(describe::serve(&cx.messages, peer, body))),
             (service::INSTANCE, |cx, _, _| {
                 Box::pin(async move { Some(Bytes::copy_from_slice(&cx.replication.instances.own)) })
@@ -79,6 +83,11 @@ impl PeerRequests {
 
     pub fn is_connected(&self, peer: &PublicKey) -> bool {
         self.contexts.replication.links.get(peer).is_some()
+    }
+
+    /// Whether the connection with a peer is metered, so that periodic requests should be rare.
+    pub fn is_metered(&self, peer: &PublicKey) -> bool {
+        self.contexts.replication.links.get(peer).is_some_and(|connection| connection.is_metered())
     }
 
     /// The report of the subscription that replicates an author's messages into a stream.

@@ -281,6 +281,25 @@ error_codes! {
         "Several running nodes use one peer's key, as clones of a disk image do.",
         "give each node a key of its own and link it under that key (docs/guides/linking.md); replicas of one node need \
          the same NATS and 'ha.enabled'; this clears 30 seconds after only one is left";
+    ClockSkew: "peer-clock-skew" =>
+        "A peer's clock differs from this node's by more than two seconds.",
+        "synchronize the clocks of both hosts and of their NATS servers, for example with NTP";
+    FutureValue: "value-from-future" =>
+        "A KV key or object that several sites write has a future timestamp, so it beats later writes and the sites differ.",
+        "correct the clocks of the NATS servers and of this host, then put or delete the key again at the site that the \
+         error names (docs/guides/kv-and-object-stores.md)";
+    RelayTls: "relay-tls" =>
+        "The TLS handshake with a relay failed.",
+        "renew the relay's certificate, use a host name that it lists, or add its CA to 'network.relay_ca'; check this \
+         host's clock";
+    RelayProxy: "relay-proxy" =>
+        "The HTTP proxy is unreachable, or refused the connection to a relay.",
+        "check 'network.proxy' or HTTPS_PROXY, its credentials, and that the proxy allows CONNECT to the relay's host and \
+         port";
+    RelayNotConnected: "relay-not-connected" =>
+        "A relay is unreachable or refused this node, and no other relay is connected.",
+        "check that the relay is running, that its TCP port is reachable (set 'network.proxy' if this site needs one), and \
+         that its 'nodes' lists this node's public key";
     SubscriptionOverlaps: "subscription-overlaps" =>
         "Two subscriptions into one stream conflict in subject, start or local_subject, and name the same author once by name and once by key.",
         "remove one of them, or make their subjects disjoint";
@@ -575,6 +594,13 @@ error_codes! {
     RestartRequired: "config-restart-required" =>
         "Changed configuration keys take effect only after a restart.",
         "restart rhio, or revert these keys";
+    CertificateExpiring: "certificate-expiring" =>
+        "A certificate that this process presents has less than 14 days, and less than a sixth of its lifetime, left.",
+        "renew the certificate and replace its files; rhio needs no restart";
+    CertificateExpired: "certificate-expired" =>
+        "A certificate that this process presents has expired.",
+        "renew the certificate and replace its files, or remove an expired one from its chain; rhio needs no restart; if \
+         the date has not passed, correct this host's clock";
     NotStarted: "not-started" =>
         "A publication or subscription is still starting after a minute without progress.",
         "check that NATS and the S3 server respond; enable debug logging for details";

@@ -112,6 +112,13 @@ function about(status) {
   return `${status.ha ? `${roleSummary(status)} · ` : ""}network ${status.network_id} · version ${status.version} · up for ${duration(up)}`;
 }
 
+function rateLimit(limit) {
+  if (!limit) return "none";
+  const bits = limit.bytes_per_second * 8;
+  const rate = limit.bytes_per_second === null ? "none" : bits < 1e6 ? `${Math.round(bits / 10) / 100} kbit/s` : `${Math.round(bits / 1e4) / 100} Mbit/s`;
+  return `${rate} (${limit.schedule_index === null ? "max_rate" : `rate_schedule[${limit.schedule_index}]`})`;
+}
+
 function showNode(status) {
   showName(byId("node-name"), status.name, status.public_key);
   show(byId("copy-key"), true);
@@ -122,6 +129,7 @@ function showNode(status) {
     ["Version", status.version],
     ["Started", { time: status.started }],
     ["Listens on UDP", status.listens.join(", ") || "nothing"],
+    ["Send rate limit", rateLimit(status.rate_limit)],
     ["Operations held", status.operations.count === null ? null : count(status.operations.count)],
     ["Objects known", `${many(status.blobs.count, "object", "objects")}, ${bytes(status.blobs.bytes)}`],
   ]);

@@ -4,6 +4,11 @@ const PEER_STATES = { connected: "Connected", apart: "Not connected", idle: "Idl
 const peerState = (peer) => (peer.connected ? "connected" : peer.wanted ? "apart" : "idle");
 const addressesOf = (peer) => [...new Set([...peer.addresses, ...peer.learnt_addresses.map(({ address }) => address)])];
 
+function clockSkew(skew) {
+  if (skew === null) return "unknown";
+  return Math.abs(skew) < 1 ? "agrees with this node's" : `${duration(Math.abs(skew))} ${skew > 0 ? "ahead" : "behind"}`;
+}
+
 function showPeer(view, peer) {
   const { root, slots } = view;
   view.peer = peer;
@@ -36,9 +41,11 @@ const peers = new List(slots(byId("peers")).table, "t-peer", (view) => {
       ["Added by", peer.joined ? "rhio invite or rhio join" : peer.configured ? "the configuration file" : "nothing; it is not listed"],
       ["Path", !peer.connected ? "none" : [
         peer.path === "relayed" ? "relayed" : "direct",
+        peer.metered ? "metered" : "",
         peer.loss === null ? "" : `${fixed(peer.loss * 100, 1)} % packet loss`,
         peer.path_bytes_per_second === null ? "" : `estimated bandwidth ${bytes(peer.path_bytes_per_second)}/s`,
       ].filter(Boolean).join(", ")],
+      ["Clock", clockSkew(peer.clock_skew_seconds ?? null)],
       ["Configured addresses", peer.addresses.join(", ") || (peer.configured ? "none; inbound only" : "none; it is not in the configuration")],
       ["Discovered addresses", peer.learnt_addresses.map(({ address, origin }) =>
         `${address} (${origin === "nearby" ? "mDNS" : "advertised"})`).join(", ") || "none"],

@@ -3,8 +3,6 @@
 //! The *applier* verifies the batch. The records that must not be written are then filtered out, and the rest go to the
 //! writer. The *tracker* notes what is stored, for the signed receipts that the log's author gets.
 
-use std::sync::Arc;
-
 use rhio_core::id::SourceSeq;
 use rhio_core::log::operation::Operation;
 use rhio_core::messages::identity::peaks::find as find_peaks;
@@ -18,7 +16,6 @@ use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::recovery::{early, peaks};
 use crate::messages::subscriber::skipped;
 use crate::messages::subscriber::stores::keys::KeyPolicy;
-use crate::messages::subscription::Subscription;
 use crate::status::Count;
 
 struct Filtered {
@@ -98,7 +95,7 @@ impl Session<'_> {
         let transformed = write.records.extract_if(.., |record| self.transformed.contains(record.position));
         let mut stored: Vec<_> = transformed.map(|record| record.position.seq).collect();
         self.subscription.map_records(&mut write.records);
-        let keys = self.writer.key_policy(self.is_contested());
+        let keys = self.writer.key_policy(self.cx.registry.is_contested(self.subscription));
         // Checks that the subjects lead to the stream, finds deletes among the missing records, and probes limits.
         self.writer.prepare(write, &self.cx.state).await?;
 
@@ -125,17 +122,6 @@ impl Session<'_> {
         // 5. Stored according to the write-ahead records of an `exclusive` stream.
         write.records.retain(|record| !self.writer.is_stored(record));
         Ok(Filtered { stored, keys, is_blocked })
-    }
-
-    /// Whether a key can have several writers: local applications, or other authors.
-    fn is_contested(&self) -> bool {
-        let registry = &self.cx.registry;
-        let ours = self.subscription;
-        let is_rival = |other: &Arc<Subscription>| {
-            other.author != ours.author && ours.writes_to(&other.stream, &other.local_filter)
-        };
-        registry.publications().iter().any(|own| ours.writes_to(&own.stream, &own.filter))
-            || registry.subscriptions().iter().any(is_rival)
     }
 
     /// Reports to the applier the operations that the destination has stored completely.

@@ -11,27 +11,28 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use rhio_core::id::LocalSeq;
-use rhio_core::messages::subscriber::applier::{LastValue, LastWriteDecision, Outgoing, Write};
+use rhio_core::messages::subscriber::applier::{LastValue, LastWriteDecision, Outgoing, ValueVersion, Write};
 use rhio_core::messages::subscriber::burst::{MAX_BYTES, MAX_RECORDS};
 use rhio_core::messages::subscriber::writer::{
     ACK_TIMEOUT, Destination, DestinationError, ELECTION_TIMEOUT, untracked_turn,
 };
+use rhio_core::messages::verify::content::is_server_marker;
 use rhio_nats::read::ReadError;
 use rhio_nats::sink::SinkError;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use super::StreamWriter;
+use crate::messages::future_values::StoredValue;
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::stores::keys::KeyPolicy;
-use crate::runtime::clock::now_nanos;
+use crate::messages::subscription::Subscription;
+use crate::runtime::clock::{MAX_SKEW, now_nanos};
 
 /// After this long without a reply from a stream that may have lost its leader, the keys are read again.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 /// The delay before a retry while the stream has no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(25);
-/// How far the clock of the source's NATS server may be ahead: see [`wait_for_clock`].
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
@@ -146,10 +147,12 @@ impl StreamWriter<'_> {
                 match keys.decide(value, self.subscription.author, record) {
                     LastWriteDecision::Write => newer.push((record, seq)),
                     LastWriteDecision::There => {
+                        self.report_stored(record, seq);
                         last = last.max(Some(seq));
                         done.insert(record.index);
                     }
                     LastWriteDecision::Passed => {
+                        self.report_skipped(record, seq, value);
                         self.superseded.push(record.position.seq);
                         done.insert(record.index);
                     }
@@ -160,6 +163,7 @@ impl StreamWriter<'_> {
             for ((record, _), outcome) in newer.into_iter().zip(outcomes) {
                 let subject = &*record.parts.subject;
                 if let Outcome::Stored(seq) = outcome {
+                    self.report_stored(record, seq);
                     values.insert(subject, (seq, LastValue::Own(record.position)));
                     last = last.max(Some(seq));
                     done.insert(record.index);
@@ -185,6 +189,24 @@ impl StreamWriter<'_> {
             );
         }
         Ok(last)
+    }
+
+    /// Lets the status show a value whose timestamp is in the future, or that such a value is replaced.
+    fn report_stored(&self, record: &Outgoing, seq: LocalSeq) {
+        let version = ValueVersion { time: record.position.time, author: self.subscription.author };
+        let value = StoredValue { seq: seq.0, version };
+        self.future_values.on_stored(&self.subscription.stream, &record.parts.subject, value, now_nanos());
+    }
+
+    /// The same for the `kept` value at `seq`, if a record has lost to its timestamp.
+    fn report_skipped(&self, record: &Outgoing, seq: LocalSeq, kept: LastValue) {
+        if let LastValue::Others(version) = kept
+            && !is_server_marker(&record.parts.headers)
+        {
+            let Subscription { stream, author, .. } = self.subscription;
+            let kept = StoredValue { seq: seq.0, version };
+            self.future_values.on_skipped(stream, &record.parts.subject, *author, kept, now_nanos());
+        }
     }
 
     /// One record at a time, until one has been read back to show that no subject mapping rewrites the subjects.
@@ -254,7 +276,7 @@ impl StreamWriter<'_> {
 async fn wait_for_clock(records: &[&Outgoing]) {
     let newest = records.iter().map(|record| record.position.time).max().unwrap_or_default();
     let ahead = Duration::from_nanos(newest.saturating_sub(now_nanos()));
-    if !ahead.is_zero() && ahead <= MAX_CLOCK_SKEW {
+    if !ahead.is_zero() && ahead <= MAX_SKEW {
         sleep(ahead).await;
     }
 }

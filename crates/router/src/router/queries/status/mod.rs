@@ -11,6 +11,7 @@ use rhio_api::model::{self, Obstacle, OpenInvite, Totals};
 use rhio_api::times::rfc3339;
 use rhio_core::log::fork::Fork;
 
+use crate::messages::future_monitor;
 use crate::objects::failures::{ObjectFailure, ObjectFailures};
 use crate::objects::store::transfers::{Direction, Transfer};
 use crate::replication::duplicate_keys;
@@ -119,6 +120,11 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
     let blobs = objects.blob_requests.conditions().into_iter();
     status.conditions.extend(blobs.map(|condition| ("blobs referenced by messages".to_owned(), condition)));
     status.conditions.extend(duplicate_keys::conditions(replication));
+    if detail == Detail::Full {
+        status.conditions.extend(peers::conditions(replication, &status.peers));
+        let future_values = future_monitor::problems(messages).into_iter();
+        status.conditions.extend(future_values.map(|(stream, problem)| (format!("stream '{stream}'"), problem)));
+    }
     status.subscriptions.extend(reconciled.placeholders.iter().map(subscriptions::blocked));
     status
 }

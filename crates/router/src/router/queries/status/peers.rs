@@ -11,8 +11,9 @@ use rhio_core::peers::advertisement::Advertisement;
 use rhio_net::links::discovered::Origin;
 use rhio_net::links::report::PeerReport;
 
+use crate::replication::clock_skew;
 use crate::replication::context::Context;
-use crate::status::diagnostic::ErrorCode;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// The known and the connected peers. `joined` has those that the configuration does not list.
 pub fn list(cx: &Context, joined: &BTreeSet<PublicKey>) -> Vec<model::Peer> {
@@ -26,6 +27,16 @@ pub fn list(cx: &Context, joined: &BTreeSet<PublicKey>) -> Vec<model::Peer> {
     cx.links.report().into_iter().map(describe).collect()
 }
 
+/// The problems with relays and with peers' clocks. An unknown node must not degrade health.
+pub fn conditions(cx: &Context, peers: &[model::Peer]) -> Vec<(String, Diagnostic)> {
+    let relays = cx.links.relay_failures().into_iter();
+    let relays =
+        relays.map(|failure| ("network".to_owned(), Diagnostic::new(failure.kind.into(), failure.to_string())));
+    let skewed =
+        |peer: &model::Peer| Some((format!("node {}", peer.title()), clock_skew::diagnose(peer.clock_skew_seconds?)?));
+    relays.chain(peers.iter().filter(|peer| peer.configured).filter_map(skewed)).collect()
+}
+
 fn peer(cx: &Context, report: PeerReport, joined: &BTreeSet<PublicKey>, holds: Vec<model::HeldLog>) -> model::Peer {
     let live = report.live;
     let record = report.totals;
@@ -35,7 +46,10 @@ fn peer(cx: &Context, report: PeerReport, joined: &BTreeSet<PublicKey>, holds: V
         None if report.addresses.is_empty() && report.discovered.is_empty() => ErrorCode::NoAddress,
         None => ErrorCode::NotConnected,
     };
-    let code = live.is_none().then(|| error_code.code().to_owned());
+    let code = live.is_none().then(|| {
+        let relay_fault = cx.relay_fault().filter(|_| error_code != ErrorCode::PeerRefusesConnection);
+        relay_fault.map_or(error_code, |failure| failure.kind.into()).code().to_owned()
+    });
     let capabilities = live.as_ref().and_then(|live| live.capabilities.as_ref());
     model::Peer {
         public_key: report.peer.to_string(),
@@ -55,6 +69,8 @@ fn peer(cx: &Context, report: PeerReport, joined: &BTreeSet<PublicKey>, holds: V
         loss: live.as_ref().and_then(|live| live.loss),
         path_bytes_per_second: live.as_ref().and_then(|live| live.rate),
         round_trip_seconds: live.as_ref().and_then(|live| live.round_trip).map(|rtt| rtt.as_secs_f64()),
+        clock_skew_seconds: live.as_ref().and_then(|_| clock_skew::of(cx, &report.peer)),
+        metered: live.as_ref().map(|live| live.is_metered),
         last_error: last_error.map(|error| error.to_string()),
         code,
         remote_address: live.and_then(|live| live.remote),
