@@ -189,6 +189,26 @@ async fn with_get(size: usize, drops: Drops) {
     sites.finish().await;
 }
 
+async fn as_a_referenced_blob(size: usize, drops: Drops) {
+    let mut sites = Sites::new().await;
+    let blob = content(1, size);
+    let hash = blake3::hash(&blob).to_hex().to_string();
+    sites.b.rhio.rewrite_config(|config| {
+        config.subscribe_buckets.clear();
+        config.import_bucket = Some("inbox".into());
+    });
+    put(&sites.a, "out", "k", blob.clone()).await;
+    sites.start().await;
+    sites.a.rhio.wait_for_event("catalog_complete", SOON).await;
+    let transfer = async {
+        common::publish(&sites.a, "s.blob", &[("Rhio-Blob", &hash)], "").await;
+        eventually!(PATIENCE, "the blob", get(&sites.b, "inbox", &hash).await.is_some());
+    };
+    sites.carry("a referenced blob", size, drops, transfer).await;
+    wait_for_object(&sites.b, "inbox", &hash, &blob).await;
+    sites.finish().await;
+}
+
 /// The cases run concurrently, because each waits for the idle timeout.
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
@@ -199,6 +219,7 @@ async fn nothing_is_fetched_twice_after_a_break() {
         Box::pin(as_a_delta(3 * MIB, once(3 * MIB))),
         Box::pin(as_small_objects(8 * MIB, once(8 * MIB))),
         Box::pin(with_get(3 * MIB, once(3 * MIB))),
+        Box::pin(as_a_referenced_blob(3 * MIB, once(3 * MIB))),
     );
 }
 

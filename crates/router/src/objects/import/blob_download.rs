@@ -1,9 +1,11 @@
 //! Downloads a blob, an object of which only the content hash is known, from whichever connected peer has it.
 //!
 //! Peers that have not misbehaved go first, and among equals the author of the message that references it. The first
-//! response supplies the size. The content arrives in pieces, each verified against the hash.
+//! response supplies the size. The content arrives in pieces, each verified against the hash. If the link drops and no other
+//! peer continues, the download waits for the link to return.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -13,6 +15,7 @@ use rhio_core::id::{BlobHash, PublicKey};
 use rhio_net::connection::Connection;
 use rhio_net::priority::Priority;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::source::Source;
 use crate::objects::context::Context;
@@ -22,6 +25,9 @@ use crate::objects::transfer::error::TransferError;
 
 /// How many pieces may wait for the upload, which writes the blob into a local bucket.
 const QUEUE_LEN: usize = 16;
+/// How long a download waits for its next piece once it has lost its connection. Its upload stays open meanwhile.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+const RECONNECT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct BlobSources<'a> {
     cx: &'a Context,
@@ -34,6 +40,8 @@ pub(super) struct BlobSources<'a> {
     current: Option<Response>,
     /// The error to report if no peer is left.
     failure: Option<TransferError>,
+    /// The last peer whose connection was lost during its response.
+    disconnected: Option<PublicKey>,
 }
 
 struct Response {
@@ -53,6 +61,19 @@ impl BlobSources<'_> {
     /// In bytes; 0 until a peer has responded.
     pub(super) fn size(&self) -> u64 {
         self.current.as_ref().map_or(0, |response| response.size)
+    }
+
+    /// Waits until the peer that was disconnected can be tried again. Returns whether that happened in time.
+    async fn await_reconnect(&mut self, deadline: Instant) -> bool {
+        let Some(peer) = self.disconnected.take() else { return false };
+        while Instant::now() < deadline {
+            if self.cx.replication.links.get(&peer).is_some_and(|connection| connection.close_reason().is_none()) {
+                self.untried.push(peer);
+                return true;
+            }
+            tokio::time::sleep(RECONNECT_POLL_INTERVAL).await;
+        }
+        false
     }
 }
 
@@ -108,6 +129,9 @@ impl Sources for BlobSources<'_> {
             let is_size = matches!(error, TransferError::Fetch(FetchError::Size { .. }));
             self.cx.blob_requests.demote(if is_size { current.sized_by } else { current.peer });
         }
+        if error.is_connection() {
+            self.disconnected = Some(current.peer);
+        }
         self.failure = Some(error);
         Ok(Event::Failover)
     }
@@ -138,7 +162,8 @@ pub(super) async fn start(
     let connected = cx.replication.links.report().into_iter().filter(|peer| peer.live.is_some()).map(|peer| peer.peer);
     let mut untried: Vec<PublicKey> = connected.collect();
     untried.sort_by_cached_key(|peer| (cx.blob_requests.rank(peer), *peer == author));
-    let sources = BlobSources { cx, hash, connected: untried.len(), untried, current: None, failure: None };
+    let sources =
+        BlobSources { cx, hash, connected: untried.len(), untried, current: None, failure: None, disconnected: None };
     // The size is unknown until a peer responds, so the range is open-ended.
     let mut download = Download::new(sources, 0..u64::MAX);
     download.connect().await?;
@@ -150,7 +175,7 @@ pub(super) async fn feed(
     mut download: Download<BlobSources<'_>>,
     upload: mpsc::Sender<Result<Bytes, String>>,
 ) -> Result<(), String> {
-    while let Some(piece) = download.next().await.transpose() {
+    while let Some(piece) = next_piece(&mut download).await.transpose() {
         let failure = piece.as_ref().err().cloned();
         let is_closed = upload.send(piece).await.is_err();
         if let Some(reason) = failure {
@@ -161,6 +186,16 @@ pub(super) async fn feed(
         }
     }
     Ok(())
+}
+
+async fn next_piece(download: &mut Download<BlobSources<'_>>) -> Result<Option<Bytes>, String> {
+    let mut outcome = download.next().await;
+    let deadline = Instant::now() + RECONNECT_TIMEOUT;
+    while outcome.is_err() && download.sources.await_reconnect(deadline).await {
+        download.connect().await?;
+        outcome = download.next().await;
+    }
+    outcome
 }
 
 /// Whether a peer that has failed like this is tried after the others from now on.
