@@ -1,28 +1,37 @@
-//! Relays, which connect nodes without a direct path. This file loads their CA certificates and keeps the node
-//! connected to one. [`login`] and [`address_discovery`] are parts of the relay server.
+//! Relays, which connect nodes without a direct path. This file loads their CA certificates and builds the route to
+//! each. [`login`] and [`address_discovery`] are parts of the relay server.
 
 pub mod address_discovery;
+pub mod failure;
+mod http;
 pub mod login;
+pub(crate) mod monitor;
+pub mod probe;
 pub(crate) mod proxy;
+pub mod route;
+pub mod tunnel;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
-use iroh::{Endpoint, RelayConfig, RelayUrl, RelayUrlParseError};
-use rhio_core::backoff::Backoff;
+use iroh::tls::CaTlsConfig;
+use iroh::{RelayUrl, RelayUrlParseError};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use thiserror::Error;
-use tokio_util::sync::CancellationToken;
 
-/// How long this node may be without a relay before all relays are probed.
-const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(60));
+use route::Route;
+use tunnel::HttpProxy;
 
 #[derive(Debug, Error)]
 pub enum RelayError {
     #[error("cannot load certificates from {}: {reason}", .path.display())]
     Certificate { path: PathBuf, reason: String },
+    #[error("invalid relay URL {0}")]
+    Url(String),
+    #[error("failed to configure TLS for relays: {0}")]
+    Tls(std::io::Error),
 }
 
 /// The certificates in a PEM file. Fails if there are none.
@@ -40,38 +49,21 @@ pub(crate) fn parse_url(text: &str) -> Result<RelayUrl, RelayUrlParseError> {
     Ok(url.into())
 }
 
-/// Makes iroh choose another home relay when its current one is unreachable. Peers reach this node only there, and iroh
-/// by itself probes the relays only every few minutes.
-pub(crate) async fn keep_connected(endpoint: Endpoint, relays: Vec<RelayUrl>, stop: CancellationToken) {
-    let monitor = async {
-        let mut wait = BACKOFF.min;
-        let mut has_warned = false;
-        loop {
-            if tokio::time::timeout(wait, endpoint.online()).await.is_ok() {
-                if std::mem::take(&mut has_warned) {
-                    tracing::info!(code = "relay_reconnected", "reconnected to a relay");
-                }
-                wait = BACKOFF.min;
-                tokio::time::sleep(BACKOFF.min).await;
-                continue;
-            }
-            // A relay that merely restarts is back before this warning.
-            if wait >= 4 * BACKOFF.min {
-                has_warned = true;
-                let relays: Vec<_> = relays.iter().map(ToString::to_string).collect();
-                let relays = relays.join(", ");
-                tracing::warn!(
-                    code = "relay_connect_failed",
-                    relays,
-                    "cannot connect to any relay; retrying; check that one is running and allows this node's public key"
-                );
-            }
-            // iroh probes all relays when the list changes, and this counts as a change.
-            if let Some(relay) = relays.first() {
-                endpoint.insert_relay(relay.clone(), Arc::new(RelayConfig::from(relay.clone()))).await;
-            }
-            wait = BACKOFF.after(wait);
-        }
+/// The route to each relay, in order. `proxies` is keyed by the items of `relays`, and `roots` add to the public ones.
+pub fn routes(
+    relays: &[String],
+    proxies: &BTreeMap<String, HttpProxy>,
+    roots: &[CertificateDer<'static>],
+    is_metered: bool,
+) -> Result<Arc<[Route]>, RelayError> {
+    let roots = CaTlsConfig::default().with_extra_roots(roots.iter().cloned());
+    let tls = roots.client_config(Arc::new(rustls::crypto::ring::default_provider())).map_err(RelayError::Tls)?;
+    let tls = Arc::new(tls);
+    let route = |relay: &String| {
+        let route = parse_url(relay)
+            .ok()
+            .and_then(|url| Route::new(url, proxies.get(relay).cloned(), Arc::clone(&tls), is_metered));
+        route.ok_or_else(|| RelayError::Url(relay.clone()))
     };
-    stop.run_until_cancelled(monitor).await;
+    relays.iter().map(route).collect()
 }

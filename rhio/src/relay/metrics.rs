@@ -1,8 +1,10 @@
 //! The relay's metrics, documented in `docs/reference/metrics.md`.
 
 use prometheus::core::Collector;
-use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
+use prometheus::{GaugeVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
+use rhio_api::times::epoch_seconds;
 
+use crate::certificate::{EXPIRY_HELP, EXPIRY_METRIC, START_HELP, START_METRIC, Validity};
 use crate::telemetry::logging;
 
 #[derive(Clone, Debug)]
@@ -78,9 +80,18 @@ impl Metrics {
         self.refusals(reason).inc();
     }
 
-    pub(super) fn render(&self) -> prometheus::Result<String> {
+    /// `validity` is that of the relay's certificate, if it has one.
+    pub(super) fn render(&self, validity: Option<Validity>) -> prometheus::Result<String> {
         let mut families = logging::dropped_lines_metric()?.collect();
         families.extend(self.registry.gather());
+        if let Some(Validity { not_before, not_after }) = validity {
+            for (name, help, time) in [(START_METRIC, START_HELP, not_before), (EXPIRY_METRIC, EXPIRY_HELP, not_after)]
+            {
+                let gauge = GaugeVec::new(Opts::new(name, help), &["certificate"])?;
+                gauge.with_label_values(&["relay.tls"]).set(epoch_seconds(time));
+                families.extend(gauge.collect());
+            }
+        }
         TextEncoder::new().encode_to_string(&families)
     }
 }

@@ -5,12 +5,14 @@
 mod acceptor;
 mod clients;
 mod connection;
+mod expiry;
 mod handshake;
 mod metrics;
+mod proxies;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, anyhow};
 use axum::Router;
@@ -26,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
-use crate::certificate::Certificate;
+use crate::certificate::{Certificate, Validity};
 use crate::config_file::FileWatcher;
 use crate::server::http::{self, BindError};
 use acceptor::Acceptor;
@@ -75,13 +77,14 @@ fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -> Resu
     })?;
     let address = listener.local_addr()?;
     let mut tls = None;
-    if let Some(files) = &relay.tls {
-        let certificate = Certificate::load("relay.tls", files)?;
+    let certificate = relay.tls.as_ref().map(|files| Certificate::load("relay.tls", files)).transpose()?;
+    if let Some(certificate) = certificate.clone() {
         tls = Some(certificate.acceptor()?);
         if relay.address_port != 0 {
             let discovery = bind_address_discovery(config.bind_address, relay.address_port, &certificate)?;
             tasks.spawn(discovery.run(stop.clone()));
         }
+        tasks.spawn(stop.clone().run_until_cancelled_owned(expiry::announce(Arc::clone(&certificate))));
         tasks.spawn(reload_certificate(certificate, stop.clone()));
     }
     info!(
@@ -101,7 +104,7 @@ fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -> Resu
             address = %listener.local_addr()?,
             "serving HTTP: /livez, /readyz, /metrics"
         );
-        tasks.spawn(http::serve(listener, None, router(metrics), stop.clone()));
+        tasks.spawn(http::serve(listener, None, router(metrics, certificate), stop.clone()));
     }
     Ok(state)
 }
@@ -138,17 +141,22 @@ fn bind_address_discovery(
     opened.context("failed to listen on relay.address_port")
 }
 
-fn router(metrics: Metrics) -> Router {
-    let scrape = move || async move { metrics_response(&metrics) };
-    // The relay has no dependencies, so it is ready as soon as it responds.
-    Router::new()
-        .route("/livez", get(|| async { "ok\n" }))
-        .route("/readyz", get(|| async { "ok\n" }))
-        .route("/metrics", get(scrape))
+fn router(metrics: Metrics, certificate: Option<Arc<Certificate>>) -> Router {
+    let validity = move || certificate.as_ref().and_then(|certificate| certificate.leaf_validity());
+    let exported = validity.clone();
+    let scrape = move || async move { metrics_response(&metrics, exported()) };
+    // The relay has no dependencies, but no node can connect while its certificate is invalid.
+    let ready = move || async move {
+        match validity().and_then(|validity| expiry::unusable(validity, SystemTime::now())) {
+            Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+            None => (StatusCode::OK, "ok\n".to_owned()),
+        }
+    };
+    Router::new().route("/livez", get(|| async { "ok\n" })).route("/readyz", get(ready)).route("/metrics", get(scrape))
 }
 
-fn metrics_response(metrics: &Metrics) -> Response {
-    match metrics.render() {
+fn metrics_response(metrics: &Metrics, validity: Option<Validity>) -> Response {
+    match metrics.render(validity) {
         Ok(text) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
@@ -188,5 +196,7 @@ pub fn transport(config: &Config) -> Result<Transport> {
         compression: network.compression,
         relays: network.relays.clone(),
         relay_roots,
+        proxies: proxies::choose(&network.proxy, &network.relays, |name| std::env::var(name).ok()),
+        metered: network.metered,
     })
 }

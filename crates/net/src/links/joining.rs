@@ -23,6 +23,7 @@ use crate::endpoint::NetworkError;
 use crate::protocol::Version;
 use crate::protocol::join::{MAX_FRAME_LEN, Proof, Verdict};
 use crate::protocol::token::Token;
+use crate::relay::failure::RelayFailure;
 use crate::stream::{self, FrameReader, FrameWriter, StreamError};
 
 /// The maximum number of unknown nodes whose join request is awaited at once.
@@ -71,6 +72,11 @@ impl Links {
 
     pub fn relays(&self) -> Vec<String> {
         self.inner.network.relays()
+    }
+
+    /// Why each relay fails, while this node is connected to none.
+    pub fn relay_failures(&self) -> Vec<RelayFailure> {
+        self.inner.network.relay_failures()
     }
 
     /// Presents a token to its inviter, within 18 s. Returns the verdict, and the endpoints that are worth dialling

@@ -1,4 +1,4 @@
-//! A local HTTP proxy through which iroh connects to relays.
+//! A local HTTP proxy through which iroh connects to relays. It forwards each request along the relay's [`Route`].
 //!
 //! iroh queues a few packets for each relay. It drops them while it is connecting, but not if the connection is refused
 //! at once. The full queue then blocks sends to every other relay for a minute. This proxy therefore holds a CONNECT
@@ -7,23 +7,23 @@
 //! iroh measures each relay's latency through the proxy too: with CONNECT, or with GET if the relay has no TLS. It
 //! waits for all results before it chooses a relay, so a GET is not retried.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use iroh::RelayUrl;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
+
+use super::route::{Route, authority};
 
 /// How long a CONNECT waits for its relay. iroh drops its queued packets after 3 s, and times out after 10 s including
 /// the handshakes that follow.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(6);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// How long iroh may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,20 +39,19 @@ pub(crate) struct RelayProxy {
     listener: TcpListener,
     /// The proxy URL to configure in iroh.
     pub(crate) address: RelayUrl,
-    /// `host:port` of each relay. Other targets are refused.
-    relays: BTreeSet<String>,
+    /// Other targets than these relays are refused.
+    routes: Arc<[Route]>,
 }
 
 impl RelayProxy {
-    pub(crate) async fn bind(relays: &[RelayUrl]) -> io::Result<Self> {
+    pub(crate) async fn bind(routes: Arc<[Route]>) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = format!("http://{}", listener.local_addr()?).parse().map_err(io::Error::other)?;
-        Ok(Self { listener, address, relays: relays.iter().filter_map(authority).collect() })
+        Ok(Self { listener, address, routes })
     }
 
     pub(crate) async fn run(self, stop: CancellationToken) {
-        let Self { listener, relays, .. } = self;
-        let relays = Arc::new(relays);
+        let Self { listener, routes, .. } = self;
         let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
             let Some(accepted) = stop.run_until_cancelled(listener.accept()).await else { return };
@@ -61,10 +60,10 @@ impl RelayProxy {
                 sleep(RETRY_INTERVAL).await;
                 continue;
             };
-            let relays = Arc::clone(&relays);
+            let routes = Arc::clone(&routes);
             let stop = stop.clone();
             tokio::spawn(async move {
-                let forwarded = stop.run_until_cancelled(forward(client, &relays)).await;
+                let forwarded = stop.run_until_cancelled(forward(client, &routes)).await;
                 if let Some(Err(error)) = forwarded {
                     tracing::debug!(%error, "relay connection ended");
                 }
@@ -74,37 +73,41 @@ impl RelayProxy {
     }
 }
 
-/// `host:port`, as in a CONNECT request.
-fn authority(relay: &RelayUrl) -> Option<String> {
-    Some(format!("{}:{}", relay.host_str()?, relay.port_or_known_default()?))
-}
-
-async fn forward(mut client: TcpStream, relays: &BTreeSet<String>) -> io::Result<()> {
+async fn forward(mut client: TcpStream, routes: &[Route]) -> io::Result<()> {
     client.set_nodelay(true)?;
     let (target, get_request) = timeout(REQUEST_TIMEOUT, read_request(&mut client)).await??;
-    let Some(relay) = relays.get(&target) else {
+    let Some(route) = routes.iter().find(|route| route.authority == target) else {
         return client.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await;
     };
-    let started = Instant::now();
-    let mut upstream = loop {
-        let error = match timeout(CONNECT_TIMEOUT, TcpStream::connect(relay)).await {
-            Ok(Ok(upstream)) => break upstream,
-            Ok(Err(error)) => error,
-            Err(elapsed) => elapsed.into(),
-        };
-        if get_request.is_some() || started.elapsed() >= RELAY_TIMEOUT {
-            client.write_all(b"HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n").await?;
-            return Err(error);
-        }
-        sleep(RETRY_INTERVAL).await;
+    let deadline = Instant::now() + if get_request.is_some() { Duration::ZERO } else { RELAY_TIMEOUT };
+    let Some(mut upstream) = route.connect(deadline).await else {
+        // A site's proxy may have refused at once.
+        sleep_until(deadline).await;
+        return client.write_all(b"HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n").await;
     };
-    upstream.set_nodelay(true)?;
     match get_request {
         Some(request) => upstream.write_all(&request).await?,
         None => client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?,
     }
-    tokio::io::copy_bidirectional_with_sizes(&mut client, &mut upstream, BUFFER_LEN, BUFFER_LEN).await?;
-    Ok(())
+    upstream.flush().await?;
+    let (from_client, to_client) = client.split();
+    let (from_upstream, to_upstream) = tokio::io::split(upstream);
+    // The connection ends when iroh closes it. A silent relay or proxy would otherwise keep its slot forever.
+    tokio::select! {
+        sent = copy(from_client, to_upstream) => sent,
+        Err(error) = copy(from_upstream, to_client) => Err(error),
+    }
+}
+
+/// Copies until the end of `from`, and then shuts `to` down.
+async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
+    let mut buffer = Vec::with_capacity(BUFFER_LEN);
+    while from.read_buf(&mut buffer).await? > 0 {
+        to.write_all(&buffer).await?;
+        to.flush().await?;
+        buffer.clear();
+    }
+    timeout(REQUEST_TIMEOUT, to.shutdown()).await?
 }
 
 /// Reads a request's head. Returns its `host:port`, and for a GET also the bytes to forward. The client must send
@@ -131,6 +134,13 @@ async fn read_request(client: &mut TcpStream) -> io::Result<(String, Option<Vec<
 mod tests {
     use super::*;
 
+    async fn proxy_to(authority: &str) -> RelayProxy {
+        let tls = iroh::tls::CaTlsConfig::default().client_config(Arc::new(rustls::crypto::ring::default_provider()));
+        let url = format!("http://{authority}").parse().expect("an address");
+        let route = Route::new(url, None, Arc::new(tls.expect("a configuration")), false).expect("a host");
+        RelayProxy::bind(Arc::new([route])).await.expect("a port")
+    }
+
     async fn send_connect(proxy: &RelayProxy, authority: &str) -> TcpStream {
         let port = proxy.address.port().expect("a port");
         let mut client = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.expect("a connection");
@@ -149,8 +159,7 @@ mod tests {
         let taken = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let authority = taken.local_addr().expect("an address").to_string();
         drop(taken);
-        let relay = format!("http://{authority}").parse().expect("an address");
-        let proxy = RelayProxy::bind(&[relay]).await.expect("a port");
+        let proxy = proxy_to(&authority).await;
         let (mut client, mut other) =
             (send_connect(&proxy, &authority).await, send_connect(&proxy, "127.0.0.1:22").await);
         let stop = CancellationToken::new();
@@ -169,11 +178,30 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_relay_that_never_closes_does_not_keep_a_slot() {
+        let relay = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let authority = relay.local_addr().expect("an address").to_string();
+        let proxy = proxy_to(&authority).await;
+        let mut clients = Vec::new();
+        for _ in 0..=MAX_CONNECTIONS {
+            clients.push(send_connect(&proxy, &authority).await);
+        }
+        let stop = CancellationToken::new();
+        tokio::spawn(proxy.run(stop.clone()));
+        let mut silent = Vec::new();
+        for mut client in clients {
+            assert_eq!(read_status(&mut client).await, "HTTP/1.1 200");
+            client.shutdown().await.expect("closed");
+            silent.push((client, relay.accept().await.expect("a connection")));
+        }
+        stop.cancel();
+    }
+
+    #[tokio::test]
     async fn get_is_forwarded_and_fails_at_once_if_the_relay_is_down() {
         let relay = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let authority = relay.local_addr().expect("an address");
-        let proxy =
-            RelayProxy::bind(&[format!("http://{authority}").parse().expect("an address")]).await.expect("a port");
+        let proxy = proxy_to(&authority.to_string()).await;
         let port = proxy.address.port().expect("a port");
         let stop = CancellationToken::new();
         tokio::spawn(proxy.run(stop.clone()));

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::environment::Environment;
 use super::nats::NO_NATS;
-use super::{CheckResult, Item, Plan};
+use super::{CheckResult, Item, Plan, relays};
 use crate::cli::render::numbers::round_trip;
 use crate::status::health::is_reached_via_replica;
 
@@ -184,8 +184,14 @@ async fn check(env: &Environment, known: &Known) -> CheckResult {
     let begun = Instant::now();
     let checked = match timeout(DIAL_TIMEOUT, network.dial(known.key, &known.endpoints)).await {
         Ok(Ok(connection)) => connected(env, &connection, &addresses, begun.elapsed()).await,
+        Ok(Err(NetworkError::Timeout | NetworkError::NoRelay(_))) | Err(_) => match relays::outage(env).await {
+            Some(failure) => CheckResult::fail(
+                format!("connection to {addresses} timed out, and no relay responds: {failure}"),
+                failure.kind.remedy(),
+            ),
+            None => timed_out(&addresses),
+        },
         Ok(Err(error)) => failed(env, &addresses, &error),
-        Err(_) => timed_out(&addresses),
     };
     match checked.outcome {
         super::Outcome::Ok if !unresolved.is_empty() => CheckResult::warn(
@@ -237,9 +243,16 @@ fn connection(env: &Environment, status: &NodeStatus, peer: &Peer, author: bool)
         return CheckResult::ok(format!("the daemon is connected to {address} ({way}){trip}"));
     }
     let reason = peer.last_error.as_deref().unwrap_or("reason unknown");
+    let cause = peer.code.as_deref().and_then(ErrorCode::find);
+    if let Some(cause @ (ErrorCode::RelayTls | ErrorCode::RelayProxy)) = cause
+        && peer.wanted
+        && (!peer.addresses.is_empty() || !is_reached_via_replica(peer, &status.subscriptions))
+    {
+        return CheckResult::fail(format!("the daemon is not connected: {reason}"), cause.remedy());
+    }
     if peer.wanted && !peer.addresses.is_empty() {
         let me = &status.public_key;
-        let remedy = match peer.code.as_deref().and_then(ErrorCode::find) {
+        let remedy = match cause {
             Some(cause @ ErrorCode::PeerRefusesConnection) => format!("{}: {me}", cause.remedy()),
             _ => format!("check that the peer is running, its UDP port is open, and its 'nodes' lists {me}"),
         };
@@ -326,7 +339,6 @@ fn failed(env: &Environment, addresses: &str, error: &NetworkError) -> CheckResu
         NetworkError::Unresolved(reason) => {
             CheckResult::fail(format!("no address: {reason}"), "check 'endpoints' and DNS")
         }
-        NetworkError::Timeout => timed_out(addresses),
         NetworkError::ProtocolMismatch => CheckResult::fail(
             format!("the endpoint at {addresses} does not belong to network '{}'", env.config.network_id),
             "use the same network_id and compatible rhio versions on both nodes",

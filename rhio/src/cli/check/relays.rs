@@ -1,80 +1,55 @@
-//! Checks that each relay responds. Only a running daemon can find out whether a relay lists this node.
+//! Checks that each relay responds, by the route that the daemon takes. Only a running daemon can find out whether a relay
+//! lists this node.
 
-use std::time::Duration;
+use std::sync::Arc;
 
-use anyhow::{Context as _, Result};
-use data_encoding::BASE64;
-use reqwest::{Certificate, Client, RequestBuilder, Response, StatusCode, Url, header};
-use rhio_net::relay::login::ProtocolVersion;
-use tokio::time::Instant;
+use anyhow::Result;
+use futures_util::future::join_all;
+use rhio_net::relay::failure::RelayFailure;
+use rhio_net::relay::probe::Reached;
+use rhio_net::relay::route::Route;
 
 use super::environment::Environment;
 use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::round_trip;
-use crate::error_chain::root_cause;
-
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+use crate::relay;
 
 pub(super) fn plan(plan: &mut Plan, env: &Environment) {
-    for relay in env.config.network.relays.clone() {
-        plan.add(Item::named("relay", "relay", &relay), |env| async move { check(&env, &relay).await });
+    for (index, relay) in env.config.network.relays.iter().enumerate() {
+        plan.add(Item::named("relay", "relay", relay), move |env| async move {
+            match routes(&env).as_ref().map(|routes| routes.get(index)) {
+                Ok(Some(route)) => check(route).await,
+                Ok(None) => CheckResult::skipped("not in network.relays"),
+                Err(error) => CheckResult::fail(format!("{error:#}"), "check network.relays and network.relay_ca"),
+            }
+        });
     }
 }
 
-async fn check(env: &Environment, relay: &str) -> CheckResult {
-    probe(env, relay).await.unwrap_or_else(|error| {
-        CheckResult::fail(
-            format!("{error:#}"),
-            "check that the relay is running, its TCP port is open, and its certificate is trusted (network.relay_ca)",
-        )
-    })
+fn routes(env: &Environment) -> Result<Arc<[Route]>> {
+    let transport = relay::transport(&env.config)?;
+    Ok(rhio_net::relay::routes(&transport.relays, &transport.proxies, &transport.relay_roots, transport.metered)?)
 }
 
-/// Sends a node's first two requests. Any web server may answer the latency probe, but only a relay accepts the upgrade.
-async fn probe(env: &Environment, relay: &str) -> Result<CheckResult> {
-    let url = Url::parse(relay)?;
-    let client = client(env, &url)?;
-    let begun = Instant::now();
-    let status = send(client.get(url.join("/ping")?)).await?.status();
-    let took = round_trip(begun.elapsed().as_secs_f64());
-    if status != StatusCode::OK {
-        return Ok(CheckResult::fail(
-            format!("not a relay: GET /ping returned {status}"),
-            "check the URL in network.relays; an ingress must forward all paths",
-        ));
+async fn check(route: &Route) -> CheckResult {
+    let Reached { took, proxy_failure } = match route.probe().await {
+        Ok(reached) => reached,
+        Err(failure) => return CheckResult::fail(failure.reason, failure.kind.remedy()),
+    };
+    let took = round_trip(took.as_secs_f64());
+    if let Some(failure) = proxy_failure {
+        return CheckResult::warn(
+            format!("responded in {took}, but only to a direct connection: {}", failure.reason),
+            "add the relay's host to NO_PROXY, set network.proxy to \"none\", or fix the proxy",
+        );
     }
-    let versions: Vec<_> = ProtocolVersion::ALL.iter().map(|version| version.to_str()).collect();
-    let upgrade = client
-        .get(url.join("/relay")?)
-        .header(header::CONNECTION, "upgrade")
-        .header(header::UPGRADE, "websocket")
-        .header(header::SEC_WEBSOCKET_VERSION, "13")
-        .header(header::SEC_WEBSOCKET_KEY, BASE64.encode(&fastrand::u128(..).to_le_bytes()))
-        .header(header::SEC_WEBSOCKET_PROTOCOL, versions.join(", "));
-    let response = send(upgrade).await?;
-    let chosen = response.headers().get(header::SEC_WEBSOCKET_PROTOCOL).and_then(|value| value.to_str().ok());
-    if response.status() == StatusCode::SWITCHING_PROTOCOLS && chosen.is_some_and(|chosen| versions.contains(&chosen)) {
-        return Ok(CheckResult::ok(format!("responded in {took} (admission not tested)")));
-    }
-    Ok(CheckResult::fail(
-        format!("not a relay: the WebSocket upgrade at /relay returned {} without a relay protocol", response.status()),
-        "check the URL in network.relays; an ingress must forward WebSockets",
-    ))
+    let through = route.proxy().map(|proxy| format!(" through {}", proxy.name())).unwrap_or_default();
+    CheckResult::ok(format!("responded in {took}{through} (admission not tested)"))
 }
 
-async fn send(request: RequestBuilder) -> Result<Response> {
-    request.send().await.map_err(|error| anyhow::anyhow!(root_cause(&error)))
-}
-
-fn client(env: &Environment, url: &Url) -> Result<Client> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut builder = Client::builder().timeout(REQUEST_TIMEOUT).no_proxy().http1_only();
-    if url.scheme() == "http" {
-        // Without TLS the system's certificates need not exist.
-        builder = builder.tls_certs_only([]);
-    } else if let Some(file) = &env.config.network.relay_ca {
-        let pem = std::fs::read(file).with_context(|| format!("failed to read network.relay_ca {}", file.display()))?;
-        builder = builder.tls_certs_merge(Certificate::from_pem_bundle(&pem)?);
-    }
-    Ok(builder.build()?)
+/// Why the first relay fails, if there are relays and none responds.
+pub(super) async fn outage(env: &Environment) -> Option<RelayFailure> {
+    let routes = routes(env).ok()?;
+    let probed = join_all(routes.iter().map(Route::probe)).await;
+    probed.into_iter().map(Result::err).collect::<Option<Vec<_>>>()?.into_iter().next()
 }

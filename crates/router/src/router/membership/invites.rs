@@ -13,6 +13,7 @@ use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::settings::router::{Node, Settings, check_name};
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
+use rhio_net::endpoint::NetworkError;
 use rhio_net::links::{Inviter, JoinError};
 use rhio_net::protocol::join::{Proof, Verdict};
 use rhio_net::protocol::token::Token;
@@ -152,6 +153,9 @@ impl Membership {
             JoinError::Unsupported => format!("{error}; upgrade it, or list both nodes in each other's 'nodes'"),
             JoinError::Stream(_) => format!("no reply from the inviter: {error}; repeat the join with the same token"),
             JoinError::Dial(_) if token.expires <= now_millis() => return expired(),
+            JoinError::Dial(NetworkError::NoRelay(failure)) => {
+                format!("cannot reach the inviter directly or through {failure}; {}", failure.kind.remedy())
+            }
             JoinError::Dial(_) => {
                 let addresses: Vec<_> = token.endpoints.iter().map(ToString::to_string).collect();
                 let own = self.cx.links.relays();

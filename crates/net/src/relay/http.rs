@@ -1,0 +1,113 @@
+//! The little HTTP/1.1 that precedes a tunnel or a WebSocket: a connection, and one request without a body.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustls::ClientConfig;
+use rustls_pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+/// Covers name resolution and the TCP handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_HEAD_LEN: usize = 16 * 1024;
+const MAX_HEADERS: usize = 100;
+
+pub(super) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+
+/// A connection with or without TLS. Writes need a flush.
+pub(super) type Stream = Box<dyn Io>;
+
+#[derive(Debug)]
+pub(super) struct Response {
+    pub(super) status: u16,
+    /// The header `Sec-WebSocket-Protocol`.
+    pub(super) protocol: Option<String>,
+}
+
+/// Fails with [`io::ErrorKind::TimedOut`] after `limit`.
+pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} s", limit.as_secs()));
+    timeout(limit, work).await.map_err(timed_out)?
+}
+
+/// Connects to `host:port`.
+pub(super) async fn connect(authority: &str) -> io::Result<Stream> {
+    let stream = within(CONNECT_TIMEOUT, TcpStream::connect(authority)).await?;
+    stream.set_nodelay(true)?;
+    Ok(Box::new(stream))
+}
+
+/// Runs the TLS handshake with the server at `host:port`.
+pub(super) async fn start_tls(stream: Stream, authority: &str, tls: &Arc<ClientConfig>) -> io::Result<Stream> {
+    let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host).trim_matches(['[', ']']);
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    Ok(Box::new(TlsConnector::from(Arc::clone(tls)).connect(name, stream).await?))
+}
+
+/// Sends a request and reads the head of the response. It reads single bytes, to leave what follows in the stream.
+pub(super) async fn exchange(stream: &mut Stream, request: &str) -> io::Result<Response> {
+    stream.write_all(request.as_bytes()).await?;
+    stream.flush().await?;
+    let mut head = Vec::new();
+    while head.len() < MAX_HEAD_LEN {
+        let byte = stream.read_u8().await.map_err(|error| match error.kind() {
+            io::ErrorKind::UnexpectedEof => io::Error::other("the connection closed without a response"),
+            _ => error,
+        })?;
+        head.push(byte);
+        if byte == b'\n'
+            && let Some(response) = parse(&head)?
+        {
+            return Ok(response);
+        }
+    }
+    Err(io::Error::other("the response headers are too long"))
+}
+
+/// `None` while the head is incomplete.
+fn parse(head: &[u8]) -> io::Result<Option<Response>> {
+    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
+    let mut response = httparse::Response::new(&mut headers);
+    let parsed = response.parse(head).map_err(|error| io::Error::other(format!("invalid HTTP response: {error}")))?;
+    let protocol = response.headers.iter().find(|header| header.name.eq_ignore_ascii_case("sec-websocket-protocol"));
+    let protocol = protocol.map(|header| String::from_utf8_lossy(header.value).into_owned());
+    Ok(response.code.filter(|_| parsed.is_complete()).map(|status| Response { status, protocol }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn respond_with(response: &[u8]) -> (io::Result<Response>, Stream) {
+        let (client, mut server) = tokio::io::duplex(2 * MAX_HEAD_LEN);
+        server.write_all(response).await.expect("written");
+        server.shutdown().await.expect("closed");
+        let mut client: Stream = Box::new(client);
+        (exchange(&mut client, "GET / HTTP/1.1\r\n\r\n").await, client)
+    }
+
+    #[tokio::test]
+    async fn bytes_after_the_head_stay_in_the_stream() {
+        let (response, mut stream) = respond_with(b"HTTP/1.0 200 Connection established\r\nVia: x\r\n\r\nrest").await;
+        let mut rest = String::new();
+        stream.read_to_string(&mut rest).await.expect("read");
+        assert_eq!((response.expect("a response").status, rest.as_str()), (200, "rest"));
+    }
+
+    #[tokio::test]
+    async fn a_truncated_endless_or_foreign_response_is_an_error() {
+        let endless = [b"HTTP/1.1 200 OK\r\nx: ".as_slice(), &[b'x'; MAX_HEAD_LEN]].concat();
+        let cases: [(&[u8], &str); 3] =
+            [(b"HTTP/1.1 200 OK\r\n", "closed"), (&endless, "too long"), (b"SSH-2.0-x\r\n", "invalid HTTP")];
+        for (response, expected) in cases {
+            let error = respond_with(response).await.0.expect_err("an error").to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}
