@@ -26,6 +26,7 @@ mod process;
 mod rhio;
 pub mod sensors;
 mod three;
+mod tinyproxy;
 pub mod wan;
 mod weed;
 
@@ -40,9 +41,10 @@ pub use nats::{NatsOptions, NatsServer, StoreCopy, find_nats_server};
 pub use nats_proxy::{AckFault, NatsProxy, PublishFault};
 pub use objects::ObjectServer;
 pub use ports::PortLease;
-pub use process::Ended;
+pub use process::{Ended, remove_inherited_proxies};
 pub use rhio::{
     Answer, LogEvent, LogLine, Node, Publish, PublishBucket, Rhio, RhioBuilder, RhioConfig, S3Section, Subscribe,
     SubscribeBucket, find_rhio,
 };
+pub use tinyproxy::Tinyproxy;
 pub use weed::{ACCESS_KEY as S3_ACCESS_KEY, Bucket, Headers, SECRET_KEY as S3_SECRET_KEY, WeedServer, find_weed};

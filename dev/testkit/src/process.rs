@@ -64,6 +64,7 @@ impl Process {
         folder: &TempDir,
     ) -> io::Result<Self> {
         let log = File::options().create(true).append(true).open(log)?;
+        remove_inherited_proxies(&mut command);
         // The Go servers hold little data here, and would spend half their time on garbage collection.
         command.env("GOGC", "off").env("GOMEMLIMIT", "512MiB");
         // A separate process group, so that Ctrl-C reaches only this process, which stops its children gracefully.
@@ -174,6 +175,17 @@ impl Drop for Process {
             let _ = pipe.write_all(b"done\n");
         }
         let _ = self.watchdog.wait();
+    }
+}
+
+/// Keeps the test run's proxy settings from a child. Variables that are set on the command stay.
+pub fn remove_inherited_proxies(command: &mut Command) {
+    for name in ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "NO_PROXY"] {
+        for name in [name.to_owned(), name.to_lowercase()] {
+            if !command.get_envs().any(|(set, _)| set == name.as_str()) {
+                command.env_remove(name);
+            }
+        }
     }
 }
 

@@ -10,14 +10,20 @@
 )]
 
 mod bandwidth;
+mod clocks;
 mod compression;
+mod drops;
 mod handshake_flood;
+mod message_drops;
+mod metered;
 mod other_relays;
 mod partitions;
 mod path_changes;
+mod proxies;
 mod redirects;
 mod relays;
 mod round_trips;
+mod schedule;
 mod transport;
 
 use std::time::Duration;

@@ -134,6 +134,7 @@ impl Rhio {
         // Makes the tests' large objects use multipart uploads.
         command.env("RHIO_TEST_LARGEST_PUT", (8 << 20).to_string());
         command.envs(&self.env);
+        crate::process::remove_inherited_proxies(&mut command);
         command
     }
 

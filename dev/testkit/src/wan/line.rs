@@ -69,6 +69,8 @@ pub struct Carried {
     pub lost: u64,
     /// Packets that found the queue full.
     pub dropped: u64,
+    /// The bytes of all packets that were sent, whether or not they got through.
+    pub sent_bytes: u64,
 }
 
 /// The state of a link.
@@ -80,11 +82,14 @@ pub(super) struct Progress {
     last: Option<Instant>,
     is_losing: bool,
     pub(super) carried: Carried,
+    /// The link is cut when `carried.bytes` reaches this.
+    pub(super) cut_at: Option<u64>,
 }
 
 impl Progress {
     /// The arrival time of a packet sent now; `None` if it is lost.
     pub(super) fn pass(&mut self, line: &Line, bytes: usize, now: Instant, random: &mut Rng) -> Option<Instant> {
+        self.carried.sent_bytes += bytes as u64;
         if line.is_cut || bytes > line.largest {
             self.carried.lost += 1;
             return None;
@@ -182,7 +187,7 @@ mod tests {
     #[test]
     fn the_mtu_drops_large_packets_and_a_cut_drops_all() {
         let (progress, _) = send(&Line { largest: 1249, ..Line::default() }, 10);
-        assert_eq!(progress.carried, Carried { lost: 10, ..Carried::default() });
+        assert_eq!(progress.carried, Carried { lost: 10, sent_bytes: 12_500, ..Carried::default() });
         let (progress, _) = send(&Line { is_cut: true, ..Line::default() }, 10);
         assert_eq!(progress.carried.lost, 10);
     }

@@ -90,12 +90,23 @@ impl Wan {
         self.router.network().line(from, to).0 = line;
     }
 
-    /// Cuts or restores the link between two sites, and keeps its other properties.
+    /// Cuts or restores the link between two sites, and keeps its other properties. Cancels [`cut_after`](Self::cut_after).
     pub fn cut(&self, one: usize, other: usize, is_cut: bool) {
+        self.router.network().cut(one, other, is_cut);
+    }
+
+    /// Restores the link between two sites, and cuts it in both directions once it has carried `bytes` more IP bytes
+    /// from `from` to `to`. The packet that reaches the limit is the last one.
+    pub fn cut_after(&self, from: usize, to: usize, bytes: u64) {
         let mut network = self.router.network();
-        for (from, to) in [(one, other), (other, one)] {
-            network.line(from, to).0.is_cut = is_cut;
-        }
+        network.cut(from, to, false);
+        let progress = &mut network.line(from, to).1;
+        progress.cut_at = Some(progress.carried.bytes + bytes);
+    }
+
+    /// Whether the link from one site to another is cut.
+    pub fn is_cut(&self, from: usize, to: usize) -> bool {
+        self.router.network().line(from, to).0.is_cut
     }
 
     /// The traffic from one site to another so far.

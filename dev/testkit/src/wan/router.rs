@@ -60,6 +60,14 @@ impl Network {
         &mut self.lines[from * sites + to]
     }
 
+    pub(super) fn cut(&mut self, one: usize, other: usize, is_cut: bool) {
+        for (from, to) in [(one, other), (other, one)] {
+            let (line, progress) = self.line(from, to);
+            line.is_cut = is_cut;
+            progress.cut_at = None;
+        }
+    }
+
     /// The destination site and arrival time of a packet that is sent now, and takes `wire_len` bytes on the link.
     fn pass(&mut self, from: usize, bytes: &mut [u8], wire_len: usize, random: &mut Rng) -> Option<(Instant, usize)> {
         let (protocol, to) = match packet::read_v6(bytes) {
@@ -73,6 +81,9 @@ impl Network {
         let due = progress.pass(line, wire_len, Instant::now(), random)?;
         if protocol == UDP {
             progress.carried.udp_bytes += wire_len as u64;
+        }
+        if progress.cut_at.is_some_and(|limit| progress.carried.bytes >= limit) {
+            self.cut(from, to, true);
         }
         Some((due, to))
     }

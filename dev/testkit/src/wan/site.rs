@@ -5,6 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
 use std::process::{Child, Command};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
@@ -129,6 +130,11 @@ impl Site {
         self.router.network().sites[self.index()].nat = nat.map(Translation::new);
         let address = if nat.is_some() { INSIDE } else { self.address() };
         self.place.settle(address).unwrap_or_else(|e| panic!("{e:#}"));
+    }
+
+    /// Lets the NAT's UDP mappings expire this long after their last outbound packet. Panics without a NAT.
+    pub fn set_nat_timeout(&self, timeout: Duration) {
+        self.router.network().sites[self.index()].nat.as_mut().expect("a site behind a NAT").udp_timeout = timeout;
     }
 
     /// Drops the NAT's mappings, so that every flow gets a new external port.

@@ -75,6 +75,42 @@ fn a_nat_admits_only_replies() {
     assert_ne!(seen[0], seen[1]);
 }
 
+#[test]
+#[ignore = "needs root: make test-all"]
+fn an_expired_mapping_admits_nothing_and_returns_on_another_port() {
+    let wan = Wan::new(2);
+    wan.site(0).set_nat(Some(Nat::Steady));
+    let [inside, outside] = [0, 1].map(|n| socket(wan.site(n)));
+    inside.send_to(b"hello", address(wan.site(1), &outside)).expect("sent");
+    let (_, seen) = hear(&outside).expect("a packet");
+    wan.site(0).set_nat_timeout(Duration::ZERO);
+    outside.send_to(b"too late", seen).expect("sent");
+    assert_eq!(hear(&inside), None);
+    inside.send_to(b"hello", address(wan.site(1), &outside)).expect("sent");
+    assert_ne!(hear(&outside).expect("a packet").1, seen);
+}
+
+#[test]
+#[ignore = "needs root: make test-all"]
+fn a_link_is_cut_after_its_bytes() {
+    let wan = Wan::new(2);
+    let [a, b] = [0, 1].map(|n| socket(wan.site(n)));
+    for window in 1..=2 {
+        wan.cut_after(0, 1, 250);
+        for _ in 0..5 {
+            // 100 bytes with the headers.
+            a.send_to(&[7; 72], address(wan.site(1), &b)).expect("sent");
+        }
+        let mut poll = crate::Poll::new(SOON);
+        while wan.carried(0, 1).sent_bytes < 500 * window {
+            poll.check(&"the router to take the packets", "it has not");
+            poll.pause_blocking();
+        }
+        assert_eq!(wan.carried(0, 1).bytes, 300 * window);
+        assert!(wan.is_cut(0, 1) && wan.is_cut(1, 0));
+    }
+}
+
 /// The throughput of one TCP connection, in bits per second.
 fn speed(wan: &Wan, lasting: Duration) -> f64 {
     let listener = wan.site(1).inside(|| TcpListener::bind("0.0.0.0:0")).expect("a port");
