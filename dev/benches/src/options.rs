@@ -259,6 +259,10 @@ pub enum Part {
     Gateway,
     /// IP bytes per small message over an emulated link, which needs root
     WireBytes,
+    /// A stream and a bucket over a link of 2 Mbit/s that is down for 20 s of every 30, which needs root
+    Outages,
+    /// IP bytes per month of an idle link and a silent peer, which needs root and 15 minutes: only when it is named
+    Monthly,
     /// A data set to five sites on four continents, and to a new site, which needs root
     Regions,
     /// Simulated discovery and fan-out with up to 1,000 sites
@@ -288,7 +292,7 @@ impl Part {
             | Self::Compressed
             | Self::Providers
             | Self::OnDemand => Some(Self::Links),
-            Self::Congestion | Self::Delta | Self::Gateway => Some(Self::Links),
+            Self::Congestion | Self::Delta | Self::Gateway | Self::Outages => Some(Self::Links),
             Self::NoForwarding => Some(Self::FanOut),
             Self::Headline
             | Self::Messages
@@ -298,6 +302,7 @@ impl Part {
             | Self::Many
             | Self::Scale
             | Self::Catalogs
+            | Self::Monthly
             | Self::Regions
             | Self::Sites
             | Self::Links
@@ -335,7 +340,13 @@ impl Options {
         if self.only.is_empty() {
             return !matches!(
                 part,
-                Part::Huge | Part::Many | Part::Scale | Part::Catalogs | Part::FanOut | Part::NoForwarding
+                Part::Huge
+                    | Part::Many
+                    | Part::Scale
+                    | Part::Catalogs
+                    | Part::Monthly
+                    | Part::FanOut
+                    | Part::NoForwarding
             );
         }
         self.only.contains(&part) || part.group().is_some_and(|group| self.wants(group))

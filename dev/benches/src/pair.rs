@@ -87,11 +87,22 @@ pub struct Setup<'a> {
     pub publications: usize,
     /// Whether [`FEW`] is replicated too.
     pub has_few: bool,
+    /// Further lines for the configuration of every NATS server.
+    pub nats_config: &'a str,
 }
 
 impl Setup<'_> {
-    fn plain(side: Side) -> Self {
-        Self { side, binary: None, wan: None, topology: Topology::Single, publications: 1, has_few: false }
+    /// One publication between single servers on loopback.
+    pub fn plain(side: Side) -> Self {
+        Self {
+            side,
+            binary: None,
+            wan: None,
+            topology: Topology::Single,
+            publications: 1,
+            has_few: false,
+            nats_config: "",
+        }
     }
 
     fn site(&self, number: usize) -> Option<&Site> {
@@ -132,7 +143,8 @@ impl Pair {
         let Setup { side, topology, publications, .. } = setup;
         let address_a = setup.site(0).map_or(Ipv4Addr::LOCALHOST, Site::address);
         let certificates = Certificates::of(&[&address_a.to_string()]);
-        let options = |number| setup.site(number).into_iter().fold(NatsOptions::new(), NatsOptions::at);
+        let options =
+            |number| setup.site(number).into_iter().fold(NatsOptions::new().config(setup.nats_config), NatsOptions::at);
         let ((a, others_a), (b, others_b)) = match side {
             Side::Source => {
                 let a = topology.start("a", options(0).domain("a").leaf_listener().leaf_tls(&certificates)).await?;

@@ -32,16 +32,33 @@ pub struct RcloneSettings {
     is_tuned: bool,
     /// Whether rclone runs at the source and uploads to the other site, or at the destination and downloads.
     pushes: bool,
+    flags: &'static [&'static str],
 }
 
 impl RcloneSettings {
     /// What [`Rclone::copy_at`] uses.
-    pub const TUNED: Self = Self { name: "rclone, tuned", is_tuned: true, pushes: false };
+    pub const TUNED: Self = Self { name: "rclone, tuned", is_tuned: true, pushes: false, flags: &[] };
     pub const ALL: [Self; 4] = [
-        Self { name: "rclone, defaults, push", is_tuned: false, pushes: true },
-        Self { name: "rclone, tuned, push", is_tuned: true, pushes: true },
-        Self { name: "rclone, defaults, pull", is_tuned: false, pushes: false },
-        Self { name: "rclone, tuned, pull", is_tuned: true, pushes: false },
+        Self { name: "rclone, defaults, push", is_tuned: false, pushes: true, flags: &[] },
+        Self { name: "rclone, tuned, push", is_tuned: true, pushes: true, flags: &[] },
+        Self { name: "rclone, defaults, pull", is_tuned: false, pushes: false, flags: &[] },
+        Self { name: "rclone, tuned, pull", is_tuned: true, pushes: false, flags: &[] },
+    ];
+    /// For a link that drops. They pull, since rclone resumes a broken download and not a broken upload.
+    pub const RETRYING: [Self; 2] = [
+        Self { name: "rclone", flags: &["--retries=1000", "--low-level-retries=1000"], ..Self::TUNED },
+        // A multipart upload buffers its part. A streamed PUT would time out with the download, and start again.
+        Self {
+            name: "rclone, short timeouts",
+            flags: &[
+                "--retries=1000",
+                "--low-level-retries=1000",
+                "--timeout=5s",
+                "--contimeout=3s",
+                "--s3-upload-cutoff=1M",
+            ],
+            ..Self::TUNED
+        },
     ];
 }
 
@@ -100,7 +117,7 @@ impl Rclone {
             endpoint = endpoint.replace("127.0.0.1", &wan.site(far).address().to_string());
         }
         set_remote(&mut command, name, &endpoint, server.provider());
-        command.arg("copy").arg(format!("A:{}", a.1)).arg(format!("B:{}", b.1));
+        command.args(settings.flags).arg("copy").arg(format!("A:{}", a.1)).arg(format!("B:{}", b.1));
         self.run(wan.map(|wan| wan.site(near)), command).await
     }
 
@@ -144,6 +161,7 @@ impl Rclone {
                 command.env_remove(name);
             }
         }
+        testkit::remove_inherited_proxies(&mut command);
         if is_tuned {
             command.args(TUNED);
         }

@@ -100,15 +100,14 @@ impl Servers {
             fastrand::fill(&mut content);
             content
         };
-        self.generated(key, count, size, random).await
+        self.generated(key, count, random).await
     }
 
-    /// Like `many`, with `size` bytes of content generated from each object's number.
+    /// Like `many`, with content generated from each object's number.
     pub async fn generated(
         &self,
         key: &'static str,
         count: u64,
-        size: usize,
         content: impl Fn(u64) -> Vec<u8>,
     ) -> anyhow::Result<Source> {
         let bucket = self.a.create_bucket(&format!("{key}-source")).await;
@@ -116,11 +115,13 @@ impl Servers {
             let name = format!("folder-{}/object-{number}", number % 10);
             let content = content(number);
             let hash = hash(&content)?;
+            let len = content.len() as u64;
             bucket.put(&name, content).await;
-            anyhow::Ok((name, hash))
+            anyhow::Ok((name, hash, len))
         };
-        let hashes: HashMap<_, _> = stream::iter(0..count).map(put).buffer_unordered(AT_ONCE).try_collect().await?;
-        let bytes = count * size as u64;
+        let objects: Vec<_> = stream::iter(0..count).map(put).buffer_unordered(AT_ONCE).try_collect().await?;
+        let bytes = objects.iter().map(|(.., len)| len).sum();
+        let hashes = objects.into_iter().map(|(name, hash, _)| (name, hash)).collect();
         Ok(Source { key, bucket: bucket.name().to_owned(), bytes, hashes: Arc::new(hashes) })
     }
 

@@ -29,7 +29,7 @@ async fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     // Where the CPU is the limit, compression only has to do no harm.
     let (speedup, max_share) = if link.rate <= LINK.rate { (3.0, 0.35) } else { (0.95, 1.1) };
     for (key, name, format) in [("csv", "CSV", Format::Csv), ("json", "JSON", Format::Json)] {
-        let source = servers.generated(key, count, OBJECT_LEN, |number| readings(format, number, OBJECT_LEN)).await?;
+        let source = servers.generated(key, count, |number| readings(format, number, OBJECT_LEN)).await?;
         for turn in 0..options.link_repetitions() {
             let (mut rhio_seconds, mut rclone_seconds) = (f64::NAN, f64::NAN);
             for side in options.sides(turn) {

@@ -5,8 +5,10 @@ mod compressed;
 mod congestion;
 mod delta;
 mod gateway;
+mod monthly;
 mod objects;
 mod on_demand;
+mod outages;
 mod providers;
 mod wire_bytes;
 
@@ -74,6 +76,8 @@ pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String
     on_demand::run(options, report, failed).await;
     gateway::run(options, report, failed).await;
     wire_bytes::run(options, report, failed).await;
+    outages::run(options, report, failed).await;
+    monthly::run(options, report, failed).await;
     congestion::run(options, report, failed).await;
 }
 

@@ -1,4 +1,4 @@
-//! IP bytes per small message, in both directions: as a backlog, live, and on an idle link.
+//! IP bytes per small message, in both directions: as a backlog and live.
 
 use std::time::Duration;
 
@@ -19,14 +19,12 @@ const METERS: usize = 200;
 const CHUNK: u64 = 1000;
 /// Time for the reports that follow a phase, which the next phase must not count.
 const SETTLE: Duration = Duration::from_secs(6);
-const SECONDS_PER_MONTH: f64 = 30.0 * 86_400.0;
 
 /// Each metric with its name among the ratios, and its target.
-const TARGETS: [(&str, &str, f64); 4] = [
+const TARGETS: [(&str, &str, f64); 3] = [
     ("wire_backlog", "wire bytes, backlog", 0.6),
     ("wire_100", "wire bytes, 100 messages a second", 1.25),
     ("wire_2", "wire bytes, 2 messages a second", 1.5),
-    ("wire_idle", "wire bytes, idle", 1.0),
 ];
 
 type Samples = Vec<(&'static str, f64)>;
@@ -91,11 +89,6 @@ async fn measure(side: Side, quick: bool) -> anyhow::Result<(Samples, Pair, Wan)
         let (bytes, packets) = counter.read();
         samples.extend([(bytes_key, bytes / count as f64), (packets_key, packets / count as f64)]);
     }
-
-    sleep(SETTLE).await;
-    let (counter, idle) = (Counter::start(&wan), Duration::from_secs(long));
-    sleep(idle).await;
-    samples.push(("wire_idle", counter.read().0 / idle.as_secs_f64() * SECONDS_PER_MONTH / 1e6));
     Ok((samples, pair, wan))
 }
 

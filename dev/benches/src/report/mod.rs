@@ -16,7 +16,9 @@ pub mod congestion;
 pub mod fan_out;
 pub mod gateway;
 pub mod links;
+pub mod monthly;
 pub mod on_demand;
+pub mod outages;
 pub mod providers;
 mod ratios;
 pub mod regions;
@@ -47,7 +49,7 @@ const fn metric(key: &'static str, what: &'static str, unit: &'static str, digit
 }
 
 /// All metrics, in table order.
-const METRICS: [Metric; 36] = [
+const METRICS: [Metric; 35] = [
     metric("plain_p50", "plain publish in B, p50", "ms", 3, false),
     metric("plain_p90", "  p90", "ms", 3, false),
     metric("plain_p99", "  p99", "ms", 3, false),
@@ -82,7 +84,6 @@ const METRICS: [Metric; 36] = [
     metric("wire_100_packets", "    packets", "", 2, true),
     metric("wire_2", "  2 a second", "bytes", 0, true),
     metric("wire_2_packets", "    packets", "", 2, true),
-    metric("wire_idle", "  idle link, per month", "MB", 0, true),
     metric("others", "processors that others kept busy meanwhile", "", 2, false),
 ];
 
@@ -121,6 +122,10 @@ pub struct Report {
     pub providers: Vec<providers::Row>,
     /// Ranged reads through a light node.
     pub on_demand: Vec<on_demand::Row>,
+    /// Transfers over a link that drops.
+    pub outages: Vec<outages::Row>,
+    /// The traffic of an edge site that has nothing to replicate.
+    pub monthly: Vec<monthly::Row>,
     /// A Parquet query through the S3 gateway.
     pub gateway: Vec<gateway::Row>,
     /// The results for buckets with very many objects.
@@ -174,6 +179,7 @@ impl Report {
         let of_links =
             self.links.is_empty() && self.congestion.is_empty() && self.on_demand.is_empty() && self.targets.is_empty();
         let of_links = of_links && self.gateway.is_empty() && self.workloads.is_empty();
+        let of_links = of_links && self.outages.is_empty() && self.monthly.is_empty();
         self.samples.is_empty() && self.blobs.is_empty() && self.collections.is_empty() && of_links && of_many
     }
 
@@ -226,6 +232,14 @@ impl Report {
         if !self.on_demand.is_empty() {
             line(String::new());
             line(on_demand::table(&self.on_demand));
+        }
+        if !self.outages.is_empty() {
+            line(String::new());
+            line(outages::table(&self.outages));
+        }
+        if !self.monthly.is_empty() {
+            line(String::new());
+            line(monthly::table(&self.monthly));
         }
         if !self.gateway.is_empty() {
             line(String::new());
@@ -298,6 +312,8 @@ impl Report {
             "fan_out": fan_out::json(&self.fan_out),
             "providers": providers::json(&self.providers),
             "on_demand": on_demand::json(&self.on_demand),
+            "outages": outages::json(&self.outages),
+            "monthly": monthly::json(&self.monthly),
             "gateway": gateway::json(&self.gateway),
             "collections": self.collections.json(),
             "scale": scale::json(&self.scale),

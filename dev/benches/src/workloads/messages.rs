@@ -39,8 +39,7 @@ pub async fn measure(
 ) -> anyhow::Result<Run> {
     let Messages { topology, shape, count, phase } = messages;
     let publications = shape.publications;
-    let setup =
-        Setup { side: contender.side(), binary: contender.binary(), wan, topology, publications, has_few: false };
+    let setup = Setup { binary: contender.binary(), wan, topology, publications, ..Setup::plain(contender.side()) };
     let mut pair = Pair::with(setup).await?;
     let load = Load::new(pair.client_a.clone(), shape);
     // For live messages, one through each publication shows that replication runs.
