@@ -12,7 +12,7 @@ use super::blocking::blocking;
 use super::budget::{Budget, Share};
 use super::disk::DiskStore;
 use super::folder::{Folder, IndexFile, RETENTION};
-use super::guard::Guard;
+use super::guard::{Guard, Observer};
 use super::memory::BoundedStore;
 use super::state::{EntryState, Loading};
 use crate::status::EntryStatus;
@@ -122,6 +122,11 @@ impl EntryIndex {
         blocking(|| self.shared.folder.has_saved(&self.name))
     }
 
+    /// Whether the index was opened or committed since the last call. If so, and it is not saved, its file was removed.
+    pub fn take_was_saved(&self) -> bool {
+        std::mem::take(&mut self.state.lock().was_saved)
+    }
+
     /// The saved index, as of its last commit. `None` if there is none, it is unusable, or it is still open. If another
     /// worker has it open, this first waits for that one to stop.
     pub fn open(&self) -> Option<Index> {
@@ -149,7 +154,9 @@ impl EntryIndex {
             let file = folder.open(&self.name).transpose()?.and_then(|file| self.shared.enforce_budget(file));
             let opened = file.and_then(|file| DiskStore::open(file, self.cache()));
             let store = opened.inspect_err(|error| self.on_failure(error)).ok()?;
-            self.state.lock().user = self.user;
+            let mut state = self.state.lock();
+            state.user = self.user;
+            state.was_saved = true;
             Some(self.guard(Box::new(store)))
         })
     }
@@ -157,6 +164,7 @@ impl EntryIndex {
     pub(super) fn create_store(&self) -> Box<dyn Store> {
         let mut state = self.state.lock();
         state.user = self.user;
+        state.was_saved = false;
         state.on_create();
         drop(state);
         blocking(|| {
@@ -194,8 +202,7 @@ impl EntryIndex {
     }
 
     fn guard(&self, store: Box<dyn Store>) -> Box<dyn Store> {
-        let entry = self.clone();
-        Box::new(Guard::new(store, move |error: &StoreError| entry.on_failure(error)))
+        Box::new(Guard::new(store, self.clone()))
     }
 
     pub(super) fn on_failure(&self, error: &StoreError) {
@@ -204,5 +211,15 @@ impl EntryIndex {
         if !has_freed_space {
             self.state.lock().on_failure(error);
         }
+    }
+}
+
+impl Observer for EntryIndex {
+    fn failed(&self, error: &StoreError) {
+        self.on_failure(error);
+    }
+
+    fn committed(&self) {
+        self.state.lock().was_saved = true;
     }
 }

@@ -1,5 +1,5 @@
 //! Wraps a store on disk or in memory. It keeps long calls off the async threads. At the first error it drops the store,
-//! which frees its space at once, and reports the error.
+//! which frees its space at once, and reports the error. It also reports commits.
 
 use std::ops::RangeInclusive;
 
@@ -10,15 +10,20 @@ use super::blocking::{Pacer, blocking};
 /// A scan for more records than this may take long.
 const MAX_SHORT_SCAN: usize = 10_000;
 
-pub(super) struct Guard<F> {
-    store: Result<Box<dyn Store>, StoreError>,
-    pacer: Pacer,
-    on_failure: F,
+pub(super) trait Observer: Send {
+    fn failed(&self, error: &StoreError);
+    fn committed(&self);
 }
 
-impl<F: Fn(&StoreError)> Guard<F> {
-    pub fn new(store: Box<dyn Store>, on_failure: F) -> Self {
-        Self { store: Ok(store), pacer: Pacer::default(), on_failure }
+pub(super) struct Guard<O> {
+    store: Result<Box<dyn Store>, StoreError>,
+    pacer: Pacer,
+    observer: O,
+}
+
+impl<O: Observer> Guard<O> {
+    pub fn new(store: Box<dyn Store>, observer: O) -> Self {
+        Self { store: Ok(store), pacer: Pacer::default(), observer }
     }
 
     fn call<T>(&mut self, call: impl FnOnce(&mut dyn Store) -> Result<T, StoreError>) -> Result<T, StoreError> {
@@ -26,13 +31,13 @@ impl<F: Fn(&StoreError)> Guard<F> {
         self.pacer.run(|| call(&mut **store)).inspect_err(|error| {
             blocking(|| {
                 self.store = Err(error.clone());
-                (self.on_failure)(error);
+                self.observer.failed(error);
             });
         })
     }
 }
 
-impl<F: Fn(&StoreError) + Send> Store for Guard<F> {
+impl<O: Observer> Store for Guard<O> {
     fn get(&mut self, table: TableId, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.call(|store| store.get(table, key))
     }
@@ -56,11 +61,11 @@ impl<F: Fn(&StoreError) + Send> Store for Guard<F> {
 
     /// Only the store knows whether this blocks.
     fn commit(&mut self) -> Result<(), StoreError> {
-        self.call(|store| store.commit())
+        self.call(|store| store.commit()).inspect(|()| self.observer.committed())
     }
 }
 
-impl<F> Drop for Guard<F> {
+impl<O> Drop for Guard<O> {
     /// Closing an unlinked file of gigabytes can take seconds.
     fn drop(&mut self) {
         blocking(|| self.store = Err(StoreError::Unavailable(String::new())));

@@ -58,6 +58,8 @@ pub(super) struct EntryState {
     is_empty: bool,
     /// The handle that last opened or created the file.
     pub user: u64,
+    /// A file has been opened or committed since this was last cleared.
+    pub was_saved: bool,
 }
 
 impl EntryState {

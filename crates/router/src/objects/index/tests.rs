@@ -373,6 +373,19 @@ fn a_removed_file_does_not_count_as_saved() {
 }
 
 #[test]
+fn a_file_that_is_removed_during_an_update_is_missed() {
+    let dir = TempDir::new().unwrap();
+    let entry = process(&dir, 1, None).entry("entry");
+    let mut store = entry.create_store();
+    fill(&mut *store, 10).unwrap();
+    assert!(!entry.take_was_saved());
+    fs::remove_dir_all(dir.path().join(INDEX_DIR)).unwrap();
+    store.commit().unwrap();
+    assert!(entry.take_was_saved() && !entry.is_saved());
+    assert!(!entry.take_was_saved());
+}
+
+#[test]
 fn an_index_over_the_memory_budget_stops_alone_and_backs_off() {
     let dir = TempDir::new().unwrap();
     fs::write(dir.path().join(INDEX_DIR), "not a folder").unwrap();

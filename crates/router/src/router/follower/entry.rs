@@ -103,7 +103,7 @@ pub struct Entry {
     followed: Option<Version>,
     /// That update has left an index that a takeover could use.
     is_usable: bool,
-    /// That update has left a file.
+    /// That update has opened or saved a file.
     had_file: bool,
     failure: Option<Failure>,
 }
@@ -129,6 +129,10 @@ impl Entry {
         self.followed.is_some() && self.is_usable
     }
 
+    fn is_removed(&self) -> bool {
+        self.had_file && !self.index.is_saved()
+    }
+
     /// The stored version, if the index is due for an update. It does not open the index.
     pub async fn check(
         &mut self,
@@ -139,16 +143,17 @@ impl Entry {
             return Ok(None);
         }
         let stored = self.source.version(state, descriptors).await.map_err(|error| Diagnostic::from(&error))?;
-        let is_removed = self.had_file && !self.index.is_saved();
+        let is_removed = self.is_removed();
         self.followed.take_if(|followed| is_removed || !followed.is_continued_by(&stored));
         Ok((self.followed.as_ref() != Some(&stored)).then_some(stored))
     }
 
     /// Brings the index up to at least `version`. Cancel-safe.
     pub async fn follow(&mut self, state: &StateStore, key: &SigningKey, version: Version) -> Result<(), Diagnostic> {
-        self.is_usable =
+        let is_usable =
             version.is_empty() || while_on_disk(&self.index, self.source.follow(state, key, &self.index)).await?;
-        self.had_file = self.index.is_saved();
+        self.had_file = self.index.take_was_saved();
+        self.is_usable = is_usable && !self.is_removed();
         self.followed = Some(version);
         self.failure = None;
         Ok(())
