@@ -68,6 +68,10 @@ impl From<jetstream::Error> for ReadError {
         match error.into_kind() {
             ErrorKind::Transport(error) => Self::Request(error),
             ErrorKind::Response(error) => Self::Response(error),
+            // A read stores nothing. A cluster responds with "insufficient resources" while the stream's server restarts.
+            ErrorKind::Request { fault: ServerFault::Full(Limit::Storage), api, message } => {
+                Self::Nats(ErrorKind::Request { fault: ServerFault::Other, api, message }.into())
+            }
             kind => Self::Nats(kind.into()),
         }
     }
@@ -128,6 +132,23 @@ impl From<StoredMessage> for ScannedMessage {
             subject: single.subject.unwrap_or_default().into(),
             headers: single.headers.into(),
             payload: single.payload.into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_read_never_blames_full_storage() {
+        for (fault, expected) in [
+            (ServerFault::Full(Limit::Storage), ServerFault::Other),
+            (ServerFault::Full(Limit::Consumers), ServerFault::Full(Limit::Consumers)),
+        ] {
+            let error = ReadError::from(jetstream::Error::new(fault, "insufficient resources"));
+            assert!(matches!(&error, ReadError::Nats(cause) if cause.fault() == expected), "{error:?}");
+            assert!(error.to_string().contains("insufficient resources"), "{error}");
         }
     }
 }

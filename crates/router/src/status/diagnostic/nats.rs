@@ -125,8 +125,6 @@ impl From<&AskError> for ErrorCode {
 impl From<&ReadError> for ErrorCode {
     fn from(error: &ReadError) -> Self {
         match error {
-            // A read stores nothing. A cluster also responds with "insufficient resources" while the stream's server restarts.
-            ReadError::Nats(error) if error.fault() == ServerFault::Full(Limit::Storage) => Self::StreamFailed,
             ReadError::Nats(error) => of_fault(error.fault(), Self::StreamFailed),
             ReadError::Request(error) => error.into(),
             ReadError::Ended { .. }
