@@ -31,20 +31,20 @@ impl StateStore {
         subscription: &str,
         scope: &SubscriptionScope,
     ) -> Result<(), StateError> {
-        let subject =
-            StateSubject::Filter { stream: stream.to_owned(), created, subscription: subscription.to_owned() };
-        let subject = subject.of(self.node);
-        match self.stream.last_message(&subject).await? {
-            Some(_) => Ok(()),
-            None => self.stream.put(subject, Bytes::from(scope.to_string())).await,
+        if self.filter_time(stream, created, subscription).await?.is_some() {
+            return Ok(());
         }
+        self.stream.put(self.filter_subject(stream, created, subscription), Bytes::from(scope.to_string())).await
     }
 
     /// When a subscription's [filter](Self::put_filter) was stored, in nanoseconds since the Unix epoch.
     pub async fn filter_time(&self, stream: &str, created: u64, subscription: &str) -> Result<Option<u64>, StateError> {
-        let subject =
-            StateSubject::Filter { stream: stream.to_owned(), created, subscription: subscription.to_owned() };
-        Ok(self.stream.last_message(&subject.of(self.node)).await?.map(|message| message.time))
+        let message = self.stream.last_message(&self.filter_subject(stream, created, subscription)).await?;
+        Ok(message.map(|message| message.time))
+    }
+
+    fn filter_subject(&self, stream: &str, created: u64, subscription: &str) -> String {
+        StateSubject::Filter { stream: stream.to_owned(), created, subscription: subscription.to_owned() }.of(self.node)
     }
 
     /// When any node first stored a filter for this incarnation of a destination stream.
