@@ -16,8 +16,17 @@ const MAX_DELAY: Duration = Duration::from_secs(5 * 60);
 /// How long a rollout waits at most for a new process to become a standby or the leader.
 const MAX_START: Duration = Duration::from_secs(30);
 
-#[derive(Debug, Default)]
-pub struct IndexStatus(Mutex<State>);
+#[derive(Debug)]
+pub struct IndexStatus {
+    started: Instant,
+    state: Mutex<State>,
+}
+
+impl Default for IndexStatus {
+    fn default() -> Self {
+        Self { started: Instant::now(), state: Mutex::default() }
+    }
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -29,34 +38,34 @@ struct State {
 impl IndexStatus {
     /// Shows the report of a follower that has just started.
     pub fn attach(&self, report: watch::Receiver<FollowerReport>) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         state.report = Some(report);
         state.deadline.get_or_insert_with(|| Instant::now() + MAX_DELAY);
     }
 
     /// The follower has stopped.
     pub fn detach(&self) {
-        *self.0.lock() = State { report: None, deadline: Some(Instant::now()) };
+        *self.state.lock() = State { report: None, deadline: Some(Instant::now()) };
     }
 
     /// `None` on the leader.
     pub fn get(&self) -> Option<StandbyIndexes> {
-        self.0.lock().report.as_ref().map(|report| report.borrow().indexes.clone())
+        self.state.lock().report.as_ref().map(|report| report.borrow().indexes.clone())
     }
 
     pub fn delays_readiness(&self, now: Instant) -> bool {
-        let state = self.0.lock();
+        let state = self.state.lock();
         let is_building = state.report.as_ref().is_some_and(|report| report.borrow().is_first_round);
         is_building && state.deadline.is_some_and(|deadline| now < deadline)
     }
 
     /// Why a rollout that ignores the health checks has to wait. That includes the start, before the follower runs.
-    pub fn delays_rollout(&self, now: Instant, uptime: Duration) -> Option<&'static str> {
-        let has_role = self.0.lock().deadline.is_some();
+    pub fn delays_rollout(&self, now: Instant) -> Option<&'static str> {
+        let has_role = self.state.lock().deadline.is_some();
         if has_role {
             self.delays_readiness(now).then_some("building the bucket indexes")
         } else {
-            (uptime < MAX_START).then_some("connecting to NATS")
+            (now < self.started + MAX_START).then_some("connecting to NATS")
         }
     }
 }
@@ -86,13 +95,13 @@ mod tests {
     fn a_rollout_waits_from_the_start_of_a_process_and_not_for_ever() {
         let report = watch::Sender::new(FollowerReport { is_first_round: true, ..FollowerReport::default() });
         let status = IndexStatus::default();
-        let waits = |later, uptime| status.delays_rollout(Instant::now() + later, uptime).is_some();
-        assert!(waits(Duration::ZERO, Duration::ZERO));
-        assert!(!waits(Duration::ZERO, MAX_START), "without NATS");
+        let waits = |later| status.delays_rollout(Instant::now() + later).is_some();
+        assert!(waits(Duration::ZERO));
+        assert!(!waits(MAX_START), "without NATS");
         status.attach(report.subscribe());
-        assert!(waits(Duration::ZERO, MAX_START));
-        assert!(!waits(MAX_DELAY, MAX_START));
+        assert!(waits(MAX_START));
+        assert!(!waits(MAX_DELAY));
         status.detach();
-        assert!(!waits(Duration::ZERO, Duration::ZERO), "the leader");
+        assert!(!waits(Duration::ZERO), "the leader");
     }
 }

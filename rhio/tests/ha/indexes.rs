@@ -58,6 +58,7 @@ async fn standbys_of_an_author_and_a_subscriber_take_over_without_a_rebuild() {
     eventually!(SOON, "the operator's probe", a.replicas[1].get(OPERATOR_PROBE).await.status == 200);
     assert_eq!(indexes(&a.replicas[1]).await, all_current(1));
     assert_eq!(a.replicas[0].get(OPERATOR_PROBE).await.status, 200, "the leader");
+    assert_eq!(a.replicas[0].get("/livez?require=index").await.status, 400, "a misspelled requirement");
     start_until_ready(&mut b.replicas[1]).await;
     for site in [&a, &b] {
         assert_eq!((saved_at(&site.replicas[1]).len(), rebuilds(&site.replicas[1])), (1, 1), "{}", site.rhio.name());

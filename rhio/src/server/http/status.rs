@@ -21,11 +21,24 @@ use crate::status::{health, metrics, operations, original};
 
 pub type Shared = State<Arc<Overview>>;
 
-/// With `require=indexes` it is the readiness probe of the operator's pods. Other parameters are ignored.
-pub async fn livez(State(overview): Shared, uri: Uri) -> HttpResult<&'static str> {
-    let needs_indexes = uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "require=indexes"));
-    let uptime = overview.started.elapsed().unwrap_or_default();
-    if needs_indexes && let Some(reason) = overview.indexes.delays_rollout(Instant::now(), uptime) {
+/// Other parameters are ignored, because probes add their own.
+#[derive(Deserialize)]
+pub(super) struct LivenessQuery {
+    require: Option<Requirement>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Requirement {
+    Indexes,
+}
+
+/// With `require=indexes` it is the readiness probe of the operator's pods.
+pub async fn livez(State(overview): Shared, query: TryQuery<LivenessQuery>) -> HttpResult<&'static str> {
+    let Query(LivenessQuery { require }) = query?;
+    if matches!(require, Some(Requirement::Indexes))
+        && let Some(reason) = overview.indexes.delays_rollout(Instant::now())
+    {
         return Err(ErrorResponse::unavailable(reason));
     }
     Ok("ok\n")
