@@ -42,7 +42,14 @@ pub struct Validity {
 impl Validity {
     /// That of the chain's certificate that expires first. `None` if none can be parsed.
     pub fn of(chain: &[CertificateDer<'_>]) -> Option<Self> {
-        chain.iter().filter_map(Self::of_one).min_by_key(|validity| validity.not_after)
+        Self::first_to_expire(&chain.iter().filter_map(Self::of_one).collect::<Vec<_>>())
+    }
+
+    /// Ignores an issuer that had expired before the leaf was issued, such as an old cross-signed root. No client uses it.
+    fn first_to_expire(chain: &[Self]) -> Option<Self> {
+        let leaf = *chain.first()?;
+        let usable = chain.iter().copied().filter(|validity| validity.not_after >= leaf.not_before);
+        usable.min_by_key(|validity| validity.not_after)
     }
 
     /// The same for the chain in a PEM file.
@@ -160,6 +167,17 @@ impl fmt::Debug for Certificate {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_issuer_counts_unless_it_expired_before_the_leaf_was_issued() {
+        let valid = |from, to| Validity {
+            not_before: UNIX_EPOCH + Duration::from_secs(from),
+            not_after: UNIX_EPOCH + Duration::from_secs(to),
+        };
+        let leaf = valid(100, 200);
+        assert_eq!(Validity::first_to_expire(&[leaf, valid(0, 150)]), Some(valid(0, 150)));
+        assert_eq!(Validity::first_to_expire(&[leaf, valid(0, 300), valid(0, 50)]), Some(leaf));
+    }
 
     #[test]
     fn notice_of_expiry_is_shorter_for_a_short_lifetime() {
