@@ -304,3 +304,44 @@ async fn an_expired_certificate_is_named_by_the_node_and_the_relay() {
     eventually!(2 * SOON, "the node at the relay", relay.metric("rhio_relay_nodes").await == Some(1.0));
     eventually!(SOON, "the problem to clear", problems(&b.rhio, "relay-tls").await.is_empty());
 }
+
+mod release {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "takes a minute: make test-release"]
+    async fn a_metered_node_opens_no_further_connections_to_its_relay() {
+        let certificates = Certificates::new();
+        let mut a = Cluster::new("a").await;
+        let relay = Relay::start(None, Some(&certificates), &[&a]).await;
+        let listener = silent().await;
+        let extra = format!(
+            "network: {{metered: true, relays: ['https://{}'], relay_ca: {:?}}}",
+            listener.local_addr().unwrap(),
+            certificates.file("ca.pem")
+        );
+        let opened = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&opened);
+        let server = SocketAddr::from(([127, 0, 0, 1], relay.port.port()));
+        tokio::spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
+                counter.fetch_add(1, Ordering::Relaxed);
+                tokio::spawn(async move {
+                    tokio::io::copy_bidirectional(&mut client, &mut TcpStream::connect(server).await?).await
+                });
+            }
+        });
+        a.rhio.rewrite_config(|config| config.extra = extra);
+        a.rhio.allow_event("config_empty");
+        a.start().await;
+        eventually!(SOON, "the node at the relay", relay.metric("rhio_relay_nodes").await == Some(1.0));
+        let before = opened.load(Ordering::Relaxed);
+        // Elapsed time is the subject: iroh probes in every second round of at most 26 s, and a probe takes up to 5 s.
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(opened.load(Ordering::Relaxed), before);
+        assert_eq!(relay.metric("rhio_relay_nodes").await, Some(1.0));
+        assert_eq!(relay.metric("rhio_relay_connections_total").await, Some(1.0));
+    }
+}

@@ -5,14 +5,16 @@
 //! request open while its relay is down, and retries. That also reconnects as soon as the relay is back.
 //!
 //! iroh measures each relay's latency through the proxy too: with CONNECT, or with GET if the relay has no TLS. It
-//! waits for all results before it chooses a relay, so a GET is not retried.
+//! waits for all results before it chooses a relay, so a GET is not retried. It repeats these probes every
+//! minute, with a TLS handshake each. A metered node refuses them while it is connected to its home relay, which iroh
+//! keeps when no probe succeeds.
 
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use iroh::RelayUrl;
+use iroh::{Endpoint, RelayUrl, Watcher as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -50,7 +52,8 @@ impl RelayProxy {
         Ok(Self { listener, address, routes })
     }
 
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    /// `is_online` tells whether the node is connected to its home relay.
+    pub(crate) async fn run(self, is_online: impl Fn() -> bool, stop: CancellationToken) {
         let Self { listener, routes, .. } = self;
         let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
@@ -62,8 +65,9 @@ impl RelayProxy {
             };
             let routes = Arc::clone(&routes);
             let stop = stop.clone();
+            let is_online = is_online();
             tokio::spawn(async move {
-                let forwarded = stop.run_until_cancelled(forward(client, &routes)).await;
+                let forwarded = stop.run_until_cancelled(forward(client, &routes, is_online)).await;
                 if let Some(Err(error)) = forwarded {
                     tracing::debug!(%error, "relay connection ended");
                 }
@@ -73,12 +77,23 @@ impl RelayProxy {
     }
 }
 
-async fn forward(mut client: TcpStream, routes: &[Route]) -> io::Result<()> {
+/// For [`RelayProxy::run`]. It does not keep the endpoint open.
+pub(crate) fn is_online(endpoint: &Endpoint) -> impl Fn() -> bool + use<> {
+    let homes = endpoint.home_relay_status();
+    move || homes.clone().get().iter().any(|home| home.is_connected())
+}
+
+async fn forward(mut client: TcpStream, routes: &[Route], is_online: bool) -> io::Result<()> {
     client.set_nodelay(true)?;
-    let (target, get_request) = timeout(REQUEST_TIMEOUT, read_request(&mut client)).await??;
+    let (target, head) = timeout(REQUEST_TIMEOUT, read_request(&mut client)).await??;
     let Some(route) = routes.iter().find(|route| route.authority == target) else {
         return client.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await;
     };
+    let is_get = head.starts_with(b"GET ");
+    if route.is_metered && is_online && (is_get || is_tunnel_of_probe(&head)) {
+        return client.write_all(b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\n\r\n").await;
+    }
+    let get_request = is_get.then_some(head);
     let deadline = Instant::now() + if get_request.is_some() { Duration::ZERO } else { RELAY_TIMEOUT };
     let Some(mut upstream) = route.connect(deadline).await else {
         // A site's proxy may have refused at once.
@@ -99,6 +114,12 @@ async fn forward(mut client: TcpStream, routes: &[Route]) -> io::Result<()> {
     }
 }
 
+/// iroh's relay client sends `proxy-connection`, and names in lower case. The HTTP client of its probes does neither.
+fn is_tunnel_of_probe(head: &[u8]) -> bool {
+    let head = String::from_utf8_lossy(head);
+    head.contains("\r\nHost: ") && !head.to_ascii_lowercase().contains("\r\nproxy-connection:")
+}
+
 /// Copies until the end of `from`, and then shuts `to` down.
 async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) -> io::Result<()> {
     let mut buffer = Vec::with_capacity(BUFFER_LEN);
@@ -110,9 +131,9 @@ async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin)
     timeout(REQUEST_TIMEOUT, to.shutdown()).await?
 }
 
-/// Reads a request's head. Returns its `host:port`, and for a GET also the bytes to forward. The client must send
-/// nothing more before the response.
-async fn read_request(client: &mut TcpStream) -> io::Result<(String, Option<Vec<u8>>)> {
+/// Reads a request's head. Returns its `host:port` and its bytes. The client must send nothing more before the
+/// response.
+async fn read_request(client: &mut TcpStream) -> io::Result<(String, Vec<u8>)> {
     let mut text = Vec::new();
     while !text.ends_with(b"\r\n\r\n") {
         if text.len() >= MAX_REQUEST_LEN || client.read_buf(&mut text).await? == 0 {
@@ -121,10 +142,10 @@ async fn read_request(client: &mut TcpStream) -> io::Result<(String, Option<Vec<
     }
     let mut parts = text.split(|byte| *byte == b' ');
     match (parts.next(), parts.next().map(std::str::from_utf8)) {
-        (Some(b"CONNECT"), Some(Ok(authority))) => Ok((authority.to_owned(), None)),
+        (Some(b"CONNECT"), Some(Ok(authority))) => Ok((authority.to_owned(), text)),
         (Some(b"GET"), Some(Ok(url))) => {
             let authority = url.parse().ok().as_ref().and_then(authority);
-            Ok((authority.ok_or(io::ErrorKind::InvalidData)?, Some(text)))
+            Ok((authority.ok_or(io::ErrorKind::InvalidData)?, text))
         }
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
@@ -163,7 +184,7 @@ mod tests {
         let (mut client, mut other) =
             (send_connect(&proxy, &authority).await, send_connect(&proxy, "127.0.0.1:22").await);
         let stop = CancellationToken::new();
-        tokio::spawn(proxy.run(stop.clone()));
+        tokio::spawn(proxy.run(|| false, stop.clone()));
         assert_eq!(read_status(&mut other).await, "HTTP/1.1 403");
         let early = timeout(Duration::from_millis(600), client.peek(&mut [0])).await;
         assert!(early.is_err(), "the request is still pending");
@@ -187,7 +208,7 @@ mod tests {
             clients.push(send_connect(&proxy, &authority).await);
         }
         let stop = CancellationToken::new();
-        tokio::spawn(proxy.run(stop.clone()));
+        tokio::spawn(proxy.run(|| false, stop.clone()));
         let mut silent = Vec::new();
         for mut client in clients {
             assert_eq!(read_status(&mut client).await, "HTTP/1.1 200");
@@ -204,7 +225,7 @@ mod tests {
         let proxy = proxy_to(&authority.to_string()).await;
         let port = proxy.address.port().expect("a port");
         let stop = CancellationToken::new();
-        tokio::spawn(proxy.run(stop.clone()));
+        tokio::spawn(proxy.run(|| false, stop.clone()));
         let get = async |url: String| {
             let mut client = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.expect("a connection");
             let request = format!("GET {url} HTTP/1.1\r\nhost: x\r\n\r\n");
