@@ -7,6 +7,10 @@ use rhio_core::id::PublicKey;
 pub trait Peers: Send + Sync {
     /// Whether there is a connection. It does no IO.
     fn is_connected(&self, peer: &PublicKey) -> bool;
+    /// Whether the connection is billed by the byte. It does no IO.
+    fn is_metered(&self, _peer: &PublicKey) -> bool {
+        false
+    }
     /// The state of the subscription that replicates an author's deltas into a stream. It does no IO.
     fn replication(&self, stream: &str, author: &PublicKey) -> Replication;
     /// Sends a request to the peer's [`serve`](crate::Collections::serve), with a timeout.

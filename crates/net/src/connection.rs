@@ -14,8 +14,9 @@ use tokio::time::Instant;
 
 use crate::congestion::send_state::SendState;
 use crate::congestion::windows::{MAX_CONTENT_STREAMS, MAX_LIVE_STREAMS, MAX_USER_STREAMS};
-use crate::priority::{Priority, StreamLimits, StreamPermit};
+use crate::priority::{Flow, Priority, StreamLimits, StreamPermit};
 use crate::protocol::{Capabilities, Version};
+use crate::quic::Quic;
 use crate::savings::Savings;
 
 /// How long after the handshake [`Connection::supports`] waits for the peer's capabilities.
@@ -24,13 +25,14 @@ const CAPABILITIES_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection. Cheap to clone; it ends when it is closed, or when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Connection {
-    pub(crate) quic: iroh::endpoint::Connection,
+    pub(crate) quic: Quic,
     pub(crate) send_state: Arc<SendState>,
     content_streams: Arc<StreamLimits>,
     version: Version,
     capabilities: Arc<SetOnce<Capabilities>>,
     established: Instant,
     ephemeral: bool,
+    is_metered: bool,
     savings: Savings,
 }
 
@@ -53,11 +55,19 @@ impl ResponseScheduler {
         self.send_state.effort()
     }
 
+    /// The responses of this priority from one bucket, which take turns with those from others.
+    pub fn flow(&self, bucket: &str) -> Arc<Flow> {
+        self.send_state.flows.get(bucket, self.priority)
+    }
+
     /// Waits for send capacity and for the rate limits. Returns how many of `bytes` may be written.
-    pub async fn acquire(&self, bytes: usize) -> usize {
+    pub async fn acquire(&self, flow: &Flow, bytes: usize) -> usize {
         let len = bytes.min(self.send_state.max_write_len());
-        self.send_state.acquire_bulk(len, self.priority, self.is_expedited).await;
-        len
+        if self.is_expedited {
+            self.send_state.acquire_bulk(len, self.priority, true).await
+        } else {
+            self.send_state.acquire_in_flow(flow, len, self.priority).await
+        }
     }
 }
 
@@ -98,17 +108,31 @@ impl From<ConnectionError> for CloseReason {
 }
 
 impl Connection {
-    pub(crate) fn new(
-        quic: iroh::endpoint::Connection,
-        send_state: Arc<SendState>,
-        version: Version,
-        ephemeral: bool,
-    ) -> Self {
+    pub(crate) fn new(quic: Quic, send_state: Arc<SendState>, version: Version, ephemeral: bool) -> Self {
         let capabilities = Arc::new(SetOnce::new_with((version == Version::V1).then(Capabilities::default)));
         let content_streams = Arc::new(StreamLimits::new([MAX_CONTENT_STREAMS, MAX_LIVE_STREAMS, MAX_USER_STREAMS]));
         let established = Instant::now();
         let savings = Savings::default();
-        Self { quic, send_state, content_streams, version, capabilities, established, ephemeral, savings }
+        Self {
+            quic,
+            send_state,
+            content_streams,
+            version,
+            capabilities,
+            established,
+            ephemeral,
+            is_metered: false,
+            savings,
+        }
+    }
+
+    pub(crate) fn with_metered(self, is_metered: bool) -> Self {
+        Self { is_metered, ..self }
+    }
+
+    /// Whether the handshake has selected rare keep-alives. Periodic requests should be rare too.
+    pub fn is_metered(&self) -> bool {
+        self.is_metered
     }
 
     /// Counts the bytes that compression and delta transfers have saved on this connection.
@@ -116,7 +140,7 @@ impl Connection {
         &self.savings
     }
 
-    /// Whether it uses another local port than the configured one, as a dial may after a failover.
+    /// Whether it uses another local port than the configured one, as a dial may after a failover or on a metered link.
     pub fn is_ephemeral(&self) -> bool {
         self.ephemeral
     }
@@ -186,9 +210,7 @@ impl Connection {
 
     /// The peer's address, as this side sees it; `None` when a relay is between them.
     pub fn remote_address(&self) -> Option<SocketAddr> {
-        let paths = self.quic.paths();
-        let path = paths.iter().find(|path| path.is_selected()).or_else(|| paths.iter().next());
-        match path?.remote_addr() {
+        match self.quic.selected_path()?.remote {
             iroh::TransportAddr::Ip(address) => Some(SocketAddr::new(address.ip().to_canonical(), address.port())),
             _ => None,
         }

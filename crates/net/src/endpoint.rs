@@ -1,11 +1,15 @@
 //! The node's QUIC endpoint, built on iroh: binds the configured UDP port under this node's key, accepts connections
 //! and dials peers. A dial may open a further endpoint on an ephemeral port, to get past a load balancer that pins the
-//! configured port to a dead backend. Relays connect nodes that have no direct path.
+//! configured port to a dead backend. Relays connect nodes that have no direct path. A metered connection has
+//! a socket of its own.
 
 mod acceptor;
 mod dial;
 mod error;
+mod plain;
 pub(crate) mod port_search;
+pub(crate) mod prober;
+mod raw_keys;
 mod registry;
 pub(crate) mod resolver;
 pub mod settings;
@@ -26,6 +30,8 @@ use crate::congestion::LibraryController;
 use crate::congestion::windows::WindowBudget;
 use crate::connection::Connection;
 use crate::protocol::{Alpns, Version};
+use crate::relay::failure::RelayFailure;
+use crate::relay::monitor;
 use crate::relay::proxy::RelayProxy;
 use crate::{relay, udp};
 use acceptor::{Acceptor, HandshakeLimits};
@@ -48,13 +54,17 @@ pub struct Network {
     /// What all connections share: the memory for flow control windows, the rate limit and the compression setting.
     pub(crate) windows: WindowBudget,
     relays: Vec<RelayUrl>,
+    /// Whether this node has `network.metered`.
+    pub(crate) is_metered: bool,
     shared: Arc<Shared>,
 }
 
 #[derive(Debug)]
 struct Shared {
+    bind_address: Option<IpAddr>,
     registry: Arc<ConnectionRegistry>,
     ports: PortSearch,
+    relay_failures: monitor::Failures,
     /// Limits the endpoints on ephemeral ports.
     ephemeral: Arc<Semaphore>,
     /// Limits the dials that repeat their DNS lookups, because a peer's failover may change its addresses.
@@ -109,11 +119,13 @@ impl Network {
         limits: HandshakeLimits,
     ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
         let windows = WindowBudget::new(transport.compression);
-        let relays = relay_urls(transport)?;
+        let routes = relay::routes(&transport.relays, &transport.proxies, &transport.relay_roots, transport.metered);
+        let routes = routes.map_err(NetworkError::library)?;
+        let relays: Vec<_> = routes.iter().map(|route| route.url().clone()).collect();
         // iroh connects to relays through a local HTTP proxy. Without it, a relay that is down would block the others.
         let proxy = match &relays[..] {
             [] => None,
-            relays => Some(RelayProxy::bind(relays).await.map_err(NetworkError::library)?),
+            _ => Some(RelayProxy::bind(Arc::clone(&routes)).await.map_err(NetworkError::library)?),
         };
         let mut picks = 1..MAX_PORT_PICKS;
         let inner = loop {
@@ -132,8 +144,10 @@ impl Network {
         let closed = CancellationToken::new();
         let registry = Arc::<ConnectionRegistry>::default();
         let shared = Shared {
+            bind_address: transport.bind_address,
             registry: Arc::clone(&registry),
             ports: PortSearch::new(transport.bind_address),
+            relay_failures: monitor::Failures::default(),
             ephemeral: Arc::new(Semaphore::new(dial::MAX_EPHEMERAL)),
             resolving: Semaphore::new(dial::MAX_RESOLVING),
             accepted: connections.downgrade(),
@@ -151,8 +165,9 @@ impl Network {
         };
         tokio::spawn(acceptor.run(limits, stop.clone()));
         if let Some(proxy) = proxy {
-            tokio::spawn(proxy.run(closed.clone()));
-            tokio::spawn(relay::keep_connected(inner.clone(), relays.clone(), stop.clone()));
+            tokio::spawn(proxy.run(relay::proxy::is_online(&inner), closed.clone()));
+            let failures = Arc::clone(&shared.relay_failures);
+            tokio::spawn(monitor::keep_connected(inner.clone(), routes, failures, stop.clone()));
         }
         let endpoint = inner.clone();
         tokio::spawn(async move {
@@ -163,7 +178,12 @@ impl Network {
             drop(endpoint);
             closed.cancel();
         });
-        Ok((Self { inner, alpns, windows, relays, shared: Arc::new(shared) }, receiver))
+        Ok((Self { inner, alpns, windows, relays, is_metered: transport.metered, shared: Arc::new(shared) }, receiver))
+    }
+
+    /// Limits the send rate to all peers together, in bytes per second, also for writes that wait. `None` removes the limit.
+    pub fn set_max_rate(&self, rate: Option<u64>) {
+        self.windows.set_max_rate(rate);
     }
 
     /// For the benchmark: later connections use this congestion controller. Only the first call counts.
@@ -179,6 +199,11 @@ impl Network {
     /// The relays' URLs, without credentials.
     pub(crate) fn relays(&self) -> Vec<String> {
         self.relays.iter().map(|url| url.origin().ascii_serialization()).collect()
+    }
+
+    /// Why each relay fails, while this node is connected to none.
+    pub fn relay_failures(&self) -> Vec<RelayFailure> {
+        self.shared.relay_failures.lock().clone()
     }
 
     /// The addresses at which this endpoint listens, with wildcards expanded.
@@ -221,8 +246,8 @@ fn builder(key: SecretKey, alpns: &Alpns, windows: &WindowBudget, dns: DnsResolv
         .dns_resolver(dns)
         .net_report_config(net_report)
         .secret_key(key)
-        .alpns(alpns.offered())
-        .transport_config(windows.outbound_config().0)
+        .alpns(alpns.offered(false))
+        .transport_config(windows.outbound_config(false).0)
 }
 
 /// Binds the sockets of one port. The library requests buffers of 7 MiB, which the kernel may cap.
@@ -279,13 +304,6 @@ pub fn check_port(address: Option<IpAddr>, port: u16) -> Result<u16, NetworkErro
         Ok(_) => {}
     }
     Ok(picked)
-}
-
-fn relay_urls(transport: &Transport) -> Result<Vec<RelayUrl>, NetworkError> {
-    let parse = |url: &String| {
-        relay::parse_url(url).map_err(|e| NetworkError::Library(format!("invalid relay URL {url}: {e}")))
-    };
-    transport.relays.iter().map(parse).collect()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 //! | [`endpoint`] | binds the port and runs handshakes |
 //! | [`relay`] | relay selection and logins, QUIC address discovery |
 //! | [`stream`], [`connection`] | frames on a QUIC stream; one connection with its capabilities |
+//! | `quic` | one interface to iroh's connections and plain ones |
 //! | [`congestion`] | congestion control, rate limits and flow control windows |
 //! | [`protocol`] | wire formats, without IO |
 //! | [`priority`], [`savings`], [`udp`] | priority queues, counters of saved bytes, plain sockets |
@@ -24,6 +25,7 @@ pub mod endpoint;
 pub mod links;
 pub mod priority;
 pub mod protocol;
+mod quic;
 pub mod relay;
 pub mod rpc;
 pub mod savings;

@@ -5,6 +5,7 @@
 //! router, which serves requests. An author is a node whose data this one subscribes to. An introduction is the address
 //! of a node that forwards an author's data, passed on by that author.
 
+mod dial_policy;
 mod dialling;
 mod directory;
 pub mod discovered;
@@ -12,10 +13,12 @@ mod failover;
 mod guests;
 mod incoming;
 mod joining;
+mod metered;
 mod negotiation;
+mod outages;
 pub mod report;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock, Weak};
@@ -139,6 +142,9 @@ struct Inner {
     /// Recent refusals in either direction.
     refusals: Mutex<HashMap<(PublicKey, ConnectionRefusal), RecentRefusal>>,
     losses: Mutex<HashMap<PublicKey, failover::ConnectionLoss>>,
+    outages: Mutex<HashMap<PublicKey, outages::Unanswered>>,
+    /// The peers whose last capabilities said that they are metered.
+    metered: Mutex<HashSet<PublicKey>>,
     changed: watch::Sender<u64>,
     streams: mpsc::Sender<Incoming>,
     tasks: TaskTracker,
@@ -167,6 +173,8 @@ impl Links {
             counters,
             refusals: Mutex::default(),
             losses: Mutex::default(),
+            outages: Mutex::default(),
+            metered: Mutex::default(),
             changed: watch::Sender::new(0),
             streams,
             tasks: TaskTracker::new(),
@@ -212,7 +220,6 @@ impl Links {
     pub fn set_directory(&self, directory: Directory) {
         // Update the directory before closing connections, because a closed peer may redial at once.
         *self.inner.directory.write() = directory.clone();
-        self.inner.network.windows.set_max_rate(directory.max_rate);
         for (peer, links) in self.inner.live.lock().iter() {
             let rate = directory.max_rates.get(peer).copied();
             links.iter().for_each(|link| link.connection.send_state.set_max_rate(rate));
@@ -337,9 +344,11 @@ impl Links {
     pub async fn connect(&self, peer: &PublicKey) -> Connection {
         let endpoints = self.endpoints(peer);
         if self.get(peer).is_none() && self.is_dialable(&endpoints) {
+            self.record_dial(*peer);
+            let dial = self.inner.network.dial_with(*peer, &endpoints, self.urgency(peer), self.is_metered(peer));
             tokio::select! {
                 biased;
-                Ok(connection) = self.inner.network.dial_with(*peer, &endpoints, self.urgency(peer)) => {
+                Ok(connection) = dial => {
                     self.register(*peer, connection.clone(), true);
                     return connection;
                 }
@@ -461,6 +470,7 @@ impl Links {
 
     fn register(&self, peer: PublicKey, connection: Connection, dialled: bool) {
         connection.send_state.set_max_rate(self.inner.directory.read().max_rates.get(&peer).copied());
+        self.end_outage(&peer);
         let is_introduced = dialled && self.is_only_introduced(&peer);
         {
             let mut live = self.inner.live.lock();
@@ -512,12 +522,21 @@ impl Links {
         // A removed peer has no name by the time it is disconnected.
         let peer_name = self.name(&peer);
         let mut is_established = false;
-        let mut exchange = pin!(negotiation::exchange(peer, &connection).fuse());
+        let mut exchange = pin!(negotiation::exchange(peer, &connection, self.inner.network.is_metered).fuse());
+        let mut redundant = pin!(self.until_redundant(peer, &connection, self.is_metered(&peer)).fuse());
         loop {
             let accepted = tokio::select! {
                 biased;
                 () = self.inner.stop.cancelled() => break,
-                () = &mut exchange => continue,
+                () = &mut exchange => {
+                    self.record_metered(peer, &connection);
+                    continue;
+                }
+                () = &mut redundant, if dialled => {
+                    debug!(peer = %peer, "closing a connection in favour of one that fits the peer's 'network.metered'");
+                    connection.close(CloseCode::Done);
+                    continue;
+                }
                 () = &mut admitted, if !is_established => {
                     is_established = true;
                     let direction = if dialled { "out" } else { "in" };
@@ -560,6 +579,7 @@ impl Links {
             // The peer's process may have been replaced, so it is redialled more aggressively for a while.
             self.record_loss(peer);
         }
+        self.end_outage(&peer);
         self.remove(peer, &connection, reason);
         self.inner.changed.send_modify(|version| *version += 1);
     }

@@ -11,13 +11,14 @@ pub mod join;
 pub mod notices;
 pub mod partial;
 pub mod receipts;
+pub mod resume;
 pub mod service;
 pub mod shard;
 pub mod skipped;
 pub mod token;
 mod version;
 
-pub use capabilities::Capabilities;
+pub use capabilities::{Capabilities, METERED};
 pub use header::{Header, MAX_FIELDS_LEN, UNSUPPORTED, is_unknown_request};
 pub(crate) use version::Alpns;
 pub use version::Version;

@@ -22,6 +22,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
+use crate::congestion::keep_alive::METERED_IDLE_TIMEOUT;
 use crate::endpoint::NetworkError;
 use crate::udp::{self, HOLD_OFF, is_leader_probe};
 use listener::Listener;
@@ -30,7 +31,7 @@ use listener::Listener;
 const MAX_FLOWS: usize = 512;
 /// The maximum number of sources that are waiting to be forwarded.
 const MAX_PENDING: usize = 16_384;
-/// A source that sends nothing for this long is forgotten. Nodes send a keep-alive every 2 s and give up after 8.
+/// A source without a connection is forgotten when it sends nothing for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 /// More than the largest packet of a node.
@@ -117,6 +118,8 @@ type Source = (SocketAddr, Option<IpAddr>);
 struct Flow {
     upstream: Arc<UdpSocket>,
     last_packet: Instant,
+    /// It has carried a connection, which may be a metered one with rare keep-alives.
+    is_established: bool,
     _responses: DropGuard,
 }
 
@@ -139,7 +142,9 @@ impl FlowTable {
 
     fn expire(&mut self) {
         self.pending.retain(|_, first_packet| first_packet.elapsed() < IDLE_TIMEOUT);
-        self.flows.retain(|_, flow| flow.last_packet.elapsed() < IDLE_TIMEOUT);
+        self.flows.retain(|_, flow| {
+            flow.last_packet.elapsed() < if flow.is_established { METERED_IDLE_TIMEOUT } else { IDLE_TIMEOUT }
+        });
     }
 
     /// Whether a source without a flow may have one.
@@ -181,7 +186,7 @@ impl Proxy {
             for packet in buffer.get(..received.len).unwrap_or_default().chunks(received.stride.max(1)) {
                 // Standbys forward only to an address that responds to this probe, so dropping it rules out loops.
                 if !is_leader_probe(packet)
-                    && let Some(upstream) = self.upstream((received.addr, received.dst_ip))
+                    && let Some(upstream) = self.upstream((received.addr, received.dst_ip), packet)
                 {
                     // QUIC retransmits what is lost.
                     let _ = rustix::net::send(&*upstream, packet, rustix::net::SendFlags::empty());
@@ -192,11 +197,12 @@ impl Proxy {
     }
 
     /// The socket for a source's packets; `None` to drop them.
-    fn upstream(&self, source: Source) -> Option<Arc<UdpSocket>> {
+    fn upstream(&self, source: Source, packet: &[u8]) -> Option<Arc<UdpSocket>> {
         let mut table = self.table.lock();
         let leader = table.leader.filter(|_| !table.is_draining)?;
         if let Some(flow) = table.flows.get_mut(&source) {
             flow.last_packet = Instant::now();
+            flow.is_established |= udp::has_short_header(packet);
             return Some(Arc::clone(&flow.upstream));
         }
         if !table.admit(source) {
@@ -209,7 +215,12 @@ impl Proxy {
         let stop = self.stop.child_token();
         let responses = return_responses(Arc::clone(&upstream), Arc::clone(&self.listener), source);
         self.tasks.spawn(stop.clone().run_until_cancelled_owned(responses));
-        let flow = Flow { upstream: Arc::clone(&upstream), last_packet: Instant::now(), _responses: stop.drop_guard() };
+        let flow = Flow {
+            upstream: Arc::clone(&upstream),
+            last_packet: Instant::now(),
+            is_established: udp::has_short_header(packet),
+            _responses: stop.drop_guard(),
+        };
         table.pending.remove(&source);
         table.flows.insert(source, flow);
         Some(upstream)
@@ -252,10 +263,10 @@ mod tests {
         let source = (peer.local_addr().unwrap(), None);
         proxy.table.lock().set_leader(leader.local_addr().ok());
         proxy.table.lock().pending.insert(source, Instant::now() - HOLD_OFF);
-        let upstream = proxy.upstream(source).unwrap().local_addr().unwrap();
+        let upstream = proxy.upstream(source, &[]).unwrap().local_addr().unwrap();
 
         proxy.table.lock().is_draining = true;
-        assert!(proxy.upstream(source).is_none());
+        assert!(proxy.upstream(source, &[]).is_none());
         leader.send_to(b"close", upstream).await.unwrap();
         let received = tokio::time::timeout(IDLE_TIMEOUT, peer.recv(&mut [0; 8])).await;
         assert_eq!(received.unwrap().unwrap(), 5);

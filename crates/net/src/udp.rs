@@ -83,6 +83,11 @@ impl VersionProbe {
     }
 }
 
+/// Whether a QUIC packet belongs to a connection whose handshake is complete.
+pub(crate) fn has_short_header(packet: &[u8]) -> bool {
+    packet.first().is_some_and(|first| first & 0x80 == 0)
+}
+
 /// Whether a packet comes from [`VersionProbe::for_leader`].
 pub(crate) fn is_leader_probe(packet: &[u8]) -> bool {
     packet.first() == Some(&LONG_HEADER) && packet.get(1..5) == Some(&LEADER_VERSION)

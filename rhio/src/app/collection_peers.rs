@@ -34,6 +34,10 @@ impl Peers for CollectionPeers {
         self.0.is_connected(peer)
     }
 
+    fn is_metered(&self, peer: &PublicKey) -> bool {
+        self.0.is_metered(peer)
+    }
+
     fn replication(&self, stream: &str, author: &PublicKey) -> Replication {
         match self.0.subscription(stream, author).map(|report| (report.state, report.lag.messages)) {
             Some((State::Active, Some(0))) => Replication::CaughtUp,

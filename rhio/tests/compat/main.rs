@@ -14,6 +14,7 @@ mod failover;
 mod fixtures;
 mod ha;
 mod identity;
+mod metered;
 mod mixed;
 mod queues;
 mod receipts;

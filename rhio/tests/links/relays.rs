@@ -263,3 +263,22 @@ mod manual {
         }
     }
 }
+
+#[tokio::test]
+#[ignore = "needs root: make test-all"]
+async fn a_metered_node_replicates_over_a_relay() {
+    let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
+    wan.site(0).set_nat(Some(Nat::Symmetric));
+    wan.site(1).set_nat(Some(Nat::Symmetric));
+    let (mut a, mut b) = apart(&wan, folder.path()).await;
+    let mut relay = Relay::new(wan.site(2), &[&a, &b]);
+    meet_at([&mut a, &mut b], &[&relay], folder.path());
+    b.rhio.rewrite_config(|config| config.extra = config.extra.replace("{ relays", "{ metered: true, relays"));
+    relay.rhio.start().await;
+    common::start(&mut a, &mut b).await;
+    common::publish(&a, "s.x", &[], "reading").await;
+    a.check("S", "s.>", &b, "S").await.until_clean(SOON).await.assert_clean();
+    eventually!(SOON, "a metered connection", a.rhio.get("/api/v1/peers").await.json()[0]["metered"] == true);
+    assert_eq!(peer_path(&b).await.0, "relayed");
+    common::finish(a, b).await;
+}

@@ -26,6 +26,7 @@ const STARTUP: Duration = Duration::from_secs(5);
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often members compare while nothing changes.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+const METERED_IDLE_INTERVAL: Duration = Duration::from_secs(1800);
 const MIN_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// A member that is starting refuses or fails for a moment, so these are reported only once they have lasted this long.
@@ -131,7 +132,7 @@ pub async fn run(local: &Collection, state: &State, peers: &dyn Peers, name: &st
                 Ok(is_settled) => {
                     failing_since = None;
                     let has_recovered = client.failure.take().is_some();
-                    round_interval(is_settled && !has_recovered, is_subscribed)
+                    round_interval(is_settled && !has_recovered, is_subscribed, peers.is_metered(&peer))
                 }
                 Err(failure) => {
                     let lasted = failing_since.get_or_insert_with(Instant::now).elapsed();
@@ -159,11 +160,12 @@ pub async fn run(local: &Collection, state: &State, peers: &dyn Peers, name: &st
 }
 
 /// The time from a successful round to the next, unless a [`Trigger`] comes first.
-fn round_interval(is_settled: bool, is_subscribed: bool) -> Duration {
+fn round_interval(is_settled: bool, is_subscribed: bool, is_metered: bool) -> Duration {
     match (is_settled, is_subscribed) {
         (false, _) => MIN_BACKOFF,
         // No subscription would end if the member dropped this node, so only a round can detect it.
         (true, false) => MAX_BACKOFF,
+        (true, true) if is_metered => METERED_IDLE_INTERVAL,
         (true, true) => IDLE_INTERVAL,
     }
 }

@@ -11,6 +11,7 @@ use noq_proto::RttEstimator;
 use noq_proto::congestion::{Bbr3Config, Controller, ControllerFactory, ControllerMetrics, CubicConfig};
 
 use super::estimator::{Estimator, INITIAL_WINDOW};
+use super::keep_alive::PingHold;
 use super::send_state::{LOW_RTT, MAX_BURST, SendState};
 
 /// The share of acknowledged bytes that counts as payload, in sixteenths. The rest is packet overhead.
@@ -29,6 +30,7 @@ pub(crate) struct PathControllerFactory {
     pub(crate) send_state: Arc<SendState>,
     /// Replaces our controller on every path.
     pub(crate) forced: Option<LibraryController>,
+    pub(crate) holds_pings: bool,
 }
 
 impl ControllerFactory for PathControllerFactory {
@@ -39,7 +41,8 @@ impl ControllerFactory for PathControllerFactory {
         let library = self.forced.map(|controller| build_library_controller(controller, now, current_mtu));
         let is_forced = library.is_some();
         let send_state = Arc::clone(&self.send_state);
-        Box::new(PathController { library, is_forced, estimator, mtu: current_mtu, send_state, path, lost: 0 })
+        let hold = self.holds_pings.then(|| PingHold::after_packet(now));
+        Box::new(PathController { library, is_forced, estimator, mtu: current_mtu, send_state, path, lost: 0, hold })
     }
 }
 
@@ -58,6 +61,17 @@ pub(crate) struct PathController {
     path: u64,
     /// Packets lost since the last acknowledgement. They count with the next one, so those of an abandoned path never do.
     lost: u64,
+    hold: Option<PingHold>,
+}
+
+impl PathController {
+    fn congestion_window(&self) -> u64 {
+        self.library.as_ref().map_or_else(|| self.estimator.window(), |library| library.window())
+    }
+
+    fn restart_hold(&mut self, now: Instant) {
+        self.hold = self.hold.map(|_| PingHold::after_packet(now));
+    }
 }
 
 fn build_library_controller(controller: LibraryController, now: Instant, mtu: u16) -> Box<dyn Controller> {
@@ -70,6 +84,7 @@ fn build_library_controller(controller: LibraryController, now: Instant, mtu: u1
 
 impl Controller for PathController {
     fn on_sent(&mut self, now: Instant, bytes: u64, last: u64) {
+        self.restart_hold(now);
         self.send_state.active_path.store(self.path, Ordering::Relaxed);
         if let Some(library) = &mut self.library {
             library.on_sent(now, bytes, last);
@@ -83,6 +98,9 @@ impl Controller for PathController {
     }
 
     fn on_cwnd_limited(&mut self) {
+        if let Some(hold) = &mut self.hold {
+            hold.on_blocked(Instant::now());
+        }
         if let Some(library) = &mut self.library {
             library.on_cwnd_limited();
         }
@@ -111,6 +129,7 @@ impl Controller for PathController {
 
     /// Called after the last packet of an ACK frame. Publishes the estimates to the writers if this path sent last.
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest: Option<u64>) {
+        self.restart_hold(now);
         if let Some(library) = &mut self.library {
             library.on_end_acks(now, in_flight, app_limited, largest);
         }
@@ -118,7 +137,7 @@ impl Controller for PathController {
         let send_state = &self.send_state;
         send_state.lost.fetch_add(std::mem::take(&mut self.lost), Ordering::Relaxed);
         if send_state.active_path.load(Ordering::Relaxed) == self.path {
-            send_state.window.store(self.window(), Ordering::Relaxed);
+            send_state.window.store(self.congestion_window(), Ordering::Relaxed);
             send_state.rate.store(self.estimator.rate() as u64, Ordering::Relaxed);
             if app_limited {
                 // Nothing waits to be sent, so the bytes in flight are exact and replace the estimate.
@@ -169,8 +188,10 @@ impl Controller for PathController {
         }
     }
 
+    /// Too small for a packet while a ping is held back. Written data is never held.
     fn window(&self) -> u64 {
-        self.library.as_ref().map_or_else(|| self.estimator.window(), |library| library.window())
+        let is_holding = self.hold.is_some_and(|hold| hold.is_holding(Instant::now()));
+        if is_holding && self.send_state.unacked.load(Ordering::Relaxed) == 0 { 1 } else { self.congestion_window() }
     }
 
     /// Without a pacing rate, the library paces slightly faster than one window per RTT, which probes for bandwidth.
@@ -179,7 +200,7 @@ impl Controller for PathController {
             return forced.metrics();
         }
         let mut metrics = ControllerMetrics::default();
-        metrics.congestion_window = self.window();
+        metrics.congestion_window = self.congestion_window();
         metrics.pacing_rate = self.estimator.pacing_rate().filter(|_| self.library.is_none());
         metrics.bandwidth_estimate = Some(self.estimator.rate() as u64 * 8);
         metrics
@@ -209,7 +230,8 @@ mod tests {
     fn loss_excludes_ack_only_packets_and_abandoned_paths() {
         let send_state = SendState::new(Arc::default(), Compression::Auto);
         let now = Instant::now();
-        let control = Arc::new(PathControllerFactory { send_state: Arc::clone(&send_state), forced: None });
+        let control =
+            Arc::new(PathControllerFactory { send_state: Arc::clone(&send_state), forced: None, holds_pings: false });
         let [mut used, mut abandoned] = [(); 2].map(|()| Arc::clone(&control).build(now, 1200));
         assert_eq!(send_state.loss(), None);
         send_state.acked.store(3, Ordering::Relaxed);

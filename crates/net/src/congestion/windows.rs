@@ -19,6 +19,7 @@ use iroh::endpoint::{MtuDiscoveryConfig, QuicTransportConfig, VarInt};
 use rhio_core::settings::net::Compression;
 
 use super::controller::{LibraryController, PathControllerFactory};
+use super::keep_alive::{PLAIN_INTERVAL, Timing};
 use super::rate_limit::RateLimit;
 use super::send_state::SendState;
 
@@ -34,10 +35,8 @@ pub(crate) const UNADMITTED_WINDOW: u32 = 64 * 1024;
 const RECEIVE_TOTAL: u32 = 1024 * MIB;
 /// The budget from which send windows are taken.
 const SEND_TOTAL: u32 = 512 * MIB;
-const KEEP_ALIVE: Duration = Duration::from_secs(2);
-/// The idle timeout. The first packet sent after a received one restarts it, up to [`KEEP_ALIVE`] later, so a dead link
-/// is detected within 10 s. It is below the 15 s after which the library abandons a single path.
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
+/// How often a metered connection searches for a larger MTU again. The library's default is 10 minutes.
+const METERED_MTU_INTERVAL: Duration = Duration::from_secs(86_400);
 /// MTU discovery stops when a probe would gain fewer bytes than this: just over half of the range from 1,200 to 1,452.
 const MIN_MTU_GAIN: u16 = 127;
 /// Streams that a peer may have open at once.
@@ -50,6 +49,25 @@ pub(crate) const MAX_LIVE_STREAMS: usize = 8;
 pub(crate) const MAX_USER_STREAMS: usize = 32;
 
 const MIB: u32 = 1024 * 1024;
+
+/// Applies the settings that iroh's builder and the QUIC library's configuration take under the same names.
+macro_rules! with_common_settings {
+    ($config:expr, $budget:expr, $send_state:expr, $receive_window:expr, $timing:expr) => {
+        $config
+            // CUBIC, the library's default, treats every loss as congestion, and nearly stalls at 100 ms and 1 % loss.
+            .congestion_controller_factory($budget.controllers($send_state, $timing))
+            .max_idle_timeout($timing.idle_timeout().try_into().ok())
+            .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
+            .receive_window(VarInt::from_u32($receive_window))
+            .send_window($budget.next_send_window().into())
+            .max_concurrent_bidi_streams(VarInt::from_u32(MAX_STREAMS))
+            .mtu_discovery_config(Some(mtu_discovery($timing)))
+            // For the peer's capabilities.
+            .max_concurrent_uni_streams(VarInt::from_u32(1))
+            // The protocol has no datagrams.
+            .datagram_receive_buffer_size(None)
+    };
+}
 
 /// The budgets and settings that all connections share. Clones share them too.
 #[derive(Clone, Debug, Default)]
@@ -82,39 +100,47 @@ impl WindowBudget {
         fair_share(RECEIVE_TOTAL, connections).min(CONNECTION_WINDOW)
     }
 
-    pub(crate) fn outbound_config(&self) -> (QuicTransportConfig, Arc<SendState>) {
-        let connections = self.connections.load(Ordering::Relaxed) + 1;
-        let receive_window = fair_share(RECEIVE_TOTAL, connections).min(CONNECTION_WINDOW);
-        self.transport(receive_window, fair_share(SEND_TOTAL, connections).min(SEND_WINDOW))
+    /// The settings of a connection of iroh that this node dials.
+    pub(crate) fn outbound_config(&self, is_metered: bool) -> (QuicTransportConfig, Arc<SendState>) {
+        self.transport(self.next_receive_window(), if is_metered { Timing::MeteredOutbound } else { Timing::Ordinary })
     }
 
     /// The settings of a connection that a peer makes. Its window is opened when the peer is admitted.
-    pub(crate) fn inbound_config(&self) -> (QuicTransportConfig, Arc<SendState>) {
-        let connections = self.connections.load(Ordering::Relaxed) + 1;
-        self.transport(UNADMITTED_WINDOW, fair_share(SEND_TOTAL, connections).min(SEND_WINDOW))
+    pub(crate) fn inbound_config(&self, is_metered: bool) -> (QuicTransportConfig, Arc<SendState>) {
+        self.transport(UNADMITTED_WINDOW, if is_metered { Timing::MeteredInbound } else { Timing::Ordinary })
     }
 
-    fn transport(&self, receive_window: u32, send_window: u32) -> (QuicTransportConfig, Arc<SendState>) {
+    /// The settings of a metered connection that this node dials without iroh.
+    pub(crate) fn plain_config(&self) -> (noq::TransportConfig, Arc<SendState>) {
+        let mut config = noq::TransportConfig::default();
         let send_state = SendState::new(Arc::clone(&self.limit), self.compression);
-        let control =
-            PathControllerFactory { send_state: Arc::clone(&send_state), forced: self.controller.get().copied() };
-        let mut config = QuicTransportConfig::builder()
-            // CUBIC, the library's default, treats every loss as congestion, and nearly stalls at 100 ms and 1 % loss.
-            .congestion_controller_factory(Arc::new(control))
-            .keep_alive_interval(KEEP_ALIVE)
-            .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
-            .receive_window(VarInt::from_u32(receive_window))
-            .send_window(send_window.into())
-            .max_concurrent_bidi_streams(VarInt::from_u32(MAX_STREAMS))
-            .mtu_discovery_config(Some(mtu_discovery()))
-            // For the peer's capabilities.
-            .max_concurrent_uni_streams(VarInt::from_u32(1))
-            // The protocol has no datagrams.
-            .datagram_receive_buffer_size(None);
-        if let Ok(idle) = IDLE_TIMEOUT.try_into() {
-            config = config.max_idle_timeout(Some(idle));
-        }
-        (config.build(), send_state)
+        with_common_settings!(&mut config, self, &send_state, self.next_receive_window(), Timing::MeteredOutbound)
+            .keep_alive_interval(Some(PLAIN_INTERVAL))
+            // A host with several addresses may respond from another one.
+            .server_handshake_migration(true);
+        (config, send_state)
+    }
+
+    fn transport(&self, receive_window: u32, timing: Timing) -> (QuicTransportConfig, Arc<SendState>) {
+        let send_state = SendState::new(Arc::clone(&self.limit), self.compression);
+        let config = with_common_settings!(QuicTransportConfig::builder(), self, &send_state, receive_window, timing);
+        (config.keep_alive_interval(timing.keep_alive()).build(), send_state)
+    }
+
+    fn controllers(&self, send_state: &Arc<SendState>, timing: Timing) -> Arc<PathControllerFactory> {
+        Arc::new(PathControllerFactory {
+            send_state: Arc::clone(send_state),
+            forced: self.controller.get().copied(),
+            holds_pings: timing == Timing::MeteredInbound,
+        })
+    }
+
+    fn next_receive_window(&self) -> u32 {
+        fair_share(RECEIVE_TOTAL, self.connections.load(Ordering::Relaxed) + 1).min(CONNECTION_WINDOW)
+    }
+
+    fn next_send_window(&self) -> u32 {
+        fair_share(SEND_TOTAL, self.connections.load(Ordering::Relaxed) + 1).min(SEND_WINDOW)
     }
 }
 
@@ -124,9 +150,12 @@ fn fair_share(total: u32, connections: usize) -> u32 {
 
 /// Each MTU probe is a full-size packet, in both directions, and most paths have Ethernet's MTU or a tunnel's. So the
 /// search stops once there is little to gain. The library's defaults cost 8 kB more per reconnect.
-fn mtu_discovery() -> MtuDiscoveryConfig {
+fn mtu_discovery(timing: Timing) -> MtuDiscoveryConfig {
     let mut config = MtuDiscoveryConfig::default();
     config.minimum_change(MIN_MTU_GAIN);
+    if timing != Timing::Ordinary {
+        config.interval(METERED_MTU_INTERVAL);
+    }
     config
 }
 

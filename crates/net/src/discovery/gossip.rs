@@ -12,14 +12,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rhio_core::id::PublicKey;
+use rhio_core::id::{LogId, PublicKey};
+use rhio_core::log::operation::Head;
 use rhio_core::peers::address_book::GossipState;
-use rhio_core::peers::advertisement::{MAX_PER_ROUND, PeerVersions};
+use rhio_core::peers::advertisement::{ADVERTISEMENT_TTL_MS, MAX_PER_ROUND, PeerVersions, SignedAdvertisement};
 use rhio_core::peers::introduction::SignedIntroduction;
 use rhio_core::peers::limits::{GOSSIP_FRAME_COST, GOSSIP_INTERVAL, MAX_GOSSIP_RATE};
 use rhio_core::wire::{CloseCode, Frame};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
@@ -65,6 +67,17 @@ struct PeerState {
     records: GossipState,
     advertisements: PeerVersions,
     introduction: Option<SignedIntroduction>,
+    /// On a metered connection: the last head that each node has advertised for each log, and when.
+    heads: HashMap<(PublicKey, LogId), (Head, Instant)>,
+}
+
+impl PeerState {
+    /// Records an advertisement, and returns whether it has another head than its predecessor.
+    fn has_new_head(&mut self, signed: &SignedAdvertisement) -> bool {
+        let advertisement = signed.statement();
+        let previous = self.heads.insert((signed.by(), advertisement.log), (advertisement.head, Instant::now()));
+        previous.is_none_or(|(head, _)| head != advertisement.head)
+    }
 }
 
 /// Counts an inbound session until it is dropped.
@@ -218,9 +231,13 @@ impl Gossip {
             let due = due.unwrap_or_default();
             let has_more = due.len() >= MAX_PER_ROUND;
             for signed in due {
-                send(&mut writer, Frame::Claim(signed.raw().clone())).await?;
+                // A mere refresh is not worth its bytes on a metered connection, and the peer's copy expires.
+                if !connection.is_metered() || state.has_new_head(&signed) {
+                    send(&mut writer, Frame::Claim(signed.raw().clone())).await?;
+                }
                 state.advertisements.mark_known(&signed);
             }
+            state.heads.retain(|_, (_, at)| at.elapsed() < Duration::from_millis(ADVERTISEMENT_TTL_MS));
             let due = self.introducer().and_then(|introducer| introducer.due(&peer, state.introduction.as_ref()));
             if let Some(signed) = due {
                 send(&mut writer, Frame::Invitation(signed.raw().clone())).await?;

@@ -14,6 +14,7 @@ use super::registry::ConnectionRegistry;
 use crate::congestion::windows::WindowBudget;
 use crate::connection::Connection;
 use crate::protocol::Alpns;
+use crate::quic::Quic;
 
 /// Covers the handshake and the wait until the receiver takes the connection.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,8 +72,11 @@ impl Acceptor {
     }
 
     fn handshake(&self, incoming: Incoming) -> impl Future<Output = ()> + Send + use<> {
-        let config = self.endpoint.create_server_config_builder(self.alpns.offered());
-        let (transport, send_state) = self.windows.inbound_config();
+        // The timing must be set before TLS selects an identifier, so the first packet is searched for the metered one.
+        let offered = incoming.decrypt().and_then(|initial| initial.alpns());
+        let is_metered = offered.into_iter().flatten().map_while(Result::ok).any(|alpn| self.alpns.is_metered(&alpn));
+        let config = self.endpoint.create_server_config_builder(self.alpns.offered(is_metered));
+        let (transport, send_state) = self.windows.inbound_config(is_metered);
         let config = Arc::new(config.set_transport_config(transport).build());
         let connections = self.connections.clone();
         let alpns = self.alpns.clone();
@@ -85,11 +89,12 @@ impl Acceptor {
             };
             match accepting.await {
                 Ok(quic) => {
-                    registry.add(&quic, ephemeral_port);
                     let version = alpns.version_of(quic.alpn());
+                    let quic = Quic::Iroh(quic);
+                    registry.add(&quic, ephemeral_port);
                     let connection = Connection::new(quic, send_state, version, ephemeral_port.is_some());
                     // If the receiver is gone, dropping the connection closes it.
-                    drop(connections.send(connection).await);
+                    drop(connections.send(connection.with_metered(is_metered)).await);
                 }
                 Err(error) => tracing::debug!(%error, "inbound QUIC handshake failed"),
             }

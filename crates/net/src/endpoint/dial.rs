@@ -22,16 +22,23 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
 use super::acceptor::{Acceptor, HandshakeLimits};
-use super::error::{DIAL_TIMEOUT, NetworkError};
+use super::error::NetworkError;
 use super::port_search::{DialUrgency, Route};
 use super::resolver::resolve;
 use super::{Network, builder};
 use crate::connection::Connection;
+use crate::quic::{Quic, WeakQuic};
 
 /// The maximum number of endpoints on ephemeral ports. Each carries one dialled connection.
 pub(super) const MAX_EPHEMERAL: usize = 128;
 /// Only its one peer has a reason to dial an ephemeral port.
 const EPHEMERAL_LIMITS: HandshakeLimits = HandshakeLimits { handshakes: 4, retry_threshold: 2 };
+/// Covers name resolution and the handshake.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of a [`DialUrgency::Sparse`] dial. It ends before the third retransmission.
+const SPARSE_TIMEOUT: Duration = Duration::from_millis(2900);
+/// How long name resolution may delay a dial that a relay can carry. A site behind a proxy may have no outside DNS.
+const RELAYED_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_ROUTES: usize = 8;
 /// How long a handshake on a working route may take, on top of a few round trips.
 const ROUTE_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -44,7 +51,7 @@ impl Network {
     /// Connects to a node within 10 s. Names are resolved each time. When the configured port gets no prompt response,
     /// other source ports are tried too.
     pub async fn dial(&self, peer: PublicKey, endpoints: &[NodeEndpoint]) -> Result<Connection, NetworkError> {
-        self.dial_with(peer, endpoints, DialUrgency::Normal).await
+        self.dial_with(peer, endpoints, DialUrgency::Normal, false).await
     }
 
     /// Boxed, because the future's type is too deep for callers to prove that it is `Send`.
@@ -53,12 +60,22 @@ impl Network {
         peer: PublicKey,
         endpoints: &'a [NodeEndpoint],
         urgency: DialUrgency,
+        is_metered: bool,
     ) -> BoxFuture<'a, Result<Connection, NetworkError>> {
-        let race = timeout(DIAL_TIMEOUT, self.race(peer, endpoints, urgency));
-        let outcome = self.shared.stop.run_until_cancelled(race).map(|outcome| match outcome {
-            Some(dialled) => dialled.unwrap_or(Err(NetworkError::Timeout)),
-            None => Err(NetworkError::Dial("the endpoint is closed".to_owned())),
-        });
+        // A path through a relay can take several round trips more.
+        let limit = if urgency == DialUrgency::Sparse && !self.has_relays() { SPARSE_TIMEOUT } else { DIAL_TIMEOUT };
+        let dial = async move {
+            match timeout(limit, self.race(peer, endpoints, urgency, is_metered)).await {
+                Err(_) | Ok(Err(NetworkError::Timeout)) => {
+                    Err(self.relay_failures().into_iter().next().map_or(NetworkError::Timeout, NetworkError::NoRelay))
+                }
+                Ok(Err(error)) => Err(error),
+                Ok(Ok(connection)) => Ok(self.prefer_plain(connection).await),
+            }
+        };
+        let outcome = self.shared.stop.run_until_cancelled(dial);
+        let outcome = outcome
+            .map(|dialled| dialled.unwrap_or_else(|| Err(NetworkError::Dial("the endpoint is closed".to_owned()))));
         outcome.boxed()
     }
 
@@ -67,18 +84,31 @@ impl Network {
         peer: PublicKey,
         endpoints: &[NodeEndpoint],
         urgency: DialUrgency,
+        is_metered: bool,
     ) -> Result<Connection, NetworkError> {
         let id = iroh::PublicKey::from_bytes(peer.as_bytes()).map_err(NetworkError::library)?;
-        let direct = match resolve(endpoints).await {
-            Err(_) if self.has_relays() => Vec::new(),
-            resolved => resolved?,
+        let direct = if self.has_relays() {
+            timeout(RELAYED_LOOKUP_TIMEOUT, resolve(endpoints)).await.ok().and_then(Result::ok).unwrap_or_default()
+        } else {
+            resolve(endpoints).await?
         };
         // The peer may be at any of the relays.
         let relayed = self.relays.iter().cloned().map(TransportAddr::Relay);
         let target = EndpointAddr::from_parts(id, direct.iter().copied().map(TransportAddr::Ip).chain(relayed));
+        if is_metered {
+            // A sparse dial is for the paths that probes from ephemeral ports cannot test.
+            let addresses = if urgency == DialUrgency::Sparse { &[] } else { direct.as_slice() };
+            match self.dial_plain(id, addresses).await {
+                Ok(connection) => return Ok(connection),
+                // An older node gets an ordinary connection.
+                Err(NetworkError::ProtocolMismatch) => {}
+                // A firewall may admit only the configured port, or only a relay may lead to the peer.
+                Err(_) => return self.handshake(&self.inner, None, target, true).await,
+            }
+        }
         tokio::select! {
             biased;
-            connected = self.handshake(&self.inner, None, target) => connected,
+            connected = self.handshake(&self.inner, None, target, false) => connected,
             connection = self.search(id, endpoints, direct, urgency) => Ok(connection),
         }
     }
@@ -88,16 +118,19 @@ impl Network {
         from: &iroh::Endpoint,
         ephemeral_port: Option<u16>,
         target: EndpointAddr,
+        offers_metered: bool,
     ) -> Result<Connection, NetworkError> {
-        let (transport, send_state) = self.windows.outbound_config();
-        let mut alpns = self.alpns.offered();
+        let (transport, send_state) = self.windows.outbound_config(offers_metered);
+        let mut alpns = self.alpns.offered(offers_metered);
         let preferred = alpns.remove(0);
         let options = ConnectOptions::new().with_transport_config(transport).with_additional_alpns(alpns);
         let connecting = from.connect_with_opts(target, &preferred, options).await;
         let quic = connecting.map_err(|e| NetworkError::Dial(e.to_string()))?.await?;
-        self.shared.registry.add(&quic, ephemeral_port);
         let version = self.alpns.version_of(quic.alpn());
-        Ok(Connection::new(quic, send_state, version, ephemeral_port.is_some()))
+        let is_metered = self.alpns.is_metered(quic.alpn());
+        let quic = Quic::Iroh(quic);
+        self.shared.registry.add(&quic, ephemeral_port);
+        Ok(Connection::new(quic, send_state, version, ephemeral_port.is_some()).with_metered(is_metered))
     }
 
     /// Connects over a route that responds to a probe. Pending forever when there is none.
@@ -173,14 +206,16 @@ impl Network {
         let ephemeral = async {
             sleep(route.rtt + urgency.grace()).await;
             let (endpoint, keep_open) = self.bind_ephemeral(route.local).await?;
-            let connection = self.handshake(&endpoint, Some(route.local.port()), target.clone()).await?;
-            let _ = keep_open.send(connection.quic.weak_handle());
+            let connection = self.handshake(&endpoint, Some(route.local.port()), target.clone(), false).await?;
+            if let WeakQuic::Iroh(weak) = connection.quic.downgrade() {
+                let _ = keep_open.send(weak);
+            }
             debug!(?route, "connected from another source port");
             Ok(connection)
         };
         tokio::select! {
             biased;
-            Ok(connection) = self.handshake(&self.inner, None, target.clone()) => Ok(connection),
+            Ok(connection) = self.handshake(&self.inner, None, target.clone(), false) => Ok(connection),
             connected = ephemeral => connected,
         }
     }

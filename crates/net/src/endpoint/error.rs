@@ -1,13 +1,12 @@
 //! The errors of binding the endpoint and of dialling a peer.
 
 use std::net::IpAddr;
-use std::time::Duration;
 
 use iroh::endpoint::{ConnectingError, ConnectionError, TransportErrorCode};
 use thiserror::Error;
 
-/// Covers name resolution and the handshake.
-pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::relay::failure::RelayFailure;
+
 /// The TLS alert `no_application_protocol`.
 const NO_APPLICATION_PROTOCOL: u8 = 120;
 
@@ -23,8 +22,11 @@ pub enum NetworkError {
     Library(String),
     #[error("cannot resolve any address of the peer: {0}")]
     Unresolved(String),
-    #[error("connection timed out after {} s", DIAL_TIMEOUT.as_secs())]
+    #[error("connection timed out")]
     Timeout,
+    /// A timeout while this node is connected to none of its relays.
+    #[error("connection timed out, and no relay is connected: {0}")]
+    NoRelay(RelayFailure),
     /// ALPN negotiation failed.
     #[error("protocol mismatch: the peer has a different network_id or an incompatible rhio version")]
     ProtocolMismatch,
@@ -36,6 +38,23 @@ pub enum NetworkError {
 impl NetworkError {
     pub(super) fn library(error: impl ToString) -> Self {
         Self::Library(error.to_string())
+    }
+
+    fn of_handshake(cause: &ConnectionError, message: &impl ToString) -> Self {
+        match cause {
+            ConnectionError::TimedOut => Self::Timeout,
+            ConnectionError::ConnectionClosed(closed)
+                if closed.error_code == TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL) =>
+            {
+                Self::ProtocolMismatch
+            }
+            _ => Self::Dial(message.to_string()),
+        }
+    }
+
+    /// Whether nothing has responded to the dial.
+    pub(crate) fn is_silence(&self) -> bool {
+        !matches!(self, Self::ProtocolMismatch | Self::Dial(_))
     }
 
     /// Attributes a failed bind to the address or to the port.
@@ -51,13 +70,14 @@ impl NetworkError {
 impl From<ConnectingError> for NetworkError {
     fn from(error: ConnectingError) -> Self {
         match &error {
-            ConnectingError::ConnectionError { source: ConnectionError::TimedOut, .. } => Self::Timeout,
-            ConnectingError::ConnectionError { source: ConnectionError::ConnectionClosed(closed), .. }
-                if closed.error_code == TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL) =>
-            {
-                Self::ProtocolMismatch
-            }
+            ConnectingError::ConnectionError { source, .. } => Self::of_handshake(source, &error),
             other => Self::Dial(other.to_string()),
         }
+    }
+}
+
+impl From<ConnectionError> for NetworkError {
+    fn from(error: ConnectionError) -> Self {
+        Self::of_handshake(&error, &error)
     }
 }

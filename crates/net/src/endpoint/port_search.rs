@@ -18,7 +18,7 @@ use crate::udp::{self, HOLD_OFF, VersionProbe};
 /// Source ports per round and address family.
 const PORTS_PER_ROUND: usize = 4;
 /// Addresses of a peer that are probed.
-const MAX_ADDRESSES: usize = 8;
+pub(super) const MAX_ADDRESSES: usize = 8;
 /// How long a probe waits for its response. A standby ignores a new source for [`HOLD_OFF`], and then forwards its
 /// packets to the active instance. This is longer, so that a second probe from the same port gets through.
 const RESPONSE_TIMEOUT: Duration = HOLD_OFF.saturating_add(Duration::from_millis(100));
@@ -32,15 +32,18 @@ pub(crate) enum DialUrgency {
     Normal,
     /// The peer has been down for several dials.
     Background,
+    /// The peer has long been silent, and is being probed already. The dial is short.
+    Sparse,
 }
 
 impl DialUrgency {
-    /// When the rounds start, in milliseconds.
+    /// When the rounds start, in milliseconds. They also notice a returning path sooner than a retransmission.
     fn rounds(self) -> Vec<u64> {
         match self {
             Self::Failover => (50..10_000).step_by(100).collect(),
-            Self::Normal => vec![250, 400, 600, 1000, 2000, 4000],
-            Self::Background => vec![1000],
+            Self::Normal => [250, 400, 600].into_iter().chain((1000..10_000).step_by(500)).collect(),
+            Self::Background => (500..10_000).step_by(500).collect(),
+            Self::Sparse => Vec::new(),
         }
     }
 
@@ -79,7 +82,7 @@ impl PortSearch {
         let sockets = match urgency {
             DialUrgency::Failover => &self.failover,
             DialUrgency::Normal => &self.normal,
-            DialUrgency::Background => &self.background,
+            DialUrgency::Background | DialUrgency::Sparse => &self.background,
         };
         let (v4, v6): (Vec<_>, Vec<_>) = addresses.iter().copied().take(MAX_ADDRESSES).partition(SocketAddr::is_ipv4);
         let start = Instant::now();

@@ -5,10 +5,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use iroh::TransportAddr;
-use iroh::endpoint::{Connection, ConnectionError, VarInt, WeakConnectionHandle};
+use iroh::endpoint::{ConnectionError, VarInt};
 use parking_lot::Mutex;
 use rhio_core::wire::CloseCode;
 use tokio::time::{Instant, sleep};
+
+use crate::quic::{Quic, WeakQuic};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long a peer may take to confirm a close, on top of three round trips.
@@ -22,13 +24,13 @@ pub(crate) struct ConnectionRegistry(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// Each with its local port, if that is ephemeral.
-    connections: Vec<(WeakConnectionHandle, Option<u16>)>,
+    connections: Vec<(WeakQuic, Option<u16>)>,
     closed: bool,
 }
 
 impl ConnectionRegistry {
     /// Tracks a connection without keeping it open.
-    pub(crate) fn add(&self, connection: &Connection, ephemeral_port: Option<u16>) {
+    pub(crate) fn add(&self, connection: &Quic, ephemeral_port: Option<u16>) {
         let mut state = self.0.lock();
         if state.closed {
             shut_down(connection);
@@ -36,11 +38,11 @@ impl ConnectionRegistry {
         if state.connections.len() == state.connections.capacity() {
             state.connections.retain(|(weak, _)| weak.upgrade().is_some());
         }
-        state.connections.push((connection.weak_handle(), ephemeral_port));
+        state.connections.push((connection.downgrade(), ephemeral_port));
     }
 
     /// The connections on one ephemeral port, or all.
-    fn connections(&self, port: Option<u16>) -> Vec<Connection> {
+    fn connections(&self, port: Option<u16>) -> Vec<Quic> {
         let state = self.0.lock();
         let selected = state.connections.iter().filter(|(_, local)| port.is_none() || *local == port);
         selected.filter_map(|(weak, _)| weak.upgrade()).collect()
@@ -55,8 +57,8 @@ impl ConnectionRegistry {
         };
         for connection in self.connections(None) {
             let paths = connection.paths();
-            let direct = paths.iter().filter_map(|path| match path.remote_addr() {
-                TransportAddr::Ip(remote) => Some(*remote),
+            let direct = paths.iter().filter_map(|path| match path.remote {
+                TransportAddr::Ip(remote) => Some(remote),
                 _ => None,
             });
             let direct: Vec<_> = direct.collect();
@@ -87,7 +89,7 @@ impl ConnectionRegistry {
     }
 }
 
-fn shut_down(connection: &Connection) {
+fn shut_down(connection: &Quic) {
     // Another close would replace the recorded reason.
     if connection.close_reason().is_none() {
         connection.close(VarInt::from_u32(CloseCode::Shutdown.code()), CloseCode::Shutdown.reason().as_bytes());
@@ -95,8 +97,8 @@ fn shut_down(connection: &Connection) {
 }
 
 /// Whether the peer's confirmation may still arrive.
-fn is_closing(connection: &Connection, waited: Duration) -> bool {
-    let rtt = connection.paths().iter().map(|path| path.rtt()).max().unwrap_or_default();
+fn is_closing(connection: &Quic, waited: Duration) -> bool {
+    let rtt = connection.max_rtt();
     matches!(connection.close_reason(), None | Some(ConnectionError::LocallyClosed))
         && connection.stats().frame_rx.connection_close == 0
         && waited < 3 * rtt + CONFIRM_TIMEOUT

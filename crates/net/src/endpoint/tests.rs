@@ -37,6 +37,31 @@ async fn pair() -> (Network, Connection, Network, Connection) {
     (a, dialled, b, accepted)
 }
 
+async fn dial_metered(from: &Network, peer: u8, to: &Network) -> Result<Connection, NetworkError> {
+    from.dial_with(key(peer).verifying_key().into(), &local(to), port_search::DialUrgency::Normal, true).await
+}
+
+#[tokio::test]
+async fn a_metered_dial_authenticates_both_nodes() {
+    let (a, _) = node(1).await;
+    let (b, mut incoming) = node(2).await;
+    assert!(matches!(dial_metered(&a, 3, &b).await, Err(NetworkError::Dial(_))), "another node has the address");
+    let dialled = dial_metered(&a, 2, &b).await.expect("a connection");
+    let accepted = soon(incoming.recv()).await.expect("a connection");
+    assert!(dialled.is_metered() && accepted.is_metered());
+    assert_eq!((accepted.version(), accepted.quic.remote_id()), (Version::V2, a.inner.id()));
+    a.close(SOON).await;
+    let shutdown = crate::connection::CloseReason::ByPeer(rhio_core::wire::CloseCode::Shutdown);
+    assert_eq!(soon(accepted.closed()).await, shutdown);
+}
+
+#[tokio::test]
+async fn a_metered_dial_falls_back_for_an_older_node() {
+    let (a, _) = node(1).await;
+    let (b, _incoming) = Network::bind_with_max_version(&key(2), NETWORK, 0, Version::V1).await.expect("a free port");
+    assert!(!dial_metered(&a, 2, &b).await.expect("a connection").is_metered());
+}
+
 fn has_own_controller(connection: &Connection) -> bool {
     let state = connection.quic.congestion_state(PathId::ZERO).expect("the first path");
     state.into_any().is::<PathController>()

@@ -1,6 +1,7 @@
 //! The task that keeps a connection with one peer, and redials with backoff. For some seconds after a connection is
 //! lost, it assumes a failover to another instance of the peer, and dials more often. A discovery peer is one that is
 //! dialled only to exchange addresses. A dial's urgency sets how often it also tries other source ports.
+//! After a dial without a response, the dial policy sets the pause.
 
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use super::outages::Wake;
 use super::report::ConnectionFailure;
 use super::{DialReason, LOG_INTERVAL, Links, failover};
 use crate::connection::{CloseReason, Connection};
@@ -24,6 +26,8 @@ const MIN_BACKOFF: Duration = Duration::from_millis(200);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// The maximum for a discovery peer, which dials by itself when it returns.
 const MAX_DISCOVERY_BACKOFF: Duration = Duration::from_secs(60);
+/// The maximum for a metered peer that responds, but keeps failing or closing the connection.
+const MAX_METERED_BACKOFF: Duration = Duration::from_secs(300);
 /// The delay after a discovery peer has refused this node.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(600);
 /// The wait between dials during a failover.
@@ -36,22 +40,34 @@ const DOWN_AFTER: u32 = 3;
 impl Links {
     /// Dials whenever there is no connection, until stopped. The backoff is skipped when the peer's addresses change or
     /// a connection with it is lost. An inbound connection suffices, unless this node subscribes to the peer's data
-    /// ([`DialReason::Author`]).
+    /// ([`DialReason::Author`]) and the connection is not metered.
     pub(super) async fn keep_connected(&self, peer: PublicKey, purpose: DialReason, stop: CancellationToken) {
-        let max_backoff = if purpose == DialReason::Discovery { MAX_DISCOVERY_BACKOFF } else { MAX_BACKOFF };
-        let backoff = Backoff::new(MIN_BACKOFF, max_backoff);
         let mut wait = MIN_BACKOFF;
         let mut failure_log = Throttle::new(LOG_INTERVAL);
         let mut failures: u32 = 0;
+        let mut wake = Wake::Other;
+        let mut false_alarms: u32 = 0;
+        // The peer may have been dialled long ago for another reason.
+        self.end_outage(&peer);
         loop {
+            let is_metered = self.is_metered(&peer);
+            let backoff = Backoff::new(MIN_BACKOFF, max_backoff(purpose, is_metered));
+            let woken = std::mem::replace(&mut wake, Wake::Other);
+            let network = self.inner.network.local_network();
             let endpoints = self.endpoints(&peer);
             let loss = self.recent_loss(&peer);
             let urgency = match self.urgency(&peer) {
-                DialUrgency::Normal if failures >= DOWN_AFTER => DialUrgency::Background,
+                DialUrgency::Normal if woken == Wake::Overdue => DialUrgency::Sparse,
+                DialUrgency::Normal if failures >= DOWN_AFTER && woken != Wake::Responded => DialUrgency::Background,
                 urgency => urgency,
             };
-            let existing = self.get(&peer).filter(|_| purpose != DialReason::Author);
+            let existing =
+                self.metered_connection(&peer).or_else(|| self.get(&peer).filter(|_| purpose != DialReason::Author));
             let is_existing = existing.is_some();
+            if !is_existing {
+                self.record_dial(peer);
+            }
+            let mut is_silent = false;
             let connection = match existing {
                 Some(connection) => Some(connection),
                 None => tokio::select! {
@@ -63,12 +79,22 @@ impl Links {
                         continue;
                     }
                     () = self.next_loss(&peer, loss), if urgency != DialUrgency::Failover => continue,
-                    dialled = self.inner.network.dial_with(peer, &endpoints, urgency) => {
+                    dialled = self.inner.network.dial_with(peer, &endpoints, urgency, is_metered) => {
+                        is_silent = dialled.as_ref().is_err_and(NetworkError::is_silence);
                         self.finish_dial(peer, purpose, &endpoints, dialled, &mut failure_log)
                     }
                 },
             };
             failures = if connection.is_some() { 0 } else { failures.saturating_add(1) };
+            if !is_silent {
+                false_alarms = 0;
+            } else if woken == Wake::Responded {
+                false_alarms = false_alarms.saturating_add(1);
+            }
+            if is_silent && is_metered {
+                // The dial policy paces these dials. The backoff is for a peer that responds.
+                wait = MIN_BACKOFF;
+            }
             let mut is_rejected = false;
             if let Some(connection) = connection {
                 let started = Instant::now();
@@ -103,11 +129,19 @@ impl Links {
                 wait = if failures < DOWN_AFTER { FAILOVER_BACKOFF } else { wait.min(MAX_FAILOVER_BACKOFF) };
             }
             let jitter = Duration::from_millis(fastrand::u64(..=wait.as_millis() as u64 / 4));
+            let delay = wait + jitter;
+            let pause = async {
+                if is_silent {
+                    return self.pause(&peer, &endpoints, &network, delay, false_alarms).await;
+                }
+                tokio::time::sleep(delay).await;
+                Wake::Other
+            };
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.endpoints_changed(&peer, &endpoints) => (wait, failures) = (MIN_BACKOFF, 0),
                 () = self.next_loss(&peer, loss) => (wait, failures) = (MIN_BACKOFF, 0),
-                () = tokio::time::sleep(wait + jitter) => wait = backoff.after(wait),
+                cause = pause => (wait, wake) = (backoff.after(wait), cause),
             }
         }
     }
@@ -137,6 +171,10 @@ impl Links {
         } else if failure_log.allow(Instant::now()) {
             let addresses: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
             let addresses = addresses.join(", ");
+            let remedy = match &error {
+                NetworkError::NoRelay(failure) => failure.kind.remedy(),
+                _ => "check that it is running and reachable over UDP",
+            };
             match purpose {
                 DialReason::Author if self.get(&peer).is_none() => warn!(
                     code = "peer_connect_failed",
@@ -144,7 +182,7 @@ impl Links {
                     peer_name = self.name(&peer),
                     addresses,
                     %error,
-                    "failed to connect to peer; retrying; check that it is running and reachable over UDP"
+                    "failed to connect to peer; retrying; {remedy}"
                 ),
                 _ => debug!(peer = %peer, addresses, %error, "failed to connect to peer; retrying"),
             }
@@ -158,5 +196,13 @@ impl Links {
             // It cannot fail while `self` holds the sender.
             let _ = changed.changed().await;
         }
+    }
+}
+
+fn max_backoff(purpose: DialReason, is_metered: bool) -> Duration {
+    match purpose {
+        _ if is_metered => MAX_METERED_BACKOFF,
+        DialReason::Discovery => MAX_DISCOVERY_BACKOFF,
+        DialReason::Author | DialReason::Named => MAX_BACKOFF,
     }
 }

@@ -18,9 +18,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use super::{Links, MAX_LINKS};
-use crate::congestion::windows::IDLE_TIMEOUT;
+use crate::congestion::keep_alive::IDLE_TIMEOUT;
 use crate::connection::Connection;
 use crate::endpoint::port_search::DialUrgency;
+use crate::quic::Quic;
 
 /// For this long after a connection is lost, dials try other source ports more eagerly and have a short backoff.
 const FAILOVER_WINDOW: Duration = Duration::from_secs(10);
@@ -61,7 +62,11 @@ impl Links {
 
     /// The urgency of a dial that has not failed before.
     pub(super) fn urgency(&self, peer: &PublicKey) -> DialUrgency {
-        if self.recent_loss(peer).is_some() { DialUrgency::Failover } else { DialUrgency::Normal }
+        if self.recent_loss(peer).is_some() && !self.is_metered(peer) {
+            DialUrgency::Failover
+        } else {
+            DialUrgency::Normal
+        }
     }
 
     /// Closes `older` if it is dead while the peer responds on `newer`. Otherwise requests would use it until its idle timeout.
@@ -78,7 +83,7 @@ impl Links {
 async fn is_dead(older: &Connection, newer: &Connection) -> bool {
     let received = || older.quic.stats().udp_rx.datagrams;
     let before = received();
-    let rtt = older.quic.paths().iter().map(|path| path.rtt()).max().unwrap_or_default();
+    let rtt = older.quic.max_rtt();
     let Ok(Some(_probe)) = timeout(PROBE_TIMEOUT, send_probe(older)).await else { return false };
     sleep(PROBE_TIMEOUT + 4 * rtt).await;
     // The round trip on the newer connection rules out that either process was merely stalled.
@@ -87,7 +92,8 @@ async fn is_dead(older: &Connection, newer: &Connection) -> bool {
 
 /// Probes the connection whenever one of its paths closes. Returns when a probe gets no acknowledgement within the idle timeout.
 pub(super) async fn until_unacknowledged(connection: &Connection) {
-    let mut events = connection.quic.path_events();
+    let Quic::Iroh(quic) = &connection.quic else { return std::future::pending().await };
+    let mut events = quic.path_events();
     while let Some(event) = events.next().await {
         if matches!(event, PathEvent::Closed { .. } | PathEvent::Lagged { .. }) && !probe(connection).await {
             return;

@@ -13,7 +13,7 @@ use crate::protocol::{Capabilities, Version};
 
 /// Sends this node's capabilities and records the peer's. Ends with the connection at the latest; callers of
 /// [`Connection::supports`] have their own timeout.
-pub(super) async fn exchange(peer: PublicKey, connection: &Connection) {
+pub(super) async fn exchange(peer: PublicKey, connection: &Connection, is_metered: bool) {
     if connection.version() < Version::V2 {
         return;
     }
@@ -32,15 +32,15 @@ pub(super) async fn exchange(peer: PublicKey, connection: &Connection) {
             }
         }
     };
-    tokio::join!(send(peer, connection), record);
+    tokio::join!(send(peer, connection, is_metered), record);
 }
 
-async fn send(peer: PublicKey, connection: &Connection) {
+async fn send(peer: PublicKey, connection: &Connection, is_metered: bool) {
     let Ok(mut stream) = connection.open_uni().await else { return };
     // Ahead of requests and bulk data. This fails only when the write does too.
     let _ = stream.set_priority(i32::MAX);
     // Dropping the stream finishes it.
-    if let Err(error) = stream.write_chunk(Capabilities::local().encode()).await {
+    if let Err(error) = stream.write_chunk(Capabilities::local().with_metered(is_metered).encode()).await {
         debug!(peer = %peer, %error, "failed to send capabilities");
     }
 }

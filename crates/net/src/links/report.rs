@@ -82,6 +82,8 @@ pub struct ConnectionStats {
     /// The remote address of the selected path: the peer's, or a relay's URL.
     pub remote: Option<String>,
     pub is_relayed: bool,
+    /// Whether it has the rare keep-alives of `network.metered`.
+    pub is_metered: bool,
     pub round_trip: Option<Duration>,
     /// The fraction of sent packets that were lost, without ACK-only packets and MTU probes; `None` before the first
     /// acknowledgement.
@@ -95,9 +97,8 @@ pub struct ConnectionStats {
 
 impl ConnectionStats {
     pub fn of(connection: &Connection, dialled: bool, since: SystemTime) -> Self {
-        let paths = connection.quic.paths();
-        let path = paths.iter().find(|path| path.is_selected()).or_else(|| paths.iter().next());
-        let remote = path.as_ref().map(|path| match path.remote_addr() {
+        let path = connection.quic.selected_path();
+        let remote = path.as_ref().map(|path| match &path.remote {
             iroh::TransportAddr::Ip(address) => address.to_string(),
             iroh::TransportAddr::Relay(url) => url.to_string(),
             other => format!("{other:?}"),
@@ -106,8 +107,9 @@ impl ConnectionStats {
             dialled,
             since,
             remote,
-            is_relayed: path.as_ref().is_some_and(|path| path.is_relay()),
-            round_trip: path.map(|path| path.rtt()),
+            is_relayed: path.as_ref().is_some_and(|path| path.remote.is_relay()),
+            is_metered: connection.is_metered(),
+            round_trip: path.map(|path| path.rtt),
             loss: connection.send_state.loss(),
             rate: connection.send_state.rate(),
             version: connection.version(),

@@ -22,8 +22,10 @@ const LOCAL: &[&str] = &[
     super::notices::CAPABILITY,
     super::partial::CAPABILITY,
     super::receipts::CAPABILITY,
+    super::resume::CAPABILITY,
     super::service::BACKLOG,
     super::service::CAPABILITY,
+    super::service::CLOCK,
     super::service::CONFIRM_DELETE,
     super::service::DESCRIBE,
     super::service::DIGESTS,
@@ -33,6 +35,8 @@ const LOCAL: &[&str] = &[
     super::shard::CAPABILITY,
     super::skipped::CAPABILITY,
 ];
+/// Listed only by a node with `network.metered`, which asks its peers to dial metered connections.
+pub const METERED: &str = "metered";
 const KIND: u8 = 17;
 /// Most bytes of a name.
 const MAX_NAME_LEN: usize = 64;
@@ -49,6 +53,12 @@ impl Capabilities {
 
     pub fn local() -> Self {
         Self(LOCAL.iter().map(|name| (*name).to_owned()).collect())
+    }
+
+    /// Adds [`METERED`] if `is_metered`.
+    pub(crate) fn with_metered(mut self, is_metered: bool) -> Self {
+        self.0.extend(is_metered.then(|| METERED.to_owned()));
+        self
     }
 
     pub fn contains(&self, name: &str) -> bool {

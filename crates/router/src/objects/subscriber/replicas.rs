@@ -115,7 +115,8 @@ fn candidates(cx: &Context, subscription: &BucketSubscription, referred: &[Publi
 
 /// Tracks what a peer has, until it leaves or has nothing. Returns the peer, and whether it had the catalog.
 async fn watch(cx: &Context, subscription: &BucketSubscription, peer: PublicKey) -> (PublicKey, bool) {
-    let Ok(connection) = tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.links.connect(&peer)).await else {
+    let Ok(connection) = tokio::time::timeout(CONNECT_TIMEOUT, cx.replication.links.connect_with_backoff(&peer)).await
+    else {
         return (peer, false);
     };
     let mut has_served = false;

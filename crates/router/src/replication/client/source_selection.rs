@@ -184,7 +184,7 @@ async fn reaches_any(cx: &Context, peers: &BTreeSet<PublicKey>) -> bool {
     for (index, peer) in (0..).zip(peers) {
         dials.push(async move {
             tokio::time::sleep(DIAL_STAGGER * index).await;
-            cx.links.connect(peer).await;
+            cx.links.connect_with_backoff(peer).await;
         });
     }
     matches!(tokio::time::timeout(Duration::from_millis(DIAL_TIMEOUT), dials.next()).await, Ok(Some(())))
@@ -228,7 +228,7 @@ async fn try_replicas(
         }
         let choice = providers.choose(replicas, &preferred, now_millis())?;
         let peer = choice.peer;
-        let Ok(connection) = tokio::time::timeout(timeout, cx.links.connect(&peer)).await else {
+        let Ok(connection) = tokio::time::timeout(timeout, cx.links.connect_with_backoff(&peer)).await else {
             providers.failed(peer, now_millis());
             continue;
         };

@@ -9,12 +9,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rhio_core::backoff::Backoff;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::operation::Operation;
 use rhio_core::log::query::{MAX_HOPS, Query, QueryKind, SignedHeartbeat};
 use rhio_core::wire::Interest;
 use rhio_net::protocol::service::OMISSIONS;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 use crate::replication::context::Context;
@@ -28,6 +29,9 @@ use crate::runtime::supervisor::backoff;
 pub const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a forwarding session waits for a refreshed grant.
 const GRANT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The delay between heartbeats over a metered connection: the longest, unless the last one failed.
+const METERED_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(120));
 
 /// A subscription's route to its author.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +72,8 @@ impl Upstream {
 
     /// Requests heartbeats while the author is not connected. They count as contact with the author only if this node's
     /// copy (in `replicas`) of every open log is caught up or advancing, or the subscription is paused. So a stalled
-    /// replica cannot pass for an idle author.
+    /// replica cannot pass for an idle author. They also replace the advertisements that a metered connection with the
+    /// author omits.
     pub async fn monitor(
         self,
         cx: &Context,
@@ -78,8 +83,11 @@ impl Upstream {
     ) -> Infallible {
         let mut positions = HashMap::new();
         let mut retries = backoff();
+        let mut metered_retries = METERED_BACKOFF.start();
         loop {
-            let logs = if cx.links.get(&self.author).is_none() { self.open_logs(cx, interest) } else { Vec::new() };
+            let is_needed = cx.links.get(&self.author).is_none_or(|connection| connection.is_metered());
+            let logs = if is_needed { self.open_logs(cx, interest) } else { Vec::new() };
+            let is_metered = !logs.is_empty() && self.is_metered(cx);
             let before = std::mem::take(&mut positions);
             let mut is_current = !logs.is_empty();
             for log in logs {
@@ -95,9 +103,28 @@ impl Upstream {
             if is_current {
                 replicas.record_heartbeat();
                 retries = backoff();
+                metered_retries.reset();
             }
-            sleep(if is_current { HEARTBEAT_INTERVAL } else { retries.next_delay() }).await;
+            match (is_current, is_metered) {
+                (true, false) => sleep(HEARTBEAT_INTERVAL).await,
+                (true, true) => {
+                    // The response counts until the next one is due.
+                    let received = Instant::now();
+                    while received.elapsed() < METERED_BACKOFF.max {
+                        sleep(HEARTBEAT_INTERVAL).await;
+                        replicas.record_heartbeat();
+                    }
+                }
+                (false, false) => sleep(retries.next_delay()).await,
+                (false, true) => sleep(metered_retries.next_delay()).await,
+            }
         }
+    }
+
+    /// Whether the first hop of a query is metered.
+    fn is_metered(self, cx: &Context) -> bool {
+        let connection = cx.links.get(&self.author).or_else(|| cx.links.get(&self.provider?));
+        connection.is_some_and(|connection| connection.is_metered())
     }
 
     /// The logs that the author is writing, according to its grants.
