@@ -27,10 +27,10 @@ fn flip(data: &[u8], offset: usize) -> Manner {
     })
 }
 
-/// Corrupts the response that starts the content.
+/// Corrupts the responses for the first part, including those that resume it.
 fn first(then: Then, spoil: impl Fn(&mut Vec<u8>) + Send + Sync + 'static) -> Manner {
     Box::new(move |range, response| {
-        if range.start > 0 {
+        if range.start >= 8 << 20 {
             return Then::End;
         }
         spoil(response);

@@ -34,7 +34,7 @@ const MAX_READERS: usize = 1024;
 const STALLED: Duration = Duration::from_secs(2);
 /// For how many contents, and how long, segments are kept after a failure.
 const MAX_KEPT: usize = 64;
-const KEEP_FOR: Duration = Duration::from_secs(600);
+pub const KEEP_FOR: Duration = Duration::from_secs(600);
 
 /// Author, bucket, hash and size: these determine the providers and the bytes.
 type ContentId = (PublicKey, String, BlobHash, u64);
@@ -70,6 +70,7 @@ struct Kept {
     id: ContentId,
     since: Instant,
     segments: BTreeMap<u64, Segment>,
+    _expiry: Option<AbortOnDropHandle<()>>,
 }
 
 struct Content {
@@ -157,7 +158,6 @@ impl Buffer {
         }
         let object = &download.object;
         let id = (object.author, object.bucket.clone(), object.hash, object.size);
-        self.kept.retain(|kept| kept.since.elapsed() < KEEP_FOR);
         let kept = self.kept.iter().position(|kept| kept.id == id).and_then(|index| self.kept.remove(index));
         let segments = kept.filter(|_| !download.is_denied()).map(|kept| kept.segments).unwrap_or_default();
         let content = self.contents.entry(id.clone()).or_insert_with(|| Content {
@@ -176,7 +176,8 @@ impl Buffer {
     }
 
     /// Removes a reader, and cancels what no other reader needs. If it read everything, the download counts as done.
-    pub fn leave(&mut self, reader: &ReaderId) {
+    /// `spawn_expiry` starts a task that calls [`expire`](Self::expire) after [`KEEP_FOR`].
+    pub fn leave(&mut self, reader: &ReaderId, spawn_expiry: impl FnOnce() -> Option<AbortOnDropHandle<()>>) {
         let ReaderId(id, reader) = reader;
         let Some(Content { segments, readers, download, .. }) = self.contents.get_mut(id) else { return };
         let cursor = readers.remove(reader);
@@ -189,13 +190,22 @@ impl Buffer {
             segments.retain(|_, segment| !segment.range.is_empty());
             if !segments.is_empty() {
                 self.kept.drain(..self.kept.len().saturating_sub(MAX_KEPT - 1));
-                self.kept.push_back(Kept { id: id.clone(), since: now, segments: std::mem::take(segments) });
+                self.kept.push_back(Kept {
+                    id: id.clone(),
+                    since: now,
+                    segments: std::mem::take(segments),
+                    _expiry: spawn_expiry(),
+                });
             }
         }
         segments.retain(|_, segment| segment.is_complete() || segment.need(readers, now) > Need::None);
         if readers.is_empty() {
             self.contents.remove(id);
         }
+    }
+
+    pub fn expire(&mut self) {
+        self.kept.retain(|kept| kept.since.elapsed() < KEEP_FOR);
     }
 
     /// Takes the reader's next piece, and starts the segments that it lacks.

@@ -14,11 +14,12 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use rhio_core::id::BlobHash;
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::context::Context;
-use buffer::{Buffer, Poll, ReaderId, SegmentId};
+use buffer::{Buffer, KEEP_FOR, Poll, ReaderId, SegmentId};
 pub use cache::CacheStats;
 use cache::{Cache, CacheKey, Split};
 use download::SharedDownload;
@@ -221,7 +222,13 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        self.reads.buffer.lock().leave(&self.id);
+        let buffer = Arc::clone(&self.reads.buffer);
+        let expiry = async move {
+            tokio::time::sleep(KEEP_FOR).await;
+            buffer.lock().expire();
+        };
+        let spawn_expiry = || Some(AbortOnDropHandle::new(Handle::try_current().ok()?.spawn(expiry)));
+        self.reads.buffer.lock().leave(&self.id, spawn_expiry);
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -25,6 +26,7 @@ pub struct PartialObjects {
 pub struct PartialObject {
     all: Arc<PartialObjects>,
     pieces: Mutex<BTreeMap<u64, Piece>>,
+    may_use_disk: AtomicBool,
 }
 
 #[derive(Clone, Debug)]
@@ -48,7 +50,7 @@ impl PartialObjects {
     }
 
     pub fn create(self: &Arc<Self>) -> Arc<PartialObject> {
-        Arc::new(PartialObject { all: Arc::clone(self), pieces: Mutex::default() })
+        Arc::new(PartialObject { all: Arc::clone(self), pieces: Mutex::default(), may_use_disk: AtomicBool::new(true) })
     }
 
     fn touch(&self, object: &Arc<PartialObject>) {
@@ -77,7 +79,15 @@ impl PartialObject {
         self.pieces.lock().retain(|offset, piece| *offset < range.start || offset + piece.size() > range.end);
     }
 
-    pub fn remove_from_disk(&self) {
+    /// Disallowing also affects pieces that are being spooled.
+    pub fn allow_disk(&self, is_allowed: bool) {
+        self.may_use_disk.store(is_allowed, Ordering::Relaxed);
+        if !is_allowed {
+            self.remove_from_disk();
+        }
+    }
+
+    fn remove_from_disk(&self) {
         self.pieces.lock().retain(|_, piece| !matches!(piece, Piece::Spooled(spooled) if spooled.is_on_disk()));
     }
 
@@ -128,6 +138,7 @@ impl PartialObject {
                 spooled = self.all.spool.put(&bytes);
             }
             let mut pieces = self.pieces.lock();
+            let spooled = spooled.filter(|spooled| !spooled.is_on_disk() || self.may_use_disk.load(Ordering::Relaxed));
             // A retry may have stored and removed it meanwhile.
             if pieces.remove(&offset).is_some() {
                 pieces.extend(spooled.map(|spooled| (offset, Piece::Spooled(Arc::new(spooled)))));

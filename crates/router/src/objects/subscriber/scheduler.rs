@@ -416,6 +416,10 @@ impl<'a> Scheduler<'a> {
                         self.destination.resume_states.free_disk_space();
                     }
                 }
+                // These can last, and their trials are rare.
+                if matches!(refusal((&error).into()), Some(Refusal::Forbidden | Refusal::Retained)) {
+                    self.destination.resume_states.remove(key);
+                }
                 let is_interrupted =
                     matches!(error, TransferError::Fetch(_) | TransferError::Stalled | TransferError::NoSource);
                 match refusal((&error).into()).filter(|_| matches!(task, Task::Land { .. })) {

@@ -1,5 +1,5 @@
 //! Limits a subscription's downloads to what its link carries in a few seconds. On a slow link, parts and objects then
-//! finish one after the other, in the catalog's order, and a crash loses little. On a fast one nothing waits.
+//! finish one after the other, and a crash loses little. On a fast one nothing waits.
 //!
 //! A download starts once the bytes that are outstanding in its class fit into the *window*, which follows the bytes
 //! received recently. Small and live objects have classes of their own, so they still overtake. Small objects have a
@@ -48,6 +48,13 @@ pub struct Place {
     queue: Arc<Mutex<Queue>>,
     /// `None` if it never waits.
     class: Option<ClassId>,
+    order: Order,
+}
+
+/// The catalog's order, except that no large object waits for the whole of a much larger one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Order {
+    magnitude: u32,
     entry: u64,
 }
 
@@ -60,7 +67,7 @@ pub struct Ticket {
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct TicketId {
-    entry: u64,
+    order: Order,
     serial: u64,
 }
 
@@ -82,8 +89,10 @@ struct Queue {
 
 #[derive(Default)]
 struct Class {
-    /// The catalog entries that are about to wait, with their deadlines.
-    preparing: BTreeMap<u64, Instant>,
+    /// The objects that are about to wait, with their deadlines.
+    preparing: BTreeMap<Order, Instant>,
+    /// The object that last reused local blocks, and until when its parts may therefore be compared in parallel.
+    reusing: Option<(Order, Instant)>,
     /// With their lengths.
     waiting: BTreeMap<TicketId, (u64, oneshot::Sender<()>)>,
     /// The admitted downloads that have bytes to come.
@@ -93,7 +102,8 @@ struct Class {
 struct Open {
     remaining: u64,
     admitted: Instant,
-    /// When it last delivered.
+    /// When it first and last delivered.
+    started: Option<Instant>,
     advanced: Option<Instant>,
     /// It does not count until it delivers again.
     is_stalled: bool,
@@ -104,11 +114,12 @@ impl Admission {
     pub fn place(&self, entry: u64, size: u64, priority: Priority, is_urgent: bool) -> Place {
         let class = ClassId { is_live: priority > Priority::History, is_large: size > MAX_SMALL_OBJECT_SIZE };
         let class = (size > GROUP as u64 && !is_urgent).then_some(class);
+        let order = Order { magnitude: size.max(MAX_SMALL_OBJECT_SIZE).ilog2(), entry };
         if let Some(class) = class {
             let deadline = Instant::now() + PREPARATION_TIMEOUT;
-            self.0.lock().classes.entry(class).or_default().preparing.insert(entry, deadline);
+            self.0.lock().classes.entry(class).or_default().preparing.insert(order, deadline);
         }
-        Place { queue: Arc::clone(&self.0), class, entry }
+        Place { queue: Arc::clone(&self.0), class, order }
     }
 
     /// The connection was lost during transfers.
@@ -159,9 +170,9 @@ impl Place {
         let mut queue = self.queue.lock();
         queue.serial += 1;
         queue.sources = sources;
-        let id = TicketId { entry: self.entry, serial: queue.serial };
+        let id = TicketId { order: self.order, serial: queue.serial };
         if let Some(class) = queue.class(self.class) {
-            class.preparing.remove(&self.entry);
+            class.preparing.remove(&self.order);
             class.waiting.insert(id, (len, sender));
             queue.admit(Instant::now());
         }
@@ -172,7 +183,7 @@ impl Place {
 impl Drop for Place {
     fn drop(&mut self) {
         let mut queue = self.queue.lock();
-        if queue.class(self.class).and_then(|class| class.preparing.remove(&self.entry)).is_some() {
+        if queue.class(self.class).and_then(|class| class.preparing.remove(&self.order)).is_some() {
             queue.admit(Instant::now());
         }
     }
@@ -189,6 +200,14 @@ impl Ticket {
         self.advance(len, 0, Instant::now());
     }
 
+    /// Counts bytes that a delta transfer has taken from the stored version.
+    pub fn reuse(&self, len: u64) {
+        if let Some(class) = self.queue.lock().class(self.class) {
+            class.reusing = Some((self.id.order, Instant::now() + PERIOD));
+        }
+        self.skip(len);
+    }
+
     pub fn was_interrupted(&self) -> bool {
         self.queue.lock().interrupted > 0
     }
@@ -201,8 +220,13 @@ impl Ticket {
         if let Some(class) = queue.class(self.class)
             && let Some(open) = class.open.get_mut(&self.id)
         {
-            *open =
-                Open { remaining: open.remaining.saturating_sub(len), advanced: Some(now), is_stalled: false, ..*open };
+            *open = Open {
+                remaining: open.remaining.saturating_sub(len),
+                started: open.started.or(Some(now)),
+                advanced: Some(now),
+                is_stalled: false,
+                ..*open
+            };
             if open.remaining == 0 {
                 class.open.remove(&self.id);
             }
@@ -232,17 +256,18 @@ impl Queue {
     }
 
     /// Starts the next period if it is due. The link has a backlog if downloads outlast a period and exceed the window.
+    /// The time before their first byte is the source's, and does not count.
     fn start_period(&mut self, now: Instant) {
         let elapsed = now.saturating_duration_since(*self.period_start.get_or_insert(now));
         if elapsed < PERIOD {
             return;
         }
         let recent = self.recent();
-        let open = || self.classes.values().flat_map(Class::counted);
-        let has_backlog = open().any(|open| now.saturating_duration_since(open.admitted) >= PERIOD)
-            && open().map(|open| open.remaining).sum::<u64>() > MIN_WINDOW + recent;
+        let started = || self.classes.values().flat_map(Class::counted).filter(|open| open.started.is_some());
+        let is_busy = started().filter_map(|open| open.started).any(|at| now.saturating_duration_since(at) >= PERIOD);
+        let is_exceeded = started().map(|open| open.remaining).sum::<u64>() > MIN_WINDOW + recent;
         let is_queued = self.classes.values().any(|class| !class.waiting.is_empty());
-        if has_backlog || (is_queued && self.backlogged > 0) {
+        if is_busy && (is_exceeded || (is_queued && self.backlogged > 0)) {
             self.backlogged = LIMITED_PERIODS;
             self.peak = recent;
         } else {
@@ -267,11 +292,13 @@ impl Queue {
                 (true, true) => Some(MIN_WINDOW + 2 * recent),
             };
             while let Some(next) = class.waiting.keys().next().copied()
-                && window.is_none_or(|window| class.has_room(window, self.sources))
-                && !(is_limited && class.preparing.range(..next.entry).any(|(_, deadline)| now < *deadline))
+                && window.is_none_or(|window| class.has_room(window, self.sources) || class.is_reusing(next.order, now))
+                && !(is_limited && class.preparing.range(..next.order).any(|(_, deadline)| now < *deadline))
                 && let Some((remaining, sender)) = class.waiting.remove(&next)
             {
-                class.open.insert(next, Open { remaining, admitted: now, advanced: None, is_stalled: false });
+                class
+                    .open
+                    .insert(next, Open { remaining, admitted: now, started: None, advanced: None, is_stalled: false });
                 let _ = sender.send(());
             }
         }
@@ -281,6 +308,10 @@ impl Queue {
 impl Class {
     fn counted(&self) -> impl Iterator<Item = &Open> {
         self.open.values().filter(|open| !open.is_stalled)
+    }
+
+    fn is_reusing(&self, order: Order, now: Instant) -> bool {
+        self.reusing.is_some_and(|(reusing, until)| reusing == order && now < until)
     }
 
     fn has_room(&self, window: u64, sources: usize) -> bool {
@@ -353,6 +384,34 @@ mod tests {
         assert!(is_admitted(&first) && !is_admitted(&second));
         drop(first);
         assert!(is_admitted(&second));
+    }
+
+    #[test]
+    fn a_late_first_byte_is_no_backlog() {
+        let admission = Admission::default();
+        let late: Vec<_> = (0..32).map(|entry| request(&admission, entry, MIB)).collect();
+        late[0].advance(MIB, MIB, in_seconds(4));
+        assert!(is_admitted(&request(&admission, 32, MIB)));
+    }
+
+    #[test]
+    fn a_much_smaller_object_waits_for_one_part_only() {
+        let admission = Admission::default();
+        let huge = admission.place(1, 50_000 * MIB, Priority::History, false);
+        let [first, second] = [(); 2].map(|()| huge.enqueue(8 * MIB, 1).0);
+        let smaller = request(&admission, 2, 2 * MIB);
+        drop(first);
+        assert!(is_admitted(&smaller) && !is_admitted(&second));
+    }
+
+    #[test]
+    fn reused_blocks_admit_only_parts_of_their_object() {
+        let admission = Admission::default();
+        let delta = admission.place(1, 64 * MIB, Priority::History, false);
+        let [first, second] = [(); 2].map(|()| delta.enqueue(8 * MIB, 1).0);
+        let other = request(&admission, 2, 64 * MIB);
+        first.reuse(8 * MIB);
+        assert!(is_admitted(&second) && !is_admitted(&other));
     }
 
     #[test]

@@ -163,8 +163,7 @@ impl DeltaReader {
                     let bytes = std::mem::take(bytes);
                     window.savings.add(SavingMethod::Delta, bytes.len() as u64);
                     self.downloader.counter.reuse(bytes.len() as u64);
-                    // They widen the admission window, so that mostly unchanged parts are compared in parallel.
-                    self.downloader.retention.ticket.receive(bytes.len() as u64);
+                    self.downloader.retention.ticket.reuse(bytes.len() as u64);
                     self.spans.pop_front();
                     return Ok(Some(bytes));
                 }

@@ -25,6 +25,8 @@ pub struct ResumeStates(Mutex<HashMap<ObjectKey, Arc<ResumeState>>>);
 
 pub struct ResumeState {
     hash: BlobHash,
+    /// A piece is verified only for this size.
+    size: u64,
     pub content: Arc<PartialObject>,
     /// The latest block hashes of a delta transfer.
     pub window: Mutex<Option<Arc<Window>>>,
@@ -48,11 +50,13 @@ impl ResumeStates {
     /// The state of this version. That of another version is dropped.
     pub fn begin(&self, put: &Put, partial_objects: &Arc<PartialObjects>) -> Arc<ResumeState> {
         let mut states = self.0.lock();
-        if let Some(state) = states.get(&put.key).filter(|state| state.hash == put.hash) {
+        if let Some(state) = states.get(&put.key).filter(|state| state.hash == put.hash && state.size == put.size) {
+            state.content.allow_disk(true);
             return Arc::clone(state);
         }
         let state = Arc::new(ResumeState {
             hash: put.hash,
+            size: put.size,
             content: partial_objects.create(),
             window: Mutex::default(),
             parts: Mutex::default(),
@@ -86,8 +90,9 @@ impl ResumeStates {
         versions.iter().filter(|(key, hash)| !is_wanted(key, hash)).for_each(|(key, _)| self.remove(key));
     }
 
+    /// Keeps each object off the disk until its next attempt.
     pub fn free_disk_space(&self) {
-        self.0.lock().values().for_each(|state| state.content.remove_from_disk());
+        self.0.lock().values().for_each(|state| state.content.allow_disk(false));
     }
 }
 

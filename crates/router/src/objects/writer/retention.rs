@@ -19,7 +19,7 @@ use crate::objects::store::ObjectStore;
 use crate::runtime::quotas::PoolPermit;
 
 /// A download that takes this long to fill its memory is slow enough to be spooled while it runs.
-const SLOW_DOWNLOAD: Duration = Duration::from_secs(10);
+const SLOW_DOWNLOAD: Duration = Duration::from_secs(4);
 
 pub(super) struct Retention {
     store: Arc<ObjectStore>,
@@ -85,12 +85,13 @@ impl Retention {
         }
         if budget.overflow.is_none() {
             let whole = self.range.end - self.range.start;
-            if let Some(spare) = self.store.spare_memory(whole.saturating_sub(budget.limit)) {
+            let is_at_risk = self.ticket.was_interrupted() || self.started.elapsed() >= SLOW_DOWNLOAD;
+            // A slow download would keep spare memory from others for long.
+            if !is_at_risk && let Some(spare) = self.store.spare_memory(whole.saturating_sub(budget.limit)) {
                 budget._spare = Some(spare);
                 budget.limit = u64::MAX;
                 return None;
             }
-            let is_at_risk = self.ticket.was_interrupted() || self.started.elapsed() >= SLOW_DOWNLOAD;
             budget.overflow = Some(if is_at_risk { Overflow::Spool } else { Overflow::Discard });
         }
         if budget.overflow == Some(Overflow::Spool) {
