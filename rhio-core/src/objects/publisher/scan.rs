@@ -24,6 +24,7 @@ mod listing;
 mod mismatches;
 mod missing;
 mod notifications;
+mod overflow;
 mod recent;
 mod request;
 mod results;
@@ -238,6 +239,7 @@ impl ScanScheduler {
     pub fn next(&mut self, inventory: &Inventory, now_ms: u64) -> Option<ScanRequest> {
         #[cfg(feature = "unstable")]
         self.previous.trim();
+        self.schedule_admitted(inventory, now_ms);
         self.retry_if_congested(inventory, now_ms);
         if self.queue.is_empty() {
             self.sweep(inventory, now_ms);

@@ -4,9 +4,12 @@
 //! after a marker was read shows all of its data. Each table goes through rounds: its held markers are set aside, the table is
 //! listed, and the markers are logged once the changes in that listing are. Later changes belong to the next round, so
 //! continuous writing starves no marker. A `_SUCCESS` also waits for the deletes of the objects that the listing lacks.
+//!
+//! If the listing has [too many](super::overflow) new markers, the round keeps those of its own that follow a skipped one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::overflow::Overflow;
 use super::sweeps::TableSweep;
 use super::{ScanScheduler, ScannedObject};
 use crate::log::catalog::CatalogEntry;
@@ -65,6 +68,10 @@ struct Round {
     late: Option<Rank>,
     /// The highest rank among `markers`.
     last: Option<Rank>,
+    /// The lowest rank among the listed markers that are left to a later listing.
+    skipped: Option<Rank>,
+    /// A marker of a table inside this one is left to a later listing.
+    has_skipped_inner: bool,
     is_listed: bool,
     awaits_deletes: bool,
     /// The table's logged keys have yet to be compared with the listing.
@@ -90,6 +97,10 @@ pub(super) struct Barriers {
     listing: BTreeSet<Box<str>>,
     /// The sweep that follows it.
     sweep: TableSweep,
+    /// The new markers that it has found during congestion.
+    overflow: Overflow,
+    /// Those that an ended listing has kept. They are awaited, but not scheduled yet.
+    admitted: Vec<ScannedObject>,
 }
 
 impl Barriers {
@@ -187,7 +198,12 @@ impl Barriers {
         });
         let mut entries = Vec::new();
         for (key, held) in round.markers {
-            if !held.is_deferred && round.late.is_some_and(|late| late < markers::rank(key.as_str())) {
+            let rank = markers::rank(key.as_str());
+            if round.has_skipped_inner || round.skipped.is_some_and(|skipped| skipped < rank) {
+                table.next.push((key, Held { is_deferred: false, ..held }));
+                continue;
+            }
+            if !held.is_deferred && round.late.is_some_and(|late| late < rank) {
                 table.next.push((key, Held { is_deferred: true, ..held }));
                 continue;
             }
@@ -285,34 +301,77 @@ impl ScanScheduler {
         let observed = inventory.compare(&seen.key, seen.size, seen.modified, &seen.etag);
         // Subscribers wait for an object that is logged as unreadable.
         if matches!(observed, Observed::New | Observed::Changed) && !inventory.is_unread(&seen.key) {
-            let key = &seen.key;
-            let barriers = &mut self.barriers;
-            if barriers.markers.is_commit(key.as_str()) {
-                self.deletes.await_commit(&seen);
-            }
-            let own = barriers.markers.contains(key.as_str()).then(|| markers::table(key.as_str()));
-            let held = barriers.held.get(key).copied();
-            // A marker does not count for the tables inside its own.
-            for folder in
-                markers::folders(key.as_str()).filter(|folder| own.is_none_or(|own| folder.len() <= own.len()))
-            {
-                let Some(round) = barriers.round(folder).filter(|round| !round.is_listed) else { continue };
-                if own == Some(folder) && held != Some(true) {
-                    let rank = markers::rank(key.as_str());
-                    round.late = Some(round.late.map_or(rank, |late| late.min(rank)));
+            // A changed marker may differ from every listing, and would then take the place of the others for ever.
+            let is_new = observed == Observed::New && !self.busy.contains(&seen.key);
+            if is_new && self.is_congested() && self.barriers.markers.contains(seen.key.as_str()) {
+                if let Some(key) = self.barriers.overflow.offer(seen) {
+                    self.skip_marker(&key);
                 }
-                if own != Some(folder) || held.is_none() {
-                    round.awaited.insert(key.clone(), Awaited::version(&seen));
-                }
+                return;
             }
+            self.await_listed(&seen);
         }
         let key = seen.key.clone();
         self.on_observed(inventory, seen, observed, now_ms);
         self.review(inventory, &key, false);
     }
 
+    /// Makes the listed tables wait for a version that the log lacks.
+    fn await_listed(&mut self, seen: &ScannedObject) {
+        let key = &seen.key;
+        let barriers = &mut self.barriers;
+        if barriers.markers.is_commit(key.as_str()) {
+            self.deletes.await_commit(seen);
+        }
+        let own = barriers.markers.contains(key.as_str()).then(|| markers::table(key.as_str()));
+        let held = barriers.held.get(key).copied();
+        // A marker does not count for the tables inside its own.
+        for folder in markers::folders(key.as_str()).filter(|folder| own.is_none_or(|own| folder.len() <= own.len())) {
+            let Some(round) = barriers.round(folder).filter(|round| !round.is_listed) else { continue };
+            if own == Some(folder) && held != Some(true) {
+                let rank = markers::rank(key.as_str());
+                round.late = Some(round.late.map_or(rank, |late| late.min(rank)));
+            }
+            if own != Some(folder) || held.is_none() {
+                round.awaited.insert(key.clone(), Awaited::version(seen));
+            }
+        }
+    }
+
+    /// Leaves a listed marker to a later listing. The markers and deletes that follow it must wait for that one.
+    fn skip_marker(&mut self, key: &ObjectKey) {
+        if self.barriers.markers.is_commit(key.as_str()) {
+            self.deletes.skip_commit(key);
+        }
+        let own = markers::table(key.as_str());
+        let rank = markers::rank(key.as_str());
+        for folder in markers::folders(own) {
+            let Some(round) = self.barriers.round(folder).filter(|round| !round.is_listed) else { continue };
+            if folder == own {
+                round.skipped = Some(round.skipped.map_or(rank, |skipped| skipped.min(rank)));
+            } else {
+                round.has_skipped_inner = true;
+            }
+        }
+    }
+
+    /// Schedules the markers that the last listing has admitted at its end.
+    pub(super) fn schedule_admitted(&mut self, inventory: &Inventory, now_ms: u64) {
+        for seen in std::mem::take(&mut self.barriers.admitted) {
+            let key = seen.key.clone();
+            if !inventory.holds(&key) {
+                self.on_new_version(inventory, seen, now_ms);
+            }
+            self.review(inventory, &key, false);
+        }
+    }
+
     /// The listing for held markers is complete.
     pub fn end_table_listing(&mut self) {
+        for seen in self.barriers.overflow.take() {
+            self.await_listed(&seen);
+            self.barriers.admitted.push(seen);
+        }
         self.sweeps.add_table(std::mem::take(&mut self.barriers.sweep));
         for name in std::mem::take(&mut self.barriers.listing) {
             self.end_batch_listing(&name);

@@ -23,7 +23,7 @@ struct Batch {
     /// The listed commits that are not logged yet.
     commits: BTreeMap<ObjectKey, Awaited>,
     is_listed: bool,
-    /// A listed commit was deleted before it was read, so another listing must find its successor.
+    /// A listed commit was skipped, or deleted before it was read. Another listing must find it or its successor.
     is_stale: bool,
 }
 
@@ -64,6 +64,13 @@ impl HeldDeletes {
     pub fn await_commit(&mut self, seen: &ScannedObject) {
         if let Some(batch) = self.batch(markers::table(seen.key.as_str())).filter(|batch| !batch.is_listed) {
             batch.commits.insert(seen.key.clone(), Awaited::version(seen));
+        }
+    }
+
+    /// Records a listed commit that is left to a later listing.
+    pub fn skip_commit(&mut self, key: &ObjectKey) {
+        if let Some(batch) = self.batch(markers::table(key.as_str())).filter(|batch| !batch.is_listed) {
+            batch.is_stale = true;
         }
     }
 

@@ -11,6 +11,7 @@ use crate::objects::publisher::inventory::ListingOutcome;
 use crate::objects::publisher::scan::capacity::MANY_MARKERS;
 use crate::objects::publisher::scan::failures::{MAX_LOGGED, MAX_PENDING};
 use crate::objects::publisher::scan::mismatches::MAX_MISMATCHES;
+use crate::objects::publisher::scan::overflow::MAX_ADMITTED;
 
 const PAGE: usize = 1_000;
 /// Twice the checks that any cursor schedules at once.
@@ -73,7 +74,14 @@ impl Daemon {
     }
 
     fn list_tables(&mut self, objects: &[ScannedObject], respond: &impl Fn(&ScanRequest) -> ScanResult) {
-        while self.author.try_list_table(objects).is_some() {
+        while let Some(prefix) = self.author.scheduler.begin_table_listing(&self.author.inventory) {
+            let listed: Vec<_> = objects.iter().filter(|seen| seen.key.as_str().starts_with(&prefix)).collect();
+            for page in listed.chunks(PAGE) {
+                self.work(respond);
+                let Author { scheduler, inventory, now } = &mut self.author;
+                page.iter().for_each(|seen| scheduler.see_in_table(inventory, (*seen).clone(), *now));
+            }
+            self.author.scheduler.end_table_listing();
             self.work(respond);
         }
     }
@@ -191,6 +199,55 @@ fn a_long_commit_log_is_logged_in_order_without_holding_all_of_it() {
     all.rotate_right(1);
     assert!(daemon.logged.iter().eq(puts(&all).iter().chain([&CatalogEntry::Complete])));
     assert!(daemon.peak <= MANY_MARKERS + PAGE, "{}", daemon.peak);
+}
+
+/// The most keys in memory while one table's markers exceed their limit.
+const MAX_HELD: usize = MANY_MARKERS + MAX_ADMITTED + PAGE;
+
+#[test]
+fn the_newest_commit_does_not_pull_a_long_log_into_memory() {
+    let mut ordered = vec![seen("t/data", 1)];
+    ordered.extend(objects(MAX_HELD + PAGE, |number| format!("t/_delta_log/{number:05}.json")));
+    ordered.push(seen("t/_delta_log/_last_checkpoint", 1));
+    let mut all = ordered.clone();
+    all.rotate_left(1);
+    let mut daemon = Daemon::new(&[]);
+    for seen in ordered.iter().rev().take(2) {
+        daemon.author.scheduler.notify(seen.key.clone(), NotifiedChange::Unknown);
+    }
+    daemon.sync(&all, &bucket(&all));
+    assert!(daemon.logged.iter().eq(puts(&ordered).iter().chain([&CatalogEntry::Complete])));
+    assert!(daemon.peak <= MAX_HELD, "{}", daemon.peak);
+}
+
+#[test]
+fn a_delete_follows_a_long_log_that_is_not_listed_in_commit_order() {
+    // A round ends only after the next one's commits are read.
+    let max_held = MAX_HELD + MAX_ADMITTED;
+    let commits = objects(max_held + PAGE, |number| format!("t/metadata/v{number}.metadata.json"));
+    let old = [commits[0].clone(), seen("t/old", 1)];
+    let mut all = commits.clone();
+    all.sort_by(|a, b| a.key.cmp(&b.key));
+    let respond = bucket(&all);
+    let mut daemon = Daemon::restarted(&old);
+    daemon.sync(&old, &bucket(&old));
+    daemon.author.scheduler.notify(key("t/old"), NotifiedChange::Deleted);
+    daemon.work(&respond);
+    daemon.list_tables(&all, &respond);
+    assert!(daemon.logged.iter().eq(puts(&commits[1..]).iter().chain([&CatalogEntry::Delete(key("t/old"))])));
+    assert!(daemon.peak <= max_held, "{}", daemon.peak);
+}
+
+#[test]
+fn an_outer_success_marker_follows_many_inner_ones_without_holding_all_of_them() {
+    let mut all = vec![seen("t/_SUCCESS", 1)];
+    all.extend(objects(MAX_HELD + PAGE, |number| format!("t/p{number:05}/_SUCCESS")));
+    all.push(seen("t/q/data", 1));
+    let mut daemon = Daemon::new(&[]);
+    daemon.sync(&all, &bucket(&all));
+    assert_eq!(names(&daemon.logged[all.len() - 1..]), ["t/_SUCCESS", "complete"]);
+    assert!(daemon.author.inventory.keys().eq(all.iter().map(|seen| &seen.key)));
+    assert!(daemon.peak <= MAX_HELD, "{}", daemon.peak);
 }
 
 #[test]
