@@ -202,6 +202,105 @@ async fn a_third_node_that_accepts_duplicates_loses_no_backlog_of_two_authors() 
     b.rhio.finish().await;
 }
 
+/// Delivers the first northern message, and stops the subscriber before the author signs the second.
+async fn fall_behind(sites: &mut Sites, subject: &str) {
+    let Sites { authors, a, b, .. } = sites;
+    send(a, 0, &[NORTH]).await;
+    subscribe(&mut b.rhio, &authors[0], subject).await;
+    delivered(b, &b.rhio, 1).await;
+    b.rhio.terminate().await;
+    send(a, 1, &[NORTH]).await;
+    eventually!(SOON, "both to be signed", authors[0].get("/api/v1/operations/count").await.json()["count"] == 2);
+}
+
+/// Delivers a southern message, which is then all that the destination holds, and deletes the first subscriber's state.
+/// If that one has only the northern `subject`, a subscriber with another state stream delivers it.
+async fn keep_only_a_later_message(sites: &mut Sites, subject: &str) {
+    let Sites { authors, second, a, b } = sites;
+    send(a, 2, &[SOUTH]).await;
+    if subject == NORTH {
+        b.rhio.allow_event("history-unverified");
+        second.rewrite_config(|config| config.nats_lines.push_str("  state: { stream: SECOND }\n"));
+        subscribe(second, &authors[0], SOUTH).await;
+        delivered(b, second, 2).await;
+        second.terminate().await;
+    } else {
+        b.rhio.start().await;
+        delivered(b, &b.rhio, 3).await;
+        b.rhio.terminate().await;
+    }
+    keep_last(b, 1).await;
+    delete_stream(b, "RHIO").await;
+}
+
+/// Expects a node without state to wait if the earlier subscriber had only the northern `subject`, and else to continue.
+async fn resumes_without_a_loss(sites: Sites, subject: &str) {
+    let Sites { authors, a, mut b, .. } = sites;
+    send(&a, 3, &[NORTH, SOUTH]).await;
+    if subject == NORTH {
+        waits_with(&b, "history-unverified", "'start'").await;
+        assert_eq!(info(&b, "S").await["state"]["last_seq"], 2);
+        subscribe(&mut b.rhio, &authors[0], "s.>, start: 1").await;
+        holds(&b, NORTH, &[0, 1, 3]).await;
+    } else {
+        holds(&b, NORTH, &[3]).await;
+        holds(&b, SOUTH, &[2, 3]).await;
+        assert_eq!(info(&b, "S").await["state"]["last_seq"], 5);
+    }
+    b.rhio.finish().await;
+}
+
+/// The northern messages are in a closed log, and the stored one is in the next.
+async fn recover_across_two_logs(subject: &str) {
+    let mut sites = sites(&[ALL]).await;
+    fall_behind(&mut sites, subject).await;
+    sites.authors[0].terminate().await;
+    sites.a.nats.restart().await;
+    sites.authors[0].start().await;
+    sites.authors[0].wait_for_event("log_restarted_unconfirmed", SOON).await;
+    keep_only_a_later_message(&mut sites, subject).await;
+    subscribe(&mut sites.b.rhio, &sites.authors[0], ALL).await;
+    resumes_without_a_loss(sites, subject).await;
+}
+
+#[tokio::test]
+async fn a_node_without_state_skips_no_backlog_in_a_closed_log() {
+    tokio::join!(recover_across_two_logs(NORTH), recover_across_two_logs(ALL));
+}
+
+/// The first provider is a replica whose log ends before the stored message.
+async fn recover_from_a_lagging_replica(subject: &str) {
+    let (mut sites, mut hub) = tokio::join!(sites(&[ALL]), Cluster::new("hub"));
+    hub.create_stream("S", &[ALL]).await;
+    expect_restarts(&mut hub);
+    testkit::link(&mut hub, &mut sites.b);
+    hub.rhio.rewrite_config(|config| config.nodes.push(sites.authors[0].as_node()));
+    sites.authors[0].rewrite_config(|config| config.nodes.push(hub.rhio.as_node()));
+    sites.authors[0].restart().await;
+    fall_behind(&mut sites, subject).await;
+    subscribe(&mut hub.rhio, &sites.authors[0], ALL).await;
+    delivered(&hub, &hub.rhio, 2).await;
+    eventually!(SOON, "a grant", {
+        hub.rhio.get("/api/v1/subscriptions").await.json()[0]["forwardable_until"].is_string()
+    });
+    hub.rhio.terminate().await;
+    keep_only_a_later_message(&mut sites, subject).await;
+
+    sites.authors[0].terminate().await;
+    hub.start().await;
+    sites.b.rhio.allow_event("peer-unavailable");
+    subscribe(&mut sites.b.rhio, &sites.authors[0], ALL).await;
+    sites.b.rhio.wait_for_text("has no newer messages", SOON).await;
+    assert_eq!(sites.b.rhio.get("/api/v1/operations/count").await.json()["count"], 0);
+    sites.authors[0].start().await;
+    resumes_without_a_loss(sites, subject).await;
+}
+
+#[tokio::test]
+async fn a_node_without_state_skips_no_backlog_at_a_lagging_replica() {
+    tokio::join!(recover_from_a_lagging_replica(NORTH), recover_from_a_lagging_replica(ALL));
+}
+
 /// One subscriber has written everything, and applications have consumed messages at the start and in the middle.
 #[tokio::test]
 async fn a_node_without_state_continues_one_subscribers_consumed_messages() {

@@ -139,7 +139,7 @@ impl Upstream {
     }
 
     /// The number of the author's next operation, from a heartbeat whose signature and nonce are verified.
-    async fn heartbeat(self, cx: &Context, log: LogId) -> Option<OpSeq> {
+    pub async fn heartbeat(self, cx: &Context, log: LogId) -> Option<OpSeq> {
         let seed = [&cx.key.as_bytes()[..], &now_nanos().to_be_bytes()].concat();
         let nonce = blake3::derive_key("rhio heartbeat nonce 1", &seed);
         let query = Query { log, hops: MAX_HOPS, kind: QueryKind::Heartbeat(nonce) };

@@ -26,9 +26,11 @@ use super::other_logs::{OtherLog, rivals};
 use crate::messages::subscriber::error::{ApplyError, Recheck};
 use crate::messages::subscriber::manifests::ManifestReader;
 use crate::messages::{Context, Subscription, records};
+use crate::replication::client::source_selection::Provider;
 use holes::HoleSearch;
 use twins::{Twins, Watermarks};
 
+mod continuation;
 mod holes;
 mod same_source;
 mod twins;
@@ -68,11 +70,12 @@ pub async fn compare(
     cursor: &Cursor,
     floors: &mut Vec<Floor>,
     skipped: Option<Position>,
-    connection: &Connection,
+    provider: &Provider,
     logs: &watch::Receiver<Vec<LogState>>,
     recheck: Recheck,
 ) -> Result<Option<DedupGuard>, ApplyError> {
     let descriptor = recovery.descriptor;
+    let connection = &provider.connection;
     let wanted = &recovery.subscription.filter;
     let is_whole =
         |floor: &&Floor| floor.filter.covers(wanted) || descriptor.filter().is_some_and(|all| floor.filter.covers(all));
@@ -122,7 +125,7 @@ pub async fn compare(
         let marker = records::original(&subscription.stream, destination.id, subscription.author);
         cx.state.put_record(&marker, &true).await?;
     }
-    let holes = HoleSearch { recovery, cursor, connection, logs, skipped };
+    let holes = HoleSearch { recovery, cursor, provider, logs, skipped };
     let horizon = twins.newest();
     let scanned_from = (after > LocalSeq(0)).then_some(reached);
     guard.horizon = horizon;

@@ -161,9 +161,8 @@ async fn find_stored(
         return Err(ApplyError::DestinationChanged);
     }
     // Other origins: a backup or mirror, the author's earlier key, or a failback.
-    let connection = &provider.connection;
     let comparing =
-        Box::pin(dedup::compare(recovery, &point.cursor, &mut point.floors, *start, connection, logs, recheck));
+        Box::pin(dedup::compare(recovery, &point.cursor, &mut point.floors, *start, provider, logs, recheck));
     let guard = opening.halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Halted)??;
     Ok((point, transformed, guard))
 }

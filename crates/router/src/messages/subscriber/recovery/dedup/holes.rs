@@ -4,6 +4,8 @@
 //!
 //! One subscriber writes a log in order. So each message that the destination lacks between two that it holds has left an
 //! unused sequence between them. A *hole* is a run of missing messages for which there are too few such sequences.
+//!
+//! The first commit relies on the result, and can end further searches. So the search covers the stream's later logs too.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -17,15 +19,15 @@ use rhio_core::messages::subscriber::applier::{Cursor, Outgoing};
 use rhio_core::wire::{Floor, LogState, Slot};
 use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::{PolledState, SinkError};
-use rhio_net::connection::Connection;
 use tokio::sync::watch;
 
-use super::BACKLOG_GRACE;
+use super::continuation::{Continuation, Next};
 use super::twins::{Twin, Twins};
 use crate::messages::provenance::{find_by_position, source_header, source_position};
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::manifests::ManifestReader;
 use crate::messages::subscriber::recovery::checkpoint::Recovery;
+use crate::replication::client::source_selection::Provider;
 
 /// How many subjects are tracked. Further ones explain no hole.
 const MAX_SUBJECTS: usize = 1 << 16;
@@ -35,7 +37,7 @@ const UNATTRIBUTED: usize = 1;
 pub(super) struct HoleSearch<'a> {
     pub recovery: &'a Recovery<'a>,
     pub cursor: &'a Cursor,
-    pub connection: &'a Connection,
+    pub provider: &'a Provider,
     /// The logs that the peer announces.
     pub logs: &'a watch::Receiver<Vec<LogState>>,
     /// The position up to which no message is wanted.
@@ -109,9 +111,9 @@ impl Gap {
 
 impl HoleSearch<'_> {
     /// The watermark that the unattributed messages seem to give, if a hole refutes it. `seen` is an operation that the
-    /// peer is known to have.
+    /// peer is known to have. Fails while the peer's logs end too early to decide.
     pub async fn find(&self, twins: &Twins<'_>, seen: Option<OpSeq>) -> Result<Option<Floor>, ApplyError> {
-        let Recovery { subscription, sink, .. } = *self.recovery;
+        let Recovery { subscription, descriptor, sink, .. } = *self.recovery;
         let Some(newest) = twins.newest_unattributed.filter(|newest| *newest > self.cursor.through.time) else {
             return Ok(None);
         };
@@ -121,12 +123,19 @@ impl HoleSearch<'_> {
             return Ok(None);
         }
         let mut held = Held::default();
+        let incarnation = descriptor.incarnation();
+        let mut was_signed = false;
         let mut walk = sink.read_headers(&subscription.local_filter, LocalSeq(1), sink.last_seq().await?);
         while let Some(message) = walk.next().await.map_err(SinkError::from)? {
             held.add(&message, &twins.source_subject(&message));
+            was_signed |=
+                source_header(&message).is_some_and(|(of, at)| of == incarnation.as_bytes() && at.time == newest);
         }
         drop(walk);
-        let Findings { hole: Some(from), last: Some(last) } = self.read(twins, &mut held, seen, newest, None).await?
+        let continuation =
+            Continuation { recovery: self.recovery, provider: self.provider, logs: self.logs, seen, was_signed };
+        let Findings { hole: Some(from), last: Some(last) } =
+            self.read(twins, &mut held, &continuation, newest, None).await?
         else {
             return Ok(None);
         };
@@ -135,7 +144,7 @@ impl HoleSearch<'_> {
         }
         // A manifest shows neither a record's subject, nor whether the source still has it.
         held.index.unload();
-        let hole = self.read(twins, &mut held, seen, last.time, Some(from)).await?.hole;
+        let hole = self.read(twins, &mut held, &continuation, last.time, Some(from)).await?.hole;
         Ok(hole.map(|_| Floor { filter: subscription.filter.clone(), through: last }))
     }
 
@@ -156,87 +165,94 @@ impl HoleSearch<'_> {
         Ok(false)
     }
 
-    /// Reads the log up to the source timestamp `until`. Without `payloads_above`, every missing record counts, so a
-    /// hole is only a suspicion. With it, the reading ends at the first one.
+    /// Reads the log and those that continue it, up to the source timestamp `until`. Without `payloads_above`, every
+    /// missing record counts, so a hole is only a suspicion. With it, the reading ends at the first one.
     async fn read(
         &self,
         twins: &Twins<'_>,
         held: &mut Held,
-        seen: Option<OpSeq>,
+        continuation: &Continuation<'_>,
         until: u64,
         payloads_above: Option<Position>,
     ) -> Result<Findings, ApplyError> {
         let Recovery { subscription, descriptor, sink, .. } = *self.recovery;
         let filter = &subscription.filter;
-        let mut manifests = ManifestReader::new(self.connection, descriptor, filter, self.cursor.head);
-        if let Some(through) = payloads_above {
-            manifests = manifests.with_payloads_above(vec![Floor { filter: filter.clone(), through }]);
-        }
         let mut stream = sink.poll_state().await?;
         // Under a narrower filter, counting the expired history would transfer it.
         let counts_history =
             stream.first <= sink.configured_first_seq() || descriptor.filter().is_some_and(|all| filter.covers(all));
         let mut findings = Findings::default();
         let mut gap = Gap { from: self.cursor.through, ..Gap::default() };
-        let mut next = self.cursor.next();
-        while let Some((operation, slots)) = self.next_batch(&mut manifests, next, seen).await? {
-            for (index, record) in operation.records().iter().enumerate() {
-                let position = record.position;
-                if position.time > until {
-                    return Ok(findings);
+        let mut log = descriptor.clone();
+        let mut head = self.cursor.head;
+        let mut reached = self.cursor.through;
+        // A later log may list the same messages again.
+        let mut earlier_logs_end = Position::default();
+        loop {
+            let mut manifests = ManifestReader::new(&self.provider.connection, &log, filter, head);
+            if let Some(through) = payloads_above {
+                manifests = manifests.with_payloads_above(vec![Floor { filter: filter.clone(), through }]);
+            }
+            let successor = loop {
+                match continuation.at(&log, head.map_or(OpSeq(0), |head| head.seq.next())).await? {
+                    Next::Operation => {}
+                    Next::Log(successor) => break successor,
+                    Next::End => return Ok(findings),
                 }
-                let Some(IndexedMessage { local, origin }) = self.lookup(twins, held, position).await? else {
-                    if self.skipped.is_some_and(|through| precedes(position, through)) {
-                        gap = Gap { after: gap.after, from: position, ..Gap::default() };
-                    } else if payloads_above.is_none() {
-                        gap.missing += 1;
-                    } else if let Some(Slot::Present(_, parts)) = slots.get(index)
-                        && self.is_wanted(twins, &operation, &Outgoing { index, position, parts: parts.clone() })
-                    {
-                        gap.missing += 1;
-                        gap.is_unexplained |= !held.explains(&parts.subject, position.time, sink.info().replaces);
+                let (operation, slots) = manifests.next_with_slots(None).await?.ok_or(ApplyError::Stalled)?;
+                for (index, record) in operation.records().iter().enumerate() {
+                    let position = record.position;
+                    if position.time > until {
+                        return Ok(findings);
                     }
-                    continue;
-                };
-                if origin == UNATTRIBUTED {
-                    findings.last = Some(position);
-                }
-                if gap.is_hole(local, &stream) && (counts_history || gap.start(local) > 0) {
-                    if payloads_above.is_none() {
-                        findings.hole.get_or_insert(gap.from);
-                    } else if gap.is_unexplained {
-                        // Messages may have expired meanwhile, and an application may have republished this one.
-                        stream = sink.poll_state().await?;
-                        if gap.is_hole(local, &stream) && twins.has_digest(Twin::Message(local), record.digest).await? {
-                            return Ok(Findings { hole: Some(gap.from), ..findings });
+                    if precedes(position, earlier_logs_end) {
+                        continue;
+                    }
+                    let Some(IndexedMessage { local, origin }) = self.lookup(twins, held, position).await? else {
+                        if self.skipped.is_some_and(|through| precedes(position, through)) {
+                            gap = Gap { after: gap.after, from: position, ..Gap::default() };
+                        } else if payloads_above.is_none() {
+                            gap.missing += 1;
+                        } else if let Some(Slot::Present(_, parts)) = slots.get(index)
+                            && self.is_wanted(twins, &operation, &Outgoing { index, position, parts: parts.clone() })
+                        {
+                            gap.missing += 1;
+                            gap.is_unexplained |= !held.explains(&parts.subject, position.time, sink.info().replaces);
+                        }
+                        continue;
+                    };
+                    if origin == UNATTRIBUTED {
+                        findings.last = Some(position);
+                    }
+                    if gap.is_hole(local, &stream) && (counts_history || gap.start(local) > 0) {
+                        if payloads_above.is_none() {
+                            findings.hole.get_or_insert(gap.from);
+                        } else if gap.is_unexplained {
+                            // Messages may have expired meanwhile, and an application may have republished this one.
+                            stream = sink.poll_state().await?;
+                            if gap.is_hole(local, &stream)
+                                && twins.has_digest(Twin::Message(local), record.digest).await?
+                            {
+                                return Ok(Findings { hole: Some(gap.from), ..findings });
+                            }
                         }
                     }
+                    gap = Gap { after: local, from: position, ..Gap::default() };
                 }
-                gap = Gap { after: local, from: position, ..Gap::default() };
-            }
-            if operation.through().time >= until {
-                break;
-            }
-            next = operation.seq().next();
-        }
-        Ok(findings)
-    }
-
-    /// The operation `next` with its slots, if the peer has it or is about to sign it.
-    async fn next_batch(
-        &self,
-        manifests: &mut ManifestReader<'_>,
-        next: OpSeq,
-        seen: Option<OpSeq>,
-    ) -> Result<Option<(Operation, Vec<Slot>)>, ApplyError> {
-        let state = self.logs.borrow().iter().find(|state| state.descriptor == *self.recovery.descriptor).cloned();
-        let announced = state.as_ref().and_then(|state| state.head).map(|head| head.seq).max(seen);
-        if announced >= Some(next) {
-            manifests.next_with_slots(None).await
-        } else if state.is_some_and(|state| !state.closed && state.pending.is_some_and(|pending| pending > 0)) {
-            manifests.next_with_slots(Some(BACKLOG_GRACE)).await
-        } else {
-            Ok(None)
+                // The source's clock may have gone back within the operation.
+                let has_last = operation.records().iter().any(|record| record.position.time == until);
+                if has_last || operation.through().time >= until {
+                    return Ok(findings);
+                }
+                head = Some(operation.head());
+                if !precedes(operation.through(), earlier_logs_end) {
+                    reached = operation.through();
+                }
+            };
+            drop(manifests);
+            log = successor;
+            head = None;
+            earlier_logs_end = reached;
         }
     }
 
