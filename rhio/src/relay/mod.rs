@@ -196,7 +196,7 @@ pub fn transport(config: &Config) -> Result<Transport> {
         compression: network.compression,
         relays: network.relays.clone(),
         relay_roots,
-        proxies: proxies::choose(&network.proxy, &network.relays, |name| std::env::var(name).ok()),
+        proxies: proxies::choose(&network.proxy, network.proxy_key, &network.relays, |name| std::env::var(name).ok()),
         metered: network.metered,
     })
 }

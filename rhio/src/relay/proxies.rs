@@ -11,9 +11,10 @@ use rhio_config::Proxy;
 use rhio_core::secret::Secret;
 use rhio_net::relay::tunnel::{HttpProxy, ProxyServer};
 
-/// The proxy of each relay that has one. `variable` reads the environment.
+/// The proxy of each relay that has one. `key` is where `setting` comes from, and `variable` reads the environment.
 pub(super) fn choose(
     setting: &Proxy,
+    key: &'static str,
     relays: &[String],
     variable: impl Fn(&str) -> Option<String>,
 ) -> BTreeMap<String, HttpProxy> {
@@ -23,7 +24,7 @@ pub(super) fn choose(
     let (proxy, no_proxy) = match (setting, first(["HTTPS_PROXY", "https_proxy"])) {
         (Proxy::Direct, _) | (Proxy::Environment, None) => return BTreeMap::new(),
         (Proxy::Url(url), _) => {
-            (HttpProxy { source: "network.proxy", server: parse(url.expose()), is_optional: false }, String::new())
+            (HttpProxy { source: key, server: parse(url.expose()), is_optional: false }, String::new())
         }
         // The variable may be meant for S3 only, on a host that reaches its relays directly.
         (Proxy::Environment, Some((source, url))) => (
@@ -35,17 +36,28 @@ pub(super) fn choose(
     proxied.map(|relay| (relay.clone(), proxy.clone())).collect()
 }
 
-/// Whether `NO_PROXY` covers the relay, by the same rules as for S3.
+/// Whether `NO_PROXY` covers the relay. Besides the entries that S3 requests follow, it may have `*.domain` and ports.
 fn is_exempt(relay: &str, no_proxy: &str) -> bool {
-    // The matcher needs some proxy to return, and applies `*` to names only.
-    let matcher = Matcher::builder().all("http://proxy.invalid").no(no_proxy).build();
-    let origin = Url::parse(relay).ok().and_then(|url| url.origin().ascii_serialization().parse::<Uri>().ok());
-    no_proxy.trim() == "*" || origin.is_some_and(|origin| matcher.intercept(&origin).is_none())
+    let Ok(url) = Url::parse(relay) else { return false };
+    let Ok(origin) = url.origin().ascii_serialization().parse::<Uri>() else { return false };
+    let port = format!(":{}", url.port_or_known_default().unwrap_or_default());
+    no_proxy.split(',').map(str::trim).any(|entry| {
+        // An entry with another port keeps it, and so matches no host. A bare IPv6 address has no port.
+        let host = entry.strip_suffix(&port).filter(|host| host.ends_with(']') || !host.contains(':')).unwrap_or(entry);
+        let host = match host.strip_prefix("*.") {
+            Some(domain) if origin.host().is_some_and(|own| own.eq_ignore_ascii_case(domain)) => return false,
+            Some(domain) => domain,
+            None => host.trim_matches(['[', ']']),
+        };
+        // The matcher needs some proxy to return, and applies `*` to names only.
+        entry == "*" || Matcher::builder().all("http://proxy.invalid").no(host).build().intercept(&origin).is_none()
+    })
 }
 
 /// Parses `[scheme://][user:password@]host[:port]`.
 fn parse(text: &str) -> Result<ProxyServer, &'static str> {
-    const MALFORMED: &str = "expected http://[user:password@]host:port, with the user and password percent-encoded";
+    // An example with credentials would be redacted on output.
+    const MALFORMED: &str = "expected http://host:port, with any user and password percent-encoded (# as %23)";
     let url = if text.contains("://") { Url::parse(text) } else { Url::parse(&format!("http://{text}")) };
     let url = url.map_err(|_| MALFORMED)?;
     if !matches!(url.scheme(), "http" | "https") {
@@ -85,7 +97,8 @@ mod tests {
         let relays = ["http://10.1.2.3:9443", "https://u:p@relay.example.org/path"].map(String::from);
         let chosen = |setting: &Proxy, no_proxy: &str| {
             let variables = BTreeMap::from([("HTTPS_PROXY", ""), ("https_proxy", "proxy:1"), ("no_proxy", no_proxy)]);
-            let proxies = choose(setting, &relays, |name| variables.get(name).map(ToString::to_string));
+            let proxies =
+                choose(setting, "network.proxy_file", &relays, |name| variables.get(name).map(ToString::to_string));
             relays.each_ref().map(|relay| proxies.get(relay).map(|proxy| (proxy.source, proxy.is_optional)))
         };
         let optional = Some(("https_proxy", true));
@@ -94,6 +107,35 @@ mod tests {
         assert_eq!(chosen(&Proxy::Environment, "10.0.0.0/8"), [None, optional]);
         assert_eq!(chosen(&Proxy::Environment, "*"), [None; 2]);
         assert_eq!(chosen(&Proxy::Direct, ""), [None; 2]);
-        assert_eq!(chosen(&Proxy::Url(Secret::new("http://proxy:2/")), "*"), [Some(("network.proxy", false)); 2]);
+        assert_eq!(chosen(&Proxy::Url(Secret::new("http://proxy:2/")), "*"), [Some(("network.proxy_file", false)); 2]);
+    }
+
+    #[test]
+    fn no_proxy_takes_wildcards_and_ports() {
+        for (relay, no_proxy, expected) in [
+            ("https://relay.example.org", "*.example.org", true),
+            ("https://relay.example.org", "other, *.Example.org:443", true),
+            ("https://example.org", "*.example.org", false),
+            ("https://badexample.org", "*.example.org", false),
+            ("https://relay.example.org", "relay.example.org:443", true),
+            ("https://relay.example.org", "relay.example.org:8443", false),
+            ("https://relay.example.org:8443", "relay.example.org:443", false),
+            ("https://relay.example.org:8443", "example.org", true),
+            ("https://relay.example.org", ",:443,*.", false),
+            ("http://10.1.2.3", "10.1.2.3:80", true),
+            ("http://10.1.2.3", "other,*", true),
+            ("https://[fd00::1]", "[fd00::1]:443", true),
+            ("https://[fd00::1]", "[fd00::1]:80", false),
+            ("https://[fd00::1]", "fd00::1:443", false),
+            ("https://[fd00::1:443]", "fd00::1:443", true),
+        ] {
+            assert_eq!(is_exempt(relay, no_proxy), expected, "{relay} with {no_proxy}");
+        }
+    }
+
+    #[test]
+    fn the_hint_for_a_malformed_url_survives_redaction() {
+        let hint = parse("http://ann:a#b@proxy:3128").unwrap_err();
+        assert_eq!(rhio_key::redact::urls(hint), hint);
     }
 }

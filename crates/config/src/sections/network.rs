@@ -59,11 +59,15 @@ pub struct Network {
     pub max_rate: Option<u64>,
     pub rate_schedule: RateSchedule,
     pub proxy: Proxy,
+    /// The key that messages name as the source of `proxy`.
+    pub proxy_key: &'static str,
     pub metered: bool,
 }
 
 pub fn decode(root: &Table) -> Network {
     let table = SECTION.section_or_empty(root);
+    let given_proxy = secrets::either(&table, &PROXY, &PROXY_FILE);
+    let is_proxy_in_file = matches!(given_proxy, Some(secrets::Given::File(..)));
     let network = Network {
         relays: RELAYS.value(&table),
         addresses: ADDRESSES.value(&table),
@@ -74,16 +78,17 @@ pub fn decode(root: &Table) -> Network {
         compression: COMPRESSION.value(&table),
         max_rate: MAX_RATE.get(&table),
         rate_schedule: rate_schedule::decode(&table),
-        proxy: proxy(&table).unwrap_or_default(),
+        proxy: given_proxy.as_ref().and_then(proxy).unwrap_or_default(),
+        proxy_key: if is_proxy_in_file { PROXY_FILE.info.path } else { PROXY.info.path },
         metered: METERED.value(&table),
     };
     table.done();
     network
 }
 
-fn proxy(table: &Table) -> Option<Proxy> {
+fn proxy(given: &secrets::Given) -> Option<Proxy> {
     let expected = "a URL such as \"http://proxy.example.org:3128\", or \"none\"";
-    secrets::either(table, &PROXY, &PROXY_FILE)?.parse(expected, Proxy::parse)
+    given.parse(expected, Proxy::parse)
 }
 
 const COMPRESSIONS: Choice<Compression> =

@@ -304,6 +304,7 @@ impl Config {
                     addresses: _,
                     max_rate: _,
                     rate_schedule: _,
+                    proxy_key: _,
                 },
             name: _,
             revision: _,

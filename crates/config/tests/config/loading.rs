@@ -105,6 +105,7 @@ subscribe:
         max_rate: Some(1_000_000),
         rate_schedule: RateSchedule::default(),
         proxy: Proxy::Direct,
+        proxy_key: "network.proxy",
         metered: true,
     };
     assert_eq!(config.network, network);

@@ -23,6 +23,7 @@ fn the_proxy_is_a_url_or_none_and_is_never_shown() {
     std::fs::write(&file, "http://me:s@me%2F@proxy:3128\n").unwrap();
     let text = format!("network: {{proxy_file: {file:?}}}");
     assert_eq!(load(&text).network.proxy, with_password);
+    assert_eq!(load(&text).network.proxy_key, "network.proxy_file");
     assert_eq!(load_with(&text, &[("RHIO_NETWORK__PROXY", "none")]).unwrap().config.network.proxy, Proxy::Direct);
 }
 

@@ -31,8 +31,8 @@ impl FailureKind {
                  this host's clock"
             }
             Self::Proxy => {
-                "check network.proxy or HTTPS_PROXY and its credentials, that the proxy allows CONNECT to the relay's \
-                 host and port, and that the relay is running"
+                "check the proxy's URL and credentials, that it allows CONNECT to the relay's host and port, and that \
+                 the relay is running"
             }
             Self::Refused => "add this node's public key (rhio id) to the relay's 'nodes', or see the relay's log",
             Self::Unreachable => {

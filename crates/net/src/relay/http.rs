@@ -4,8 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::ClientConfig;
-use rustls_pki_types::ServerName;
+use rustls::{CertificateError, ClientConfig};
+use rustls_pki_types::{ServerName, UnixTime};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -50,6 +52,25 @@ pub(super) async fn start_tls(stream: Stream, authority: &str, tls: &Arc<ClientC
     Ok(Box::new(TlsConnector::from(Arc::clone(tls)).connect(name, stream).await?))
 }
 
+/// Describes the error if TLS caused it, with dates where rustls has Unix times.
+pub(super) fn tls_failure(error: &io::Error) -> Option<String> {
+    Some(match error.get_ref()?.downcast_ref::<rustls::Error>()? {
+        rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
+            format!("the certificate expired at {} (this host's time is {})", date(*not_after), date(*time))
+        }
+        rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext { time, not_before }) => {
+            format!("the certificate is not valid before {} (this host's time is {})", date(*not_before), date(*time))
+        }
+        other => other.to_string(),
+    })
+}
+
+fn date(at: UnixTime) -> String {
+    let seconds = at.as_secs();
+    let date = i64::try_from(seconds).ok().and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok());
+    date.and_then(|date| date.format(&Rfc3339).ok()).unwrap_or_else(|| format!("Unix time {seconds}"))
+}
+
 /// Sends a request and reads the head of the response. It reads single bytes, to leave what follows in the stream.
 pub(super) async fn exchange(stream: &mut Stream, request: &str) -> io::Result<Response> {
     stream.write_all(request.as_bytes()).await?;
@@ -90,6 +111,21 @@ mod tests {
         server.shutdown().await.expect("closed");
         let mut client: Stream = Box::new(client);
         (exchange(&mut client, "GET / HTTP/1.1\r\n\r\n").await, client)
+    }
+
+    #[test]
+    fn certificate_errors_give_dates() {
+        let time = UnixTime::since_unix_epoch(Duration::from_secs(86_400));
+        let not_after = UnixTime::since_unix_epoch(Duration::from_secs(61));
+        let not_before = UnixTime::since_unix_epoch(Duration::from_secs(31 * 86_400));
+        for (error, expected) in [
+            (CertificateError::ExpiredContext { time, not_after }, "expired at 1970-01-01T00:01:01Z"),
+            (CertificateError::NotValidYetContext { time, not_before }, "is not valid before 1970-02-01T00:00:00Z"),
+        ] {
+            let expected = format!("the certificate {expected} (this host's time is 1970-01-02T00:00:00Z)");
+            assert_eq!(tls_failure(&io::Error::other(rustls::Error::from(error))), Some(expected));
+        }
+        assert_eq!(tls_failure(&io::Error::other("reset")), None);
     }
 
     #[tokio::test]

@@ -71,7 +71,7 @@ impl Route {
     }
 
     async fn get(&self, proxy: Option<&HttpProxy>, path: &str, headers: &str) -> Result<Response, RelayFailure> {
-        let failed = |error: io::Error| match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        let failed = |error: io::Error| match http::tls_failure(&error) {
             Some(error) => self.failure_via(proxy, FailureKind::Tls, format!("TLS handshake failed: {error}")),
             None => self.failure_via(proxy, FailureKind::Unreachable, error.to_string()),
         };

@@ -57,7 +57,10 @@ impl HttpProxy {
         let server = self.server.as_ref().map_err(|why| error(format!("is invalid: {why}"), false))?;
         let stream = http::connect(&server.authority).await.map_err(|e| error(format!("is unreachable: {e}"), true))?;
         let requested = http::within(TUNNEL_TIMEOUT, server.request(stream, target, tls)).await;
-        let (status, stream) = requested.map_err(|e| error(format!("did not open a tunnel: {e}"), true))?;
+        let (status, stream) = requested.map_err(|e| {
+            let why = http::tls_failure(&e).unwrap_or_else(|| e.to_string());
+            error(format!("did not open a tunnel: {why}"), true)
+        })?;
         let meaning = match status {
             200..300 => return Ok(stream),
             401 | 407 if server.authorization.is_some() => "rejected the credentials",
