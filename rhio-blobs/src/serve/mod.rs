@@ -133,7 +133,7 @@ pub async fn respond_in_turn<W: SendStream, T: Future<Output = usize> + Send>(
     send: &mut W,
     pace: impl Fn(usize) -> T + Send + Sync,
 ) -> Result<Sent, ServeError> {
-    respond_as(Encoding::Plain, request, source, send, pace).await
+    respond_as(Encoding::Plain, request, source, send, pace, |_| ()).await
 }
 
 /// How a response is sent.
@@ -146,7 +146,8 @@ pub enum Encoding<'a> {
     Chunks(&'a (dyn Fn() -> Option<Effort> + Sync)),
 }
 
-/// Like [`respond_in_turn`], optionally compressed. `pace` and [`Sent::total`] count encoded bytes.
+/// Like [`respond_in_turn`], optionally compressed. `pace` and [`Sent::total`] count encoded bytes. After
+/// each write, `progress` is called with the bytes of content in it.
 #[doc(hidden)]
 pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
     encoding: Encoding<'_>,
@@ -154,6 +155,7 @@ pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
     source: &BlobLocation,
     send: &mut W,
     pace: impl Fn(usize) -> T + Send + Sync,
+    progress: impl Fn(u64) + Send + Sync,
 ) -> Result<Sent, ServeError> {
     let outboard = &source.outboard;
     if request.hash != outboard.hash() {
@@ -177,6 +179,7 @@ pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
     let capacity = (outboard.size() + outboard.size() / 16 + 8).min((WRITE_LEN + GROUP) as u64) as usize;
     let mut total = 0;
     while total == 0 || items.peek().is_some() {
+        let content_before = response.content;
         response.out.reserve(header_len + capacity);
         response.out.resize(header_len, 0);
         if total == 0 {
@@ -191,6 +194,7 @@ pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
         };
         total += out.len() as u64;
         write(out, send, &pace).await?;
+        progress(response.content - content_before);
     }
     send.sync().await.map_err(ServeError::Send)?;
     Ok(Sent { content: response.content, total })

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use common::buckets::{Kind, bucket_pair, content, put, wait_for_object};
-use serde_json::json;
+use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
 
 use super::SOON;
@@ -62,6 +62,9 @@ async fn a_transfer_in_progress_follows_reloads_and_the_clock() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     let bytes = sent(&a).await - before;
     assert!(bytes < 10_000.0 * lowered.elapsed().as_secs_f64() + 300_000.0, "{bytes} bytes");
+    let transfers = a.rhio.get("/api/v1/transfers").await.json();
+    let is_moving = |it: &Value| it["direction"] == "send" && it["done"] != 0 && it["seconds_left"].is_number();
+    assert!(transfers.as_array().unwrap().iter().any(is_moving), "the sender shows no progress: {transfers}");
 
     // At this window's rate the rest would take most of an hour.
     write_zone(&zone, 3);

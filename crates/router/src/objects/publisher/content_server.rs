@@ -237,22 +237,26 @@ async fn respond(
     }
     let bucket = location.bucket.name();
     let progress = cx.store.transfers.begin(Direction::Send, bucket, &location.key, location.size, Some(peer));
+    // A subscriber that asks for a later range has what precedes it, or fetches that with another request.
+    if !is_user && let Some(start) = request.ranges.boundaries().first() {
+        progress.resume(start.0.saturating_mul(1024).min(location.size));
+    }
     // The cache's capacity stays reserved while the content is sent.
     let (content, _reservation) = cx.store.content_cache.get(&request.hash).unzip();
     let Location { bucket, key, etag, .. } = location.clone();
     let source = BlobLocation { bucket, key, etag, content, outboard };
     let effort = || lane.effort();
     let encoding = if is_chunked { Encoding::Chunks(&effort) } else { Encoding::Plain };
+    let pace = |bytes| lane.acquire(&flow, bytes);
     let sent = tokio::select! {
         biased;
         () = access_revoked(cx, &peer, &location) => return Err(BlobError::NotFound),
-        sent = serve::respond_as(encoding, request, &source, send, |bytes| lane.acquire(&flow, bytes)) => sent,
+        sent = serve::respond_as(encoding, request, &source, send, pace, |bytes| progress.add(bytes)) => sent,
     };
     let sent = match sent {
         Ok(sent) => sent,
         Err(error) => return Err(handle_read_error(cx, publication, &location, &request.hash, error.into()).await),
     };
-    progress.add(sent.content);
     progress.done();
     // The cache drops the content once `readers` subscribers have all of it. Those beyond `max_direct` fetch from
     // replicas, and caching the content for them would delay the hashing of later objects.
