@@ -299,6 +299,7 @@ impl Links {
     pub fn report(&self) -> Vec<PeerReport> {
         let directory = self.inner.directory.read().clone();
         let known = self.configured_peers();
+        let dialled: BTreeSet<_> = self.dialled_peers().into_iter().map(|(peer, _)| peer).collect();
         let live = self.inner.live.lock();
         let connected = live.iter().filter(|(_, links)| preferred(links).is_some()).map(|(peer, _)| *peer);
         let peers: BTreeSet<PublicKey> =
@@ -316,6 +317,7 @@ impl Links {
                 addresses: endpoints.iter().map(ToString::to_string).collect(),
                 discovered: self.inner.discovered.read().of(&peer),
                 is_author: directory.authors.contains(&peer),
+                is_dialled: dialled.contains(&peer),
                 live: preferred(links).map(|link| ConnectionStats::of(&link.connection, link.dialled, link.since)),
                 totals: record,
             }
@@ -414,8 +416,8 @@ impl Links {
         });
     }
 
-    /// Starts a dial task for each peer that needs a connection, and stops the others.
-    fn reconcile(&self, dials: &mut Dials) {
+    /// The peers that this node keeps dialling.
+    fn dialled_peers(&self) -> BTreeSet<(PublicKey, DialReason)> {
         let directory = self.inner.directory.read().clone();
         let others = |peer: &&PublicKey| **peer != self.inner.me && self.can_dial(peer);
         let wanted = directory.authors.iter().filter(others).map(|peer| (*peer, DialReason::Author));
@@ -424,8 +426,12 @@ impl Links {
         let named = directory.names.keys().filter(unwanted).map(|peer| (*peer, DialReason::Named));
         let discovery =
             known.iter().filter(|peer| !directory.names.contains_key(peer)).filter(unwanted).take(MAX_DISCOVERY_PEERS);
-        let kept: BTreeSet<_> =
-            wanted.chain(named).chain(discovery.map(|peer| (*peer, DialReason::Discovery))).collect();
+        wanted.chain(named).chain(discovery.map(|peer| (*peer, DialReason::Discovery))).collect()
+    }
+
+    /// Starts a dial task for each peer that needs a connection, and stops the others.
+    fn reconcile(&self, dials: &mut Dials) {
+        let kept = self.dialled_peers();
         dials.retain(|link, stop| {
             let keep = kept.contains(link) && !stop.is_cancelled();
             if !keep {
@@ -438,7 +444,14 @@ impl Links {
                 let stop = self.inner.stop.child_token();
                 let links = self.clone();
                 let token = stop.clone();
-                self.inner.tasks.spawn(async move { links.keep_connected(peer, purpose, token).await });
+                self.inner.tasks.spawn(async move {
+                    tokio::select! {
+                        biased;
+                        () = links.keep_connected(peer, purpose, token) => {}
+                        // An author's failed dials are logged at once.
+                        () = links.watch_reachability(peer), if purpose == DialReason::Named => {}
+                    }
+                });
                 stop
             });
         }

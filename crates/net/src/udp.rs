@@ -38,6 +38,13 @@ pub(crate) fn bind_for(local: Option<IpAddr>, remote: SocketAddr) -> io::Result<
     UdpSocket::from_std(socket)
 }
 
+/// The source address that the kernel chooses for `remote`; `None` while there is no route. It sends nothing.
+pub(crate) fn source_for(local: Option<IpAddr>, remote: SocketAddr) -> Option<IpAddr> {
+    let socket = bind_for(local, remote).and_then(UdpSocket::into_std).ok()?;
+    socket.connect(remote).ok()?;
+    Some(socket.local_addr().ok()?.ip().to_canonical())
+}
+
 /// Whether the kernel supports IPv6.
 pub(crate) fn has_ipv6() -> bool {
     std::net::UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok()

@@ -255,6 +255,7 @@ mod tests {
             holds: Vec::new(),
             connected,
             wanted: true,
+            dialling: false,
             remote_address: None,
             direction: None,
             connected_since: None,

@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use common::buckets::{put, wait_for_object};
+use serde_json::Value;
 use testkit::wan::{Line, Nat, Wan};
 use testkit::{Cluster, eventually};
 
-use super::{SOON, pair_with_buckets};
+use super::{SOON, pair, pair_with_buckets};
 
 /// A hub at site 0 with a stream and a bucket for the edge, which has a stream for the hub. Each can dial the other.
 async fn hub_and_edge(wan: &Wan) -> (Cluster, Cluster) {
@@ -68,8 +69,112 @@ async fn a_hub_that_dials_learns_that_the_edge_is_metered() {
     common::finish(hub, edge).await;
 }
 
+#[tokio::test]
+#[ignore = "needs root: make test-all"]
+async fn a_connection_migrates_when_the_edge_gets_a_new_address() {
+    let wan = Wan::new(2);
+    let (mut hub, mut edge) = hub_and_edge(&wan).await;
+    hub.rhio.rewrite_config(|config| config.nodes[0].endpoints.clear());
+    common::start(&mut hub, &mut edge).await;
+    exchange(&hub, &edge, "first", SOON).await;
+    let connects = common::counted(&edge, "rhio_peer_connects_total").await;
+    wan.site(1).move_away();
+    exchange(&hub, &edge, "second", SOON).await;
+
+    // In the middle of a transfer, in each direction.
+    for (from, to, stream, subject) in [(&edge, &hub, "UP", "up.x"), (&hub, &edge, "S", "s.x")] {
+        let running = from.publisher(&[subject]).await.run(200);
+        eventually!(SOON, "the transfer to run", to.stream_len(stream).await > 100);
+        wan.site(1).move_away();
+        let published = from.stream_len(stream).await;
+        eventually!(SOON, "the transfer to go on", to.stream_len(stream).await > published + 50);
+        running.stop().await;
+    }
+    exchange(&hub, &edge, "third", SOON).await;
+    assert_eq!(common::counted(&edge, "rhio_peer_connects_total").await, connects);
+    common::finish(hub, edge).await;
+}
+
+/// An edge at site 0 that only publishes, and knows its hub by name. Only the edge can dial.
+async fn publishing_edge_and_hub(wan: &Wan) -> (Cluster, Cluster) {
+    let (mut edge, mut hub) = pair(wan).await;
+    let (key, endpoint) = (hub.rhio.public_key(), hub.rhio.endpoint());
+    edge.rhio.rewrite_config(|config| {
+        config.nodes.clear();
+        config.extra = format!(
+            "network: {{ metered: true }}\nnodes: [{{ name: hub, public_key: '{key}', endpoints: ['{endpoint}'] }}]"
+        );
+    });
+    hub.rhio.rewrite_config(|config| config.nodes[0].endpoints.clear());
+    common::start(&mut hub, &mut edge).await;
+    tokio::join!(wait_until_metered(&hub), wait_until_metered(&edge));
+    (edge, hub)
+}
+
+async fn peer(cluster: &Cluster) -> Value {
+    cluster.rhio.get("/api/v1/peers").await.json()[0].clone()
+}
+
+#[tokio::test]
+#[ignore = "needs root: make test-all"]
+async fn a_publishing_edge_shows_that_it_is_dialling() {
+    let wan = Wan::new(2);
+    let (edge, mut hub) = publishing_edge_and_hub(&wan).await;
+    assert_eq!(peer(&edge).await["dialling"], false);
+    hub.rhio.terminate().await;
+    eventually!(SOON, "the edge to dial", peer(&edge).await["dialling"] == true);
+    eventually!(SOON, "the last error in the status", {
+        let (peer, status) = (peer(&edge).await, edge.rhio.cli_ok(&["status"]).await);
+        let has_error = peer["last_error"].as_str().is_some_and(|error| status.contains(error));
+        if has_error && status.contains("dialling") { Ok(()) } else { Err(status) }
+    });
+    let check = String::from_utf8(edge.rhio.cli(&["check"]).await.stdout).unwrap();
+    assert!(check.lines().any(|line| line.starts_with("warn") && line.contains("keeps dialling")), "{check}");
+    assert_eq!(edge.rhio.get("/health").await.json()["status"], "Running");
+    assert!(!edge.rhio.has_event("peer_connect_failed"));
+    hub.start().await;
+    common::finish(edge, hub).await;
+}
+
 mod release {
     use super::*;
+
+    #[tokio::test]
+    #[ignore = "takes minutes: make test-release"]
+    async fn both_nodes_detect_a_dead_link_and_a_publishing_edge_warns() {
+        let wan = Wan::new(2);
+        let (edge, mut hub) = publishing_edge_and_hub(&wan).await;
+        common::expect_restarts(&mut hub);
+        wan.cut(0, 1, true);
+        // The documented times, plus 5 s for a slow machine.
+        let detect = async |cluster: &Cluster, seconds: u64| {
+            eventually!(Duration::from_secs(seconds + 5), "a dead link", peer(cluster).await["connected"] == false);
+        };
+        tokio::join!(detect(&edge, 70), detect(&hub, 90));
+        let line = edge.rhio.wait_for_event("peer_connect_failed", 3 * SOON).await;
+        assert!(line.error().contains("timed out"), "{line:?}");
+        common::finish(edge, hub).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "waits for timeouts: make test-release"]
+    async fn an_edge_with_a_new_address_replaces_the_connection_that_the_hub_dialled() {
+        let wan = Wan::new(2);
+        let (mut hub, mut edge) = hub_and_edge(&wan).await;
+        edge.rhio.rewrite_config(|config| config.nodes[0].endpoints.clear());
+        common::start(&mut hub, &mut edge).await;
+        tokio::join!(wait_until_metered(&hub), wait_until_metered(&edge));
+        edge.rhio.rewrite_config(|config| config.nodes[0] = hub.rhio.as_node());
+        edge.rhio.reload();
+        eventually!(SOON, "the hub's address", peer(&edge).await["addresses"][0].is_string());
+        exchange(&hub, &edge, "first", SOON).await;
+        assert_eq!(peer(&edge).await["direction"], "in");
+        wan.site(1).move_away();
+        // Less than the idle timeout.
+        exchange(&hub, &edge, "second", SOON).await;
+        assert_eq!(peer(&edge).await["direction"], "out");
+        common::finish(hub, edge).await;
+    }
 
     /// Covers the replacement of a redundant connection, and delayed acknowledgements and receipts.
     const SETTLE: Duration = Duration::from_secs(35);

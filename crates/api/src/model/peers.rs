@@ -84,6 +84,9 @@ pub struct Peer {
     pub connected: bool,
     /// Whether this node subscribes to it and therefore maintains a connection.
     pub wanted: bool,
+    /// Whether it is not connected and this node keeps dialling it, with or without a subscription.
+    #[serde(default)]
+    pub dialling: bool,
     /// Remote address of the current connection.
     pub remote_address: Option<String>,
     /// Direction of the current connection.

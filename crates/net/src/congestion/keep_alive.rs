@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 /// The idle timeout. The first packet sent after a received one restarts it, up to one keep-alive interval later, so a
 /// dead link is detected within 10 s. It is below the 15 s after which the library abandons a single path.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
-/// The same for a metered connection, where a dead link is detected within 70 s. The lower value of both nodes applies.
+/// The same for a metered connection. The lower value of both nodes applies. The dialling node detects a dead link
+/// within 70 s. The accepting node holds its ping back, so its first packet can leave just before the timeout, and it
+/// takes up to 90 s.
 pub(crate) const METERED_IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// The keep-alive interval of a plain connection. NAT mappings commonly last 30 s.
 pub(super) const PLAIN_INTERVAL: Duration = Duration::from_secs(25);

@@ -4,14 +4,14 @@
 //! about 50 bytes per second, and neither can be turned off. A plain connection negotiates neither multipath nor NAT
 //! traversal. It offers only the metered ALPN identifier, so a node that does not know that one rejects the handshake.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use noq::crypto::rustls::QuicClientConfig;
-use noq::{ClientConfig, Endpoint, EndpointConfig, TokioRuntime};
+use noq::{ClientConfig, Endpoint, EndpointConfig, PathId, TokioRuntime, WeakConnectionHandle};
 use rhio_core::wire::CloseCode;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -27,6 +27,8 @@ use crate::udp;
 const TIMEOUT: Duration = Duration::from_millis(2900);
 /// The head start of each address over the next. Every attempt costs a few kilobytes.
 const STAGGER: Duration = Duration::from_millis(500);
+/// How often the route to the peer is looked up.
+const ROUTE_INTERVAL: Duration = Duration::from_secs(1);
 /// The library requires a name. It is neither sent nor verified.
 const SERVER_NAME: &str = "rhio.invalid";
 
@@ -80,8 +82,32 @@ impl Network {
             socket.and_then(|socket| Endpoint::new(EndpointConfig::default(), None, socket, Arc::new(TokioRuntime)));
         let endpoint = endpoint.map_err(NetworkError::library)?;
         let connecting = endpoint.connect_with(config, address, SERVER_NAME).map_err(NetworkError::library)?;
-        let quic = Quic::Plain(connecting.await?, id);
+        let connection = connecting.await?;
+        tokio::spawn(follow_route(endpoint, connection.weak_handle(), self.shared.bind_address));
+        let quic = Quic::Plain(connection, id);
         self.shared.registry.add(&quic, None);
         Ok(Connection::new(quic, send_state, Version::V2, true).with_metered(true))
+    }
+}
+
+/// Migrates a connection when its source address changes or its route returns, for as long as it is open.
+///
+/// noq keeps sending from the address at which it last received, even after the host has lost that address. Once told of
+/// a change, it lets the kernel choose again and sends a ping, from which the peer learns the new address.
+async fn follow_route(endpoint: Endpoint, connection: WeakConnectionHandle, bind_address: Option<IpAddr>) {
+    let path = || {
+        let connection = connection.upgrade().filter(|connection| connection.close_reason().is_none())?;
+        connection.path(PathId::ZERO)?.network_path().ok()
+    };
+    let mut previous = path().and_then(|path| udp::source_for(bind_address, path.remote()));
+    while let Some(path) = path() {
+        let source = udp::source_for(bind_address, path.remote());
+        // A late packet to the old address undoes a migration.
+        let is_stale = path.local_ip().is_some_and(|used| Some(used.to_canonical()) != source);
+        if source.is_some() && (source != previous || is_stale) {
+            endpoint.handle_network_change(None);
+        }
+        previous = source;
+        sleep(ROUTE_INTERVAL).await;
     }
 }

@@ -16,10 +16,11 @@ use tracing::{debug, info, warn};
 
 use super::outages::Wake;
 use super::report::ConnectionFailure;
-use super::{DialReason, LOG_INTERVAL, Links, failover};
+use super::{DialReason, LOG_INTERVAL, Links};
 use crate::connection::{CloseReason, Connection};
 use crate::endpoint::NetworkError;
 use crate::endpoint::port_search::DialUrgency;
+use crate::relay::failure::RelayFailure;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(200);
 /// The maximum delay. A connection that outlasts it resets the backoff.
@@ -36,6 +37,10 @@ const FAILOVER_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_FAILOVER_BACKOFF: Duration = Duration::from_millis(500);
 /// Failed dials in a row after which a peer counts as down.
 const DOWN_AFTER: u32 = 3;
+/// How long a named peer is unreachable before the first warning. It may be restarting, or start later than this node.
+const WARN_AFTER: Duration = Duration::from_secs(60);
+/// How often that warning is repeated. Such a peer may be off for days.
+const WARN_INTERVAL: Duration = Duration::from_secs(600);
 
 impl Links {
     /// Dials whenever there is no connection, until stopped. The backoff is skipped when the peer's addresses change or
@@ -106,7 +111,7 @@ impl Links {
                         return;
                     }
                     ended = connection.closed() => ended,
-                    () = failover::until_unacknowledged(&connection) => {
+                    () = self.until_stalled(&connection) => {
                         info!(
                             code = "peer_path_stalled",
                             peer = %peer,
@@ -169,25 +174,43 @@ impl Links {
             // A peer that is still shutting down aborts the handshake.
             debug!(peer = %peer, %error, "failed to reconnect to peer; retrying");
         } else if failure_log.allow(Instant::now()) {
-            let addresses: Vec<_> = endpoints.iter().map(ToString::to_string).collect();
-            let addresses = addresses.join(", ");
-            let remedy = match &error {
-                NetworkError::NoRelay(failure) => failure.kind.remedy(),
-                _ => "check that it is running and reachable over UDP",
-            };
-            match purpose {
-                DialReason::Author if self.get(&peer).is_none() => warn!(
-                    code = "peer_connect_failed",
-                    peer = %peer,
-                    peer_name = self.name(&peer),
-                    addresses,
-                    %error,
-                    "failed to connect to peer; retrying; {remedy}"
-                ),
-                _ => debug!(peer = %peer, addresses, %error, "failed to connect to peer; retrying"),
+            if purpose == DialReason::Author && self.get(&peer).is_none() {
+                let relay = if let NetworkError::NoRelay(failure) = &error { Some(failure) } else { None };
+                self.warn_unreachable(peer, endpoints, &error.to_string(), relay);
+            } else {
+                debug!(peer = %peer, addresses = list(endpoints), %error, "failed to connect to peer; retrying");
             }
         }
         None
+    }
+
+    /// Warns while there is no connection with a peer, and never returns. It has its own timer, because the dials of a
+    /// metered peer can be hours apart.
+    pub(super) async fn watch_reachability(&self, peer: PublicKey) {
+        let mut delay = WARN_AFTER;
+        loop {
+            if let Ok(connection) = tokio::time::timeout(delay, self.wait(&peer)).await {
+                connection.closed().await;
+                delay = WARN_AFTER;
+                continue;
+            }
+            let error = self.inner.stats.lock().get(&peer).last_error;
+            let error = error.map_or_else(|| "not connected".to_owned(), |error| error.to_string());
+            self.warn_unreachable(peer, &self.endpoints(&peer), &error, self.inner.network.relay_failures().first());
+            delay = WARN_INTERVAL;
+        }
+    }
+
+    fn warn_unreachable(&self, peer: PublicKey, endpoints: &[NodeEndpoint], error: &str, relay: Option<&RelayFailure>) {
+        let remedy = relay.map_or("check that it is running and reachable over UDP", |failure| failure.kind.remedy());
+        warn!(
+            code = "peer_connect_failed",
+            peer = %peer,
+            peer_name = self.name(&peer),
+            addresses = list(endpoints),
+            %error,
+            "failed to connect to peer; retrying; {remedy}"
+        );
     }
 
     async fn endpoints_changed(&self, peer: &PublicKey, from: &[NodeEndpoint]) {
@@ -197,6 +220,10 @@ impl Links {
             let _ = changed.changed().await;
         }
     }
+}
+
+fn list(endpoints: &[NodeEndpoint]) -> String {
+    endpoints.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 fn max_backoff(purpose: DialReason, is_metered: bool) -> Duration {

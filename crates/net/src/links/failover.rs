@@ -69,6 +69,26 @@ impl Links {
         }
     }
 
+    /// Returns when the connection fails a probe after a change of its paths or of this node's network.
+    pub(super) async fn until_stalled(&self, connection: &Connection) {
+        // A plain connection migrates, but only at the node that has dialled it.
+        let is_pinned = connection.is_metered() && matches!(connection.quic, Quic::Iroh(_));
+        let stranded = async {
+            let mut network = self.inner.network.local_network();
+            loop {
+                self.inner.network.local_network_changed(&network).await;
+                network = self.inner.network.local_network();
+                if !probe(connection).await {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            () = until_unacknowledged(connection) => {}
+            () = stranded, if is_pinned => {}
+        }
+    }
+
     /// Closes `older` if it is dead while the peer responds on `newer`. Otherwise requests would use it until its idle timeout.
     pub(super) fn close_if_dead(&self, peer: PublicKey, older: Connection, newer: Connection) {
         self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(async move {
@@ -91,7 +111,7 @@ async fn is_dead(older: &Connection, newer: &Connection) -> bool {
 }
 
 /// Probes the connection whenever one of its paths closes. Returns when a probe gets no acknowledgement within the idle timeout.
-pub(super) async fn until_unacknowledged(connection: &Connection) {
+async fn until_unacknowledged(connection: &Connection) {
     let Quic::Iroh(quic) = &connection.quic else { return std::future::pending().await };
     let mut events = quic.path_events();
     while let Some(event) = events.next().await {

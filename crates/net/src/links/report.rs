@@ -134,6 +134,8 @@ pub struct PeerReport {
     pub discovered: Vec<(SocketAddr, Origin)>,
     /// Whether this node subscribes to its data.
     pub is_author: bool,
+    /// Whether this node dials it whenever there is no connection.
+    pub is_dialled: bool,
     /// The preferred open connection.
     pub live: Option<ConnectionStats>,
     /// Sums over all connections.

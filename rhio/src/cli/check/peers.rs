@@ -267,7 +267,26 @@ fn connection(env: &Environment, status: &NodeStatus, peer: &Peer, author: bool)
             "check that the peer is running; add 'endpoints' to its entry in 'nodes', unless it dials this node",
         );
     }
+    if peer.dialling {
+        return dialling(peer, cause, &status.public_key);
+    }
     not_dialled(env, author, peer.addresses.is_empty())
+}
+
+/// The result for a peer that the daemon dials although it has no subscription to it. A named one may depend on that.
+fn dialling(peer: &Peer, cause: Option<ErrorCode>, me: &str) -> CheckResult {
+    let reason = peer.last_error.as_deref().unwrap_or("no response yet");
+    let detail = format!("not connected; the daemon keeps dialling it: {reason}");
+    match cause {
+        _ if peer.name.is_none() => CheckResult::ok(detail),
+        Some(cause @ (ErrorCode::RelayTls | ErrorCode::RelayProxy)) => CheckResult::warn(detail, cause.remedy()),
+        Some(cause @ ErrorCode::PeerRefusesConnection) => {
+            CheckResult::warn(detail, format!("{}: {me}", cause.remedy()))
+        }
+        _ => {
+            CheckResult::warn(detail, "check that the peer is running, its address resolves, and its UDP port is open")
+        }
+    }
 }
 
 /// The result for a peer that has to dial this node, or to be discovered.

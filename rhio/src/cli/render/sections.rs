@@ -371,7 +371,7 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<St
         let (state, tone) = match (peer.connected, peer.wanted) {
             (true, _) => ("connected", Tone::Good),
             (false, true) => ("offline", Tone::Bad),
-            // This node has no subscription to the peer, so it does not dial it.
+            (false, false) if peer.dialling => ("dialling", Tone::Warning),
             (false, false) => ("idle", Tone::Dim),
         };
         let address = match (&peer.remote_address, peer.direction) {
@@ -385,8 +385,8 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<St
             (None, _) if peer.addresses.is_empty() && peer.learnt_addresses.is_empty() => "none known".to_owned(),
             (None, _) => peer.dial_addresses().take(2).collect::<Vec<_>>().join(", "),
         };
-        let error =
-            peer.last_error.as_ref().filter(|_| !peer.connected && peer.wanted && (alone || !is_listed(status, peer)));
+        let is_missed = !peer.connected && (peer.wanted || peer.dialling);
+        let error = peer.last_error.as_ref().filter(|_| is_missed && (alone || !is_listed(status, peer)));
         let loss = peer.loss.map(|loss| format!("packet loss {:.1} %", loss * 100.0));
         let rate = peer.path_bytes_per_second.map(|rate| format!("estimated bandwidth {}/s", bytes(rate)));
         let metered = (peer.metered == Some(true)).then(|| "metered".to_owned());

@@ -100,6 +100,7 @@ fn peer(connected: bool) -> Peer {
         configured: true,
         connected,
         wanted: true,
+        dialling: !connected,
         remote_address: connected.then(|| "192.0.2.7:9102".into()),
         direction: connected.then_some(Side::Out),
         connected_since: None,

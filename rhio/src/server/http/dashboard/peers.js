@@ -1,7 +1,7 @@
 // ---- Peers.
 
-const PEER_STATES = { connected: "Connected", apart: "Not connected", idle: "Idle" };
-const peerState = (peer) => (peer.connected ? "connected" : peer.wanted ? "apart" : "idle");
+const PEER_STATES = { connected: "Connected", apart: "Not connected", dialling: "Dialling", idle: "Idle" };
+const peerState = (peer) => (peer.connected ? "connected" : peer.wanted ? "apart" : peer.dialling ? "dialling" : "idle");
 const addressesOf = (peer) => [...new Set([...peer.addresses, ...peer.learnt_addresses.map(({ address }) => address)])];
 
 function clockSkew(skew) {
@@ -20,14 +20,14 @@ function showPeer(view, peer) {
   text(slots["toggle-name"], `Details of ${peerName(peer)}`);
   text(slots.how, peer.connected
     ? { in: "inbound, ", out: "outbound, " }[peer.direction] ?? "since "
-    : peer.wanted ? "needed by a subscription; retrying" : "no subscription needs this peer");
+    : peer.wanted ? "needed by a subscription; retrying" : peer.dialling ? "not connected; retrying" : "no subscription needs this peer");
   when(slots.since, peer.connected ? peer.connected_since : null);
   text(slots.address, peer.path === "relayed" ? `via ${peer.remote_address}` : peer.remote_address ?? (addressesOf(peer).slice(0, 2).join(", ") || "none known"));
   text(slots.trip, peer.round_trip_seconds === null ? (peer.connected ? "unknown" : "–") : roundTrip(peer.round_trip_seconds));
   text(slots.received, bytes(peer.received_bytes));
   text(slots.sent, bytes(peer.sent_bytes));
   const problem = !peer.connected && peer.last_error && !status.health.problems.some((listed) => peerOf(listed) === peer);
-  showNotes(view, problem ? [{ id: "error", level: peer.wanted ? "warn" : "past", lead: "Reason", text: peer.last_error }] : []);
+  showNotes(view, problem ? [{ id: "error", level: peer.wanted || peer.dialling ? "warn" : "past", lead: "Reason", text: peer.last_error }] : []);
   view.expand();
 }
 

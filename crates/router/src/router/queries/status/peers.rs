@@ -61,6 +61,7 @@ fn peer(cx: &Context, report: PeerReport, joined: &BTreeSet<PublicKey>, holds: V
         holds,
         connected: live.is_some(),
         wanted: report.is_author,
+        dialling: report.is_dialled && live.is_none(),
         direction: live.as_ref().map(|live| if live.dialled { model::Side::Out } else { model::Side::In }),
         connected_since: live.as_ref().map(|live| rfc3339(live.since)),
         protocol_version: live.as_ref().map(|live| live.version.number()),
