@@ -82,9 +82,12 @@ async fn a_mass_delete_waits_for_confirmation() {
     let refused = ask(&b, "rhio.deletes", "inbox").await.expect_err("nothing is held");
     assert_eq!((refused.0, refused.1.contains("no deletes are held")), (409, true), "{refused:?}");
 
+    // A running author could publish them in several batches.
+    a.rhio.terminate().await;
     for key in &objects[3..33] {
         delete(&a, "out", key).await;
     }
+    a.start().await;
     let line = b.rhio.wait_for_event(HELD, SOON).await;
     for fragment in ["30 of 37", "rhio confirm-deletes 'inbox'"] {
         assert!(line.message.contains(fragment), "{fragment} in {}", line.message);
