@@ -57,7 +57,7 @@ use checks::loops::LoopGuard;
 use checks::mapping::MappingCheck;
 use destination::Destination;
 pub use error::{Overlap, SinkError};
-pub use info::{PolledState, StreamUsage};
+pub use info::{PolledState, WriteConditions, WriteSettings};
 pub use read::{Presence, TransformedRecords, is_queryable};
 pub use remover::Remover;
 

@@ -21,6 +21,7 @@ mod partitions;
 mod path_changes;
 mod proxies;
 mod redirects;
+mod refusals;
 mod relays;
 mod round_trips;
 mod schedule;

@@ -28,7 +28,7 @@ use crate::jetstream::{self, ErrorKind, Stream};
 use crate::leader;
 use crate::read::ReadError;
 use crate::read::single::get_lossy;
-use permissions::PublishPermissions;
+pub(super) use permissions::PublishPermissions;
 
 mod permissions;
 
@@ -46,7 +46,7 @@ pub(super) struct Destination {
     pub subjects: Vec<Filter>,
     /// The stream's `max_msg_size`, which counts headers and payload.
     pub max_message_size: Option<usize>,
-    permissions: PublishPermissions,
+    pub permissions: PublishPermissions,
     /// The API prefix of the stream's domain, if the connected server is in another domain.
     remote_prefix: Option<String>,
 }

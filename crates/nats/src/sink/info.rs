@@ -5,8 +5,11 @@ use rhio_core::id::LocalSeq;
 use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
 use rhio_core::subject::Filter;
 
-use super::destination::captured_subjects;
+use super::destination::{PublishPermissions, captured_subjects};
 use super::{Sink, SinkError};
+use crate::connection::raw::Denied;
+use crate::jetstream::account::AccountFacts;
+use crate::jetstream::creation::storage_setting;
 use crate::jetstream::facts::StreamFacts;
 use crate::jetstream::types::{RetentionPolicy, StreamConfig, unix_nanos};
 use crate::leader;
@@ -26,13 +29,25 @@ pub struct PolledState {
     pub is_unchanged: bool,
 }
 
-/// Everything that determines a stream's free capacity. While it stays equal, a full stream is still full.
+/// What decides whether the stream accepts a message. A full stream stays full until `settings` or `removed` change.
+#[derive(Clone, Debug)]
+pub struct WriteConditions {
+    pub settings: WriteSettings,
+    /// The last sequence that was assigned.
+    pub last: LocalSeq,
+    /// How many of the sequences up to there have no message.
+    pub removed: u64,
+}
+
+/// The stream's configuration, and what rhio can read of the server's.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StreamUsage {
+pub struct WriteSettings {
     config: StreamConfig,
     created: u64,
-    messages: u64,
-    last: u64,
+    permissions: PublishPermissions,
+    max_message_size: usize,
+    /// Changes at a restart, which may have changed other settings.
+    server_id: String,
 }
 
 /// As of opening. These send no request.
@@ -64,14 +79,22 @@ impl Sink {
         LocalSeq(self.destination.config().first_sequence.unwrap_or(1).max(1))
     }
 
-    pub fn usage_at_open(&self) -> StreamUsage {
+    pub fn conditions_at_open(&self) -> WriteConditions {
         let info = self.destination.info_at_open();
-        StreamUsage {
+        let settings = WriteSettings {
             config: info.config.clone(),
-            created: self.destination.stream.created(),
-            messages: info.state.messages,
-            last: info.state.last_sequence,
-        }
+            created: self.created(),
+            permissions: self.destination.permissions.clone(),
+            max_message_size: self.max_message_size(),
+            server_id: self.destination.client.server_id(),
+        };
+        let removed = info.state.last_sequence.saturating_sub(info.state.messages);
+        WriteConditions { settings, last: self.last_seq_at_open(), removed }
+    }
+
+    /// Whether the permissions that rhio has read explain a violation.
+    pub fn predicts(&self, denied: &Denied) -> bool {
+        self.destination.permissions.violation(&denied.subject).as_ref() == Some(denied)
     }
 
     /// Identifies what stores the acknowledged writes: a single server, whose id changes at every restart, or the stream's
@@ -132,6 +155,14 @@ impl Sink {
                 is_unchanged: opened.config == current.config && opened.created == current.created,
             })
         }
+    }
+
+    /// The account's usage and limits for streams like this one. `None` if the request fails: it needs a permission that
+    /// is optional.
+    pub async fn account(&self) -> Option<AccountFacts> {
+        let account = self.destination.client.jetstream.account().await.ok()?;
+        let config = self.destination.config();
+        Some(AccountFacts::of(&account, config.num_replicas.max(1), storage_setting(config.storage)))
     }
 
     pub async fn first_seq(&self) -> Result<LocalSeq, SinkError> {

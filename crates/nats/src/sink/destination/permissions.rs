@@ -17,7 +17,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The rules that affect a subscription's subjects. The default allows everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct PublishPermissions {
+pub struct PublishPermissions {
     /// `None` if there is no allow list, or it covers the whole subscription.
     allow: Option<Vec<Filter>>,
     deny: Vec<Filter>,

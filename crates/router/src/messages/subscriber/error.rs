@@ -36,6 +36,9 @@ pub enum ApplyError {
     /// The destination is missing although `create` is set.
     #[error("{0}")]
     NotCreated(Diagnostic),
+    /// NATS refused a write of an earlier attempt, and would refuse it again.
+    #[error("{0}")]
+    Refused(Diagnostic),
     /// The source is a work-queue or interest stream, which deletes what is replicated.
     #[error(
         "destination stream '{0}' has interest retention and no consumer, so it would discard the queue's messages"
@@ -162,6 +165,12 @@ impl ApplyError {
         )
     }
 
+    /// Whether the destination is known not to accept messages, which the next attempt can check before it pulls.
+    pub(super) fn awaits_destination(&self) -> bool {
+        use SinkError::{Mapped, Overlap};
+        matches!(self, Self::Refused(_) | Self::NoInterest(_) | Self::Sink(Mapped { .. } | Overlap(_)))
+    }
+
     /// Whether the state stream has refused a write. Unlike a timeout, that casts no doubt on the destination.
     pub(super) fn is_checkpoint_refused(&self) -> bool {
         use ServerFault::{Forbidden, Full, IngestQueueFull, ReadOnly};
@@ -219,7 +228,7 @@ impl From<&ApplyError> for ErrorCode {
     fn from(error: &ApplyError) -> Self {
         match error {
             ApplyError::Sink(error) => error.into(),
-            ApplyError::NotCreated(diagnostic) => diagnostic.error_code(),
+            ApplyError::NotCreated(diagnostic) | ApplyError::Refused(diagnostic) => diagnostic.error_code(),
             ApplyError::NoInterest(_) => Self::StreamWithoutConsumers,
             ApplyError::State(error) => error.into(),
             ApplyError::Stream(error) => error.into(),

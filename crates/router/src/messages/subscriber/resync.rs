@@ -92,7 +92,8 @@ pub async fn run(
         return Ok(report);
     };
     let (preempted, _access) = access::wait(subscription, cx.writers.read(subscription.stream.clone())).await;
-    let mut sink = session::connect(cx, subscription, &log.descriptor, target.destination, retry).await?;
+    let is_metered = target.connection.is_metered();
+    let mut sink = session::connect(cx, subscription, &log.descriptor, target.destination, retry, is_metered).await?;
     // A destination queue removes consumed messages, and restoring those would deliver them again.
     if sink.capabilities().is_queue {
         return Ok(report);

@@ -23,6 +23,7 @@ use rhio_net::connection::Connection;
 use rhio_net::stream::StreamError;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::error::ApplyError;
@@ -39,7 +40,7 @@ use crate::replication::client::{self, Fault, LastCompared, LogConsumer, Subscri
 use crate::replication::control::{Control, DRAIN_TIMEOUT, Requests};
 use crate::replication::logs::replica::LogReplicas;
 use crate::runtime::clock::now_nanos;
-use crate::runtime::supervisor::{self, BoxedTask, Supervised};
+use crate::runtime::supervisor::{self, BoxedTask, MAX_BACKOFF, Supervised};
 use crate::status::Lag;
 use crate::status::diagnostic::Diagnostic;
 
@@ -90,6 +91,13 @@ impl WorkerState {
         }
         let source = log.descriptor.source().map(|source| (source.stream.clone(), source.filter.clone()));
         Arc::clone(self.retries.entry(source).or_default())
+    }
+
+    /// Lets the next sessions pull at once. None may be running.
+    async fn forget_refusals(&mut self) {
+        for retry in self.retries.values() {
+            retry.lock().await.refusals.reset();
+        }
     }
 
     /// Sessions stop when their log list closes. Their writes must have an outcome before anything reads the checkpoint.
@@ -156,25 +164,26 @@ impl LogConsumer for MessageSubscriber<'_> {
     ) -> Result<Infallible, ApplyError> {
         let subscription = &self.subscription;
         let worker = &mut *self.worker.lock().await;
-        let logs = next_logs(subscription, watch).await?;
-        let requests = subscription.control.requests();
-        subscription.set_provider(Some(provider.peer));
-        let outcome = match subscription.control.permit() {
-            None => self.observe(provider, watch, logs).await,
-            // The permit is the right to write to the destination. A paused subscription gets none.
-            // A resync needs a connection to the author itself, so replication continues until there is one.
-            Some(_permit) => match requests.resync.zip(self.cx.replication.links.get(&subscription.author)) {
-                Some((id, author)) => self.resync(worker, id, &author, destination, &logs).await,
-                None => {
-                    let outcome = self.replicate(worker, provider, watch, logs, destination, requests).await;
-                    let drain = if subscription.control.is_paused() { DRAIN_TIMEOUT } else { Duration::ZERO };
-                    worker.stop_sessions(drain + STOP_TIMEOUT).await;
-                    outcome
+        let mut logs = next_logs(subscription, watch).await?;
+        let mut backoff = supervisor::backoff();
+        loop {
+            let requests = subscription.control.requests();
+            let started = Instant::now();
+            let Err(error) = self.attempt(worker, provider, watch, &mut logs, destination, requests).await;
+            if !error.awaits_destination() || started.elapsed() > MAX_BACKOFF {
+                return Err(error);
+            }
+            // Retries on the same watch, so that waiting for the destination sends nothing to the provider.
+            subscription.status.set_waiting(Diagnostic::from(&error));
+            let retry_at = Instant::now() + backoff.next_delay();
+            loop {
+                tokio::select! {
+                    () = tokio::time::sleep_until(retry_at) => break,
+                    list = next_logs(subscription, watch) => logs = list?,
+                    () = subscription.control.changed(requests) => return Err(ApplyError::ControlChanged),
                 }
-            },
-        };
-        subscription.set_provider(None);
-        outcome
+            }
+        }
     }
 
     /// Classifies a failure for [`Subscriber`], which chooses the backoff and the next provider from that.
@@ -199,6 +208,7 @@ impl LogConsumer for MessageSubscriber<'_> {
             | ApplyError::OutOfOrder(_) => Fault::Restart,
             ApplyError::Sink(_)
             | ApplyError::NotCreated(_)
+            | ApplyError::Refused(_)
             | ApplyError::NoInterest(_)
             | ApplyError::IngestOverflow
             | ApplyError::Unacknowledged
@@ -216,6 +226,40 @@ impl LogConsumer for MessageSubscriber<'_> {
 }
 
 impl MessageSubscriber<'_> {
+    /// Replicates, resyncs or stays paused, as `requests` demand. Replication keeps `logs` current.
+    async fn attempt(
+        &self,
+        worker: &mut WorkerState,
+        provider: &Provider,
+        watch: &mut LogWatch,
+        logs: &mut Vec<LogState>,
+        destination: DestinationIdentity,
+        requests: Requests,
+    ) -> Result<Infallible, ApplyError> {
+        let subscription = &self.subscription;
+        subscription.set_provider(Some(provider.peer));
+        let outcome = match subscription.control.permit() {
+            None => {
+                // An operator can force a pull by pausing and resuming.
+                worker.forget_refusals().await;
+                self.observe(provider, watch, logs.clone()).await
+            }
+            // The permit is the right to write to the destination. A paused subscription gets none.
+            // A resync needs a connection to the author itself, so replication continues until there is one.
+            Some(_permit) => match requests.resync.zip(self.cx.replication.links.get(&subscription.author)) {
+                Some((id, author)) => self.resync(worker, id, &author, destination, logs).await,
+                None => {
+                    let outcome = self.replicate(worker, provider, watch, logs, destination, requests).await;
+                    let drain = if subscription.control.is_paused() { DRAIN_TIMEOUT } else { Duration::ZERO };
+                    worker.stop_sessions(drain + STOP_TIMEOUT).await;
+                    outcome
+                }
+            },
+        };
+        subscription.set_provider(None);
+        outcome
+    }
+
     /// Reports the position and lag of a paused subscription until it is resumed.
     async fn observe(
         &self,
@@ -296,6 +340,8 @@ impl MessageSubscriber<'_> {
         let control = &subscription.control;
         control.update(&cx.state, |requests| requests.resync = requests.resync.filter(|it| *it != id)).await?;
         worker.resync_failures = 0;
+        // The destination may accept new messages although it has refused the old ones.
+        worker.forget_refusals().await;
         subscription.resynced.send_replace(Some((id, outcome)));
         Err(ApplyError::ControlChanged)
     }
@@ -328,13 +374,13 @@ impl MessageSubscriber<'_> {
         worker: &mut WorkerState,
         provider: &Provider,
         watch: &mut LogWatch,
-        first: Vec<LogState>,
+        latest: &mut Vec<LogState>,
         destination: DestinationIdentity,
         requests: Requests,
     ) -> Result<Infallible, ApplyError> {
         let cx = &self.cx;
         let subscription = &self.subscription;
-        let logs = watch::Sender::new(first);
+        let logs = watch::Sender::new(latest.clone());
         let mut running = HashSet::new();
         let mut done = HashMap::new();
         let mut compared = LastCompared::new();
@@ -387,7 +433,8 @@ impl MessageSubscriber<'_> {
             let has_no_log = list.is_empty() || !provider.is_replica() && list.iter().all(is_over);
             tokio::select! {
                 list = next_logs(subscription, watch) => {
-                    logs.send_replace(list?);
+                    *latest = list?;
+                    logs.send_replace(latest.clone());
                 }
                 // A panic ends the process, so a task fails to join only while the runtime shuts down.
                 Some(Ok(completed)) = worker.sessions.join_next() => {

@@ -283,7 +283,8 @@ impl<'a> StreamWriter<'a> {
 
     /// Records for the next session why this one ended.
     pub fn record_failure(&mut self, error: &ApplyError) {
-        self.retry.failed(error, &self.destination.sink, self.state.unacknowledged());
+        self.retry.refusals.record(error, &self.destination.sink, self.is_from_queue);
+        self.retry.failed(error, self.state.unacknowledged());
     }
 
     /// Keeps the acknowledged position for the next session. `stored` has the uncommitted source sequences up to there.

@@ -18,28 +18,25 @@ use rhio_core::messages::subscriber::write_strategy::OversizePolicy;
 use rhio_core::messages::subscriber::writer::WriteHistory;
 use rhio_core::ranges::Ranges;
 use rhio_nats::fault::{Limit, ServerFault};
-use rhio_nats::sink::{Overlap, Sink, SinkError, StreamUsage};
+use rhio_nats::sink::{Overlap, Sink, SinkError};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
 use tokio::time::Instant;
 use tracing::debug;
 
 use super::original::OriginalDeliveries;
+use super::refusal::RefusalBackoff;
 use crate::messages::records::{self, Rejection};
 use crate::messages::subscriber::error::ApplyError;
 
 /// Backoff after the account has mapped a subject: each attempt leaves a stray message.
 const MAPPED_BACKOFF: Duration = Duration::from_secs(300);
-/// Backoff while a full stream does not change: each attempt costs the link some MiB.
-const FULL_BACKOFF: Duration = Duration::from_secs(120);
 /// How long a replica that advertises more may deliver nothing, at first.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why the destination rejected writes. The next session checks it before it pulls.
+/// Why writes would reach the wrong stream or subject. The next session checks it before it pulls.
 #[derive(Debug)]
 enum Blocked {
-    /// The stream was at a limit.
-    Full { usage: Box<StreamUsage>, fault: ServerFault, reason: String },
     /// The account maps `subject` to `other`.
     Mapped { subject: String, other: String },
     /// A second stream captures the subjects.
@@ -83,6 +80,7 @@ impl Clock {
 pub struct RetryState {
     pub clock: Clock,
     blocked: Option<(Blocked, Instant)>,
+    pub refusals: RefusalBackoff,
     acknowledged: Option<Acknowledged>,
     /// The last message that was reported as skipped.
     skipped: Position,
@@ -112,15 +110,10 @@ impl RetryState {
     }
 
     /// Repeats the last error while its cause lasts. Otherwise returns the overlapping stream that has to be checked again.
-    pub fn check_blocked(&self, stream: &str, sink: &Sink) -> Result<Option<Overlap>, SinkError> {
+    pub fn check_blocked(&self, stream: &str) -> Result<Option<Overlap>, SinkError> {
         match &self.blocked {
             Some((Blocked::Mapped { subject, other }, at)) if at.elapsed() < MAPPED_BACKOFF => {
                 Err(SinkError::Mapped { stream: stream.to_owned(), subject: subject.clone(), other: other.clone() })
-            }
-            Some((Blocked::Full { usage, fault, reason }, at))
-                if at.elapsed() < FULL_BACKOFF && **usage == sink.usage_at_open() =>
-            {
-                Err(SinkError::Rejected { stream: stream.to_owned(), fault: *fault, reason: reason.clone() })
             }
             Some((Blocked::Overlap(overlap), _)) => Ok(Some((**overlap).clone())),
             _ => Ok(None),
@@ -137,7 +130,7 @@ impl RetryState {
     }
 
     /// Records why a write failed, with `in_flight` messages unacknowledged.
-    pub fn failed(&mut self, error: &ApplyError, sink: &Sink, in_flight: u64) {
+    pub fn failed(&mut self, error: &ApplyError, in_flight: u64) {
         use Limit::{Bytes, Messages, Storage};
         let now = self.clock.now();
         let is_overrun =
@@ -150,11 +143,6 @@ impl RetryState {
             _ => {}
         }
         let blocked = match error {
-            ApplyError::Sink(SinkError::Rejected {
-                fault: fault @ ServerFault::Full(Limit::Messages | Limit::Bytes | Limit::PerSubject),
-                reason,
-                ..
-            }) => Blocked::Full { usage: Box::new(sink.usage_at_open()), fault: *fault, reason: reason.clone() },
             ApplyError::Sink(SinkError::Mapped { subject, other, .. }) => {
                 Blocked::Mapped { subject: subject.clone(), other: other.clone() }
             }
@@ -183,6 +171,7 @@ impl RetryState {
 
     /// Forgets the acknowledgements that a checkpoint covers. They would keep recovery from rewinding.
     pub fn committed(&mut self, log: LogId, through: Position) {
+        self.refusals.reset();
         self.acknowledged.take_if(|kept| kept.log == log && kept.through.seq <= through.seq);
     }
 

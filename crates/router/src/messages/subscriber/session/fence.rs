@@ -40,13 +40,15 @@ pub(super) struct Fenced {
     pub is_interrupted: bool,
 }
 
-/// Connects to the destination, unless the cause that blocked the last session persists.
+/// Connects to the destination, unless the cause that blocked the last session persists. `is_metered` describes
+/// the link over which the messages would be pulled.
 pub async fn connect(
     cx: &Context,
     subscription: &Subscription,
     log: &LogDescriptor,
     destination: DestinationIdentity,
     retry: &mut RetryState,
+    is_metered: bool,
 ) -> Result<Sink, ApplyError> {
     let mut sink =
         Sink::open(&cx.client, &subscription.stream, &subscription.local_filter, subscription.author).await?;
@@ -58,8 +60,9 @@ pub async fn connect(
         let stream = subscription.stream.clone();
         return Err(SinkError::Rejected { stream, fault: ServerFault::Other, reason }.into());
     }
+    Box::pin(retry.refusals.check(&sink, is_metered)).await?;
     // Fails if writes would reach the source. `overlap` is a second stream whose subjects stopped the last session.
-    let overlap = retry.check_blocked(&subscription.stream, &sink)?;
+    let overlap = retry.check_blocked(&subscription.stream)?;
     Box::pin(sink.guard_against_loops(log.source(), overlap)).await?;
     retry.unblock();
     if cx.lease.follows_failure() {
