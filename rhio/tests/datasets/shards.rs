@@ -332,6 +332,32 @@ async fn overwrite_during_a_handover(does_head_fail: bool) {
 }
 
 #[tokio::test]
+async fn a_copy_that_is_gone_is_forgotten_although_its_check_fails_at_first() {
+    let [mut a, mut b, c] = group([("a", Kind::Folder), ("b", Kind::S3), ("c", Kind::Folder)]).await;
+    let proxy = S3Proxy::of(&mut b).await;
+    let alone = Shard::new([key_of(&b)], 1);
+    put(&a, "out", "key", "content").await;
+    configure(&mut b, &alone);
+    tokio::join!(a.start(), b.start());
+    stores(&b, &alone, &["key".to_owned()], &[]).await;
+    let is_local =
+        async |member: &Cluster| member.rhio.get("/api/v1/catalog").await.json()["objects"][0]["local"].clone();
+    eventually!(SOON, "the catalog to show the copy", is_local(&b).await == true);
+
+    delete(&b, "inbox", "key").await;
+    let is_head = |asked: &Asked| asked.method == "HEAD" && asked.path == "/inbox/key";
+    // A GET follows a refused HEAD, so it must fail too.
+    proxy.set(|asked| if asked.path == "/inbox/key" { Fate::refusal(400, "InvalidRequest") } else { Fate::Pass });
+    let heads = proxy.count(is_head);
+    configure(&mut b, &Shard::new([key_of(&c)], 1));
+    eventually!(SOON, "the HEAD and its retries", proxy.count(is_head) > heads + 2);
+    assert_eq!(is_local(&b).await, true);
+    proxy.heal();
+    eventually!(SOON, "the catalog to show the copy as remote", is_local(&b).await == false);
+    tokio::join!(a.rhio.finish(), b.rhio.finish());
+}
+
+#[tokio::test]
 async fn a_full_member_hands_over_although_another_owner_is_full_too() {
     let kinds = [("a", Kind::Folder), ("b", Kind::S3), ("c", Kind::S3), ("d", Kind::Folder)];
     let [mut a, mut b, mut c, mut d] = group(kinds).await;

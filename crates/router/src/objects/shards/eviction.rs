@@ -138,28 +138,45 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Handove
     Ok(destination.bucket().head(&local).await?.is_none())
 }
 
-/// Removes the copy from the subscription's plan, its table of objects. After a timeout, [`forget_absent`] catches up.
-async fn forget(subscription: &BucketSubscription, key: &ObjectKey, hash: BlobHash) {
-    let _ = timeout(RESPONSE_TIMEOUT, subscription.queries.evicted(key.clone(), hash)).await;
+/// Removes the copy from the subscription's plan, its table of objects. Returns whether it did. If not, [`forget_absent`]
+/// catches up.
+async fn forget(subscription: &BucketSubscription, key: &ObjectKey, hash: BlobHash) -> bool {
+    timeout(RESPONSE_TIMEOUT, subscription.queries.evicted(key.clone(), hash)).await == Ok(true)
 }
 
 /// Corrects the plan where it lists a copy that is gone, as after a crash between a delete and the next checkpoint, or a
 /// rebuild from a partial one. Only the copies that stay count against the limit, because only they are checked again.
-pub async fn forget_absent(subscription: &BucketSubscription) {
+/// Returns `false` if a query or a HEAD has failed, so that the caller must retry.
+pub async fn forget_absent(subscription: &BucketSubscription) -> bool {
     let mut after = None;
     let mut checked = 0;
+    let mut has_failed = false;
     while checked < MAX_CHECKED {
         let page = subscription.queries.read(move |plan| plan.unselected_copies_after(after.as_ref(), PAGE_LEN));
-        let Ok(Some((copies, Some(last)))) = timeout(RESPONSE_TIMEOUT, page).await else { return };
-        after = Some(last);
+        let Ok(Some((copies, last))) = timeout(RESPONSE_TIMEOUT, page).await else { return false };
+        if last.is_none() {
+            break;
+        }
+        after = last;
         for (key, hash) in copies {
-            if let Ok(local) = subscription.keys.local(&key)
-                && let Ok(None) = subscription.bucket.head(&local).await
-            {
-                forget(subscription, &key, hash).await;
-            } else {
+            let Ok(local) = subscription.keys.local(&key) else {
                 checked += 1;
+                continue;
+            };
+            match subscription.bucket.head(&local).await {
+                Ok(None) => {
+                    if !forget(subscription, &key, hash).await {
+                        return false;
+                    }
+                }
+                Ok(Some(_)) => checked += 1,
+                Err(error) => {
+                    debug!(parent: subscription.status.span(), %key, %error, "failed to check a copy; retrying");
+                    has_failed = true;
+                    checked += 1;
+                }
             }
         }
     }
+    !has_failed
 }

@@ -187,14 +187,12 @@ impl Handover<'_> {
                     "deleted the copies that other shard members own and have confirmed"
                 );
             }
-            if is_done {
-                // After a crash, the subscription's table of objects may still list copies that were deleted.
-                eviction::forget_absent(subscription).await;
-            }
-            let max = if self.pass.is_costly { MAX_BUCKET_BACKOFF } else { MAX_BACKOFF };
+            // After a crash, the subscription's table of objects may still list copies that were deleted.
+            let needs_recheck = is_done && !eviction::forget_absent(subscription).await;
+            let max = if self.pass.is_costly || needs_recheck { MAX_BUCKET_BACKOFF } else { MAX_BACKOFF };
             backoff = if self.pass.deleted > 0 { MIN_BACKOFF } else { Backoff::new(MIN_BACKOFF, max).after(backoff) };
             tokio::select! {
-                () = sleep(backoff), if !is_done => {}
+                () = sleep(backoff), if !is_done || needs_recheck => {}
                 () = self.unblocked(), if !is_done => {
                     backoff = MIN_BACKOFF;
                     sleep(MIN_BACKOFF).await;

@@ -166,14 +166,15 @@ impl QueryHandle {
     }
 
     /// Tells the plan that the local bucket no longer has this content under `key`, and requests a checkpoint. If the
-    /// subscription replicates that key, the object is fetched again.
-    pub async fn evicted(&self, key: ObjectKey, hash: BlobHash) {
+    /// subscription replicates that key, the object is fetched again. Returns `false` if the plan's index has failed.
+    pub async fn evicted(&self, key: ObjectKey, hash: BlobHash) -> bool {
         let evict = move |catalog: &mut CatalogReplica<RecordHandle>| {
             catalog.plan.evict(&key, &hash);
             catalog.mark_dirty();
         };
-        self.query_replica(evict).await;
+        let is_recorded = self.query_replica(evict).await.is_some();
         self.notify();
+        is_recorded
     }
 
     /// Changes whenever the catalog or what is stored of it may have changed.
