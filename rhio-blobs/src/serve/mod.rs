@@ -133,7 +133,7 @@ pub async fn respond_in_turn<W: SendStream, T: Future<Output = usize> + Send>(
     send: &mut W,
     pace: impl Fn(usize) -> T + Send + Sync,
 ) -> Result<Sent, ServeError> {
-    respond_as(Encoding::Plain, request, source, send, pace, |_| ()).await
+    respond_as(Encoding::Plain, request, source, send, pace).await
 }
 
 /// How a response is sent.
@@ -146,10 +146,21 @@ pub enum Encoding<'a> {
     Chunks(&'a (dyn Fn() -> Option<Effort> + Sync)),
 }
 
-/// Like [`respond_in_turn`], optionally compressed. `pace` and [`Sent::total`] count encoded bytes. After
-/// each write, `progress` is called with the bytes of content in it.
+/// Like [`respond_in_turn`], optionally compressed. `pace` and [`Sent::total`] count encoded bytes.
 #[doc(hidden)]
 pub async fn respond_as<W: SendStream, T: Future<Output = usize> + Send>(
+    encoding: Encoding<'_>,
+    request: &BlobRequest,
+    source: &BlobLocation,
+    send: &mut W,
+    pace: impl Fn(usize) -> T + Send + Sync,
+) -> Result<Sent, ServeError> {
+    respond_with_progress(encoding, request, source, send, pace, |_| ()).await
+}
+
+/// Like [`respond_as`]. After each write, `progress` is called with the bytes of content in it.
+#[doc(hidden)]
+pub async fn respond_with_progress<W: SendStream, T: Future<Output = usize> + Send>(
     encoding: Encoding<'_>,
     request: &BlobRequest,
     source: &BlobLocation,

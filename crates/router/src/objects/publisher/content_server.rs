@@ -248,10 +248,11 @@ async fn respond(
     let effort = || lane.effort();
     let encoding = if is_chunked { Encoding::Chunks(&effort) } else { Encoding::Plain };
     let pace = |bytes| lane.acquire(&flow, bytes);
+    let on_sent = |bytes| progress.add(bytes);
     let sent = tokio::select! {
         biased;
         () = access_revoked(cx, &peer, &location) => return Err(BlobError::NotFound),
-        sent = serve::respond_as(encoding, request, &source, send, pace, |bytes| progress.add(bytes)) => sent,
+        sent = serve::respond_with_progress(encoding, request, &source, send, pace, on_sent) => sent,
     };
     let sent = match sent {
         Ok(sent) => sent,
