@@ -250,14 +250,40 @@ async fn resumes_without_a_loss(sites: Sites, subject: &str) {
     b.rhio.finish().await;
 }
 
-/// The northern messages are in a closed log, and the stored one is in the next.
-async fn recover_across_two_logs(subject: &str) {
-    let mut sites = sites(&[ALL]).await;
-    fall_behind(&mut sites, subject).await;
+async fn start_second_log(sites: &mut Sites) {
     sites.authors[0].terminate().await;
     sites.a.nats.restart().await;
     sites.authors[0].start().await;
     sites.authors[0].wait_for_event("log_restarted_unconfirmed", SOON).await;
+}
+
+/// The commits that pass the first log must not end the presumption that older messages have expired.
+#[tokio::test]
+async fn a_node_without_state_repeats_no_expired_message_of_a_later_log() {
+    let mut sites = sites(&[ALL]).await;
+    fall_behind(&mut sites, ALL).await;
+    start_second_log(&mut sites).await;
+    let Sites { authors, a, mut b, .. } = sites;
+    send(&a, 2, &[NORTH, SOUTH]).await;
+    b.rhio.start().await;
+    delivered(&b, &b.rhio, 4).await;
+    b.rhio.terminate().await;
+    keep_last(&b, 1).await;
+    delete_stream(&b, "RHIO").await;
+
+    subscribe(&mut b.rhio, &authors[0], ALL).await;
+    send(&a, 3, &[NORTH, SOUTH]).await;
+    holds(&b, NORTH, &[3]).await;
+    holds(&b, SOUTH, &[2, 3]).await;
+    assert_eq!(info(&b, "S").await["state"]["last_seq"], 6);
+    b.rhio.finish().await;
+}
+
+/// The northern messages are in a closed log, and the stored one is in the next.
+async fn recover_across_two_logs(subject: &str) {
+    let mut sites = sites(&[ALL]).await;
+    fall_behind(&mut sites, subject).await;
+    start_second_log(&mut sites).await;
     keep_only_a_later_message(&mut sites, subject).await;
     subscribe(&mut sites.b.rhio, &sites.authors[0], ALL).await;
     resumes_without_a_loss(sites, subject).await;

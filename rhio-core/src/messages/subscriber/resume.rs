@@ -350,10 +350,13 @@ where
         true => Some(first),
         false => found.since(cursor.through).map(|(position, _)| position).find(is_new),
     });
-    // The log may be known only through another subscription, so that this one has no checkpoint to lose.
+    // The log may be known only through another subscription, so that this one has no checkpoint to lose. Or
+    // the commits since a reset have only skipped expired records, and refer to no stored one yet.
     #[cfg(feature = "unstable")]
     let is_reset = match first.and_then(|first| found.local_of(first)) {
-        Some(at) if !is_reset && !has_begun && ahead.is_empty() => local.predates_state(at).await?,
+        Some(at) if !is_reset && (!has_begun || after == LocalSeq(0)) && ahead.is_empty() => {
+            local.predates_state(at).await?
+        }
         _ => is_reset,
     };
     watermarks = watermarks.split_off(watermarks.len().saturating_sub(MAX_FLOORS - 1));
