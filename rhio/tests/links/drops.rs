@@ -270,7 +270,8 @@ mod release {
         for _ in 0..2 {
             sites.drop_once(drops).await;
         }
-        sites.wan.cut_after(0, 1, drops.window as u64);
+        // Less than the object. At this rate each connection also spends about 70 kB before it delivers steadily.
+        sites.wan.cut_after(0, 1, 400_000);
         eventually!(3 * SOON, "the object", get(&sites.b, "inbox", "k").await.as_ref() == Some(&object));
         sites.wan.cut(0, 1, false);
         sites.finish().await;
