@@ -33,7 +33,7 @@ impl Certificates {
         self.read_nats_file();
     }
 
-    /// Follows the NATS client's file, which each handshake reads anew, and logs new problems.
+    /// Reloads the NATS client's certificate, as each handshake does, and logs new problems.
     pub fn refresh(&self) {
         self.read_nats_file();
         let problems = self.problems();

@@ -89,7 +89,7 @@ impl Sites {
 }
 
 /// [`Sites::carry`] fails first if nothing moves.
-const PATIENCE: Duration = Duration::from_secs(1200);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1200);
 
 async fn into_a_folder(size: usize, drops: Drops) {
     let mut sites = Sites::new().await;
@@ -97,7 +97,7 @@ async fn into_a_folder(size: usize, drops: Drops) {
     sites.start().await;
     let transfer = async {
         put(&sites.a, "out", "k", object.clone()).await;
-        eventually!(PATIENCE, "the object", get(&sites.b, "inbox", "k").await.is_some());
+        eventually!(TRANSFER_TIMEOUT, "the object", get(&sites.b, "inbox", "k").await.is_some());
     };
     sites.carry("a file", size, drops, transfer).await;
     wait_for_object(&sites.b, "inbox", "k", &object).await;
@@ -130,7 +130,7 @@ async fn into_s3(size: usize, drops: Drops) {
     sites.start().await;
     let transfer = async {
         put(&sites.a, "out", "k", object.clone()).await;
-        eventually!(PATIENCE, "the object", inbox.keys().await == ["k"]);
+        eventually!(TRANSFER_TIMEOUT, "the object", inbox.keys().await == ["k"]);
     };
     sites.carry("an S3 object", size, drops, transfer).await;
     assert!(inbox.get("k").await == Some(object));
@@ -147,7 +147,7 @@ async fn as_a_delta(changed: usize, drops: Drops) {
     wait_for_object(&sites.b, "inbox", "k", &old).await;
     let transfer = async {
         put(&sites.a, "out", "k", new.clone()).await;
-        eventually!(PATIENCE, "the new version", get(&sites.b, "inbox", "k").await.as_ref() == Some(&new));
+        eventually!(TRANSFER_TIMEOUT, "the new version", get(&sites.b, "inbox", "k").await.as_ref() == Some(&new));
     };
     sites.carry("a delta", changed, drops, transfer).await;
     sites.finish().await;
@@ -162,7 +162,7 @@ async fn as_small_objects(size: usize, drops: Drops) {
         for (key, object) in &objects {
             put(&sites.a, "out", key, object.clone()).await;
         }
-        eventually!(PATIENCE, "the objects", keys(&sites.b, "inbox").await.len() == objects.len());
+        eventually!(TRANSFER_TIMEOUT, "the objects", keys(&sites.b, "inbox").await.len() == objects.len());
     };
     sites.carry("a queue of small objects", objects.len() * LEN, drops, transfer).await;
     for (key, object) in &objects {
@@ -202,7 +202,7 @@ async fn as_a_referenced_blob(size: usize, drops: Drops) {
     sites.a.rhio.wait_for_event("catalog_complete", SOON).await;
     let transfer = async {
         common::publish(&sites.a, "s.blob", &[("Rhio-Blob", &hash)], "").await;
-        eventually!(PATIENCE, "the blob", get(&sites.b, "inbox", &hash).await.is_some());
+        eventually!(TRANSFER_TIMEOUT, "the blob", get(&sites.b, "inbox", &hash).await.is_some());
     };
     sites.carry("a referenced blob", size, drops, transfer).await;
     wait_for_object(&sites.b, "inbox", &hash, &blob).await;

@@ -42,7 +42,8 @@ async fn exchange(hub: &Cluster, edge: &Cluster, text: &'static str, within: Dur
 /// The IP bytes per second in both directions, whether or not they arrive.
 async fn measure(wan: &Wan, period: Duration) -> f64 {
     let sent = || wan.carried(0, 1).sent_bytes + wan.carried(1, 0).sent_bytes;
-    let (before, started) = (sent(), Instant::now());
+    let before = sent();
+    let started = Instant::now();
     let mut last = before;
     while started.elapsed() < period {
         // Elapsed time is the subject.
@@ -98,7 +99,8 @@ async fn a_connection_migrates_when_the_edge_gets_a_new_address() {
 /// An edge at site 0 that only publishes, and knows its hub by name. Only the edge can dial.
 async fn publishing_edge_and_hub(wan: &Wan) -> (Cluster, Cluster) {
     let (mut edge, mut hub) = pair(wan).await;
-    let (key, endpoint) = (hub.rhio.public_key(), hub.rhio.endpoint());
+    let key = hub.rhio.public_key();
+    let endpoint = hub.rhio.endpoint();
     edge.rhio.rewrite_config(|config| {
         config.nodes.clear();
         config.extra = format!(
@@ -124,7 +126,8 @@ async fn a_publishing_edge_shows_that_it_is_dialling() {
     hub.rhio.terminate().await;
     eventually!(SOON, "the edge to dial", peer(&edge).await["dialling"] == true);
     eventually!(SOON, "the last error in the status", {
-        let (peer, status) = (peer(&edge).await, edge.rhio.cli_ok(&["status"]).await);
+        let peer = peer(&edge).await;
+        let status = edge.rhio.cli_ok(&["status"]).await;
         let has_error = peer["last_error"].as_str().is_some_and(|error| status.contains(error));
         if has_error && status.contains("dialling") { Ok(()) } else { Err(status) }
     });

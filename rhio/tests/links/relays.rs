@@ -267,7 +267,8 @@ mod manual {
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
 async fn a_metered_node_replicates_over_a_relay() {
-    let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
+    let wan = Wan::new(3);
+    let folder = TempDir::new().expect("a folder");
     wan.site(0).set_nat(Some(Nat::Symmetric));
     wan.site(1).set_nat(Some(Nat::Symmetric));
     let (mut a, mut b) = apart(&wan, folder.path()).await;

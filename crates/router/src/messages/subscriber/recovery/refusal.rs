@@ -98,7 +98,7 @@ impl RefusalBackoff {
         *self = Self::default();
     }
 
-    /// Repeats the refusal while a pull would be in vain. `sink` must be newly opened.
+    /// Returns the last error until conditions change or the backoff ends. `sink` must be newly opened.
     pub async fn check(&mut self, sink: &Sink, is_metered: bool) -> Result<(), ApplyError> {
         let Some(refusal) = &self.refusal else { return Ok(()) };
         let now = sink.conditions_at_open();
