@@ -16,11 +16,18 @@ pub enum Proxy {
 }
 
 impl Proxy {
-    /// The error never quotes the text, which may hold a password.
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         if text.eq_ignore_ascii_case("none") {
             return Ok(Self::Direct);
         }
+        Self::parse_url(text).map(|url| Self::Url(Secret::new(url)))
+    }
+
+    /// Parses `http[s]://[user:password@]host[:port]`.
+    ///
+    /// # Errors
+    /// What is wrong with the text, as in "has port 0". It never quotes the text, which may hold a password.
+    pub fn parse_url(text: &str) -> Result<Url, &'static str> {
         let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
         match scheme.as_deref() {
             Some("http" | "https") => {}
@@ -31,7 +38,7 @@ impl Proxy {
         let is_bare = |url: &Url| url.path() == "/" && url.query().is_none() && url.fragment().is_none();
         match Url::parse(text) {
             Ok(url) if url.port() == Some(0) => Err("has port 0"),
-            Ok(url) if is_bare(&url) => Ok(Self::Url(Secret::new(url))),
+            Ok(url) if is_bare(&url) => Ok(url),
             _ if text.contains('@') => {
                 Err("is not a valid proxy URL (in credentials, write / as %2F, ? as %3F, # as %23 and \\ as %5C)")
             }

@@ -54,20 +54,11 @@ fn is_exempt(relay: &str, no_proxy: &str) -> bool {
     })
 }
 
-/// Parses `[scheme://][user:password@]host[:port]`.
+/// Parses a proxy's URL. In the environment, it may lack the scheme.
 fn parse(text: &str) -> Result<ProxyServer, &'static str> {
-    // An example with credentials would be redacted on output.
-    const MALFORMED: &str = "expected http://host:port, with any user and password percent-encoded (# as %23)";
-    let url = if text.contains("://") { Url::parse(text) } else { Url::parse(&format!("http://{text}")) };
-    let url = url.map_err(|_| MALFORMED)?;
-    if !matches!(url.scheme(), "http" | "https") {
-        return Err("only http:// and https:// proxies are supported");
-    }
-    // After an unencoded '/', '?' or '#' in a password, the start of the credentials would pass for the address.
-    if url.path() != "/" || url.query().is_some() || url.fragment().is_some() {
-        return Err(MALFORMED);
-    }
-    let (host, port) = url.host_str().zip(url.port_or_known_default()).ok_or(MALFORMED)?;
+    let scheme = if text.contains("://") { "" } else { "http://" };
+    let url = Proxy::parse_url(&format!("{scheme}{text}"))?;
+    let (host, port) = url.host_str().zip(url.port_or_known_default()).ok_or("has no host")?;
     let credentials = format!("{}:{}", url.username(), url.password().unwrap_or_default());
     let credentials: Vec<u8> = percent_decode_str(&credentials).collect();
     let authorization = (credentials != b":").then(|| Secret::new(format!("Basic {}", BASE64.encode(&credentials))));
@@ -86,8 +77,15 @@ mod tests {
         assert_eq!(server.authorization.unwrap().expose(), format!("Basic {}", BASE64.encode(b"corp\\ann:p@ss/:")));
         let expected = ProxyServer { authority: "[::1]:443".into(), has_tls: true, authorization: None };
         assert_eq!(parse("https://[::1]"), Ok(expected));
-        for text in ["http://ann:12/34@proxy", "ann:12#34@proxy", "ann:12?34@proxy", "socks5://proxy", "http://", "a b"]
-        {
+        for text in [
+            "http://ann:12/34@proxy",
+            "ann:12#34@proxy",
+            "ann:12?34@proxy",
+            "socks5://proxy",
+            "http://",
+            "a b",
+            "proxy:0",
+        ] {
             assert!(parse(text).is_err(), "{text}");
         }
     }

@@ -17,7 +17,7 @@ const TUNNEL_TIMEOUT: Duration = Duration::from_secs(4);
 pub struct HttpProxy {
     /// The configuration key or environment variable that names it.
     pub source: &'static str,
-    /// The error says why the value is unusable, without quoting it.
+    /// The error says why the value is unusable, as in "has port 0", without quoting it.
     pub server: Result<ProxyServer, &'static str>,
     /// Whether to connect directly when the proxy fails.
     pub is_optional: bool,
@@ -54,7 +54,7 @@ impl HttpProxy {
     pub(super) async fn tunnel(&self, target: &str, tls: &Arc<ClientConfig>) -> Result<Stream, TunnelError> {
         let error =
             |what: String, is_transient| TunnelError { reason: format!("{} {what}", self.name()), is_transient };
-        let server = self.server.as_ref().map_err(|why| error(format!("is invalid: {why}"), false))?;
+        let server = self.server.as_ref().map_err(|why| error(format!("is invalid: it {why}"), false))?;
         let stream = http::connect(&server.authority).await.map_err(|e| error(format!("is unreachable: {e}"), true))?;
         let requested = http::within(TUNNEL_TIMEOUT, server.request(stream, target, tls)).await;
         let (status, stream) = requested.map_err(|e| {
