@@ -19,6 +19,9 @@ use futures_util::{Stream, StreamExt as _};
 use rhio_core::object::{Attributes, ObjectKey};
 use thiserror::Error;
 
+/// The most buckets that a server or a folder may list.
+const MAX_BUCKETS: usize = 100_000;
+
 /// The failure of a bucket operation.
 #[derive(Debug, Error)]
 pub enum BucketError {

@@ -9,6 +9,7 @@
 )]
 
 mod attributes;
+mod buckets;
 mod conditions;
 mod credentials;
 mod fake;

@@ -18,6 +18,8 @@ mod list;
 pub mod mounts;
 mod names;
 mod read;
+#[doc(hidden)]
+pub mod root;
 mod sidecar;
 mod state;
 mod uploads;
@@ -81,6 +83,11 @@ impl FolderRoot {
         let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path)).unwrap_or_else(|_| path.to_owned());
         state::sweep_all(&path);
         Self(Arc::new(Root { path, install_lock: Mutex::default(), walks: Mutex::default() }))
+    }
+
+    /// The folder's absolute path.
+    pub fn path(&self) -> &Path {
+        &self.0.path
     }
 
     /// Returns a handle for a bucket, which need not exist.

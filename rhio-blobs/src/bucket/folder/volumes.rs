@@ -44,7 +44,7 @@ fn may_be_directory(path: &Path) -> bool {
 
 /// Identifies a folder by its creation time. Without one, it uses the file system's type and id, the inode and the
 /// mount point. It avoids the device number, which a reboot may change.
-fn identity(folder: &Path, mounts: &[Mount]) -> io::Result<String> {
+pub(super) fn identity(folder: &Path, mounts: &[Mount]) -> io::Result<String> {
     let opened = File::open(folder.join("."))?;
     let found = opened.metadata()?;
     let created = found.created().ok().and_then(|created| created.duration_since(UNIX_EPOCH).ok());

@@ -21,7 +21,7 @@ pub fn parse_response(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else { return };
     let _ = (xml::upload_id(text), xml::uploads(text), xml::tags(text), xml::etag(text), xml::error_document(text));
     let _ = (xml::retained_until(text), xml::is_on_hold(text), xml::default_retention(text), headers::timestamp(text));
-    let _ = (xml::is_versioned(text), xml::object_crc(text));
+    let _ = (xml::is_versioned(text), xml::object_crc(text), xml::buckets(text));
     let _ = xml::parts(text).map(|(parts, _)| xml::latest_parts(parts));
 }
 

@@ -13,9 +13,11 @@
 //! - `client`: connections, credentials, timeouts and retries;
 //! - `read`: HEAD, GET and tags;
 //! - `list`: paginated listings;
+//! - `buckets`: ListBuckets and CreateBucket;
 //! - `write`: PUT, copy, multipart upload and delete;
 //! - `probe`: test writes that detect how a server deviates from S3.
 
+mod buckets;
 mod client;
 mod config;
 #[cfg(feature = "fuzzing")]
@@ -87,6 +89,14 @@ impl S3Bucket {
     pub fn with_prefix(mut self, prefix: &str) -> Self {
         prefix.clone_into(&mut self.client.prefix);
         Self { list_caches: Arc::default(), ..self }
+    }
+
+    /// Creates the bucket in the configured region. Also succeeds if it exists and can be listed.
+    ///
+    /// # Errors
+    /// If the server rejects the request, or is unreachable.
+    pub async fn create(&self) -> Result<(), BucketError> {
+        buckets::create(&self.client).await
     }
 
     fn reader(&self) -> Reader<'_> {

@@ -1,15 +1,17 @@
 //! The handle of an S3 server, which creates the handles of its buckets.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
 use reqwest::Url;
 use thiserror::Error;
 
-use super::S3Bucket;
 use super::client::retry::S3Stats;
 use super::client::{BucketClient, ServerState};
 use super::config::{S3Config, S3Login};
+use super::{S3Bucket, buckets};
+use crate::bucket::BucketError;
 
 /// An invalid server configuration or bucket name.
 #[derive(Debug, Error)]
@@ -65,6 +67,14 @@ impl S3Server {
     /// Counters of the requests to all of its buckets.
     pub fn stats(&self) -> S3Stats {
         self.0.retrier.stats()
+    }
+
+    /// Lists the buckets that the credentials may see, except those whose names rhio does not accept.
+    ///
+    /// # Errors
+    /// Unless the list is complete. The error names the bucket `*`.
+    pub async fn bucket_names(&self) -> Result<BTreeSet<String>, BucketError> {
+        buckets::names(&BucketClient::new(Arc::clone(&self.0), "*".to_owned(), self.0.endpoint.clone())).await
     }
 
     /// Returns a handle for a bucket, which need not exist.

@@ -123,6 +123,7 @@ impl Request {
         match self.method {
             Method::HEAD => Operation::plain("HeadObject"),
             Method::GET if has("list-type") => Operation::LIST_OBJECTS,
+            Method::GET if has("max-buckets") => Operation::document("ListBuckets"),
             Method::GET if has("uploads") => Operation::document("ListMultipartUploads"),
             Method::GET if has("uploadId") => Operation::document("ListParts"),
             Method::GET if has("tagging") => Operation::document("GetObjectTagging"),
@@ -130,6 +131,7 @@ impl Request {
             Method::GET if has("legal-hold") => Operation::document("GetObjectLegalHold"),
             Method::GET if has("versioning") => Operation::document("GetBucketVersioning"),
             Method::GET if self.key.is_some() => Operation::GET_OBJECT,
+            Method::PUT if self.key.is_none() => Operation::plain("CreateBucket"),
             Method::PUT if has("uploadId") => Operation::plain("UploadPart"),
             Method::PUT if self.has_header("x-amz-copy-source") => Operation::document("CopyObject").creating(),
             Method::PUT => Operation::plain("PutObject").creating(),

@@ -111,6 +111,37 @@ pub(crate) fn list_page(body: &[u8]) -> Result<ListPage, String> {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ListAllMyBucketsResult {
+    buckets: Option<BucketList>,
+    continuation_token: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct BucketList {
+    #[serde(rename = "Bucket", default)]
+    buckets: Vec<ListedBucket>,
+}
+
+#[derive(Deserialize)]
+struct ListedBucket {
+    #[serde(rename = "Name")]
+    name: String,
+}
+
+/// Parses a page of ListBuckets. Also returns the token of the next page.
+pub(crate) fn buckets(text: &str) -> Result<(Vec<String>, Option<String>), String> {
+    const ROOT: &str = "ListAllMyBucketsResult";
+    let result: ListAllMyBucketsResult = parse(text, ROOT)?;
+    // Another document must not pass for an empty list.
+    if result.buckets.is_none() && root(text) != Some(ROOT) {
+        return Err(unexpected_root(text, ROOT));
+    }
+    let names = result.buckets.into_iter().flat_map(|list| list.buckets).map(|bucket| bucket.name);
+    Ok((names.collect(), result.continuation_token.filter(|token| !token.is_empty())))
+}
+
+#[derive(Deserialize)]
 struct InitiateMultipartUploadResult {
     #[serde(rename = "UploadId")]
     id: String,
