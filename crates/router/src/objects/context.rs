@@ -64,6 +64,10 @@ pub struct Registry {
     subscriptions: watch::Sender<Vec<Arc<BucketSubscription>>>,
     /// Held while a subscription selects the numbered slot under which its checkpoints are stored.
     pub slots: Mutex<()>,
+    /// Held while a subscription creates its bucket.
+    pub creating: Mutex<()>,
+    /// The recorded identity of the directory that holds the buckets, once it was read or written.
+    pub folder_root: Mutex<Option<String>>,
     /// The peers that store only part of a published bucket, and to which no other subscriber may be redirected.
     pub partial_readers: PartialReaders,
     /// The deletes and content checks in flight for objects that are moving from one shard member to another.

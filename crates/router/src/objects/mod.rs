@@ -13,6 +13,7 @@ pub mod context;
 pub mod events;
 pub mod failures;
 pub mod fencing;
+pub mod folder_root;
 pub mod forwarder;
 pub mod import;
 pub mod index;

@@ -18,6 +18,7 @@ pub mod sources;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -60,6 +61,10 @@ pub struct BucketSubscription {
     /// The destination bucket. It takes local keys, and lists only this subscription's. Without `local_bucket` it is
     /// [`no_bucket::NoBucket`].
     pub bucket: Arc<dyn Bucket>,
+    /// A missing destination bucket is created.
+    pub create: bool,
+    /// This node has created the bucket since the worker last read its generation.
+    pub has_new_bucket: AtomicBool,
     pub keys: KeyMap,
     pub author: PublicKey,
     pub fetch: Fetch,
@@ -142,6 +147,8 @@ impl BucketSubscription {
         Self {
             remote: entry.remote_bucket.clone(),
             bucket,
+            create: entry.create,
+            has_new_bucket: AtomicBool::new(false),
             keys,
             author,
             fetch: entry.fetch.clone(),
@@ -176,6 +183,7 @@ impl BucketSubscription {
     pub fn matches_config(&self, entry: &SubscribeBucket) -> bool {
         self.remote == entry.remote_bucket
             && self.bucket.name() == entry.local_bucket.as_deref().unwrap_or_default()
+            && self.create == entry.create
             && self.fetch == entry.fetch
             && self.keys == KeyMap::of(entry)
             && self.delta == entry.delta

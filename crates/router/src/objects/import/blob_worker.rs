@@ -172,7 +172,7 @@ fn import_target(cx: &Context, import: &Import) -> Result<ImportTarget, Diagnost
             Ok(ImportTarget { bucket, publication: None })
         }
         _ => target::find(cx, import, None)
-            .map_err(|_| no_bucket("'import.bucket' is not set, and this node publishes no bucket".to_owned())),
+            .map_err(|_| no_bucket("'import.bucket' is not set, and this node publishes no bucket by name".to_owned())),
     }
 }
 

@@ -29,10 +29,15 @@ impl ImportTarget {
     }
 }
 
-/// The published bucket that is `requested`, else the configured one, else the first.
+/// The published bucket that is `requested`, else the configured one, else the first that is listed by name.
 pub(crate) fn find(cx: &Context, config: &Import, requested: Option<&str>) -> Result<ImportTarget, CommandError> {
     let Some(name) = requested.or(config.bucket.as_deref()) else {
-        let first = cx.registry.publications().into_iter().next();
+        let all = cx.registry.publications();
+        // A pattern's first match changes as buckets are created.
+        let first = all.iter().find(|one| all.len() == 1 || one.status.pattern().is_none()).cloned();
+        if first.is_none() && !all.is_empty() {
+            return Err(CommandError::invalid("patterns publish several buckets; name one, or set 'import.bucket'"));
+        }
         let message = "this node publishes no bucket; if several nodes share a NATS account, address the one that does";
         return first.map(ImportTarget::published).ok_or_else(|| CommandError::not_found(message));
     };

@@ -1,17 +1,25 @@
 //! Creates the client for the node's own storage from the `s3` section, and opens buckets by name. The storage is an S3
 //! server, a directory with one folder for each bucket, or absent.
 
+use std::collections::BTreeSet;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rhio_blobs::bucket::Bucket;
-use rhio_blobs::bucket::folder::{FolderBucket, FolderRoot};
+use rhio_blobs::bucket::folder::{FolderBucket, FolderRoot, root};
 use rhio_blobs::bucket::s3::{S3Config, S3Credentials, S3Login, S3Server, S3Stats, WriteOptions};
+use rhio_blobs::bucket::{Bucket, BucketError};
 use rhio_core::settings::router;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+/// The timeout for listing all buckets, and for a file system that hangs.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The local buckets. Clones share one client, which can outlive a router.
 #[derive(Clone, Debug)]
@@ -51,6 +59,44 @@ impl Buckets {
         root.bucket(name).ok()
     }
 
+    /// The names of all buckets that an entry could name. Fails unless the list is complete.
+    pub async fn names(&self) -> Result<BTreeSet<String>, Diagnostic> {
+        match self.0.as_ref().ok_or_else(no_s3)? {
+            Backend::Server(server, _) => server_names(server).await,
+            Backend::Folder(folder) => in_root(folder.path(), "list", root::names).await,
+        }
+    }
+
+    /// Like [`names`](Self::names), but does not open a directory, which would delete a daemon's temporary files.
+    pub async fn names_at(s3: Option<&router::S3>) -> Result<BTreeSet<String>, Diagnostic> {
+        if let Some(router::S3Endpoint::Folder(path)) = s3.map(|s3| &s3.endpoint) {
+            return in_root(path, "list", root::names).await;
+        }
+        let unusable = |error| Diagnostic::new(ErrorCode::BucketUnavailable, format!("{error:#}"));
+        Self::open(s3).map_err(unusable)?.names().await
+    }
+
+    /// The path and the identity of the directory that holds the buckets. `None` for an S3 server.
+    pub(crate) async fn root(&self) -> Result<Option<(&Path, String)>, Diagnostic> {
+        let Some(Backend::Folder(folder)) = &self.0 else { return Ok(None) };
+        Ok(Some((folder.path(), in_root(folder.path(), "open", root::identity).await?)))
+    }
+
+    /// Creates a bucket, unless it exists and can be listed under `prefix`.
+    pub(crate) async fn create(&self, name: &str, prefix: &str) -> Result<(), Diagnostic> {
+        match self.0.as_ref().ok_or_else(no_s3)? {
+            Backend::Server(server, _) => {
+                let bucket = server.bucket(name).map_err(|error| invalid(&error))?.with_prefix(prefix);
+                let action = format!("create bucket '{name}' (s3:CreateBucket)");
+                bucket.create().await.map_err(|error| failed(&action, &error, ErrorCode::BucketNotCreated))
+            }
+            Backend::Folder(folder) => {
+                let name = name.to_owned();
+                in_root(folder.path(), &format!("create '{name}' in"), move |path| root::create(path, &name)).await
+            }
+        }
+    }
+
     /// A bucket, which need not exist. Fails if the configuration has no `s3`, or the name is invalid.
     pub fn find(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
         self.find_in(name, "")
@@ -58,9 +104,8 @@ impl Buckets {
 
     /// Like [`find`](Self::find), but listings, access checks and rhio's test writes stay within a key prefix.
     pub fn find_in(&self, name: &str, prefix: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
-        let invalid = |error: &dyn std::error::Error| Diagnostic::new(ErrorCode::BucketName, error.to_string());
         Ok(match &self.0 {
-            None => return Err(Diagnostic::new(ErrorCode::NoS3, "the configuration has no 's3' section")),
+            None => return Err(no_s3()),
             Some(Backend::Server(server, options)) => {
                 let bucket = server.bucket(name).map_err(|error| invalid(&error))?;
                 Arc::new(bucket.with_options(options.clone()).with_prefix(prefix))
@@ -111,6 +156,53 @@ impl Buckets {
             server.set_login(&login(keys));
         }
     }
+}
+
+fn no_s3() -> Diagnostic {
+    Diagnostic::new(ErrorCode::NoS3, "the configuration has no 's3' section")
+}
+
+fn invalid(error: &dyn std::error::Error) -> Diagnostic {
+    Diagnostic::new(ErrorCode::BucketName, error.to_string())
+}
+
+/// A denial keeps its own code, and other errors get `code`.
+fn failed(action: &str, error: &BucketError, code: ErrorCode) -> Diagnostic {
+    match error {
+        BucketError::Forbidden { reason, .. } => Diagnostic::new(error.into(), format!("failed to {action}: {reason}")),
+        BucketError::Unavailable { reason, .. } => Diagnostic::new(code, format!("failed to {action}: {reason}")),
+        _ => Diagnostic::new(code, format!("failed to {action}: {error}")),
+    }
+}
+
+async fn server_names(server: &S3Server) -> Result<BTreeSet<String>, Diagnostic> {
+    let code = ErrorCode::BucketUnavailable;
+    match timeout(TIMEOUT, server.bucket_names()).await {
+        Ok(names) => names.map_err(|error| failed("list buckets (s3:ListAllMyBuckets)", &error, code)),
+        Err(_) => Err(Diagnostic::new(code, format!("listing buckets timed out after {} s", TIMEOUT.as_secs()))),
+    }
+}
+
+/// Runs a blocking operation on the directory that holds the buckets.
+async fn in_root<T: Send + 'static>(
+    path: &Path,
+    action: &str,
+    operation: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Result<T, Diagnostic> {
+    // Patterns poll, so a file system that hangs would otherwise take one more thread with each timeout.
+    static THREADS: Semaphore = Semaphore::const_new(8);
+    let owned = path.to_owned();
+    let running = async {
+        let permit = THREADS.acquire().await;
+        let task = spawn_blocking(move || {
+            let _permit = permit;
+            operation(&owned)
+        });
+        task.await.unwrap_or_else(|error| Err(error.into()))
+    };
+    timeout(TIMEOUT, running).await.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
+        Diagnostic::new(ErrorCode::BucketRoot, format!("failed to {action} '{}': {error}", path.display()))
+    })
 }
 
 /// Creates the client for an endpoint, with the other settings from `s3`, and sends no request. Fails if `s3.ca` cannot

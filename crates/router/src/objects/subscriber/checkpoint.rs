@@ -25,6 +25,7 @@ use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{LogSubject, RecordHandle, StateStore};
 use tracing::{debug, warn};
 
+use super::creation;
 use super::error::{SubscribeError, check_index};
 use crate::objects::catalog_reader::{self, CatalogReader};
 use crate::objects::fencing::suspects::JournalVersion;
@@ -302,8 +303,12 @@ pub async fn recover(
 /// Records the bucket's generation, which changes when it is re-created. If it has changed, deletes the checkpoints
 /// first and returns `true`. The record is in the state stream, because the bucket's own can be lost with its volume.
 pub async fn bind_generation(destination: &Destination, generation: Option<&str>) -> Result<bool, SubscribeError> {
-    let Some(generation) = generation else { return Ok(false) };
     let Destination { cx, subscription, .. } = destination;
+    let created = match generation {
+        None if subscription.has_bucket() => creation::generation(cx, subscription.bucket.name()).await?,
+        _ => None,
+    };
+    let Some(generation) = generation.or(created.as_deref()) else { return Ok(false) };
     // Subscriptions to different sources can share an id, and each has its own checkpoints.
     let name = format!("{} {} {}", subscription.id(), subscription.author, subscription.remote);
     let subject = StateSubject::Generation(blake3::hash(name.as_bytes()).to_hex().to_string());
@@ -311,7 +316,8 @@ pub async fn bind_generation(destination: &Destination, generation: Option<&str>
     if recorded.as_deref() == Some(generation) {
         return Ok(false);
     }
-    if recorded.is_some() {
+    // A checkpoint without a generation is from before this node created the bucket.
+    if recorded.is_some() || created.is_some() {
         reset(destination).await?;
     }
     cx.state.write_record(handle, &generation).await?;
@@ -323,11 +329,14 @@ pub async fn reset(destination: &Destination) -> Result<(), SubscribeError> {
     let stored = StoredCatalogs::of(destination);
     for descriptor in stored.known().await? {
         if let (mut checkpoint, Some(_)) = stored.settled(descriptor.id()).await? {
-            warn!(
-                parent: destination.subscription.status.span(),
-                code = "destination_bucket_deleted",
-                "destination bucket was deleted; all objects will be replicated again once it exists"
-            );
+            // A pattern's entry warns only if the bucket stays missing.
+            if !destination.subscription.status.has_pattern() {
+                warn!(
+                    parent: destination.subscription.status.span(),
+                    code = "destination_bucket_deleted",
+                    "destination bucket was deleted; all objects will be replicated again once it exists"
+                );
+            }
             destination.missing_at.store(now_millis(), Ordering::Relaxed);
             destination.cx.state.drop_record(&mut checkpoint).await?;
         }

@@ -15,7 +15,7 @@ use crate::objects::index::EntryIndex;
 use crate::objects::transfer::error::TransferError;
 use crate::runtime::timeouts::PeerTimeout;
 use crate::status::Rejection;
-use crate::status::diagnostic::ErrorCode;
+use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
 /// How long the provider may send no operation although it has more, before the connection is replaced.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -24,6 +24,9 @@ pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 pub enum SubscribeError {
     #[error("cannot use the destination bucket: {0}")]
     Bucket(#[from] BucketError),
+    /// The destination bucket is missing despite `create`.
+    #[error("{0}")]
+    NotCreated(Diagnostic),
     #[error(transparent)]
     State(#[from] StateError),
     /// The index of the plan has failed. The next attempt loads the catalog again.
@@ -68,6 +71,7 @@ impl From<&SubscribeError> for ErrorCode {
     fn from(error: &SubscribeError) -> Self {
         match error {
             SubscribeError::Bucket(error) => error.into(),
+            SubscribeError::NotCreated(cause) => cause.error_code(),
             SubscribeError::State(error) => error.into(),
             SubscribeError::Index(error) => error.into(),
             SubscribeError::Stream(error) => error.into(),

@@ -2,6 +2,7 @@
 //! and checkpoints their completion.
 
 pub mod checkpoint;
+mod creation;
 pub mod error;
 mod lost_pins;
 pub mod missing;

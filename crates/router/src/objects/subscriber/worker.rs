@@ -11,10 +11,11 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rhio_blobs::bucket::{Bucket, BucketError};
+use rhio_blobs::bucket::BucketError;
 use rhio_core::id::PublicKey;
 use rhio_core::objects::publisher::polling;
 use rhio_core::settings::router::Fetch;
@@ -27,7 +28,7 @@ use super::checkpoint::{LocalCatalog, bind_generation, open, publish_progress, r
 use super::error::{SubscribeError, check_index};
 use super::scheduler::abort_obsolete_uploads;
 use super::session::Session;
-use super::{lost_pins, missing, replicas, suspect_lookup};
+use super::{creation, lost_pins, missing, replicas, suspect_lookup};
 use crate::objects::context::Context;
 use crate::objects::fencing::suspects::JournalVersion;
 use crate::objects::subscription::BucketSubscription;
@@ -40,6 +41,7 @@ use crate::replication::client::source_selection::Provider;
 use crate::replication::client::{Fault, LogConsumer, Subscriber};
 use crate::replication::control::Control;
 use crate::replication::logs::replica::LogReplicas;
+use crate::replication::selection::Selection;
 use crate::runtime::supervisor::{self, BoxedTask, Supervised};
 use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
@@ -71,12 +73,13 @@ pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTask
 }
 
 /// Waits until the bucket is deleted or re-created.
-async fn deleted(cx: &Context, bucket: &dyn Bucket, generation: Option<String>) -> BucketError {
+async fn deleted(cx: &Context, subscription: &BucketSubscription, generation: Option<String>) -> BucketError {
+    let bucket = &subscription.bucket;
     loop {
         tokio::time::sleep(polling::check_interval(cx.poll_interval)).await;
         let is_replaced =
             bucket.generation().await.zip(generation.as_ref()).is_some_and(|(now, opened)| now != *opened);
-        if is_replaced || bucket.is_recreated().await {
+        if is_replaced || subscription.has_new_bucket.load(Ordering::SeqCst) || bucket.is_recreated().await {
             return BucketError::Missing(bucket.name().to_owned());
         }
         if !cx.store.buckets().is_listed_within(bucket.name(), polling::max_check_age(cx.poll_interval))
@@ -113,7 +116,8 @@ impl BucketSubscriber {
     async fn check_bucket(&self) -> Result<(), SubscribeError> {
         let destination = &self.destination;
         let bucket = self.destination.bucket();
-        bucket.check().await?;
+        Box::pin(creation::ensure(&destination.cx, &self.subscription)).await?;
+        self.subscription.has_new_bucket.store(false, Ordering::SeqCst);
         let generation = bucket.generation().await;
         if bind_generation(destination, generation.as_deref()).await? || bucket.is_recreated().await {
             reset(destination).await?;
@@ -140,7 +144,7 @@ impl BucketSubscriber {
         load_denial(&destination.cx.state, &subscription.status).await?;
         let is_new = open(destination).await?;
         let mut outcome = self.check_bucket().await;
-        if matches!(outcome, Err(SubscribeError::Bucket(BucketError::Missing(_)))) {
+        if matches!(outcome, Err(SubscribeError::Bucket(BucketError::Missing(_)) | SubscribeError::NotCreated(_))) {
             reset(destination).await?;
         }
         // Reads on demand need the catalog even while the bucket fails.
@@ -195,8 +199,8 @@ impl LogConsumer for BucketSubscriber {
         self.subscription.author
     }
 
-    fn interest(&self) -> Interest {
-        Interest::Bucket(self.subscription.remote.clone())
+    fn selection(&self) -> Selection {
+        Interest::Bucket(self.subscription.remote.clone()).into()
     }
 
     fn control(&self) -> &Control {
@@ -276,7 +280,7 @@ impl LogConsumer for BucketSubscriber {
             error = fence(&self.destination, opened) => Err(error),
             never = replicas::run(cx, subscription, provider) => match never {},
             never = rechecking => match never {},
-            error = deleted(cx, &*subscription.bucket, generation) => Err(error.into()),
+            error = deleted(cx, subscription, generation) => Err(error.into()),
         };
         let catalog = session.close().await;
         // The next attempt reports a failed index, unless this one does.
@@ -300,7 +304,10 @@ impl LogConsumer for BucketSubscriber {
                 Fault::Transient
             }
             SubscribeError::PeerTimeout(_) => Fault::PeerTimeout,
-            SubscribeError::Bucket(_) | SubscribeError::Write(_) | SubscribeError::Index(_) => Fault::Other,
+            SubscribeError::Bucket(_)
+            | SubscribeError::NotCreated(_)
+            | SubscribeError::Write(_)
+            | SubscribeError::Index(_) => Fault::Other,
         }
     }
 
