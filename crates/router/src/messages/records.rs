@@ -128,3 +128,13 @@ pub(crate) fn peaks(log: LogId, subscription: &str) -> StateSubject {
 pub(crate) fn original(stream: &str, id: u64, author: PublicKey) -> StateSubject {
     StateSubject::Original(key(&format!("{stream} {id} {author}")))
 }
+
+/// The consumers that rhio manages in a stream.
+pub(crate) fn consumers(stream: &str) -> StateSubject {
+    StateSubject::Consumers(key(stream)[..16].to_owned())
+}
+
+/// What a destination stream stores of the log whose copy has this subject.
+pub(crate) fn coverage(copy: &str) -> StateSubject {
+    StateSubject::Coverage(key(copy))
+}

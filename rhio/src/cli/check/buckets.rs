@@ -1,5 +1,6 @@
 //! Checks that each published or subscribed bucket can be listed, on an S3 server or as a folder, and the `s3` settings.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -10,8 +11,9 @@ use rhio_blobs::bucket::{Bucket, BucketError};
 use rhio_config::{S3, S3Endpoint};
 use rhio_core::objects::keys::KeyFilter;
 use rhio_core::objects::writer::bucket::{BucketCapabilities, WriteObservations};
+use rhio_core::settings::patterns::{BUCKET_VARIABLE, NODE_VARIABLE, is_bucket_name};
 use rhio_core::shell::quoted;
-use rhio_router::ErrorCode;
+use rhio_router::{Buckets, ErrorCode};
 use tokio::task::JoinError;
 use tokio::time::timeout;
 
@@ -54,6 +56,8 @@ struct Entry {
     bucket: String,
     /// Its local keys.
     keys: KeyFilter,
+    /// A subscription creates the bucket.
+    is_created: bool,
 }
 
 impl Entry {
@@ -69,16 +73,24 @@ impl Entry {
 
 pub(super) fn plan(plan: &mut Plan, env: &Environment) {
     let config = &env.config;
+    let subscriptions = || config.subscribe.s3_buckets.iter().chain(&config.subscribe.bucket_patterns);
+    let is_created =
+        |name: &String| subscriptions().any(|entry| entry.create && entry.local_bucket.as_ref() == Some(name));
     let published = config.publish.s3_buckets.iter().map(|entry| Entry {
         used: Use::Publish,
         name: entry.name.clone(),
         bucket: entry.bucket.clone(),
         keys: entry.filter.clone(),
+        is_created: is_created(&entry.bucket),
     });
-    let subscribed = config.subscribe.s3_buckets.iter().filter_map(|entry| {
-        let (bucket, prefix) = entry.destination()?;
+    let subscribed = subscriptions().filter_map(|entry| {
+        // Of a pattern's destination, only what precedes its variables is known.
+        let (bucket, mut prefix) =
+            entry.destination().filter(|(name, _)| is_bucket_name(name) || config.s3.is_none())?;
+        let variable = [NODE_VARIABLE, BUCKET_VARIABLE].iter().filter_map(|name| prefix.find(name)).min();
+        prefix.truncate(variable.filter(|_| config.subscribe.bucket_patterns.contains(entry)).unwrap_or(prefix.len()));
         let keys = KeyFilter { prefix, ..KeyFilter::default() };
-        Some(Entry { used: Use::Subscribe, name: entry.name.clone(), bucket, keys })
+        Some(Entry { used: Use::Subscribe, name: entry.name.clone(), is_created: is_created(&bucket), bucket, keys })
     });
     let entries: Vec<_> = published.chain(subscribed).collect();
     for entry in config.subscribe.s3_buckets.iter().filter(|entry| entry.local_bucket.is_none()) {
@@ -101,7 +113,11 @@ pub(super) fn plan(plan: &mut Plan, env: &Environment) {
             (Some(S3 { endpoint: S3Endpoint::Folder(root), .. }), _) => {
                 let root = root.clone();
                 let bucket = entry.bucket.clone();
-                let checking = tokio::task::spawn_blocking(move || folder(&root, &bucket, used, &about));
+                let is_created = entry.is_created;
+                let checking = tokio::task::spawn_blocking(move || match is_created && !root.join(&bucket).exists() {
+                    true => creatable_in(&root, &about),
+                    false => folder(&root, &bucket, used, &about),
+                });
                 plan.add(item, move |env| async move {
                     let bug =
                         |error: JoinError| CheckResult::fail(error.to_string(), "this is a bug; please report it");
@@ -124,6 +140,15 @@ pub(super) fn plan(plan: &mut Plan, env: &Environment) {
                 item,
                 CheckResult::fail(format!("{about}, but the configuration has no 's3'"), "add the section 's3'"),
             ),
+        }
+    }
+    for entry in &config.subscribe.bucket_patterns {
+        if let Some(S3 { endpoint: S3Endpoint::Folder(root), .. }) = config.s3.clone()
+            && let Some(name) = entry.local_bucket.as_ref().filter(|name| entry.create && !is_bucket_name(name))
+        {
+            let checking = tokio::task::spawn_blocking(move || creatable_in(&root, "destination"));
+            let item = Item::named("subscribe_bucket", "bucket", name);
+            plan.add(item, |_| async { checking.await.unwrap_or_else(CheckResult::crashed) });
         }
     }
     if let Some(class) = config.s3.as_ref().and_then(|s3| s3.storage_class.as_deref())
@@ -186,6 +211,9 @@ async fn on_server(server: &S3Server, s3: &S3, entry: &Entry) -> CheckResult {
             let unsigned = if matches!(server.signed_with().await, Ok(None)) { " without credentials" } else { "" };
             CheckResult::ok(format!("{about}, on {endpoint}: can be listed{unsigned} ({number}{more})"))
         }
+        Ok(Err(BucketError::Missing(_))) if entry.is_created => {
+            CheckResult::ok(format!("{about}: will be created on {endpoint} (s3:CreateBucket not tested)"))
+        }
         Ok(Err(BucketError::Missing(_))) => CheckResult::fail(
             format!("{about}: does not exist on {endpoint}"),
             format!("create it: aws --endpoint-url {} s3 mb {}", quoted(endpoint), quoted(format!("s3://{name}"))),
@@ -203,6 +231,27 @@ async fn on_server(server: &S3Server, s3: &S3, entry: &Entry) -> CheckResult {
             "check s3.endpoint and any firewall in between",
         ),
     }
+}
+
+/// Lists the local buckets, as a pattern does.
+pub(super) async fn names(s3: Option<&S3>) -> Result<BTreeSet<String>, CheckResult> {
+    match timeout(LIST_TIMEOUT, Buckets::names_at(s3)).await {
+        Ok(listed) => listed.map_err(|error| CheckResult::fail(error.to_string(), error.remedy())),
+        Err(_) => {
+            Err(CheckResult::fail("listing the buckets timed out", "check s3.endpoint and any firewall in between"))
+        }
+    }
+}
+
+/// Checks that a bucket's folder can be created.
+fn creatable_in(root: &Path, about: &str) -> CheckResult {
+    let shown = root.display();
+    let problem = match rhio_blobs::bucket::folder::root::names(root) {
+        Ok(_) if is_read_only(root) => "it is read-only".to_owned(),
+        Ok(_) => return CheckResult::ok(format!("{about}: will be created in {shown}")),
+        Err(error) => error.to_string(),
+    };
+    CheckResult::fail(format!("{about}: cannot be created in {shown}: {problem}"), ErrorCode::BucketRoot.remedy())
 }
 
 /// Checks a folder without opening it as a bucket, which would delete the temporary files of a running daemon.

@@ -49,29 +49,31 @@ pub struct CheckResult {
     pub remedy: Option<String>,
     /// The figures of `detail`, for programs.
     pub estimate: Option<Value>,
+    /// The subjects of the state stream that can be purged.
+    pub subjects: Vec<String>,
 }
 
 impl CheckResult {
     pub fn ok(detail: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Ok, detail: detail.into(), remedy: None, estimate: None }
+        Self { outcome: Outcome::Ok, detail: detail.into(), remedy: None, estimate: None, subjects: Vec::new() }
     }
 
     /// It passes, and can be improved.
     pub fn advice(detail: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Ok, detail: detail.into(), remedy: Some(remedy.into()), estimate: None }
+        Self { remedy: Some(remedy.into()), ..Self::ok(detail) }
     }
 
     pub fn warn(detail: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Warn, detail: detail.into(), remedy: Some(remedy.into()), estimate: None }
+        Self { outcome: Outcome::Warn, ..Self::advice(detail, remedy) }
     }
 
     pub fn fail(detail: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Fail, detail: detail.into(), remedy: Some(remedy.into()), estimate: None }
+        Self { outcome: Outcome::Fail, ..Self::advice(detail, remedy) }
     }
 
     /// The check was skipped because of a failure that another finding reports.
     pub fn skipped(reason: &str) -> Self {
-        Self { outcome: Outcome::Warn, detail: format!("skipped: {reason}"), remedy: None, estimate: None }
+        Self { outcome: Outcome::Warn, ..Self::ok(format!("skipped: {reason}")) }
     }
 
     pub fn crashed(error: JoinError) -> Self {
@@ -83,7 +85,7 @@ impl CheckResult {
         let detail = format!("{}; {}", self.detail, other.detail);
         let (worse, better) = if other.outcome > self.outcome { (other, self) } else { (self, other) };
         let remedy = worse.remedy.into_iter().chain(better.remedy).reduce(|first, second| format!("{first}; {second}"));
-        Self { outcome: worse.outcome, detail, remedy, estimate: worse.estimate.or(better.estimate) }
+        Self { detail, remedy, estimate: worse.estimate.or(better.estimate), ..worse }
     }
 }
 
@@ -97,6 +99,8 @@ pub struct Finding {
     remedy: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     estimate: Option<Value>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    subjects: Vec<String>,
     #[serde(skip)]
     label: String,
 }
@@ -108,7 +112,16 @@ impl Finding {
         let redacted = |text: String| redact::urls(&text).into_owned();
         let [name, label, detail] = [name, label, result.detail].map(redacted);
         let remedy = result.remedy.map(redacted);
-        Self { check, name, result: result.outcome, detail, remedy, estimate: result.estimate, label }
+        Self {
+            check,
+            name,
+            result: result.outcome,
+            detail,
+            remedy,
+            estimate: result.estimate,
+            subjects: result.subjects,
+            label,
+        }
     }
 
     /// One line, with the label padded to `column` characters and control characters escaped.
@@ -127,6 +140,16 @@ impl Finding {
 /// The width of the label column: that of the longest label, up to a limit.
 pub fn column<'a>(items: impl IntoIterator<Item = &'a Item>) -> usize {
     items.into_iter().map(|item| width(&item.label)).max().unwrap_or_default().min(28)
+}
+
+/// The first few of a list, and the number of the others.
+pub fn abridged(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let mut items = items.into_iter();
+    let shown = items.by_ref().take(8).map(|item| item.to_string()).collect::<Vec<_>>().join(", ");
+    match items.count() {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
 }
 
 /// The shell command that applies `flags` to a stream in a JetStream domain.

@@ -40,8 +40,8 @@ pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[St
         ),
         Some(_) => {
             let number = |n: usize, noun| crate::cli::render::numbers::counted(n as u64, noun);
-            let published = config.publish.nats_subjects.len() + config.publish.s3_buckets.len();
-            let subscribed = config.subscribe.nats_subjects.len() + config.subscribe.s3_buckets.len();
+            let published = config.publication_count();
+            let subscribed = config.subscription_count();
             let published = number(published, "publication");
             let subscribed = number(subscribed, "subscription");
             let name = config.name.as_ref().map(|name| format!("node '{name}' with ")).unwrap_or_default();

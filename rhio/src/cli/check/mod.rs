@@ -12,12 +12,14 @@ mod finding;
 mod guarantees;
 mod local;
 mod nats;
+mod patterns;
 mod peers;
 mod ports;
 mod queue_storage;
 mod relays;
 mod s3_gateway;
 mod sizing;
+mod stale_state;
 mod standby_streams;
 mod streams;
 
@@ -74,6 +76,7 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     daemon::plan_role(&mut plan, env);
     nats::plan(&mut plan, env);
     streams::plan(&mut plan, env);
+    patterns::plan(&mut plan, env);
     standby_streams::plan(&mut plan, env);
     collections::plan(&mut plan, env);
     buckets::plan(&mut plan, env);
@@ -86,7 +89,8 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     let running: Vec<_> = plan.0.into_iter().map(|(item, probe)| (item, probe(Arc::clone(env)))).collect();
     let shared = Arc::clone(env);
     let reported = tokio::spawn(async move {
-        let mut findings = peers::joined(&shared).await;
+        let (mut findings, stale) = tokio::join!(peers::joined(&shared), stale_state::check(&shared));
+        findings.extend(stale);
         if let Some(status) = shared.daemon().await {
             findings.extend(daemon::blocked_entries(status));
             findings.extend(daemon::problems(status));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rhio_api::model::{Check, CheckState, NodeStatus, Peer, Side};
 use rhio_config::{Config, NodeEndpoint, PeerRef};
 use rhio_core::id::PublicKey;
+use rhio_core::settings::patterns::{is_pattern, matches};
 use rhio_core::wire::CloseCode;
 use rhio_net::connection::{CloseReason, Connection};
 use rhio_net::endpoint::NetworkError;
@@ -87,13 +88,20 @@ fn link(name: &str) -> String {
     format!("to link it, add it to 'nodes', or run `rhio invite --name {name}` or `rhio join TOKEN --name {name}`")
 }
 
-/// The nodes that something is replicated from.
+/// The nodes that something is replicated from. A name may be a pattern.
 fn authors(config: &Config, me: Option<PublicKey>) -> impl Iterator<Item = &PeerRef> {
     let voters = config.validation.iter().flat_map(|validation| &validation.voters);
     let members = config.collections.iter().flat_map(|entry| &entry.members).chain(voters);
-    let subjects = config.subscribe.nats_subjects.iter().map(|entry| &entry.author);
-    let buckets = config.subscribe.s3_buckets.iter().map(|entry| &entry.author);
-    subjects.chain(buckets).chain(members.filter(move |member| !config.is_own(member, me)))
+    let subjects =
+        config.subscribe.nats_subjects.iter().chain(&config.subscribe.subject_patterns).map(|entry| &entry.author);
+    let buckets =
+        config.subscribe.s3_buckets.iter().chain(&config.subscribe.bucket_patterns).map(|entry| &entry.author);
+    let streams = config.subscribe.streams.iter().map(|entry| &entry.author);
+    subjects.chain(buckets).chain(streams).chain(members.filter(move |member| !config.is_own(member, me)))
+}
+
+fn is_author(config: &Config, me: Option<PublicKey>, name: &str) -> bool {
+    authors(config, me).any(|author| matches!(author, PeerRef::Name(pattern) if matches(pattern, name)))
 }
 
 /// The entries of `nodes`, and the unlisted authors that are given by key.
@@ -102,7 +110,8 @@ fn known(config: &Config, me: Option<PublicKey>) -> Vec<Known> {
     let listed = config.nodes.iter().map(|node| Known {
         key: node.public_key,
         endpoints: node.endpoints.clone(),
-        author: authors.contains(&node.public_key),
+        author: authors.contains(&node.public_key)
+            || node.name.as_ref().is_some_and(|name| is_author(config, me, name)),
     });
     let missing = authors.iter().filter(|author| !config.nodes.iter().any(|node| node.public_key == **author));
     let missing = missing.map(|author| Known { key: *author, endpoints: Vec::new(), author: true });
@@ -112,12 +121,19 @@ fn known(config: &Config, me: Option<PublicKey>) -> Vec<Known> {
 /// The names in entries that `nodes` lacks.
 fn unlisted_names(config: &Config) -> BTreeSet<String> {
     let subjects = config.publish.nats_subjects.iter().map(|entry| &entry.allow);
-    let allowed = subjects.chain(config.publish.s3_buckets.iter().map(|entry| &entry.allow)).flatten().flatten();
-    let members = config.subscribe.s3_buckets.iter().flat_map(|entry| entry.fetch.members());
+    let buckets = config.publish.s3_buckets.iter().chain(&config.publish.bucket_patterns).map(|entry| &entry.allow);
+    let streams = config.publish.streams.iter().map(|entry| &entry.allow);
+    let allowed = subjects.chain(buckets).chain(streams).flatten().flatten();
+    let members = config
+        .subscribe
+        .s3_buckets
+        .iter()
+        .chain(&config.subscribe.bucket_patterns)
+        .flat_map(|entry| entry.fetch.members());
     let members = members.filter(|peer| !config.is_own(peer, None));
     let unlisted =
         authors(config, None).chain(allowed).chain(members).filter(|peer| peer.resolve(&config.nodes).is_none());
-    unlisted.map(ToString::to_string).collect()
+    unlisted.map(ToString::to_string).filter(|name| !is_pattern(name)).collect()
 }
 
 /// A name that only a joined peer can have.
@@ -128,7 +144,7 @@ async fn check_joined(env: &Environment, name: &str) -> CheckResult {
     if let Some(reason) = startup_blocker(status) {
         return CheckResult::skipped(reason);
     }
-    let author = authors(&env.config, env.me()).any(|author| matches!(author, PeerRef::Name(other) if other == name));
+    let author = is_author(&env.config, env.me(), name);
     match status.peers.iter().find(|peer| peer.name.as_deref() == Some(name)) {
         Some(peer) => reported(env, status, peer, author),
         None => not_joined(status, name, author),

@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use rhio_config::GatewayBucket;
+use rhio_core::settings::patterns::{NODE_VARIABLE, is_pattern, matches};
 use tokio::time::timeout;
 
 use super::environment::Environment;
@@ -56,8 +57,15 @@ async fn is_own_gateway(env: &Environment, port: u16) -> bool {
 async fn mapping(env: &Environment, GatewayBucket { node, bucket }: GatewayBucket) -> CheckResult {
     let config = &env.config;
     let keys = keys_by_name(env).await;
-    let is_published = config.publish.s3_buckets.iter().any(|entry| entry.bucket == bucket);
-    let mut subscriptions = config.subscribe.s3_buckets.iter().filter(|entry| entry.remote_bucket == bucket);
+    let is_published = config
+        .publish
+        .s3_buckets
+        .iter()
+        .chain(&config.publish.bucket_patterns)
+        .any(|entry| matches(&entry.bucket, &bucket));
+    let subscribed = config.subscribe.s3_buckets.iter().chain(&config.subscribe.bucket_patterns);
+    let mut subscriptions =
+        subscribed.filter(|entry| matches(&entry.remote_bucket.replace(NODE_VARIABLE, "*"), &bucket));
     if (is_published && is_author(&keys, &node, "self"))
         || subscriptions.any(|entry| is_author(&keys, &node, &entry.author.to_string()))
     {
@@ -78,8 +86,12 @@ async fn keys_by_name(env: &Environment) -> BTreeMap<String, String> {
     own.into_iter().chain(joined).chain(configured).filter_map(|(name, key)| Some((name?, key))).collect()
 }
 
-/// Each of `node` and `author` is a name or a public key.
+/// Each of `node` and `author` is a name or a public key. `author` may also be a pattern of names.
 fn is_author(keys: &BTreeMap<String, String>, node: &str, author: &str) -> bool {
+    let is_selected = |name: &str| keys.get(name) != keys.get("self") && matches(author, name);
+    if is_pattern(author) {
+        return is_selected(node) || keys.iter().any(|(name, key)| key == node && is_selected(name));
+    }
     let [node, author] = [node, author].map(|name| keys.get(name).map_or(name, String::as_str));
     node == author
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use p2panda_core::SigningKey;
 use rhio_config::{Publish, PublishSubject, SubscribeSubject};
 use rhio_core::messages::subscriber::write_strategy::Contention;
+use rhio_core::settings::patterns::{NODE_VARIABLE, matches};
 use rhio_core::shell::quoted;
 use rhio_core::subject::Filter;
 use rhio_nats::client::inspector::AccountInspector;
@@ -99,7 +100,11 @@ fn missing(about: &str, stream: &str, filter: &Filter) -> CheckResult {
 }
 
 fn is_created(env: &Environment, stream: &str) -> bool {
-    env.config.subscribe.nats_subjects.iter().any(|entry| entry.stream == stream && entry.create.is_some())
+    let subscribe = &env.config.subscribe;
+    let mut creating =
+        subscribe.nats_subjects.iter().chain(&subscribe.subject_patterns).filter(|it| it.create.is_some());
+    creating.any(|entry| matches(&entry.stream.replace(NODE_VARIABLE, "*"), stream))
+        || subscribe.streams.iter().any(|entry| entry.selector.pattern == stream)
 }
 
 async fn to_be_created(about: &str, inspector: &AccountInspector, stream: &str) -> CheckResult {
@@ -189,7 +194,7 @@ fn limits(config: &StreamFacts) -> String {
     format!("keeps at most {}: messages discarded before replication are lost to subscribers", limits.join(", "))
 }
 
-async fn subscribed(env: &Environment, entry: &SubscribeSubject) -> CheckResult {
+pub(super) async fn subscribed(env: &Environment, entry: &SubscribeSubject) -> CheckResult {
     let Ok(client) = env.nats().await else { return CheckResult::skipped(NO_NATS) };
     let name = named(entry.name.as_deref());
     let author = env.config.title(&entry.author);
@@ -325,7 +330,9 @@ mod tests {
             stream: "S".into(),
             author: PeerRef::Key(author),
             missing,
+            source_stream: None,
             name: None,
+            pattern: None,
             start: Default::default(),
             subjects: Default::default(),
             writes: Default::default(),
@@ -379,6 +386,7 @@ mod tests {
         assert_eq!(queue.outcome, Outcome::Ok);
         let published = PublishSubject {
             name: None,
+            pattern: None,
             subject: Filter::parse("s.a").unwrap(),
             stream: "S".into(),
             allow: None,
@@ -408,6 +416,7 @@ mod tests {
     fn publications_of_two_streams_that_overlap() {
         let entry = |subject: &str, stream: &str| PublishSubject {
             name: None,
+            pattern: None,
             subject: Filter::parse(subject).unwrap(),
             stream: stream.into(),
             allow: None,
@@ -417,7 +426,7 @@ mod tests {
         };
         let warnings = |entries: Vec<PublishSubject>| {
             let mut plan = Plan::default();
-            overlaps(&mut plan, &Publish { nats_subjects: entries, s3_buckets: Vec::new() });
+            overlaps(&mut plan, &Publish { nats_subjects: entries, ..Publish::default() });
             plan.0.len()
         };
         assert_eq!(warnings(vec![entry("a.>", "A"), entry("a.b", "A"), entry("b.>", "B")]), 0);

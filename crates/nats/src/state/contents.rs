@@ -1,0 +1,42 @@
+//! Lists what a node has in its state stream, for `rhio check`. It creates neither the stream nor a consumer.
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use rhio_core::codec::Decoder;
+use rhio_core::id::PublicKey;
+use rhio_core::log::descriptor::LogDescriptor;
+
+use super::subject::{StatePattern, StateSubject};
+use crate::client::Client;
+use crate::jetstream::{Detail, Error};
+use crate::leader;
+
+const MAX_SUBJECTS: usize = 500_000;
+const MAX_CONCURRENT_REQUESTS: usize = 16;
+
+#[derive(Debug, Default)]
+pub struct Contents {
+    pub subjects: Vec<StateSubject>,
+    /// The logs of all authors, except those in another format.
+    pub logs: Vec<LogDescriptor>,
+}
+
+/// `None` if there are too many subjects. The caller sets the timeout.
+pub async fn read(client: &Client, state_stream: &str, node: PublicKey) -> Result<Option<Contents>, Error> {
+    let state = match client.jetstream.get_stream(state_stream).await {
+        Err(error) if error.is_missing() => return Ok(Some(Contents::default())),
+        state => &state?,
+    };
+    let filter = StatePattern::Everything.of(node);
+    let listed = Box::pin(leader::details(state, Detail::Subjects(&filter))).await?.into_subjects();
+    let listed: Vec<_> = listed.take(MAX_SUBJECTS + 1).try_collect().await?;
+    if listed.len() > MAX_SUBJECTS {
+        return Ok(None);
+    }
+    let subjects: Vec<_> = listed.into_iter().filter_map(|(subject, _)| StateSubject::parse(node, &subject)).collect();
+    let descriptors: Vec<_> =
+        subjects.iter().filter(|it| matches!(it, StateSubject::Descriptor { .. })).map(|it| it.of(node)).collect();
+    let reads = stream::iter(descriptors).map(|subject| async move { state.last_message(&subject).await });
+    let messages: Vec<_> = reads.buffered(MAX_CONCURRENT_REQUESTS).try_collect().await?;
+    let logs = messages.into_iter().flatten().filter_map(|it| LogDescriptor::read(&mut Decoder::new(it.payload)).ok());
+    Ok(Some(Contents { subjects, logs: logs.collect() }))
+}
