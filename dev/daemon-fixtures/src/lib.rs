@@ -6,6 +6,7 @@ pub mod blob_peer;
 pub mod buckets;
 pub mod collector;
 pub mod dice;
+pub mod entries;
 mod expected;
 pub mod failover;
 pub mod formats;

@@ -17,8 +17,12 @@ fn index_dir(cluster: &Cluster) -> PathBuf {
 
 /// The saved index of the node's only entry.
 fn index_file(cluster: &Cluster) -> Option<PathBuf> {
+    index_files(cluster).next()
+}
+
+pub fn index_files(cluster: &Cluster) -> impl Iterator<Item = PathBuf> {
     let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    list(index_dir(cluster)).flat_map(list).find(|path| path.extension().is_some_and(|it| it == "redb"))
+    list(index_dir(cluster)).flat_map(list).filter(|path| path.extension().is_some_and(|it| it == "redb"))
 }
 
 async fn metric(cluster: &Cluster, series: &str) -> u64 {

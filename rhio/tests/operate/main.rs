@@ -9,6 +9,7 @@
 )]
 
 mod check;
+mod check_patterns;
 mod cli;
 mod commands;
 mod config;

@@ -29,6 +29,8 @@ const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 const PORTS_TRIED: usize = 3;
 /// The access key. A constant, since it listens on 127.0.0.1 only. Garage requires this format of both keys.
 pub const ACCESS_KEY: &str = "GK7e577e577e577e577e577e57";
+/// The name and the access key of the second user.
+const USER: &str = "restricted";
 /// The region that requests name: what rhio names where the configuration does not. SeaweedFS takes any.
 pub(crate) const REGION: &str = "eu-central-1";
 /// The secret key.
@@ -52,6 +54,8 @@ pub struct WeedServer {
     certificates: Option<Certificates>,
     site: Option<Site>,
     process: Option<Process>,
+    /// The IAM policy of a second user.
+    policy: Option<String>,
 }
 
 /// Each component listens on two ports. Any that is not set here would use a fixed default.
@@ -113,6 +117,7 @@ impl WeedServer {
             certificates,
             site,
             process: None,
+            policy: None,
         };
         for _ in 1..PORTS_TRIED {
             match server.launch().await {
@@ -131,7 +136,15 @@ impl WeedServer {
         let identities = self.folder.path().join("s3.json");
         let credentials = json!([{ "accessKey": ACCESS_KEY, "secretKey": SECRET_KEY }]);
         let actions = ["Admin", "Read", "Write", "List", "Tagging"];
-        let text = json!({ "identities": [{ "name": "test", "credentials": credentials, "actions": actions }] });
+        let admin = json!({ "name": "test", "credentials": credentials, "actions": actions });
+        let text = match &self.policy {
+            None => json!({ "identities": [admin] }),
+            Some(policy) => {
+                let credentials = json!([{ "accessKey": USER, "secretKey": SECRET_KEY }]);
+                let user = json!({ "name": USER, "credentials": credentials, "policyNames": [USER] });
+                json!({ "identities": [admin, user], "policies": [{ "name": USER, "content": policy }] })
+            }
+        };
         fs::write(&identities, text.to_string()).with_context(|| format!("cannot write {}", identities.display()))?;
         fs::create_dir_all(self.data_path()).context("cannot create the data folder")?;
 
@@ -227,6 +240,14 @@ impl WeedServer {
         self.launch().await.unwrap_or_else(|e| panic!("{e:#}"));
     }
 
+    /// Restarts it with a second user, who has only this IAM policy. Returns that user's access key and secret key.
+    pub async fn add_user(&mut self, policy: &str) -> (String, String) {
+        self.policy = Some(policy.to_owned());
+        self.kill();
+        self.restart().await;
+        (USER.to_owned(), SECRET_KEY.to_owned())
+    }
+
     /// Freezes it: connections stay open and nothing answers.
     pub fn pause(&mut self) {
         self.process.as_mut().expect("a running server").signal(Signal::STOP);
@@ -257,7 +278,7 @@ impl WeedServer {
         self.certificates.as_ref().map(|certificates| certificates.file("ca.pem"))
     }
 
-    /// The only access key that it accepts.
+    /// The administrator's access key.
     pub fn access_key(&self) -> &str {
         ACCESS_KEY
     }
