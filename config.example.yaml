@@ -311,9 +311,18 @@
 # ---- Publications -----------------------------------------------------------------------------------------------------
 
 #publish:
-  # Source buckets, by name or with an "allow" list of the peers that may read them: names or public keys.
+  # Whole streams, KV buckets and object stores. "*" matches any characters, also in streams that are added later.
+#  streams:
+#    - "KV_*"
+#    - match: "orders-*"
+#      exclude: ["orders-test"]
+#      allow: ["hamburg"]
+#      consumers: ["*"]
+
+  # Source buckets, by name or pattern. "allow" lists the peers that may read them: names or public keys.
 #  s3_buckets:
 #    - "bucket-out-1"
+#    - "cam-*"
 #    - bucket: "bucket-out-2"
 #      name: "reports"
       # Publishes only keys with this prefix that match none of these patterns, which work as in .gitignore.
@@ -345,6 +354,18 @@
 # ---- Subscriptions ----------------------------------------------------------------------------------------------------
 
 #subscribe:
+  # Whole streams, each into a stream of the same name, which rhio creates. "exclusive", "deduplicate", "strict_order",
+  # "consumers" and "paused" work as in "nats_subjects".
+#  streams:
+#    - node: "hamburg"
+#      name: "all"
+#      match: "*"
+#      exclude: ["*-test"]
+      # Further matches are refused. At most 4096.
+#      max_streams: 1000
+      # Overrides of the source's settings, as in "nats_subjects" but without "subjects".
+#      create: { num_replicas: 3 }
+
   # Each remote bucket needs its own destination bucket. The publisher is given by "node", the name of a peer, or by
   # "public_key". An entry whose node has not joined yet waits for it.
 #  s3_buckets:
@@ -375,6 +396,13 @@
 #      delta: true
       # Pauses the subscription until the key is removed.
 #      paused: false
+    # "node" and "remote_bucket" may be patterns. {node} and {bucket} then stand for each match.
+#    - node: "edge-*"
+#      remote_bucket: "scans-*"
+#      local_bucket: "{bucket}"
+#      local_prefix: "{node}/"
+      # Creates "local_bucket" if it is missing.
+#      create: true
 
   # "stream" is the destination stream. It must capture the subjects, or be made by "create". Subscriptions to one
   # publisher into one stream may overlap; each message arrives once.
@@ -429,6 +457,11 @@
 #      local_subject: "hamburg.meters.>"
       # Pauses the subscription until the key is removed.
 #      paused: false
+    # Subscribes to every peer whose name matches, including those that join later.
+#    - node: "edge-*"
+#      subject: "energy.>"
+#      local_subject: "edge.{node}.energy.>"
+#      stream: "edges"
 
 # ---- Collections ------------------------------------------------------------------------------------------------------
 

@@ -40,10 +40,11 @@ pub use rhio_core::settings::nats::{
     ClientCert, Credentials, DEFAULT_STATE_STREAM, Endpoint, Nats, State, Storage, Tls,
 };
 pub use rhio_core::settings::net::{Compression, DEFAULT_BIND_PORT, NodeEndpoint};
+pub use rhio_core::settings::patterns;
 pub use rhio_core::settings::router::{
     DEFAULT_S3_REGION, Deletes, Fetch, Forwarding, Import, KeyFilter, KeyPatterns, Node, OnMissingMessage, PeerRef,
-    Publish, PublishBucket, PublishSubject, S3, S3Credentials, S3Endpoint, Start, Subscribe, SubscribeBucket,
-    SubscribeSubject, WriteOptions,
+    Publish, PublishBucket, PublishStreams, PublishSubject, S3, S3Credentials, S3Endpoint, Selector, Start, Subscribe,
+    SubscribeBucket, SubscribeStreams, SubscribeSubject, WriteOptions,
 };
 pub use rhio_core::settings::traces::Sample;
 pub use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;

@@ -1,10 +1,18 @@
 //! Names the cause of mistakes that editors, copy and paste, and other configuration formats leave in a text.
 
+use rhio_core::settings::patterns::{BUCKET_VARIABLE, NODE_VARIABLE};
+
 /// Opening and closing quotes that word processors put in place of `"` and `'`.
 const TYPOGRAPHIC_QUOTES: [char; 8] = ['“', '”', '„', '‘', '’', '‚', '«', '»'];
 
 /// Where the conversion of the original rhio's configuration is described.
 pub(super) const MIGRATION: &str = "to migrate a config.toml, see docs/guides/migration.md";
+
+pub(super) const UNQUOTED_VARIABLE: &str = "YAML reads a value that starts with \"{\" as a section; put it in quotes";
+
+pub(super) fn starts_with_variable(text: &str) -> bool {
+    text.starts_with(NODE_VARIABLE) || text.starts_with(BUCKET_VARIABLE)
+}
 
 /// The name of a character that cannot be seen, or looks like a space.
 fn invisible(c: char) -> Option<&'static str> {
@@ -191,6 +199,10 @@ fn in_line(line: &str) -> Option<&'static str> {
         Some("write \"key: value\", with a colon and a space")
     } else if content.split(": ").skip(1).chain(content.strip_prefix("- ")).any(starts_with_indicator) {
         Some("a value starts with a character that YAML reserves (! & * # @ % ` | > ,); put it in single quotes")
+    } else if outside_quotes(content).split([' ', '[', ']', ',', '}']).any(|word| word == "*") {
+        Some("YAML reads * as an alias; put the pattern in quotes")
+    } else if content.split(": ").skip(1).any(starts_with_variable) {
+        Some(UNQUOTED_VARIABLE)
     } else if content.contains('"') && content.contains('\\') {
         Some("a backslash in double quotes starts an escape sequence; put the value in single quotes")
     } else if content.contains(TYPOGRAPHIC_QUOTES) {

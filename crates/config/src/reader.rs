@@ -324,6 +324,11 @@ impl<'a> Item<'a> {
         })
     }
 
+    /// The text as written; empty for a list or a section.
+    pub fn raw_text(&self) -> &'a str {
+        if let Value::Text { text, .. } = &self.node.value { text } else { "" }
+    }
+
     pub fn is_text(&self) -> bool {
         matches!(self.node.value, Value::Text { .. })
     }
@@ -362,6 +367,12 @@ impl<'a> Item<'a> {
 
     /// Never quotes the value: what stands in place of a list or a section may be a secret.
     fn unexpected<T>(&self, expected: &str) -> Option<T> {
+        if let Value::Map(entries) = &self.node.value
+            && let [(key, Node { value: Value::Null, .. })] = entries.as_slice()
+            && mistakes::starts_with_variable(&format!("{{{}}}", key.name))
+        {
+            return self.reject(mistakes::UNQUOTED_VARIABLE.into());
+        }
         self.reject(format!("found {}, expected {expected}", self.node.value.kind()))
     }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use rhio_core::id::PublicKey;
 use rhio_core::settings::address::parse_host_port;
 use rhio_core::settings::net::{DEFAULT_BIND_PORT, NodeEndpoint};
+use rhio_core::settings::patterns::{is_bucket_name, is_pattern};
 use rhio_core::settings::router::{PeerRef, check_name};
 use rhio_core::settings::streams::is_jetstream_name;
 use rhio_core::subject::Filter;
@@ -129,6 +130,7 @@ fn peer(text: &str) -> Result<PeerRef, String> {
     match (text.parse(), check_name(text)) {
         (Ok(key), _) => Ok(PeerRef::Key(key)),
         (_, Ok(())) => Ok(PeerRef::Name(text.to_owned())),
+        _ if is_pattern(text) => Err("is a pattern, which only a subscription's \"node\" may be".into()),
         (_, Err(why)) => Err(format!("is not a public key, and as a name it {why}")),
     }
 }
@@ -162,18 +164,17 @@ fn stream_name(text: &str) -> Result<String, &'static str> {
     match text {
         "" => Err("is empty"),
         _ if text.len() > 255 => Err("is longer than 255 bytes"),
+        _ if is_pattern(text) => Err("is not a valid stream name (a pattern belongs in a \"streams\" entry)"),
         _ if !is_jetstream_name(text) => Err("is not a valid stream name"),
         _ => Ok(text.to_owned()),
     }
 }
 
-/// Wider than S3's rules, which differ between servers; narrow enough to be one folder's name.
 fn bucket_name(text: &str) -> Result<String, &'static str> {
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     match text {
         "" => Err("is empty"),
         _ if text.len() > 255 => Err("is longer than 255 bytes"),
-        _ if text.starts_with('.') || !text.chars().all(good) => Err("is not a valid bucket name"),
+        _ if !is_bucket_name(text) => Err("is not a valid bucket name"),
         _ => Ok(text.to_owned()),
     }
 }

@@ -2,6 +2,7 @@
 
 #![expect(clippy::indexing_slicing, reason = "an index of the same list")]
 
+use std::collections::BTreeMap;
 use std::collections::hash_map::{Entry, HashMap};
 
 use rhio_core::id::PublicKey;
@@ -112,6 +113,19 @@ pub(super) fn entry_names<'e>(notes: &Notes, entries: impl Iterator<Item = (&'e 
             Entry::Occupied(before) => name_taken(notes, &at, name, before.get()),
         }
     }
+}
+
+/// Refuses a pattern that repeats an earlier one. Other conflicts depend on what they match, so the router finds them.
+pub(super) fn distinct_patterns<T, K: Ord>(notes: &Notes, entries: Located<T>, identity: impl Fn(&T) -> K) -> Vec<T> {
+    let mut first = BTreeMap::new();
+    for (at, entry) in &entries {
+        let before = *first.entry(identity(entry)).or_insert(at);
+        if before.key != at.key {
+            let message = format!("selects the same as {}, expected it once", entry_of(before));
+            notes.problem(&at.origin, &entry_of(at).key, message);
+        }
+    }
+    values(entries)
 }
 
 /// The list entry that a place is in.

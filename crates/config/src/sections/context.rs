@@ -55,7 +55,11 @@ impl<'a> Context<'a> {
     /// An entry's stream, unless it is reserved.
     pub fn stream(&self, table: &Table, key: &Key<String>, is_written: bool) -> Option<String> {
         let item = key.item(table)?;
-        let name = key.decode(&item)?;
+        self.unreserved_stream(&item, key.decode(&item)?, is_written)
+    }
+
+    /// Reports a reserved `name` at `item`.
+    pub fn unreserved_stream(&self, item: &Item, name: String, is_written: bool) -> Option<String> {
         if name == self.state_stream {
             item.problem(format!("\"{name}\" is rhio's state stream (nats.state.stream), expected another stream"));
             return None;
@@ -71,11 +75,15 @@ impl<'a> Context<'a> {
 
     /// Whether both refer to one node, according to `nodes`.
     pub fn is_same(&self, one: &PeerRef, other: &PeerRef) -> bool {
-        let key = |peer: &PeerRef| match peer {
+        self.resolve(one) == self.resolve(other)
+    }
+
+    /// The peer's key if `nodes` has its name.
+    pub fn resolve(&self, peer: &PeerRef) -> PeerRef {
+        match peer {
             PeerRef::Name(name) => self.keys.get(name.as_str()).map_or(peer.clone(), |key| PeerRef::Key(*key)),
             PeerRef::Key(_) => peer.clone(),
-        };
-        key(one) == key(other)
+        }
     }
 
     /// A name that `nodes` lacks is valid, because that peer may join later.

@@ -14,6 +14,7 @@ mod nats;
 pub mod network;
 mod nodes;
 mod obsolete;
+mod patterns;
 mod publish;
 mod rate_schedule;
 pub mod relay;
@@ -41,10 +42,13 @@ pub const CHAPTERS: &[(&str, &[&[KeyInfo]])] = &[
         &[
             publish::KEYS,
             publish::subjects::KEYS,
+            publish::streams::KEYS,
             publish::buckets::KEYS,
             subscribe::KEYS,
             subscribe::subjects::KEYS,
             subscribe::create::KEYS,
+            subscribe::create::OVERRIDE_KEYS,
+            subscribe::streams::KEYS,
             subscribe::buckets::KEYS,
         ],
     ),
@@ -109,7 +113,10 @@ mod tests {
                 root::decode(Table::root(&notes, &tree).unwrap());
             }
         }
-        let read: BTreeSet<String> = notes.asked.take().iter().map(|path| path.replace("[0]", "[]")).collect();
+        // Both lists share the overrides of `create`.
+        let declared_as =
+            |path: &String| path.replace("[0]", "[]").replace("streams[].create.", "nats_subjects[].create.");
+        let read: BTreeSet<String> = notes.asked.take().iter().map(declared_as).collect();
         let declared: BTreeSet<String> = keys().map(|key| key.path.to_owned()).collect();
         let different: Vec<_> = read.symmetric_difference(&declared).collect();
         assert!(different.is_empty(), "declared but not read, or read in the wrong section: {different:?}");

@@ -187,8 +187,10 @@ fn decode_entries(table: &Table, config: &mut Config) {
     }
     config.publish = publish::decode(table, &context);
     config.subscribe = subscribe::decode(table, &context);
-    let stores = config.subscribe.s3_buckets.iter().any(|entry| entry.local_bucket.is_some());
-    if config.s3.is_none() && (stores || !config.publish.s3_buckets.is_empty()) {
+    let mut subscribed = config.subscribe.s3_buckets.iter().chain(&config.subscribe.bucket_patterns);
+    let stores = subscribed.any(|entry| entry.local_bucket.is_some());
+    let publishes = !config.publish.s3_buckets.is_empty() || !config.publish.bucket_patterns.is_empty();
+    if config.s3.is_none() && (stores || publishes) {
         let message = "is missing, so no bucket is replicated; add an s3 section";
         table.notes().warning(&table.at().origin, "s3", message.into());
     }
@@ -231,6 +233,18 @@ impl Config {
         self.publish == Publish::default()
             && self.subscribe == Subscribe::default()
             && self.all_collections().is_empty()
+    }
+
+    /// The number of entries in `publish`. A pattern counts once.
+    pub fn publication_count(&self) -> usize {
+        let Publish { s3_buckets, nats_subjects, streams, bucket_patterns } = &self.publish;
+        s3_buckets.len() + nats_subjects.len() + streams.len() + bucket_patterns.len()
+    }
+
+    /// The number of entries in `subscribe`. A pattern counts once.
+    pub fn subscription_count(&self) -> usize {
+        let Subscribe { s3_buckets, nats_subjects, streams, subject_patterns, bucket_patterns } = &self.subscribe;
+        s3_buckets.len() + nats_subjects.len() + streams.len() + subject_patterns.len() + bucket_patterns.len()
     }
 
     /// The entries of `collections`, and the collection of the votes.

@@ -143,6 +143,7 @@ subscribe:
         config.publish.s3_buckets[0],
         PublishBucket {
             name: None,
+            pattern: None,
             bucket: "one".into(),
             filter: Default::default(),
             commit_markers: None,

@@ -14,6 +14,7 @@ mod examples;
 mod loading;
 mod network;
 mod notations;
+mod patterns;
 mod reference;
 mod s3_gateway;
 mod secret_files;

@@ -3,11 +3,11 @@
 use rhio_core::settings::router::{KeyFilter, KeyPatterns, PublishBucket};
 use serde_json::json;
 
-use super::{SUBSCRIBERS, allow};
+use super::{SUBSCRIBERS, allow, entry_table};
 use crate::key::{Key, key, keys, raw};
 use crate::reader::{At, Item, Table};
 use crate::sections::context::Context;
-use crate::sections::filters;
+use crate::sections::{filters, patterns};
 use crate::types::{Raw, array_of};
 use crate::values;
 
@@ -17,8 +17,8 @@ keys! {
     pub LIST: Key = raw("publish.s3_buckets", &ENTRIES);
     /// As for subjects.
     NAME: Key<String> = key("publish.s3_buckets[].name", &values::NAME);
-    /// Source bucket.
-    BUCKET: Key<String> = key("publish.s3_buckets[].bucket", &values::BUCKET).required();
+    /// Name or [pattern](#patterns) of the source bucket.
+    BUCKET: Key<String> = key("publish.s3_buckets[].bucket", &patterns::BUCKET).required();
     /// Publishes only keys with this [prefix](../guides/buckets.md#prefixes-and-filters).
     PREFIX: Key<String> = key("publish.s3_buckets[].prefix", &filters::PREFIX);
     /// [Patterns](../guides/buckets.md#prefixes-and-filters) of keys that are not published.
@@ -35,12 +35,7 @@ keys! {
 
 /// Also returns the place at which conflicts with other entries are reported.
 pub fn decode(item: &Item, context: &Context) -> Option<(At, PublishBucket)> {
-    // A bare name stands for an entry in which every other key has its default.
-    let table = if item.is_text() {
-        Table::empty(item.notes(), &item.at().key)
-    } else {
-        item.table("the name of a bucket, or bucket and allow")?
-    };
+    let table = entry_table(item, "the name of a bucket, or bucket and allow")?;
     let name = NAME.get(&table);
     let bucket = if item.is_text() { BUCKET.decode(item) } else { BUCKET.get(&table) };
     let allow = allow(&table, &ALLOW, context);
@@ -48,7 +43,8 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, PublishBucket)> {
     let filter = filter(&table);
     let commit_markers = COMMIT_MARKERS.get(&table);
     table.done();
-    Some((item.at().clone(), PublishBucket { name, bucket: bucket?, filter, commit_markers, allow, max_direct }))
+    let entry = PublishBucket { name, pattern: None, bucket: bucket?, filter, commit_markers, allow, max_direct };
+    Some((item.at().clone(), entry))
 }
 
 /// A publication's `prefix` and `exclude`.
@@ -66,5 +62,5 @@ fn filter(table: &Table) -> KeyFilter {
 
 const ENTRIES: Raw = Raw {
     expected: "a list of buckets",
-    schema: |entry| array_of(json!({"if": {"type": "string"}, "then": (values::BUCKET.schema)(), "else": entry})),
+    schema: |entry| array_of(json!({"if": {"type": "string"}, "then": (patterns::BUCKET.schema)(), "else": entry})),
 };

@@ -45,7 +45,17 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, PublishSubject)> {
     let consumers = CONSUMERS.value(&table);
     let at = SUBJECT.at(&table);
     table.done();
-    Some((at, PublishSubject { name, subject: subject?, stream: stream?, allow, max_direct, signatures, consumers }))
+    let entry = PublishSubject {
+        name,
+        pattern: None,
+        subject: subject?,
+        stream: stream?,
+        allow,
+        max_direct,
+        signatures,
+        consumers,
+    };
+    Some((at, entry))
 }
 
 const POLICIES: Choice<Signatures> =

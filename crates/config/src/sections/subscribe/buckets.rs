@@ -3,11 +3,12 @@
 use rhio_core::settings::router::{Deletes, Fetch, KeyPatterns, SubscribeBucket};
 use serde_json::json;
 
+use super::variables::{self, Variables};
 use super::{author, with_author};
 use crate::key::{Key, key, keys, raw};
 use crate::reader::{At, Item, Table};
 use crate::sections::context::Context;
-use crate::sections::filters;
+use crate::sections::{filters, patterns};
 use crate::types::{Choice, Integer, Raw, Type, array_of, extended};
 use crate::values;
 
@@ -19,11 +20,13 @@ keys! {
     pub LIST: Key = raw("subscribe.s3_buckets", &ENTRIES);
     /// As for subjects.
     NAME: Key<String> = key("subscribe.s3_buckets[].name", &values::NAME);
-    /// The author's bucket.
-    REMOTE_BUCKET: Key<String> = key("subscribe.s3_buckets[].remote_bucket", &values::BUCKET).required();
+    /// Name or [pattern](#patterns) of the author's bucket.
+    REMOTE_BUCKET: Key<String> = key("subscribe.s3_buckets[].remote_bucket", &variables::REMOTE_BUCKET).required();
     /// Destination bucket. Subscriptions that share one need disjoint local keys.
-    LOCAL_BUCKET: Key<String> = key("subscribe.s3_buckets[].local_bucket", &values::BUCKET)
+    LOCAL_BUCKET: Key<String> = key("subscribe.s3_buckets[].local_bucket", &variables::LOCAL_BUCKET)
         .default_doc("required, unless `on_demand`");
+    /// Creates `local_bucket` if it is missing.
+    CREATE: Key<bool> = key("subscribe.s3_buckets[].create", &values::BOOLEAN).default("false");
     /// `all` stores every object. `on_demand` follows the catalog and stores only [pinned
     /// prefixes](../guides/data-sets.md).
     FETCH: Key = raw("subscribe.s3_buckets[].fetch", &MODE_OR_SHARD).default_doc("`all`");
@@ -50,8 +53,8 @@ keys! {
     /// off.
     COMMIT_MARKERS: Key<KeyPatterns> = key("subscribe.s3_buckets[].commit_markers", &filters::PATTERNS)
         .default_doc("Spark, Delta and Iceberg");
-    /// The author's [name](#names).
-    NODE: Key = raw("subscribe.s3_buckets[].node", &values::PEER).default_doc("required, or `public_key`");
+    /// As for subjects.
+    NODE: Key = raw("subscribe.s3_buckets[].node", &patterns::NODE).default_doc("required, or `public_key`");
     /// The author's public key.
     PUBLIC_KEY: Key = raw("subscribe.s3_buckets[].public_key", &values::PUBLIC_KEY).default_doc("required, or `node`");
     /// `keep` or [`follow`](../guides/buckets.md#deletes).
@@ -70,10 +73,15 @@ keys! {
 pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
     let table = item.table("a bucket with remote_bucket, local_bucket, and node or public_key")?;
     let name = NAME.get(&table);
-    let remote_bucket = REMOTE_BUCKET.get(&table);
+    let variables = Variables::of_bucket(&table, &NODE, &REMOTE_BUCKET);
+    let remote_bucket = variables.bucket(&table, &REMOTE_BUCKET);
     let fetch = fetch(&table, context);
     let is_catalog_only = is_catalog_only(&table, fetch.as_ref());
-    let local_bucket = LOCAL_BUCKET.get(&table);
+    let local_bucket = variables.bucket(&table, &LOCAL_BUCKET);
+    let create = CREATE.value(&table);
+    if is_catalog_only && create {
+        CREATE.problem(&table, "has no bucket to create, expected a \"local_bucket\"".into());
+    }
     let author = author(&table, &NODE, &PUBLIC_KEY, context);
     let deletes = DELETES.value(&table);
     let prefix = PREFIX.value(&table);
@@ -89,6 +97,12 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
         let message = "cannot copy archived objects, expected another s3.storage_class, or bucket versioning instead";
         BACKUP_PREFIX.problem(&table, message.into());
     }
+    for item in [PREFIX, LOCAL_PREFIX, BACKUP_PREFIX].iter().filter_map(|key| key.item(&table)) {
+        variables.check_text(&item);
+    }
+    if local_bucket.is_some() {
+        check_separate_destinations(&table, &variables);
+    }
     let requires_valid = REQUIRE.value(&table);
     if requires_valid && !context.has_validation {
         REQUIRE.problem(&table, "needs voters, expected a \"validation\" section".into());
@@ -102,8 +116,10 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
     table.done();
     let entry = SubscribeBucket {
         name,
+        pattern: None,
         remote_bucket: remote_bucket?,
         local_bucket: if is_catalog_only { None } else { Some(local_bucket?) },
+        create,
         fetch: fetch?,
         author: author?,
         deletes,
@@ -116,6 +132,18 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
         paused,
     };
     Some((at, entry))
+}
+
+/// Subscriptions need disjoint local keys, so a pattern with one destination could replicate only its first match.
+fn check_separate_destinations(table: &Table, variables: &Variables) {
+    let Some(variable) = variables.innermost() else { return };
+    let has_variable = |key: &Key<String>| key.item(table).is_some_and(|item| item.raw_text().contains(variable));
+    if ![LOCAL_BUCKET, LOCAL_PREFIX, PREFIX].iter().any(has_variable) {
+        let message = format!(
+            "is one destination for all matches, expected {variable} in it, or a local_prefix such as \"{variable}/\""
+        );
+        LOCAL_BUCKET.problem(table, message);
+    }
 }
 
 /// Whether the entry stores no objects. Reports a `local_bucket` that is needed and missing.

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use rhio_core::settings::streams::{CreateStream, StreamSetting};
 use rhio_core::subject::Filter;
-use serde_json::json;
+use serde_json::{Value, json};
 
+use super::variables::Variables;
 use crate::key::{Key, key, keys, raw};
-use crate::reader::Table;
+use crate::key_info::KeyInfo;
+use crate::reader::{Item, Table};
 use crate::types::{Choice, Integer, List, Raw, Text, extended};
 use crate::units::{boolean, integer, nanoseconds, size_within};
 use crate::values;
@@ -18,8 +20,13 @@ keys! {
     /// section does so with overrides.
     CREATE: Key = raw("subscribe.nats_subjects[].create", &FLAG_OR_OVERRIDES).default_doc("`false`");
     /// The subjects that the stream captures.
-    SUBJECTS: Key<Vec<Filter>> = key("subscribe.nats_subjects[].create.subjects", &FILTERS)
+    SUBJECTS: Key = raw("subscribe.nats_subjects[].create.subjects", &FILTERS)
         .default_doc("those of its entries");
+}
+
+// `subscribe.streams[].create` takes these too.
+keys! {
+    pub OVERRIDE_KEYS;
     /// The stream's description.
     DESCRIPTION: Key<String> = key("subscribe.nats_subjects[].create.description", &values::TEXT);
     /// Stream replicas, 1 to 5.
@@ -82,13 +89,30 @@ keys! {
         .default_doc("the source's");
 }
 
-pub fn decode(entry: &Table) -> Option<CreateStream> {
+pub fn decode(entry: &Table, variables: &Variables) -> Option<CreateStream> {
     let item = CREATE.item(entry)?;
     if item.is_text() {
         return item.parse(FLAG_OR_OVERRIDES.expected, boolean)?.then(CreateStream::default);
     }
     let table = item.table(FLAG_OR_OVERRIDES.expected)?;
-    let create = CreateStream { subjects: SUBJECTS.value(&table), overrides: overrides(&table) };
+    let items = SUBJECTS.items(&table);
+    let checked = items.iter().inspect(|item| variables.check_text(item));
+    let subjects = checked.filter_map(|item| FILTERS.of.parse_item(item)).collect();
+    let create = CreateStream { subjects, overrides: overrides(&table), ..CreateStream::default() };
+    table.done();
+    Some(create)
+}
+
+/// Decodes [`TRUE_OR_OVERRIDES`].
+pub fn decode_overrides(item: &Item) -> Option<CreateStream> {
+    if item.is_text() {
+        return item.parse(TRUE_OR_OVERRIDES.expected, |text| match boolean(text)? {
+            true => Ok(CreateStream::default()),
+            false => Err("is not supported, because this entry always creates its missing streams"),
+        });
+    }
+    let table = item.table(TRUE_OR_OVERRIDES.expected)?;
+    let create = CreateStream { overrides: overrides(&table), ..CreateStream::default() };
     table.done();
     Some(create)
 }
@@ -128,6 +152,17 @@ fn overrides(table: &Table) -> BTreeMap<&'static str, StreamSetting> {
 const FLAG_OR_OVERRIDES: Raw = Raw {
     expected: "true, false, or a section with stream settings such as num_replicas",
     schema: |children| extended(children, json!({"type": ["boolean", "object"]})),
+};
+
+/// The `create` of whole streams, which keep their source's subjects.
+pub const TRUE_OR_OVERRIDES: Raw = Raw {
+    expected: "true, or a section with stream settings such as num_replicas",
+    schema: |section| {
+        let described =
+            |key: &KeyInfo| extended(key.syntax.schema(Value::Null), json!({"description": key.description}));
+        let properties: Value = OVERRIDE_KEYS.iter().map(|key| (key.name(), described(key))).collect();
+        extended(section, json!({"type": ["boolean", "object"], "not": {"const": false}, "properties": properties}))
+    },
 };
 
 const FILTERS: List<Filter> = List { expected: "a list of subjects", of: &values::SUBJECT };

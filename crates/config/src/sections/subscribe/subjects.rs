@@ -1,17 +1,18 @@
 //! The entries of `subscribe.nats_subjects`.
 
 use rhio_core::messages::subject_map::SubjectMap;
-use rhio_core::settings::router::{ConsumerPatterns, OnMissingMessage, Start, SubscribeSubject, WriteOptions};
+use rhio_core::settings::router::{ConsumerPatterns, OnMissingMessage, Start, SubscribeSubject};
 use rhio_core::subject::Filter;
 use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use super::{author, create, with_author};
+use super::variables::Variables;
+use super::{author, create, with_author, write_options};
 use crate::key::{Key, key, keys, raw};
-use crate::reader::{At, Item, Table};
+use crate::reader::{At, Item};
 use crate::sections::context::Context;
-use crate::sections::filters;
+use crate::sections::{filters, patterns};
 use crate::types::{Choice, Raw, Text, array_of};
 use crate::units::integer;
 use crate::values;
@@ -30,8 +31,8 @@ keys! {
     SUBJECT: Key<Filter> = key("subscribe.nats_subjects[].subject", &values::SUBJECT).required();
     /// Destination stream; it must capture the local subjects.
     STREAM: Key<String> = key("subscribe.nats_subjects[].stream", &values::STREAM).required();
-    /// The author's [name](#names).
-    NODE: Key = raw("subscribe.nats_subjects[].node", &values::PEER).default_doc("required, or `public_key`");
+    /// The author's [name](#names), or a [pattern](#patterns) of names.
+    NODE: Key = raw("subscribe.nats_subjects[].node", &patterns::NODE).default_doc("required, or `public_key`");
     /// The author's public key.
     PUBLIC_KEY: Key = raw("subscribe.nats_subjects[].public_key", &values::PUBLIC_KEY)
         .default_doc("required, or `node`");
@@ -71,15 +72,21 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeSubject)> 
         Some(item) => subject_map(&item, subject.as_ref()),
         None => Some(SubjectMap::default()),
     };
-    let writes = write_options(&table);
+    let writes = write_options(&table, &EXCLUSIVE, &DEDUPLICATE, &STRICT_ORDER);
     let paused = PAUSED.value(&table);
     let consumers = CONSUMERS.value(&table);
-    let create = create::decode(&table);
+    let variables = Variables::of_subject(&table, &NODE);
+    for item in [SUBJECT.name(), STREAM.name(), LOCAL_SUBJECT.name()].into_iter().filter_map(|key| table.get(key)) {
+        variables.check_text(&item);
+    }
+    let create = create::decode(&table, &variables);
     let at = SUBJECT.at(&table);
     table.done();
     let entry = SubscribeSubject {
         name,
+        pattern: None,
         subject: subject?,
+        source_stream: None,
         stream: stream?,
         author: author?,
         missing,
@@ -91,21 +98,6 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeSubject)> 
         paused,
     };
     Some((at, entry))
-}
-
-fn write_options(table: &Table) -> Option<WriteOptions> {
-    let writes = WriteOptions {
-        exclusive: EXCLUSIVE.value(table),
-        deduplicate: DEDUPLICATE.value(table),
-        strict_order: STRICT_ORDER.value(table),
-    };
-    if writes.exclusive && writes.deduplicate {
-        let message = "is set together with \"exclusive\", expected only one of them: \"exclusive\" if nothing else \
-                       writes to the stream, otherwise \"deduplicate\"";
-        DEDUPLICATE.problem(table, message.into());
-        return None;
-    }
-    Some(writes)
 }
 
 fn subject_map(item: &Item, source: Option<&Filter>) -> Option<SubjectMap> {

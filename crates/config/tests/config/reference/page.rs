@@ -68,6 +68,23 @@ among nodes, among publications and among subscriptions.
 `node` and `allow` may name a peer that is not in `nodes`. The name then refers to the peer that joins under it; until then a
 subscription waits and an `allow` item grants nothing. rhio warns if such a name is one typo away from a name in `nodes`.
 
+## Patterns
+
+`*` matches any characters in `match` and `exclude` of `streams`, in `bucket` and `remote_bucket`, and in a subscription's `node`.
+A pattern matches the whole name and is case-sensitive. Quote a value that starts with `*` or `{`. See the
+[guide](../guides/patterns.md).
+
+| Variable | Needs a pattern in | Is replaced in |
+| --- | --- | --- |
+| `{node}` | `node` | `subject`, `local_subject`, `stream`, `create.subjects`, `remote_bucket`, and the keys of the next row |
+| `{bucket}` | `remote_bucket` | `local_bucket`, `prefix`, `local_prefix`, `backup_prefix` |
+
+Without its pattern, a variable is an error in a bucket name; elsewhere it is literal text, with a warning. In an entry with a
+pattern, any other word in braces is an error.
+
+Each matched bucket needs its own destination. So `local_bucket`, `local_prefix` or `prefix` must have `{bucket}`, or `{node}` if
+only `node` is a pattern. Conflicts that depend on the matches appear in the status, as `pattern-refused`.
+
 ## Secret files
 
 Every secret has a `_file` form, such as `password_file`, whose value is a path. The file is a regular text file of at most 64 KiB;

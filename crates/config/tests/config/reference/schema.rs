@@ -32,7 +32,7 @@ fn description(key: &KeyInfo) -> &'static str {
     if key.description != "As for subjects." {
         return key.description;
     }
-    let path = key.path.replace("s3_buckets", "nats_subjects");
+    let path = key.path.replace("s3_buckets", "nats_subjects").replace("streams", "nats_subjects");
     keys().find(|other| other.path == path).unwrap().description
 }
 
