@@ -18,6 +18,7 @@ mod collections;
 mod instance;
 mod nats;
 mod node;
+mod patterns;
 mod port;
 mod reload_health;
 mod replica;

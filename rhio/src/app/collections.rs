@@ -34,7 +34,9 @@ pub fn desired(config: &Config, me: PublicKey) -> DesiredEntries {
         desired.repaired_streams.push(stream.clone());
         desired.subscribe.nats_subjects.extend(others.iter().map(|member| SubscribeSubject {
             name: Some(format!("{name}@{}", config.title(member))),
+            pattern: None,
             subject: subject.clone(),
+            source_stream: None,
             stream: stream.clone(),
             author: member.clone(),
             missing: Default::default(),
@@ -47,6 +49,7 @@ pub fn desired(config: &Config, me: PublicKey) -> DesiredEntries {
         }));
         desired.publish.nats_subjects.push(PublishSubject {
             name: Some(format!("{name}@self")),
+            pattern: None,
             subject,
             stream,
             allow: Some(others),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use rhio_core::backoff::Delays;
 use rhio_core::id::PublicKey;
 use rhio_core::throttle::Throttle;
@@ -23,6 +24,8 @@ const REPEAT: Duration = Duration::from_secs(60);
 /// Timeout of one request that tests new settings, and of the whole test.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The most streams that are tested at once.
+const MAX_STREAM_TESTS: usize = 32;
 
 /// A client and the state stream behind it.
 #[derive(Clone)]
@@ -69,9 +72,11 @@ impl Connection {
     pub async fn test(config: &rhio_config::Nats, me: PublicKey, required: &BTreeSet<String>) -> Result<Self, String> {
         let attempt = async {
             let client = open_client(config).await.map_err(|error| error.to_string())?;
-            for name in required {
-                let found = AccountInspector::new(&client, REQUEST_TIMEOUT).stream(name).await;
-                found.map_err(|error| format!("stream '{name}': {}", Diagnostic::from(&error)))?;
+            let inspector = AccountInspector::new(&client, REQUEST_TIMEOUT);
+            for batch in Vec::from_iter(required).chunks(MAX_STREAM_TESTS) {
+                for (name, found) in batch.iter().zip(join_all(batch.iter().map(|name| inspector.stream(name))).await) {
+                    found.map_err(|error| format!("stream '{name}': {}", Diagnostic::from(&error)))?;
+                }
             }
             let state = StateStore::open(&client, &config.state, me).await;
             Ok(Self { client, state: Arc::new(state.map_err(|error| Diagnostic::from(&error).to_string())?) })

@@ -10,8 +10,9 @@ use anyhow::{Result, anyhow};
 use futures_util::{StreamExt, stream};
 use rhio_api::model::CheckState;
 use rhio_config::{Config, SubscribeBucket};
+use rhio_nats::listing;
 use rhio_router::traces::Traces;
-use rhio_router::{Buckets, Diagnostic};
+use rhio_router::{Buckets, Diagnostic, ErrorCode};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -22,7 +23,7 @@ use super::nats::{self, Connection};
 use super::reload_health::ReloadHealth;
 use super::replica::Replica;
 use super::revision::{self, Change, Revision, Update};
-use super::{collections, summary};
+use super::{collections, patterns, summary};
 use crate::status::checks::{self, Dependencies, Subject};
 use crate::status::overview::Overview;
 use crate::telemetry::otlp::Export;
@@ -177,7 +178,13 @@ impl Node {
         }
         let mut required = self.healthy(revision::streams(&new.config), Subject::Stream);
         required.extend(collections::streams_in_use(&new.config, &self.overview.collections()));
+        let active = patterns::expanded(self.overview.router_status()).filter(|entry| entry.is_active);
+        required.extend(active.filter_map(|entry| entry.stream));
         let tested = Connection::test(&new.config.nats, self.overview.public_key(), &required).await?;
+        if !new.config.publish.streams.is_empty() || !new.config.subscribe.streams.is_empty() {
+            patterns::test_listing(listing::streams(&tested.client), listing::streams(&self.clients.nats.client))
+                .await?;
+        }
         let is_same_verifier = tested.client.pins_server() == self.clients.nats.client.pins_server();
         // Credentials can lead to another account, and a router must not have connections to two.
         let is_same_account = tested.state.is_same_stream(&self.clients.nats.state);
@@ -193,8 +200,16 @@ impl Node {
         let buckets = Buckets::open(new.config.s3.as_ref()).map_err(|error| format!("{error:#}"))?;
         // A section that is added has nothing to break, and one that is removed nothing to test.
         if self.applied.config.s3.is_some() && new.config.s3.is_some() {
-            let names = revision::buckets(&new.config);
-            test_s3(&buckets, &new.config, &self.healthy(names, Subject::Bucket)).await?;
+            let mut required = self.healthy(revision::buckets(&new.config), Subject::Bucket);
+            let mut expanded = Vec::new();
+            for entry in patterns::expanded(self.overview.router_status()) {
+                required.extend(entry.bucket.clone().filter(|_| entry.is_active));
+                expanded.extend(entry.bucket.map(|name| (name, entry.prefix)));
+            }
+            test_s3(&buckets, &new.config, expanded, &required).await?;
+            if !new.config.publish.bucket_patterns.is_empty() {
+                patterns::test_listing(buckets.names(), self.clients.buckets.names()).await?;
+            }
         }
         Ok(if change == Change::Credentials { Step::Rotate } else { Step::Replace(buckets) })
     }
@@ -272,15 +287,29 @@ async fn flush(nats: &Connection) {
 }
 
 /// Tests new S3 settings. They work if they reach every entry's prefix in a `required` bucket, and at least one
-/// entry's.
-async fn test_s3(buckets: &Buckets, config: &Config, required: &BTreeSet<String>) -> Result<(), String> {
+/// entry's. `expanded` has the buckets and prefixes of patterns.
+async fn test_s3(
+    buckets: &Buckets,
+    config: &Config,
+    expanded: Vec<(String, String)>,
+    required: &BTreeSet<String>,
+) -> Result<(), String> {
     let published = config.publish.s3_buckets.iter().map(|entry| (entry.bucket.clone(), entry.filter.prefix.clone()));
     let subscribed = config.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::destination);
-    let scopes: BTreeSet<_> = published.chain(subscribed).collect();
+    // The new settings may be the first that are allowed to create a bucket.
+    let mut creatable = revision::created_buckets(config);
+    if config.subscribe.bucket_patterns.iter().any(|entry| entry.create) {
+        creatable.extend(expanded.iter().map(|(name, _)| name.clone()));
+    }
+    creatable.retain(|name| !required.contains(name));
+    let scopes: BTreeSet<_> = published.chain(subscribed).chain(expanded).collect();
     let deadline = Instant::now() + S3_TEST_TIMEOUT;
     let check = async |(name, prefix): &(String, String)| {
         let listed = async { buckets.find_in(name, prefix)?.check().await.map_err(|error| Diagnostic::from(&error)) };
         let error = match tokio::time::timeout_at(deadline, listed).await {
+            Ok(Err(error)) if error.error_code() == ErrorCode::BucketMissing && creatable.contains(name) => {
+                return None;
+            }
             Ok(outcome) => outcome.err()?.to_string(),
             Err(_) => format!("bucket '{name}': timed out after {} s", S3_TEST_TIMEOUT.as_secs()),
         };

@@ -116,6 +116,12 @@ pub fn buckets(config: &Config) -> BTreeSet<String> {
     published.chain(subscribed).cloned().collect()
 }
 
+/// The local buckets that entries create.
+pub fn created_buckets(config: &Config) -> BTreeSet<String> {
+    let creating = config.subscribe.s3_buckets.iter().filter(|entry| entry.create);
+    creating.filter_map(|entry| entry.local_bucket.clone()).collect()
+}
+
 fn creds_file(nats: &Nats) -> Option<&PathBuf> {
     match &nats.credentials {
         Some(Credentials::CredsFile(path)) => Some(path),

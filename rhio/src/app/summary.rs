@@ -23,10 +23,17 @@ pub fn started(config: &Config, file: Option<&Path>, me: PublicKey) {
         let readers = readers(&entry.allow);
         info!(code = "config_publish_subject", subject = %entry.subject, stream = entry.stream, readers, "publishing subject");
     }
-    for entry in &config.subscribe.nats_subjects {
+    for entry in config.subscribe.nats_subjects.iter().chain(&config.subscribe.subject_patterns) {
         info!(code = "config_subscribe_subject", subject = %entry.subject, stream = entry.stream, author = %entry.author, "subscribing to subject");
     }
-    for entry in &config.publish.s3_buckets {
+    for entry in &config.publish.streams {
+        let readers = readers(&entry.allow);
+        info!(code = "config_publish_streams", pattern = entry.selector.pattern, readers, "publishing streams");
+    }
+    for entry in &config.subscribe.streams {
+        info!(code = "config_subscribe_streams", pattern = entry.selector.pattern, author = %entry.author, "subscribing to streams");
+    }
+    for entry in config.publish.s3_buckets.iter().chain(&config.publish.bucket_patterns) {
         info!(
             code = "config_publish_bucket",
             bucket = entry.bucket,
@@ -34,7 +41,7 @@ pub fn started(config: &Config, file: Option<&Path>, me: PublicKey) {
             "publishing bucket"
         );
     }
-    for entry in &config.subscribe.s3_buckets {
+    for entry in config.subscribe.s3_buckets.iter().chain(&config.subscribe.bucket_patterns) {
         info!(code = "config_subscribe_bucket", bucket = entry.remote_bucket, into = entry.local_bucket, fetch = entry.fetch.name(), author = %entry.author, "subscribing to bucket");
     }
     let nodes =
@@ -68,15 +75,16 @@ pub fn reloaded(config: &Config, why: &str) {
         code = "config_reloaded",
         why,
         config_revision = config.revision,
-        publications = config.publish.nats_subjects.len() + config.publish.s3_buckets.len(),
-        subscriptions = config.subscribe.nats_subjects.len() + config.subscribe.s3_buckets.len(),
+        publications = config.publication_count(),
+        subscriptions = config.subscription_count(),
         collections = config.collections.len(),
         nodes = config.nodes.len(),
         "configuration reloaded"
     );
 }
 
-/// Sets the servers, streams and buckets that the health checks cover.
+/// Sets the servers, streams and buckets that the health checks cover. Those of patterns come and go, so they do not
+/// affect readiness, and their entries report their errors.
 pub fn expect(checks: &Checks, config: &Config) {
     let servers: Vec<String> = config.nats.endpoint.iter().map(ToString::to_string).collect();
     checks.name(Subject::Nats, servers.join(", "));
@@ -91,5 +99,7 @@ pub fn expect(checks: &Checks, config: &Config) {
     }
     checks.expect(revision::streams(config), buckets);
     let creating = config.subscribe.nats_subjects.iter().filter(|entry| entry.create.is_some());
-    checks.set_creatable(&creating.map(|entry| entry.stream.as_str()).collect());
+    let streams = creating.map(|entry| Subject::Stream(entry.stream.clone()));
+    let buckets = revision::created_buckets(config).into_iter().map(Subject::Bucket);
+    checks.set_creatable(&streams.chain(buckets).collect());
 }

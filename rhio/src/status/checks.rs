@@ -62,14 +62,16 @@ struct Probe {
     uses: Vec<BucketUse>,
     /// The uses have changed since the last check.
     has_new_uses: bool,
-    /// A subscription creates this stream.
+    /// A subscription creates this stream or bucket.
     is_creatable: bool,
 }
 
 impl Probe {
     fn awaits_creation(&self) -> bool {
         let cause = self.error.as_ref().map(|error| error.diagnostic.error_code());
-        self.is_creatable && self.ok == Some(false) && cause == Some(ErrorCode::StreamMissing)
+        self.is_creatable
+            && self.ok == Some(false)
+            && matches!(cause, Some(ErrorCode::StreamMissing | ErrorCode::BucketMissing))
     }
 }
 
@@ -100,11 +102,11 @@ impl Checks {
         }
     }
 
-    /// Marks the expected streams that a subscription creates. While one is missing, it has no result and the subscription
-    /// reports why. Creation needs the author, which may be unable to reach an unready node.
-    pub fn set_creatable(&self, streams: &BTreeSet<&str>) {
+    /// Marks the expected streams and buckets that a subscription creates. While one is missing, it has no result and the
+    /// subscription reports why. Creation needs the author, which may be unable to reach an unready node.
+    pub fn set_creatable(&self, creatable: &BTreeSet<Subject>) {
         for (subject, probe) in self.probes.write().iter_mut() {
-            probe.is_creatable = matches!(subject, Subject::Stream(name) if streams.contains(name.as_str()));
+            probe.is_creatable = creatable.contains(subject);
         }
     }
 

@@ -13,6 +13,7 @@ use testkit::checker::{Record, Running, Witness};
 use testkit::{Cluster, LogEvent, PortLease, Rhio, eventually};
 
 mod declared;
+mod patterns;
 mod settings;
 
 const RELOADED: &str = "config_reloaded";
