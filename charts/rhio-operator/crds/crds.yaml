@@ -485,11 +485,37 @@ spec:
                             local_bucket:
                               nullable: true
                               type: string
+                            matches:
+                              description: What a pattern has selected.
+                              nullable: true
+                              properties:
+                                gone:
+                                  description: Copies whose source is no longer published.
+                                  format: int64
+                                  type: integer
+                                matched:
+                                  description: Those with a publication or subscription.
+                                  format: int64
+                                  type: integer
+                                refused:
+                                  description: Those that cannot be replicated.
+                                  format: int64
+                                  type: integer
+                                skipped:
+                                  description: Those that are left out by design, such as mirrors.
+                                  format: int64
+                                  type: integer
+                              required:
+                              - gone
+                              - matched
+                              - refused
+                              - skipped
+                              type: object
                             remote_bucket:
                               nullable: true
                               type: string
                             source:
-                              description: The author's public key.
+                              description: The author's public key, or the pattern of the authors' names.
                               nullable: true
                               type: string
                             status:
@@ -526,11 +552,37 @@ spec:
                             local_bucket:
                               nullable: true
                               type: string
+                            matches:
+                              description: What a pattern has selected.
+                              nullable: true
+                              properties:
+                                gone:
+                                  description: Copies whose source is no longer published.
+                                  format: int64
+                                  type: integer
+                                matched:
+                                  description: Those with a publication or subscription.
+                                  format: int64
+                                  type: integer
+                                refused:
+                                  description: Those that cannot be replicated.
+                                  format: int64
+                                  type: integer
+                                skipped:
+                                  description: Those that are left out by design, such as mirrors.
+                                  format: int64
+                                  type: integer
+                              required:
+                              - gone
+                              - matched
+                              - refused
+                              - skipped
+                              type: object
                             remote_bucket:
                               nullable: true
                               type: string
                             source:
-                              description: The author's public key.
+                              description: The author's public key, or the pattern of the authors' names.
                               nullable: true
                               type: string
                             status:
@@ -573,11 +625,37 @@ spec:
                             local_bucket:
                               nullable: true
                               type: string
+                            matches:
+                              description: What a pattern has selected.
+                              nullable: true
+                              properties:
+                                gone:
+                                  description: Copies whose source is no longer published.
+                                  format: int64
+                                  type: integer
+                                matched:
+                                  description: Those with a publication or subscription.
+                                  format: int64
+                                  type: integer
+                                refused:
+                                  description: Those that cannot be replicated.
+                                  format: int64
+                                  type: integer
+                                skipped:
+                                  description: Those that are left out by design, such as mirrors.
+                                  format: int64
+                                  type: integer
+                              required:
+                              - gone
+                              - matched
+                              - refused
+                              - skipped
+                              type: object
                             remote_bucket:
                               nullable: true
                               type: string
                             source:
-                              description: The author's public key.
+                              description: The author's public key, or the pattern of the authors' names.
                               nullable: true
                               type: string
                             status:
@@ -614,11 +692,37 @@ spec:
                             local_bucket:
                               nullable: true
                               type: string
+                            matches:
+                              description: What a pattern has selected.
+                              nullable: true
+                              properties:
+                                gone:
+                                  description: Copies whose source is no longer published.
+                                  format: int64
+                                  type: integer
+                                matched:
+                                  description: Those with a publication or subscription.
+                                  format: int64
+                                  type: integer
+                                refused:
+                                  description: Those that cannot be replicated.
+                                  format: int64
+                                  type: integer
+                                skipped:
+                                  description: Those that are left out by design, such as mirrors.
+                                  format: int64
+                                  type: integer
+                              required:
+                              - gone
+                              - matched
+                              - refused
+                              - skipped
+                              type: object
                             remote_bucket:
                               nullable: true
                               type: string
                             source:
-                              description: The author's public key.
+                              description: The author's public key, or the pattern of the authors' names.
                               nullable: true
                               type: string
                             status:
@@ -700,10 +804,10 @@ spec:
     name: v1
     schema:
       openAPIV3Schema:
-        description: Publishes subjects of a stream.
+        description: Publishes subjects or streams.
         properties:
           spec:
-            description: The subjects to publish.
+            description: The subjects or whole streams to publish.
             properties:
               allow:
                 description: >-
@@ -729,19 +833,46 @@ spec:
                 nullable: true
                 type: string
               streamName:
-                description: The source stream.
+                description: The source stream of `subjects`.
                 minLength: 1
+                nullable: true
                 type: string
+              streams:
+                description: Whole streams, KV buckets and object stores.
+                items:
+                  properties:
+                    exclude:
+                      description: Names or patterns of streams that are left out.
+                      items:
+                        type: string
+                      nullable: true
+                      type: array
+                    match:
+                      description: The streams' name. `*` matches any characters.
+                      minLength: 1
+                      type: string
+                    name:
+                      description: A name for the daemon's status, metrics and commands.
+                      nullable: true
+                      type: string
+                  required:
+                  - match
+                  type: object
+                nullable: true
+                type: array
               subjects:
                 description: Subject filters.
                 items:
                   minLength: 1
                   type: string
+                nullable: true
                 type: array
-            required:
-            - streamName
-            - subjects
             type: object
+            x-kubernetes-validations:
+            - message: set spec.streamName with spec.subjects, or spec.streams
+              rule: >-
+                has(self.streamName) == has(self.subjects) && (has(self.subjects) ||
+                has(self.streams))
           status:
             default:
               observedGeneration: -1
@@ -771,11 +902,37 @@ spec:
                     local_bucket:
                       nullable: true
                       type: string
+                    matches:
+                      description: What a pattern has selected.
+                      nullable: true
+                      properties:
+                        gone:
+                          description: Copies whose source is no longer published.
+                          format: int64
+                          type: integer
+                        matched:
+                          description: Those with a publication or subscription.
+                          format: int64
+                          type: integer
+                        refused:
+                          description: Those that cannot be replicated.
+                          format: int64
+                          type: integer
+                        skipped:
+                          description: Those that are left out by design, such as mirrors.
+                          format: int64
+                          type: integer
+                      required:
+                      - gone
+                      - matched
+                      - refused
+                      - skipped
+                      type: object
                     remote_bucket:
                       nullable: true
                       type: string
                     source:
-                      description: The author's public key.
+                      description: The author's public key, or the pattern of the authors' names.
                       nullable: true
                       type: string
                     status:
@@ -864,7 +1021,7 @@ spec:
                 nullable: true
                 type: string
               subjects:
-                description: One entry per subject of the spec.
+                description: One entry per subject of the spec, and per item of `streams`.
                 items:
                   properties:
                     bucket:
@@ -881,11 +1038,37 @@ spec:
                     local_bucket:
                       nullable: true
                       type: string
+                    matches:
+                      description: What a pattern has selected.
+                      nullable: true
+                      properties:
+                        gone:
+                          description: Copies whose source is no longer published.
+                          format: int64
+                          type: integer
+                        matched:
+                          description: Those with a publication or subscription.
+                          format: int64
+                          type: integer
+                        refused:
+                          description: Those that cannot be replicated.
+                          format: int64
+                          type: integer
+                        skipped:
+                          description: Those that are left out by design, such as mirrors.
+                          format: int64
+                          type: integer
+                      required:
+                      - gone
+                      - matched
+                      - refused
+                      - skipped
+                      type: object
                     remote_bucket:
                       nullable: true
                       type: string
                     source:
-                      description: The author's public key.
+                      description: The author's public key, or the pattern of the authors' names.
                       nullable: true
                       type: string
                     status:
@@ -962,7 +1145,7 @@ spec:
         description: Replicates a peer's subjects.
         properties:
           spec:
-            description: The subjects to replicate.
+            description: The subjects or whole streams to replicate.
             properties:
               extraConfig:
                 description: Further keys for each of its entries, as named in the daemon's configuration.
@@ -970,7 +1153,9 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               node:
-                description: The author's name in the service's `nodes`.
+                description: |-
+                  The author's name in the service's `nodes`. With `*` it matches all such peers, including joined ones, and `{node}`
+                  stands for each name in subjects, destinations and prefixes.
                 nullable: true
                 type: string
               paused:
@@ -986,6 +1171,75 @@ spec:
                 description: The RhioService, if the namespace has several.
                 nullable: true
                 type: string
+              streams:
+                description: >-
+                  Whole streams, KV buckets and object stores, each into a stream of the same
+                  name.
+                items:
+                  properties:
+                    consumers:
+                      description: >-
+                        Durable consumers to follow, among those that the publication shares. `*`
+                        matches any characters.
+                      items:
+                        type: string
+                      nullable: true
+                      type: array
+                    create:
+                      description: |-
+                        Missing streams are always created. An object overrides the source's settings in JetStream's names, such as
+                        `num_replicas`.
+                      nullable: true
+                      x-kubernetes-preserve-unknown-fields: true
+                    deduplicate:
+                      description: >-
+                        Adds `Nats-Msg-Id`, which prevents duplicates within the stream's duplicate
+                        window. Not with `exclusive`.
+                      nullable: true
+                      type: boolean
+                    exclude:
+                      description: Names or patterns of streams that are left out.
+                      items:
+                        type: string
+                      nullable: true
+                      type: array
+                    exclusive:
+                      description: |-
+                        Declares that only this service writes to the stream, which enforces order and prevents duplicates. All
+                        subscriptions into the stream must agree.
+                      nullable: true
+                      type: boolean
+                    extraConfig:
+                      description: Further keys for this entry. They override those in `spec.extraConfig`.
+                      nullable: true
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    match:
+                      description: The streams' name. `*` matches any characters.
+                      minLength: 1
+                      type: string
+                    maxStreams:
+                      description: The most streams that it replicates. The default is 1000.
+                      format: int32
+                      maximum: 4096.0
+                      minimum: 1.0
+                      nullable: true
+                      type: integer
+                    name:
+                      description: A name for the daemon's status, metrics and commands.
+                      nullable: true
+                      type: string
+                    strictOrder:
+                      description: >-
+                        Keeps one message in flight, unless `exclusive` or the stream's `allow_batched`
+                        already enforces order.
+                      nullable: true
+                      type: boolean
+                  required:
+                  - match
+                  type: object
+                nullable: true
+                type: array
               subscriptions:
                 description: Subjects and their destinations.
                 items:
@@ -1051,10 +1305,12 @@ spec:
                   - stream
                   - subject
                   type: object
+                nullable: true
                 type: array
-            required:
-            - subscriptions
             type: object
+            x-kubernetes-validations:
+            - message: set spec.subscriptions or spec.streams
+              rule: has(self.subscriptions) || has(self.streams)
           status:
             default:
               observedGeneration: -1
@@ -1084,11 +1340,37 @@ spec:
                     local_bucket:
                       nullable: true
                       type: string
+                    matches:
+                      description: What a pattern has selected.
+                      nullable: true
+                      properties:
+                        gone:
+                          description: Copies whose source is no longer published.
+                          format: int64
+                          type: integer
+                        matched:
+                          description: Those with a publication or subscription.
+                          format: int64
+                          type: integer
+                        refused:
+                          description: Those that cannot be replicated.
+                          format: int64
+                          type: integer
+                        skipped:
+                          description: Those that are left out by design, such as mirrors.
+                          format: int64
+                          type: integer
+                      required:
+                      - gone
+                      - matched
+                      - refused
+                      - skipped
+                      type: object
                     remote_bucket:
                       nullable: true
                       type: string
                     source:
-                      description: The author's public key.
+                      description: The author's public key, or the pattern of the authors' names.
                       nullable: true
                       type: string
                     status:
@@ -1177,7 +1459,7 @@ spec:
                 nullable: true
                 type: string
               subjects:
-                description: One entry per subject of the spec.
+                description: One entry per subject of the spec, and per item of `streams`.
                 items:
                   properties:
                     bucket:
@@ -1194,11 +1476,37 @@ spec:
                     local_bucket:
                       nullable: true
                       type: string
+                    matches:
+                      description: What a pattern has selected.
+                      nullable: true
+                      properties:
+                        gone:
+                          description: Copies whose source is no longer published.
+                          format: int64
+                          type: integer
+                        matched:
+                          description: Those with a publication or subscription.
+                          format: int64
+                          type: integer
+                        refused:
+                          description: Those that cannot be replicated.
+                          format: int64
+                          type: integer
+                        skipped:
+                          description: Those that are left out by design, such as mirrors.
+                          format: int64
+                          type: integer
+                      required:
+                      - gone
+                      - matched
+                      - refused
+                      - skipped
+                      type: object
                     remote_bucket:
                       nullable: true
                       type: string
                     source:
-                      description: The author's public key.
+                      description: The author's public key, or the pattern of the authors' names.
                       nullable: true
                       type: string
                     status:
@@ -1286,7 +1594,7 @@ spec:
                 nullable: true
                 type: array
               buckets:
-                description: Source buckets.
+                description: Source buckets. `*` matches any characters.
                 items:
                   minLength: 1
                   type: string
@@ -1342,11 +1650,37 @@ spec:
                     local_bucket:
                       nullable: true
                       type: string
+                    matches:
+                      description: What a pattern has selected.
+                      nullable: true
+                      properties:
+                        gone:
+                          description: Copies whose source is no longer published.
+                          format: int64
+                          type: integer
+                        matched:
+                          description: Those with a publication or subscription.
+                          format: int64
+                          type: integer
+                        refused:
+                          description: Those that cannot be replicated.
+                          format: int64
+                          type: integer
+                        skipped:
+                          description: Those that are left out by design, such as mirrors.
+                          format: int64
+                          type: integer
+                      required:
+                      - gone
+                      - matched
+                      - refused
+                      - skipped
+                      type: object
                     remote_bucket:
                       nullable: true
                       type: string
                     source:
-                      description: The author's public key.
+                      description: The author's public key, or the pattern of the authors' names.
                       nullable: true
                       type: string
                     status:
@@ -1435,7 +1769,7 @@ spec:
                 nullable: true
                 type: string
               subjects:
-                description: One entry per subject of the spec.
+                description: One entry per subject of the spec, and per item of `streams`.
                 items:
                   properties:
                     bucket:
@@ -1452,11 +1786,37 @@ spec:
                     local_bucket:
                       nullable: true
                       type: string
+                    matches:
+                      description: What a pattern has selected.
+                      nullable: true
+                      properties:
+                        gone:
+                          description: Copies whose source is no longer published.
+                          format: int64
+                          type: integer
+                        matched:
+                          description: Those with a publication or subscription.
+                          format: int64
+                          type: integer
+                        refused:
+                          description: Those that cannot be replicated.
+                          format: int64
+                          type: integer
+                        skipped:
+                          description: Those that are left out by design, such as mirrors.
+                          format: int64
+                          type: integer
+                      required:
+                      - gone
+                      - matched
+                      - refused
+                      - skipped
+                      type: object
                     remote_bucket:
                       nullable: true
                       type: string
                     source:
-                      description: The author's public key.
+                      description: The author's public key, or the pattern of the authors' names.
                       nullable: true
                       type: string
                     status:
@@ -1545,6 +1905,10 @@ spec:
                         deletes.
                       nullable: true
                       type: string
+                    create:
+                      description: Creates `localBucket` if it is missing.
+                      nullable: true
+                      type: boolean
                     deletes:
                       description: >-
                         Whether replicas are kept (the default) or deleted when the author deletes an
@@ -1578,7 +1942,9 @@ spec:
                       nullable: true
                       type: string
                     remoteBucket:
-                      description: The author's bucket.
+                      description: >-
+                        The author's bucket. `*` matches any characters, and `{bucket}` then stands for
+                        each name in the destination.
                       minLength: 1
                       type: string
                   required:
@@ -1591,7 +1957,9 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               node:
-                description: The author's name in the service's `nodes`.
+                description: |-
+                  The author's name in the service's `nodes`. With `*` it matches all such peers, including joined ones, and `{node}`
+                  stands for each name in subjects, destinations and prefixes.
                 nullable: true
                 type: string
               paused:
@@ -1639,11 +2007,37 @@ spec:
                     local_bucket:
                       nullable: true
                       type: string
+                    matches:
+                      description: What a pattern has selected.
+                      nullable: true
+                      properties:
+                        gone:
+                          description: Copies whose source is no longer published.
+                          format: int64
+                          type: integer
+                        matched:
+                          description: Those with a publication or subscription.
+                          format: int64
+                          type: integer
+                        refused:
+                          description: Those that cannot be replicated.
+                          format: int64
+                          type: integer
+                        skipped:
+                          description: Those that are left out by design, such as mirrors.
+                          format: int64
+                          type: integer
+                      required:
+                      - gone
+                      - matched
+                      - refused
+                      - skipped
+                      type: object
                     remote_bucket:
                       nullable: true
                       type: string
                     source:
-                      description: The author's public key.
+                      description: The author's public key, or the pattern of the authors' names.
                       nullable: true
                       type: string
                     status:
@@ -1732,7 +2126,7 @@ spec:
                 nullable: true
                 type: string
               subjects:
-                description: One entry per subject of the spec.
+                description: One entry per subject of the spec, and per item of `streams`.
                 items:
                   properties:
                     bucket:
@@ -1749,11 +2143,37 @@ spec:
                     local_bucket:
                       nullable: true
                       type: string
+                    matches:
+                      description: What a pattern has selected.
+                      nullable: true
+                      properties:
+                        gone:
+                          description: Copies whose source is no longer published.
+                          format: int64
+                          type: integer
+                        matched:
+                          description: Those with a publication or subscription.
+                          format: int64
+                          type: integer
+                        refused:
+                          description: Those that cannot be replicated.
+                          format: int64
+                          type: integer
+                        skipped:
+                          description: Those that are left out by design, such as mirrors.
+                          format: int64
+                          type: integer
+                      required:
+                      - gone
+                      - matched
+                      - refused
+                      - skipped
+                      type: object
                     remote_bucket:
                       nullable: true
                       type: string
                     source:
-                      description: The author's public key.
+                      description: The author's public key, or the pattern of the authors' names.
                       nullable: true
                       type: string
                     status:

@@ -42,6 +42,11 @@ impl Kind {
     pub const ALL: [Self; 5] =
         [Self::Service, Self::Stream, Self::StreamSubscription, Self::Store, Self::StoreSubscription];
 
+    /// Whether it publishes or subscribes to buckets.
+    pub fn has_buckets(self) -> bool {
+        matches!(self, Self::Store | Self::StoreSubscription)
+    }
+
     /// Its names in the API.
     pub fn api_resource(self) -> ApiResource {
         match self {

@@ -78,7 +78,7 @@ pub struct ReplicationStatus {
     /// The resource that it has lost a conflict with.
     #[serde(rename = "conflictsWith", skip_serializing_if = "Option::is_none")]
     pub conflicts_with: Option<String>,
-    /// One entry per subject of the spec.
+    /// One entry per subject of the spec, and per item of `streams`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subjects: Option<Vec<EntryStatus>>,
     /// One entry per bucket of the spec.
@@ -133,11 +133,26 @@ pub struct EntryStatus {
     pub last_error: Option<String>,
     /// When this entry last changed, in milliseconds since 1970.
     pub last_check_time: Option<i64>,
+    /// What a pattern has selected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub matches: Option<MatchCounts>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
+pub struct MatchCounts {
+    /// Those with a publication or subscription.
+    pub matched: i64,
+    /// Those that are left out by design, such as mirrors.
+    pub skipped: i64,
+    /// Those that cannot be replicated.
+    pub refused: i64,
+    /// Copies whose source is no longer published.
+    pub gone: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct EntryNames {
-    /// The author's public key.
+    /// The author's public key, or the pattern of the authors' names.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -226,8 +226,29 @@ fn check(service: &Configuration, members: &[&Member]) -> Result<(), Refusal> {
     let error = rhio_config::load_detached(&config.to_string(), Files::new()).err();
     match error.as_ref().and_then(|error| error.problems().first()) {
         Some(problem) => Err(explain(problem, members)),
-        None => Ok(()),
+        None => check_claims(members),
     }
+}
+
+/// Refuses a pattern that overlaps an entry of another resource.
+fn check_claims(members: &[&Member]) -> Result<(), Refusal> {
+    let claims = members.iter().enumerate().flat_map(|(position, member)| {
+        member.entries.iter().filter_map(move |entry| Some((position, &member.resource, entry.claim.as_ref()?)))
+    });
+    for (position, resource, claim) in claims.clone().filter(|(.., claim)| claim.is_dynamic) {
+        let mut others = claims.clone().filter(|(at, other, _)| *at != position && other.kind == resource.kind);
+        if let Some((at, other, theirs)) = others.find(|(.., theirs)| claim.overlaps(theirs)) {
+            let message = format!(
+                "\"{}\" of {resource} overlaps \"{}\" of {other}, expected each {} in only one of them",
+                claim.names.pattern,
+                theirs.names.pattern,
+                if resource.kind.has_buckets() { "bucket" } else { "stream" },
+            );
+            let earlier = if at < position { other } else { resource };
+            return Err(Refusal { message, names: Some(earlier.to_string()) });
+        }
+    }
+    Ok(())
 }
 
 /// Restates a problem in terms of resources instead of positions in the configuration.
@@ -238,7 +259,9 @@ fn explain(problem: &rhio_config::Problem, members: &[&Member]) -> Refusal {
     let mut names = None;
     for list in LISTS {
         let of_kind = members.iter().filter(|member| member.resource.kind == list.kind);
-        let items = of_kind.flat_map(|member| member.entries.iter().enumerate().map(|entry| (&member.resource, entry)));
+        let items = of_kind.flat_map(|member| {
+            member.entries.iter().filter(|entry| entry.list == list).enumerate().map(|entry| (&member.resource, entry))
+        });
         for (position, (resource, (index, entry))) in items.enumerate() {
             let key = format!("{}.{}[{position}]", list.section, list.key);
             let is_last = members.last().is_some_and(|last| Arc::ptr_eq(&last.resource, resource));
@@ -247,7 +270,10 @@ fn explain(problem: &rhio_config::Problem, members: &[&Member]) -> Refusal {
             }
             if let Some(field) = problem.key().strip_prefix(&key) {
                 let field = entry_field(field, &entry.extra_keys).replacen('.', ", ", 1);
-                place = format!("spec.{}[{index}]{field}", list.field);
+                place = match field.as_str() {
+                    ", node" => "spec.node".to_owned(),
+                    _ => format!("spec.{}[{index}]{field}", list.field),
+                };
             }
             if let Some((before, after)) = message.split_once(&key) {
                 let field = |letter: char| letter == '.' || letter == '_' || letter.is_ascii_lowercase();

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::Problem;
 use super::credentials::{API_CERT, API_KEY, API_TOKEN, Credentials, is_ca_file};
-use super::entries::{Entry, LISTS};
+use super::entries::{Entry, LISTS, List};
 use super::extra::{self, Extra, extend_entry};
 use super::names::{BLOBS_DIR, KEY_DIR, KEY_FILE, copy_path};
 use super::volumes::Volumes;
@@ -50,13 +50,22 @@ pub(super) fn document<'a>(service: &Configuration, entries: impl Iterator<Item 
         "s3": service.s3.as_ref().map(|s3| json!({"endpoint": s3.endpoint, "region": s3.region})),
     });
     for list in LISTS {
-        let items = entries.clone().filter(|entry| entry.id.kind == list.kind).map(|entry| entry.config.clone());
-        set(&mut config, &format!("{}.{}", list.section, list.key), items.collect());
+        let items = entries.clone().filter(|entry| entry.list == list).map(|entry| entry.config.clone());
+        set_list(&mut config, list, items.collect());
     }
     // Merged last, because a null in a collection's schema has a meaning.
     let mut config = without_nulls(config);
     extra::merge(&mut config, Extra::of(service).settings.into());
     config
+}
+
+/// Leaves out an unused `streams`, because an older image would reject the key.
+pub(super) fn set_list(config: &mut Value, list: List, items: Vec<Value>) {
+    if !items.is_empty() || !list.has_whole_streams() {
+        set(config, &list.path(), items.into());
+    } else if let Some(Value::Object(section)) = config.get_mut(list.section) {
+        section.remove(list.key);
+    }
 }
 
 /// An item of `nodes`, and the keys that its `extraConfig` has added or why that is left out.

@@ -1,33 +1,72 @@
 //! The entries that a resource adds to the daemon's configuration.
 
+use rhio_config::Selector;
+use rhio_config::patterns::{BUCKET_VARIABLE, NODE_VARIABLE, is_pattern};
 use serde_json::{Value, json};
 
 use super::Problem;
-use super::extra::extend_entry;
+use super::claims::Claim;
+use super::extra::{extend_entry, merge};
 use crate::api::{
-    Configuration, EntryNames, Kind, Resource, StoreSpec, StoreSubscriptionSpec, StreamSpec, StreamSubscriptionSpec,
-    SubscriptionSpec,
+    Configuration, EntryNames, Kind, Resource, SOURCE_REQUIRED, SUBSCRIPTION_REQUIRED, StoreSpec,
+    StoreSubscriptionSpec, StreamOptions, StreamSelector, StreamSpec, StreamSubscriptionSpec, SubscriptionSpec,
 };
 
 const EXTRA: &str = "spec.extraConfig";
+/// The subject filter of a whole stream.
+const ALL_SUBJECTS: &str = ">";
 
 /// One publication or subscription.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Identifies it in the daemon's status.
+    /// Identifies it in the daemon's status. For a pattern, the fields have its wildcards and variables.
     pub id: EntryId,
+    /// Set if the daemon expands it.
+    pub pattern: Option<PatternId>,
     /// The item of `config.yaml`.
     pub config: Value,
     /// A likely mistake that does not keep it from running.
     pub warning: Option<Problem>,
     /// The keys of `config` that come from `extraConfig`.
     pub(super) extra_keys: Vec<String>,
+    pub(super) list: List,
+    pub(super) claim: Option<Claim>,
 }
 
 impl Entry {
-    fn new(id: EntryId, mut config: Value, list: &str, extra: &[(&str, Option<&Value>)]) -> Result<Self, Problem> {
-        let extra_keys = extend_entry(&mut config, list, extra)?;
-        Ok(Self { id, config, warning: None, extra_keys })
+    fn new(id: EntryId, mut config: Value, list: List, extra: &[(&str, Option<&Value>)]) -> Result<Self, Problem> {
+        let extra_keys = extend_entry(&mut config, &list.path(), extra)?;
+        let pattern = PatternId::of(&id, list, config.get("name").and_then(Value::as_str));
+        Ok(Self { id, pattern, config, warning: None, extra_keys, list, claim: None })
+    }
+
+    /// Whether it may use this local stream or bucket.
+    pub(crate) fn may_use(&self, local: &str) -> bool {
+        self.claim.as_ref().map_or(self.id.local == local, |claim| claim.names.selects(local))
+    }
+}
+
+/// The fields that identify an item of `patterns` in the daemon's status.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
+pub struct PatternId {
+    /// Its `name`, or else its pattern.
+    pub name: String,
+    section: String,
+    selects: String,
+    node: Option<String>,
+}
+
+impl PatternId {
+    fn of(id: &EntryId, list: List, name: Option<&str>) -> Option<Self> {
+        let selects = if list.has_whole_streams() { &id.local } else { &id.name };
+        let has_bucket_pattern = id.kind.has_buckets() && is_pattern(selects);
+        let has_node_pattern = is_pattern(&id.author);
+        (list.has_whole_streams() || has_bucket_pattern || has_node_pattern).then(|| Self {
+            name: name.unwrap_or(if has_node_pattern { &id.author } else { selects }).to_owned(),
+            section: list.path(),
+            selects: selects.clone(),
+            node: Some(id.author.clone()).filter(|author| !author.is_empty()),
+        })
     }
 }
 
@@ -40,7 +79,7 @@ pub struct EntryId {
     pub name: String,
     /// The local stream or bucket; empty for a subscription to a catalog alone.
     pub local: String,
-    /// The author's public key in lower case; empty for a publication.
+    /// The author's public key in lower case, or a pattern of names; empty for a publication.
     pub author: String,
     /// What a bucket subscription's local keys start with.
     pub scope: String,
@@ -65,7 +104,7 @@ impl EntryId {
 }
 
 /// Where a kind's entries are in the configuration and in the spec.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct List {
     pub kind: Kind,
     pub section: &'static str,
@@ -73,75 +112,117 @@ pub(super) struct List {
     pub field: &'static str,
 }
 
-pub(super) const LISTS: [List; 4] = [
-    List { kind: Kind::Stream, section: "publish", key: "nats_subjects", field: "subjects" },
-    List { kind: Kind::Store, section: "publish", key: "s3_buckets", field: "buckets" },
-    List { kind: Kind::StreamSubscription, section: "subscribe", key: "nats_subjects", field: "subscriptions" },
-    List { kind: Kind::StoreSubscription, section: "subscribe", key: "s3_buckets", field: "buckets" },
+impl List {
+    pub fn path(self) -> String {
+        format!("{}.{}", self.section, self.key)
+    }
+
+    pub fn has_whole_streams(self) -> bool {
+        self.key == "streams"
+    }
+}
+
+const PUBLISHED_SUBJECTS: List =
+    List { kind: Kind::Stream, section: "publish", key: "nats_subjects", field: "subjects" };
+const PUBLISHED_STREAMS: List = List { key: "streams", field: "streams", ..PUBLISHED_SUBJECTS };
+const PUBLISHED_BUCKETS: List = List { kind: Kind::Store, section: "publish", key: "s3_buckets", field: "buckets" };
+const SUBSCRIBED_SUBJECTS: List =
+    List { kind: Kind::StreamSubscription, section: "subscribe", key: "nats_subjects", field: "subscriptions" };
+const SUBSCRIBED_STREAMS: List = List { key: "streams", field: "streams", ..SUBSCRIBED_SUBJECTS };
+const SUBSCRIBED_BUCKETS: List =
+    List { kind: Kind::StoreSubscription, section: "subscribe", key: "s3_buckets", field: "buckets" };
+
+pub(super) const LISTS: [List; 6] = [
+    PUBLISHED_SUBJECTS,
+    PUBLISHED_STREAMS,
+    PUBLISHED_BUCKETS,
+    SUBSCRIBED_SUBJECTS,
+    SUBSCRIBED_STREAMS,
+    SUBSCRIBED_BUCKETS,
 ];
 
 /// The entries of a resource. Fails if its spec is malformed, or needs something that the service lacks.
 pub fn entries(resource: &Resource, service: &Configuration) -> Result<Vec<Entry>, Problem> {
     let entries = match resource.kind {
         Kind::Service => Vec::new(),
-        Kind::Stream => published_subjects(&resource.spec()?, service)?,
+        Kind::Stream => published_streams(&resource.spec()?, service)?,
         Kind::Store => published_buckets(&resource.spec()?, service)?,
-        Kind::StreamSubscription => subscribed_subjects(&resource.spec()?, service)?,
+        Kind::StreamSubscription => subscribed_streams(&resource.spec()?, service)?,
         Kind::StoreSubscription => subscribed_buckets(&resource.spec()?, service)?,
     };
-    let has_buckets = matches!(resource.kind, Kind::Store | Kind::StoreSubscription)
-        && entries.iter().any(|entry| !entry.id.local.is_empty());
+    let has_buckets = resource.kind.has_buckets() && entries.iter().any(|entry| !entry.id.local.is_empty());
     if has_buckets && service.s3.is_none() {
         return Err(Problem::invalid("buckets need spec.configuration.s3 in the RhioService"));
     }
     Ok(entries)
 }
 
-fn published_subjects(spec: &StreamSpec, service: &Configuration) -> Result<Vec<Entry>, Problem> {
-    let entries = spec.subjects.iter().map(|subject| {
-        let id = EntryId::new(Kind::Stream, subject, &spec.stream_name, "");
-        let config =
-            json!({"subject": subject, "stream": spec.stream_name, "allow": spec.allow, "consumers": spec.consumers});
-        let entry = Entry::new(id, config, "publish.nats_subjects", &[(EXTRA, spec.extra_config.as_ref())]);
-        entry.map(|entry| Entry { warning: unknown_reader(spec.allow.as_deref(), service), ..entry })
+fn published_streams(spec: &StreamSpec, service: &Configuration) -> Result<Vec<Entry>, Problem> {
+    if spec.stream_name.is_some() != spec.subjects.is_some() || spec.subjects.is_none() && spec.streams.is_none() {
+        return Err(Problem::invalid(SOURCE_REQUIRED));
+    }
+    let entry = |id, mut config, list, claim| {
+        merge(&mut config, json!({"allow": spec.allow, "consumers": spec.consumers}));
+        let entry = Entry::new(id, config, list, &[(EXTRA, spec.extra_config.as_ref())]);
+        entry.map(|entry| Entry { warning: unknown_reader(spec.allow.as_deref(), service), claim, ..entry })
+    };
+    let stream = spec.stream_name.as_deref().unwrap_or_default();
+    let subjects = spec.subjects.iter().flatten().map(|subject| {
+        let id = EntryId::new(Kind::Stream, subject, stream, "");
+        // A narrower filter has a log of its own.
+        let claim = (subject == ALL_SUBJECTS).then(|| Claim::new(stream, "*", false));
+        entry(id, json!({"subject": subject, "stream": stream}), PUBLISHED_SUBJECTS, claim)
     });
-    entries.collect()
+    let streams = spec.streams.iter().flatten().map(|item| {
+        let id = EntryId::new(Kind::Stream, ALL_SUBJECTS, &item.pattern, "");
+        entry(id, json!(item), PUBLISHED_STREAMS, Some(whole_streams(item, "*")))
+    });
+    subjects.chain(streams).collect()
 }
 
 fn published_buckets(spec: &StoreSpec, service: &Configuration) -> Result<Vec<Entry>, Problem> {
     let entries = spec.buckets.iter().map(|bucket| {
         let id = EntryId::new(Kind::Store, bucket, bucket, "");
         let config = json!({"bucket": bucket, "prefix": spec.prefix, "exclude": spec.exclude, "allow": spec.allow});
-        let entry = Entry::new(id, config, "publish.s3_buckets", &[(EXTRA, spec.extra_config.as_ref())]);
-        entry.map(|entry| Entry { warning: unknown_reader(spec.allow.as_deref(), service), ..entry })
+        let claim = Some(Claim::new(bucket, "*", is_pattern(bucket)));
+        let entry = Entry::new(id, config, PUBLISHED_BUCKETS, &[(EXTRA, spec.extra_config.as_ref())]);
+        entry.map(|entry| Entry { warning: unknown_reader(spec.allow.as_deref(), service), claim, ..entry })
     });
     entries.collect()
 }
 
-fn subscribed_subjects(spec: &StreamSubscriptionSpec, service: &Configuration) -> Result<Vec<Entry>, Problem> {
+fn subscribed_streams(spec: &StreamSubscriptionSpec, service: &Configuration) -> Result<Vec<Entry>, Problem> {
+    if spec.subscriptions.is_none() && spec.streams.is_none() {
+        return Err(Problem::invalid(SUBSCRIPTION_REQUIRED));
+    }
     let author = author(&spec.common, service)?;
-    let entries = spec.subscriptions.iter().enumerate().map(|(index, item)| {
+    let node = service.nodes.iter().find(|node| node.public_key.eq_ignore_ascii_case(&author));
+    let node = node.and_then(|node| node.name.as_deref()).unwrap_or(&author);
+    let subjects = spec.subscriptions.iter().flatten().enumerate().map(|(index, item)| {
         let id = EntryId::new(Kind::StreamSubscription, &item.subject, &item.stream, &author);
         let config = json!({
             "name": item.name,
-            "node": null,
-            "public_key": author,
             "subject": item.subject,
             "stream": item.stream,
             "local_subject": item.local_subject,
             "start": item.start,
-            "exclusive": item.exclusive,
-            "deduplicate": item.deduplicate,
-            "strict_order": item.strict_order,
             "create": item.create,
-            "consumers": item.consumers,
-            "paused": spec.common.paused,
         });
-        let own = format!("spec.subscriptions[{index}].extraConfig");
-        let extra = [(EXTRA, spec.common.extra_config.as_ref()), (own.as_str(), item.extra_config.as_ref())];
-        Entry::new(id, config, "subscribe.nats_subjects", &extra)
+        let config = with_options(config, &item.options);
+        let claim = Some(Claim::new(&item.stream.replace(NODE_VARIABLE, node), node, false));
+        let entry =
+            subscription(&spec.common, id, config, SUBSCRIBED_SUBJECTS, index, item.options.extra_config.as_ref());
+        entry.map(|entry| Entry { claim, ..entry })
     });
-    entries.collect()
+    let streams = spec.streams.iter().flatten().enumerate().map(|(index, item)| {
+        let id = EntryId::new(Kind::StreamSubscription, ALL_SUBJECTS, &item.selector.pattern, &author);
+        let mut config = with_options(json!(item.selector), &item.options);
+        merge(&mut config, json!({"max_streams": item.max_streams, "create": item.create}));
+        let entry =
+            subscription(&spec.common, id, config, SUBSCRIBED_STREAMS, index, item.options.extra_config.as_ref());
+        entry.map(|entry| Entry { claim: Some(whole_streams(&item.selector, node)), ..entry })
+    });
+    subjects.chain(streams).collect()
 }
 
 fn subscribed_buckets(spec: &StoreSubscriptionSpec, service: &Configuration) -> Result<Vec<Entry>, Problem> {
@@ -154,21 +235,53 @@ fn subscribed_buckets(spec: &StoreSubscriptionSpec, service: &Configuration) -> 
         };
         let config = json!({
             "name": item.name,
-            "node": null,
-            "public_key": author,
             "remote_bucket": item.remote_bucket,
             "local_bucket": item.local_bucket,
+            "create": item.create,
             "prefix": item.prefix,
             "local_prefix": item.local_prefix,
             "backup_prefix": item.backup_prefix,
             "deletes": item.deletes,
-            "paused": spec.common.paused,
         });
-        let own = format!("spec.buckets[{index}].extraConfig");
-        let extra = [(EXTRA, spec.common.extra_config.as_ref()), (own.as_str(), item.extra_config.as_ref())];
-        Entry::new(id, config, "subscribe.s3_buckets", &extra)
+        let entry = subscription(&spec.common, id, config, SUBSCRIBED_BUCKETS, index, item.extra_config.as_ref())?;
+        let widen = |text: &str| text.replace(BUCKET_VARIABLE, &item.remote_bucket).replace(NODE_VARIABLE, &author);
+        let keys = widen(&entry.id.scope) + "*";
+        let claim = (!local.is_empty()).then(|| Claim::new(&widen(local), &keys, entry.pattern.is_some()));
+        Ok(Entry { claim, ..entry })
     });
     entries.collect()
+}
+
+/// Completes the entry for the item at `index`, whose own `extraConfig` is `extra`.
+fn subscription(
+    spec: &SubscriptionSpec,
+    id: EntryId,
+    mut config: Value,
+    list: List,
+    index: usize,
+    extra: Option<&Value>,
+) -> Result<Entry, Problem> {
+    let node = is_pattern(&id.author).then_some(&id.author);
+    let public_key = node.is_none().then_some(&id.author);
+    merge(&mut config, json!({"node": node, "public_key": public_key, "paused": spec.paused}));
+    let own = format!("spec.{}[{index}].extraConfig", list.field);
+    Entry::new(id, config, list, &[(EXTRA, spec.extra_config.as_ref()), (own.as_str(), extra)])
+}
+
+fn with_options(mut config: Value, options: &StreamOptions) -> Value {
+    let keys = json!({
+        "exclusive": options.exclusive,
+        "deduplicate": options.deduplicate,
+        "strict_order": options.strict_order,
+        "consumers": options.consumers,
+    });
+    merge(&mut config, keys);
+    config
+}
+
+fn whole_streams(selector: &StreamSelector, authors: &str) -> Claim {
+    let names = Selector { pattern: selector.pattern.clone(), exclude: selector.exclude.clone().unwrap_or_default() };
+    Claim { names, part: authors.into(), is_dynamic: true }
 }
 
 /// Whether an item of `allow` is a public key. A name is shorter.
@@ -185,7 +298,11 @@ fn unknown_reader(allow: Option<&[String]>, service: &Configuration) -> Option<P
 
 fn author(spec: &SubscriptionSpec, service: &Configuration) -> Result<String, Problem> {
     let key = match (spec.public_key.as_ref().filter(|key| !key.is_empty()), &spec.node) {
+        (Some(key), None) if is_pattern(key) => {
+            return Err(Problem::invalid("spec.publicKey: a pattern belongs in spec.node"));
+        }
         (Some(key), None) => key,
+        (None, Some(pattern)) if is_pattern(pattern) => return Ok(pattern.clone()),
         (None, Some(name)) => {
             let node = service.nodes.iter().find(|node| node.name.as_ref() == Some(name));
             let unknown = || Problem::invalid(format!("spec.node: the RhioService has no node named \"{name}\""));

@@ -1,6 +1,7 @@
 //! What the resources of a namespace should become. No IO.
 
 pub mod admission;
+mod claims;
 pub mod config;
 pub mod credentials;
 pub mod entries;

@@ -2,10 +2,11 @@
 
 use std::collections::{HashMap, HashSet};
 
+use rhio_config::patterns::matches;
 use rhio_config::{Config, Files, KeyInfo, MAX_MEMBERS};
 use serde_json::{Value, json};
 
-use super::config::{get, set};
+use super::config::{get, set, set_list};
 use super::entries::{LISTS, is_key};
 
 const VALID_FOR: &str = "forwarding.valid_for";
@@ -28,7 +29,7 @@ pub(super) fn narrow(running: &Value, wanted: &Value) -> Value {
             successors.entry(scope(entry)).or_default().push(entry);
         }
         let usable = items(running, &path).filter(|entry| has_validation || entry.get("require").is_none());
-        let entries = usable.filter_map(|entry| {
+        let entries = usable.filter(|entry| has_wanted_authors(entry, &config, wanted)).filter_map(|entry| {
             let mut entry = entry.clone();
             for successor in successors.get(&scope(&entry))? {
                 if successor.get("paused") == Some(&Value::Bool(true)) {
@@ -42,7 +43,7 @@ pub(super) fn narrow(running: &Value, wanted: &Value) -> Value {
             Some(entry)
         });
         let entries = entries.collect();
-        set(&mut config, &format!("{}.{}", list.section, list.key), entries);
+        set_list(&mut config, list, entries);
     }
     for key in rhio_config::keys().filter(|key| key.grants_access) {
         if let Some(value) = common_grant(key, running, wanted) {
@@ -64,6 +65,14 @@ pub(super) fn narrow(running: &Value, wanted: &Value) -> Value {
         sections.remove("validation");
     }
     config
+}
+
+/// Whether every node that an entry's pattern matches in `result` also matches in `wanted`, where it may have another name.
+fn has_wanted_authors(entry: &Value, result: &Value, wanted: &Value) -> bool {
+    let Some(pattern) = entry.get("node").and_then(Value::as_str) else { return true };
+    let is_match = |node: &&Value| node.get("name").and_then(Value::as_str).is_some_and(|name| matches(pattern, name));
+    let authors = |config| items(config, "/nodes").filter(is_match).map(key_of).collect::<HashSet<_>>();
+    authors(result).is_subset(&authors(wanted))
 }
 
 /// The part of a key's running value that is still wanted; `None` leaves the key as it is.

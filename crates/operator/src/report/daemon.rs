@@ -1,14 +1,15 @@
-//! The part of the daemon's `/api/v1/status` that the operator reads, and the status of single entries that follows
-//! from it. States stay text, because the daemon may be of a newer release.
+//! The part of the daemon's `/api/v1/status` that the operator reads. States stay text, because the daemon may be of a
+//! newer release.
 
 use std::collections::HashMap;
 
+use rhio_config::patterns::{BUCKET_VARIABLE, NODE_VARIABLE, matches};
 use serde::Deserialize;
 
-use crate::api::{Activity, EntryStatus, Kind};
+use crate::api::{Kind, MatchCounts};
 use crate::plan::Problem;
 use crate::plan::config::camel_case;
-use crate::plan::entries::{Entry, EntryId};
+use crate::plan::entries::{Entry, EntryId, PatternId};
 
 /// A node's status.
 #[derive(Debug, Deserialize)]
@@ -25,6 +26,7 @@ pub struct Report {
     /// Current problems, most severe first.
     pub problems: Vec<Problem>,
     pub(super) entries: HashMap<EntryId, Progress>,
+    patterns: Vec<Pattern>,
 }
 
 impl Report {
@@ -37,11 +39,86 @@ impl Report {
     pub fn is_available(&self) -> bool {
         !self.is_failing && self.outage().is_none()
     }
+
+    /// The daemon's entries for a configured one: that itself, or its pattern's expansion.
+    pub(super) fn running(&self, entry: &Entry) -> Vec<(&EntryId, &Progress)> {
+        let Some(pattern) = &entry.pattern else { return Vec::from_iter(self.entries.get_key_value(&entry.id)) };
+        let mut all: Vec<_> = self.entries.iter().filter(|(id, it)| is_expansion(entry, pattern, id, it)).collect();
+        // The status must not change with the order of the map.
+        all.sort_by_key(|(id, _)| (&id.local, &id.name, &id.author));
+        all
+    }
+
+    /// What an entry's pattern has selected. Unnamed entries can have the same id, and then a refusal shows in all.
+    pub(super) fn pattern(&self, entry: &Entry) -> Option<&Pattern> {
+        let id = entry.pattern.as_ref()?;
+        self.patterns.iter().filter(|it| it.id == *id).min_by_key(|it| it.problem().is_none())
+    }
+}
+
+/// The name of an unnamed pattern is not unique, so the other fields are compared too.
+fn is_expansion(entry: &Entry, pattern: &PatternId, id: &EntryId, progress: &Progress) -> bool {
+    let template = &entry.id;
+    // Overlapping patterns share a stream's publication, which is named after the first.
+    let has_name = progress.pattern.as_ref().is_some_and(|name| *name == pattern.name || id.kind == Kind::Stream);
+    if !has_name || id.kind != template.kind {
+        return false;
+    }
+    let node = progress.author_name.as_deref().unwrap_or_default();
+    let expand = |text: &str| text.replace(NODE_VARIABLE, node).replace(BUCKET_VARIABLE, &id.name);
+    let source = expand(&template.name);
+    (id.name == source || id.kind.has_buckets() && matches(&source, &id.name))
+        && (id.author == template.author || matches(&template.author, node))
+        && (id.scope == template.scope || id.scope == expand(&template.scope))
+        && entry.may_use(&id.local)
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Pattern {
+    #[serde(flatten)]
+    pub id: PatternId,
+    pub is_current: bool,
+    error: Option<String>,
+    code: Option<String>,
+    matches: Vec<Match>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Match {
+    source: String,
+    node: Option<String>,
+    state: String,
+    reason: Option<String>,
+}
+
+impl Pattern {
+    /// Its first refusal, or why it cannot list its matches.
+    pub fn problem(&self) -> Option<Problem> {
+        let Some(Match { source, node, reason, .. }) = self.matches.iter().find(|it| it.state == "refused") else {
+            return Some(problem(self.code.as_ref()?, self.error.as_ref()?, None));
+        };
+        let node = node.as_ref().map(|node| format!(" of {node}")).unwrap_or_default();
+        let reason = reason.as_deref().unwrap_or_default();
+        Some(Problem::new("PatternRefused", format!("\"{source}\"{node} is refused: {reason}")))
+    }
+
+    pub fn counts(&self) -> MatchCounts {
+        let count = |state: &str| self.matches.iter().map(|it| i64::from(it.state == state)).sum();
+        MatchCounts {
+            matched: count("matched"),
+            skipped: count("skipped"),
+            refused: count("refused"),
+            gone: count("gone"),
+        }
+    }
 }
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Progress {
     pub state: String,
+    pub label: Option<String>,
+    pattern: Option<String>,
+    author_name: Option<String>,
     waits_for: Option<String>,
     code: Option<String>,
     remedy: Option<String>,
@@ -84,6 +161,8 @@ struct Response {
     health: Health,
     publications: Vec<Item>,
     subscriptions: Vec<Item>,
+    #[serde(default)]
+    patterns: Vec<Pattern>,
 }
 
 #[derive(Deserialize)]
@@ -142,6 +221,7 @@ impl From<Response> for Report {
             is_failing,
             problems: known.map(health).collect(),
             entries: response.publications.into_iter().chain(response.subscriptions).map(entry).collect(),
+            patterns: response.patterns,
         }
     }
 }
@@ -152,22 +232,4 @@ fn problem(code: &str, text: &str, remedy: Option<&str>) -> Problem {
     let remedy = remedy.filter(|_| !text.contains("; "));
     let message = remedy.map_or_else(|| text.to_owned(), |remedy| format!("{text}; {remedy}"));
     Problem::new(camel_case(&format!("-{code}")), message)
-}
-
-/// An entry's status in the original rhio's terms.
-pub(super) fn entry_status(entry: &Entry, report: Option<&Report>) -> EntryStatus {
-    let progress = report.and_then(|report| report.entries.get(&entry.id));
-    let status = match progress.map(|progress| progress.state.as_str()) {
-        Some("starting") => Activity::New,
-        Some("active") => Activity::Active,
-        Some("waiting" | "paused") => Activity::Inactive,
-        _ => Activity::Unknown,
-    };
-    let last_error = progress.and_then(Progress::problem).map(|problem| problem.message);
-    EntryStatus { names: entry.id.names(), status, last_error, last_check_time: None }
-}
-
-/// The sum of the lags that are known.
-pub(super) fn total_lag<'a>(entries: impl Iterator<Item = &'a Entry>, report: Option<&Report>) -> Option<i64> {
-    entries.filter_map(|entry| report?.entries.get(&entry.id)?.lag()).reduce(i64::saturating_add)
 }

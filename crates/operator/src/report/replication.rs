@@ -1,6 +1,7 @@
 //! The status of a publication or subscription.
 
-use super::daemon::{Report, entry_status, total_lag};
+use super::daemon::Report;
+use super::entries::{entry_status, progress, total_lag};
 use super::history::{READY, condition};
 use crate::api::{ConditionStatus, Kind, ReplicationStatus, Resource, State, Summary};
 use crate::plan::Problem;
@@ -98,35 +99,4 @@ fn status(resource: &Resource, summary: Summary, entries: &[Entry], report: Opti
     };
     let summary = Summary { observed_generation: Some(resource.generation), ..summary };
     ReplicationStatus { summary, subjects, buckets, ..ReplicationStatus::default() }
-}
-
-/// The state of the entry that is worst off.
-fn progress(entries: &[Entry], report: &Report) -> (State, Problem) {
-    let of_entry = |entry: &Entry| {
-        let name = &entry.id.name;
-        let starting = || (State::Pending, Problem::new("Starting", format!("\"{name}\" is starting")));
-        let Some(progress) = report.entries.get(&entry.id) else { return Some(starting()) };
-        match (progress.state.as_str(), progress.problem(), progress.obstacle_count) {
-            ("paused", ..) => Some((State::Paused, Problem::new("Paused", format!("\"{name}\" is paused")))),
-            (_, Some(Problem { reason, message }), _) => {
-                Some((State::Waiting, Problem::new(reason, format!("\"{name}\": {message}"))))
-            }
-            ("active", _, 0) if entry.warning.is_some() => entry.warning.clone().map(|why| (State::Degraded, why)),
-            ("active", _, 0) => progress.replica(&entry.id.author).map(|replica| {
-                let message =
-                    format!("\"{name}\" is served by the replica {replica}; its author is unreachable or busy");
-                (State::Active, Problem::new("ServedByReplica", message))
-            }),
-            ("active", _, count) => {
-                let message = format!("\"{name}\": {count} objects cannot be replicated; 'rhio status' lists them");
-                Some((State::Degraded, Problem::new("Obstacles", message)))
-            }
-            _ => Some(starting()),
-        }
-    };
-    let rank = |state| {
-        [State::Waiting, State::Pending, State::Degraded, State::Paused].iter().take_while(|it| **it != state).count()
-    };
-    let worst = entries.iter().filter_map(of_entry).min_by_key(|(state, _)| rank(*state));
-    worst.unwrap_or_else(|| (State::Active, Problem::new("Replicating", "")))
 }

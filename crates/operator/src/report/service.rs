@@ -1,6 +1,7 @@
 //! The status of a `RhioService`.
 
-use super::daemon::{Report, entry_status, total_lag};
+use super::daemon::Report;
+use super::entries::{entry_status, total_lag};
 use super::history::{READY, condition};
 use crate::api::{ClusterOperation, Entries, Health, Kind, Resource, ServiceStatus, State, Summary, Verdict};
 use crate::plan::Problem;

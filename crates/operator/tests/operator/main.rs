@@ -7,6 +7,7 @@ mod api_access;
 mod api_server;
 mod commands;
 mod extra_config;
+mod patterns;
 mod reports;
 mod restore;
 mod restriction;

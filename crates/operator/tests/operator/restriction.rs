@@ -163,3 +163,20 @@ fn grants_in_extra_config_narrow_but_do_not_widen() {
     let before = applied(&narrow, &[]);
     assert_eq!(restricted(&before, &wide, &[]), content(&before));
 }
+
+#[test]
+fn patterns_lose_readers_streams_and_authors_but_gain_none() {
+    let streams = |allow: Value, exclude: Value| {
+        resource(Kind::Stream, "p", 0, json!({"streams": [{"match": "*", "exclude": exclude}], "allow": allow}))
+    };
+    let before = applied(&json!({}), &[streams(json!(["berlin", OTHER]), json!(["a"]))]);
+    let published = |resource| restricted(&before, &json!({}), &[resource])["publish"]["streams"].clone();
+    assert_eq!(published(streams(json!(["berlin"]), json!(["a"])))[0]["allow"], json!(["berlin"]));
+    assert_eq!(published(streams(json!(["berlin", OTHER]), json!(["b"]))), Value::Null);
+
+    let fleet = [resource(Kind::StreamSubscription, "s", 0, json!({"node": "b*", "streams": [{"match": "*"}]}))];
+    let before = applied(&json!({}), &fleet);
+    let renamed = |name| restricted(&before, &json!({"nodes": [{"name": name, "publicKey": PEER}]}), &fleet);
+    assert_eq!(renamed("bonn"), content(&before));
+    assert_eq!(renamed("retired")["subscribe"]["streams"], Value::Null);
+}
