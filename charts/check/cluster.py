@@ -221,7 +221,8 @@ class Pod:
             names = [b if isinstance(b, str) else b["bucket"] for b in publish.get("s3_buckets") or []]
             names += [b["local_bucket"] for b in subscribe.get("s3_buckets") or [] if "local_bucket" in b]
             for bucket in names:
-                (buckets / bucket).mkdir(parents=True)
+                if "*" not in bucket and "{" not in bucket:
+                    (buckets / bucket).mkdir(parents=True)
             buckets.mkdir(exist_ok=True)
             self.environment["RHIO_S3__ENDPOINT"] = f"file://{buckets}"
         self.udp_port = free_port(socket.SOCK_DGRAM)
@@ -285,7 +286,8 @@ def streams_of(config):
     streams = {}
     sections = [config.get(section) or {} for section in ("publish", "subscribe")]
     for entry in itertools.chain.from_iterable(section.get("nats_subjects") or [] for section in sections):
-        streams.setdefault(entry["stream"], []).append(entry.get("local_subject", entry["subject"]))
+        if "*" not in entry.get("node", ""):
+            streams.setdefault(entry["stream"], []).append(entry.get("local_subject", entry["subject"]))
     return streams
 
 

@@ -6,12 +6,14 @@ from rendering import Chart, only
 
 LIMIT = "resources.limits.ephemeral-storage"
 SHARED = "blobs.existingClaim=blobs,claimAccessMode=ReadWriteMany"
+ONLY_PATTERNS = "config.s3.endpoint=http://s3,config.publish.s3_buckets={cam-*}"
 
 
 def check_all(chart: Chart) -> None:
     # The variable, the key in the file, and the index's own emptyDir.
     for values, expected in {
         "replicaCount=2": ("10240Mi", None, {"sizeLimit": "12864Mi"}),
+        ONLY_PATTERNS: ("10240Mi", None, {"sizeLimit": "12864Mi"}),
         "blobs.sizeLimit=500Mi": ("10240Mi", None, {"sizeLimit": "12864Mi"}),
         "blobs.sizeLimit=": ("10240Mi", None, {}),
         "config.index_max_size=40GiB": (None, "40GiB", {"sizeLimit": "51264Mi"}),

@@ -229,6 +229,7 @@ def notes(chart, work):
         "ci/default-values.yaml": "invite --name peer > invite.txt",
         "ci/nodeport-values.yaml": "nodePort",
         "ci/everything-values.yaml": "The invite names rhio.example.org:9102.",
+        "ci/patterns-values.yaml": "invite --name edge-1 ",
         "examples/two-sites/hamburg.yaml": "join - --name berlin",
     }.items():
         done = chart.template("--values", CHART / file, "--show-only", "templates/notes.yaml", chart=copy)

@@ -17,9 +17,15 @@ config:
   # publish:
   #   nats_subjects:
   #     - { subject: "energy.>", stream: "energy" }
+  #   # Whole streams, KV buckets and object stores, including those that are added later.
+  #   streams: ["KV_*", { match: "logs-*", exclude: ["logs-test"] }]
   # subscribe:
+  #   streams:
+  #     - { match: "KV_*", node: "hamburg" }
   #   nats_subjects:
   #     - { subject: "energy.>", stream: "energy", node: "hamburg" }
+  #     # Every peer whose name matches.
+  #     - { subject: "meters.>", local_subject: "edge.{node}.meters.>", stream: "edges", node: "edge-*", create: true }
   #     # A standby: creates the stream, and follows the consumers that the publication lists under "consumers".
   #     - { subject: "orders.>", stream: "ORDERS", node: "hamburg", create: true, consumers: ["*"] }
   #     # A work queue. If it has other writers, set deduplicate instead of exclusive.

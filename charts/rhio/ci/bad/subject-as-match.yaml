@@ -1,0 +1,4 @@
+# expected: /config/publish/streams/0/match
+config:
+  publish:
+    streams: [{ match: "orders.>" }]
