@@ -1,6 +1,6 @@
 //! Subjects that move between the authors of one stream, and between the subscribers of one destination.
 
-use common::admin::{api, info, restore_in_place, work_off};
+use common::admin::{api, caught_up, info, restore_in_place, work_off};
 use common::{SOON, delete_stream, expect_restarts, publish, records, texts, wait_for_commits, waits_with};
 use rhio_core::codec::Decoder;
 use rhio_core::log::descriptor::LogDescriptor;
@@ -294,22 +294,33 @@ async fn a_node_without_state_skips_no_backlog_in_a_closed_log() {
     tokio::join!(recover_across_two_logs(NORTH), recover_across_two_logs(ALL));
 }
 
-/// The first provider is a replica whose log ends before the stored message.
-async fn recover_from_a_lagging_replica(subject: &str) {
-    let (mut sites, mut hub) = tokio::join!(sites(&[ALL]), Cluster::new("hub"));
+/// Adds a site that can forward the first author's log.
+async fn sites_with_a_hub(published: &[&str]) -> (Sites, Cluster) {
+    let (mut sites, mut hub) = tokio::join!(sites(published), Cluster::new("hub"));
     hub.create_stream("S", &[ALL]).await;
     expect_restarts(&mut hub);
     testkit::link(&mut hub, &mut sites.b);
     hub.rhio.rewrite_config(|config| config.nodes.push(sites.authors[0].as_node()));
     sites.authors[0].rewrite_config(|config| config.nodes.push(hub.rhio.as_node()));
     sites.authors[0].restart().await;
-    fall_behind(&mut sites, subject).await;
-    subscribe(&mut hub.rhio, &sites.authors[0], ALL).await;
-    delivered(&hub, &hub.rhio, 2).await;
+    (sites, hub)
+}
+
+/// Runs the hub until it can forward this many messages.
+async fn fill_hub(hub: &mut Cluster, author: &Rhio, total: u64) {
+    subscribe(&mut hub.rhio, author, ALL).await;
+    delivered(hub, &hub.rhio, total).await;
     eventually!(SOON, "a grant", {
         hub.rhio.get("/api/v1/subscriptions").await.json()[0]["forwardable_until"].is_string()
     });
     hub.rhio.terminate().await;
+}
+
+/// The first provider is a replica whose log ends before the stored message.
+async fn recover_from_a_lagging_replica(subject: &str) {
+    let (mut sites, mut hub) = sites_with_a_hub(&[ALL]).await;
+    fall_behind(&mut sites, subject).await;
+    fill_hub(&mut hub, &sites.authors[0], 2).await;
     keep_only_a_later_message(&mut sites, subject).await;
 
     sites.authors[0].terminate().await;
@@ -325,6 +336,136 @@ async fn recover_from_a_lagging_replica(subject: &str) {
 #[tokio::test]
 async fn a_node_without_state_skips_no_backlog_at_a_lagging_replica() {
     tokio::join!(recover_from_a_lagging_replica(NORTH), recover_from_a_lagging_replica(ALL));
+}
+
+/// The new author's log pauses at a replica, before the northern backlog. With `writes`, it has the first of that.
+async fn continue_after_a_pause(writes: bool) {
+    let (Sites { mut authors, mut second, a, mut b }, mut hub) = sites_with_a_hub(&[ALL, ALL]).await;
+    second.rewrite_config(|config| config.nats_lines.push_str("  state: { stream: SECOND }\n"));
+    b.rhio.allow_events(["history-unverified", "peer-unavailable"]);
+    send(&a, 0, &[NORTH, SOUTH]).await;
+    subscribe(&mut b.rhio, &authors[1], NORTH).await;
+    delivered(&b, &b.rhio, 1).await;
+    b.rhio.terminate().await;
+    if writes {
+        send(&a, 1, &[NORTH]).await;
+    }
+    fill_hub(&mut hub, &authors[0], 2 + u64::from(writes)).await;
+    send(&a, 2, &[NORTH, SOUTH]).await;
+    subscribe(&mut second, &authors[1], SOUTH).await;
+    delivered(&b, &second, 3).await;
+    second.terminate().await;
+    keep_last(&b, 2).await;
+    delete_stream(&b, "RHIO").await;
+
+    authors[0].terminate().await;
+    hub.start().await;
+    subscribe(&mut b.rhio, &authors[0], "s.>, missing: skip").await;
+    let forwarded = hub.rhio.get("/api/v1/operations/count").await.json()["count"].clone();
+    eventually!(SOON, "the hub's part", b.rhio.get("/api/v1/operations/count").await.json()["count"] == forwarded);
+    authors[0].start().await;
+    waits_with(&b, "history-unverified", "'start'").await;
+    assert_eq!(info(&b, "S").await["state"]["last_seq"], 3 + u64::from(writes));
+    subscribe(&mut b.rhio, &authors[0], "s.>, start: 1").await;
+    holds(&b, NORTH, if writes { &[1, 2] } else { &[2] }).await;
+    b.rhio.finish().await;
+}
+
+#[tokio::test]
+async fn a_node_without_state_keeps_checking_after_a_log_pauses() {
+    tokio::join!(continue_after_a_pause(false), continue_after_a_pause(true));
+}
+
+/// The author signs two northern messages, and then waits for their acknowledgement.
+#[tokio::test]
+async fn a_node_without_state_skips_no_backlog_of_a_queue_that_pauses() {
+    let Sites { mut authors, a, mut b, .. } = sites(&[SOUTH]).await;
+    b.rhio.allow_event("history-unverified");
+    authors[0].terminate().await;
+    delete_stream(&a, "S").await;
+    let queue = json!({ "retention": "interest", "consumer_limits": { "max_ack_pending": 2 } });
+    a.create_stream_with("S", &[ALL], queue).await;
+    let holder = json!({ "stream_name": "S", "config": { "durable_name": "app", "ack_policy": "explicit" } });
+    api(&a.client().await, "CONSUMER.CREATE.S.app", holder).await;
+    for (round, subject) in (0..).zip([NORTH, NORTH, NORTH, SOUTH, SOUTH]) {
+        send(&a, round, &[subject]).await;
+    }
+    authors[0].start().await;
+    subscribe(&mut b.rhio, &authors[0], SOUTH).await;
+    delivered(&b, &b.rhio, 2).await;
+    tokio::join!(b.rhio.terminate(), authors[0].terminate());
+    keep_last(&b, 1).await;
+    tokio::join!(delete_stream(&a, "RHIO"), delete_stream(&b, "RHIO"));
+    authors[0].rewrite_config(|config| config.publish[0].subject = ALL.into());
+    authors[0].start().await;
+
+    subscribe(&mut b.rhio, &authors[0], ALL).await;
+    waits_with(&b, "history-unverified", "'start'").await;
+    subscribe(&mut b.rhio, &authors[0], "s.>, start: 1").await;
+    holds(&b, NORTH, &[0, 1, 2]).await;
+    b.rhio.finish().await;
+}
+
+/// Expects a healthy node to report that it has skipped this many messages, and runs the command that it suggests.
+async fn fetch_presumed(b: &Cluster, count: u64) {
+    b.rhio.wait_for_event("history_presumed_delivered", SOON).await;
+    caught_up(b).await;
+    let status = b.rhio.get("/api/v1/status").await.json();
+    let notice = &status["subscriptions"][0]["notices"][0];
+    assert_eq!(notice["code"], "history-presumed", "{status}");
+    assert!(!status["health"].to_string().contains("history-presumed"), "{status}");
+    let (text, name) = notice["problem"].as_str().unwrap().split_once("rhio resync ").unwrap();
+    assert!(text.starts_with(&format!("up to {count} of")), "{text}");
+    b.rhio.cli_ok(&["resync", name.trim_matches('\'')]).await;
+    eventually!(SOON, "no notice", b.rhio.get("/api/v1/subscriptions").await.json()[0]["notices"] == json!([]));
+}
+
+/// The northern message was never delivered, but fits into the sequence of a removed local one.
+async fn report_without_evidence(author: usize) {
+    let Sites { authors, a, mut b, .. } = sites(&[ALL, ALL]).await;
+    send(&b, 0, &["s.local"]).await;
+    send(&a, 0, &[NORTH, SOUTH]).await;
+    subscribe(&mut b.rhio, &authors[0], SOUTH).await;
+    delivered(&b, &b.rhio, 2).await;
+    b.rhio.terminate().await;
+    keep_last(&b, 1).await;
+    delete_stream(&b, "RHIO").await;
+    subscribe(&mut b.rhio, &authors[author], ALL).await;
+    fetch_presumed(&b, 1).await;
+    holds(&b, NORTH, &[0]).await;
+    holds(&b, SOUTH, &[0]).await;
+    b.rhio.finish().await;
+}
+
+#[tokio::test]
+async fn a_node_without_state_reports_the_messages_that_it_presumes_delivered() {
+    tokio::join!(report_without_evidence(0), report_without_evidence(1));
+}
+
+#[tokio::test]
+async fn a_node_without_state_reports_the_kv_values_that_it_presumes_delivered() {
+    let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
+    testkit::link(&mut a, &mut b);
+    for site in [&mut a, &mut b] {
+        expect_restarts(site);
+        site.create_stream_with("KV_k", &["$KV.k.>"], json!({ "max_msgs_per_subject": 1 })).await;
+    }
+    a.publish("$KV.k.>", "KV_k");
+    b.subscribe("$KV.k.south", "KV_k", &a);
+    send(&a, 0, &["$KV.k.north"]).await;
+    common::start(&mut a, &mut b).await;
+    for round in 1..=2 {
+        send(&a, round, &["$KV.k.south"]).await;
+        eventually!(SOON, "the value", info(&b, "KV_k").await["state"]["last_seq"] == round);
+    }
+    b.rhio.terminate().await;
+    delete_stream(&b, "RHIO").await;
+    b.rhio.rewrite_config(|config| config.subscribe.clear());
+    b.subscribe("$KV.k.>", "KV_k", &a);
+    b.rhio.start().await;
+    fetch_presumed(&b, 2).await;
+    assert_eq!(texts(&records(&b, "KV_k").await), ["$KV.k.south 2", "$KV.k.north 0"]);
+    common::finish(a, b).await;
 }
 
 /// One subscriber has written everything, and applications have consumed messages at the start and in the middle.

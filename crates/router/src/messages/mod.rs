@@ -15,6 +15,7 @@ pub mod future_values;
 pub mod intent_log;
 pub mod journal;
 pub mod omissions;
+pub mod presumed;
 mod provenance;
 pub mod prune_guard;
 pub mod publication;

@@ -26,6 +26,7 @@ use tracing::error_span;
 use tracing::field::Empty;
 
 use super::journal::Journal;
+use super::presumed::Presumed;
 use super::prune_guard::PruneGuard;
 use crate::replication::control::Control;
 use crate::replication::logs::replica::LogReplicas;
@@ -80,6 +81,8 @@ pub struct Subscription {
     pub journal: Arc<Journal>,
     /// Holds back a mass delete of KV keys until an operator confirms it.
     pub prune_guard: Mutex<PruneGuard>,
+    /// The messages that it has skipped without a checkpoint.
+    pub presumed: Mutex<Presumed>,
     shared: Mutex<Shared>,
 }
 
@@ -123,6 +126,7 @@ impl Subscription {
             readership: Readership::new(Readers::Listed(BTreeSet::new())),
             journal: Arc::default(),
             prune_guard: Mutex::default(),
+            presumed: Mutex::default(),
             shared: Mutex::default(),
         };
         subscription.update(entry);

@@ -148,6 +148,8 @@ pub async fn run(
             "resync left out old messages that would evict newer ones; raise the destination stream's limits and resync again"
         );
     }
+    let through = replica.end().borrow().through;
+    subscription.presumed.lock().on_resync(&log.descriptor, through);
     resync.report.over_limit += resync.over_budget;
     Ok(ResyncReport { has_compared: true, ..resync.report })
 }

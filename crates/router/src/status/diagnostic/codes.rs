@@ -309,6 +309,9 @@ error_codes! {
     HistoryUnverified: "history-unverified" =>
         "Subjects have moved to this subscription, and nothing confirms which of their messages were delivered before.",
         "set the subscription's 'start' as the message says (docs/guides/scaling-out.md)";
+    HistoryPresumed: "history-presumed" =>
+        "A subscription without a checkpoint has skipped messages that the destination lacks, because it holds later ones.",
+        "no action needed if one subscriber wrote all of these subjects; if several did, fetch the messages as described";
     NotPublished: "not-published-for-us" =>
         "The author does not publish this data, or denies this node access to it.",
         "on the author, add it to 'publish', and add this node's public key to 'nodes' or the publication's 'allow'; \

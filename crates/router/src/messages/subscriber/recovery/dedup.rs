@@ -15,6 +15,7 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::identity::prefix::TwinPrefix;
 use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::applier::Cursor;
+use rhio_core::messages::subscriber::resume::ResumePoint;
 use rhio_core::messages::subscriber::start::Start;
 use rhio_core::wire::{Batch, Floor, LogState, Slot};
 use rhio_net::connection::Connection;
@@ -49,6 +50,8 @@ pub struct DedupGuard {
     compared: OpSeq,
     /// The latest source timestamp that a twin can have.
     horizon: Option<u64>,
+    /// The same among those that no checkpoint explains, if the log ended before it. Later sessions have to compare too.
+    pub uncompared_until: Option<u64>,
     /// The timestamp up to which the subscriber had the log's messages, if the destination was scanned only from there.
     scanned_from: Option<u64>,
     /// The checkpoints of earlier authors that are probably in the same source stream, and that no twin confirms or refutes.
@@ -62,19 +65,19 @@ fn start_time(log: &LogDescriptor) -> u64 {
     log.epoch.saturating_mul(1_000_000)
 }
 
-/// Compares a log from its checkpoint `cursor` on, and adds the resulting watermarks to `floors`. `logs` are those that
+/// Compares a log from the checkpoint in `point` on, and adds the resulting watermarks there. `logs` are those that
 /// the peer announces, and `skipped` is the watermark of the `start` setting. `recheck.seen` is the operation at which a
 /// guard requested this comparison, if one did.
 pub async fn compare(
     recovery: &Recovery<'_>,
-    cursor: &Cursor,
-    floors: &mut Vec<Floor>,
+    point: &mut ResumePoint,
     skipped: Option<Position>,
     provider: &Provider,
     logs: &watch::Receiver<Vec<LogState>>,
     recheck: Recheck,
 ) -> Result<Option<DedupGuard>, ApplyError> {
     let descriptor = recovery.descriptor;
+    let ResumePoint { cursor, floors, found, .. } = point;
     let connection = &provider.connection;
     let wanted = &recovery.subscription.filter;
     let is_whole =
@@ -103,11 +106,14 @@ pub async fn compare(
         recheck,
         compared: cursor.next(),
         horizon: ahead,
+        uncompared_until: None,
         scanned_from: None,
         unverified: Vec::new(),
         floors: Vec::new(),
     };
-    if has_passed && !is_inherited {
+    // The twins that the log has yet to reach precede whatever was written since the last comparison.
+    let is_unfinished = recovery.retry.uncompared_until > Some(reached);
+    if has_passed && !is_inherited && !is_unfinished {
         // Nothing is scanned until a message arrives that is older than that author's checkpoint.
         return Ok(ahead.map(|_| guard));
     }
@@ -115,7 +121,7 @@ pub async fn compare(
     // A widened filter inherits a checkpoint, but its new subjects were never scanned. Nor need another author's
     // messages follow the checkpoint, which other subjects may have advanced.
     let is_unscanned = reached == 0 || reached < recovery.destination.since || is_inherited || ahead.is_some();
-    let after = if recheck.full_scan || is_unscanned { LocalSeq(0) } else { cursor.local };
+    let after = if recheck.full_scan || is_unscanned || is_unfinished { LocalSeq(0) } else { cursor.local };
     let mut twins = Twins::scan(recovery, &rivals, after, cursor.local).await?;
     let start = recovery.subscription.start;
     refuse_unrecorded(start, Vec::from_iter(twins.unrecorded()), floors)?;
@@ -125,7 +131,8 @@ pub async fn compare(
         let marker = records::original(&subscription.stream, destination.id, subscription.author);
         cx.state.put_record(&marker, &true).await?;
     }
-    let holes = HoleSearch { recovery, cursor, provider, logs, skipped };
+    let holes =
+        HoleSearch { recovery, cursor, provider, logs, skipped, reached, presumed_start: found.presumed_start() };
     let horizon = twins.newest();
     let scanned_from = (after > LocalSeq(0)).then_some(reached);
     guard.horizon = horizon;
@@ -168,6 +175,7 @@ pub async fn compare(
     if refuse_refuted(start, refuted, floors)? {
         return Ok(Some(guard));
     }
+    guard.uncompared_until = guard.horizon.and(twins.newest_unattributed_twin);
     let Watermarks { mut verified, unverified, unrecorded } = twins.watermarks(prefix).await?;
     refuse_unrecorded(start, unrecorded, &mut verified)?;
     guard.unverified = apply_start(start, unverified, &mut verified);

@@ -88,6 +88,7 @@ pub(super) async fn recover(
     let ResumePoint { cursor: checkpoint, state_seq, found, mut floors, .. } = point;
     // Recovery has now rewound to before any committed message of this log that a restore had replaced.
     retry.overwritten.take_if(|(of, _)| *of == log);
+    retry.uncompared_until = guard.as_ref().and_then(|guard| guard.uncompared_until);
     retry.has_passed_predecessors = predecessors.iter().all(|other| precedes(other.through, checkpoint.through));
 
     // The previous session's writes that NATS acknowledged and that no checkpoint covers.
@@ -161,8 +162,7 @@ async fn find_stored(
         return Err(ApplyError::DestinationChanged);
     }
     // Other origins: a backup or mirror, the author's earlier key, or a failback.
-    let comparing =
-        Box::pin(dedup::compare(recovery, &point.cursor, &mut point.floors, *start, provider, logs, recheck));
+    let comparing = Box::pin(dedup::compare(recovery, &mut point, *start, provider, logs, recheck));
     let guard = opening.halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Halted)??;
     Ok((point, transformed, guard))
 }

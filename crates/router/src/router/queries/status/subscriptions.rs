@@ -138,6 +138,7 @@ fn stream_notices(subscription: &Subscription, consumers: &ConsumerState) -> Vec
     let notices = [
         subscription.discards().map(|discards| api::obstacle("stream", &discards.diagnostic, discards.since)),
         subscription.unmatched().map(|(diagnostic, since)| api::obstacle("subject", &diagnostic, since)),
+        subscription.presumed.lock().notice().map(|(diagnostic, since)| api::obstacle("history", &diagnostic, since)),
         subscription.unbatched().map(|(diagnostic, since)| api::obstacle("allow_batched", &diagnostic, since)),
         consumers.notice(subscription.status.id()).map(|notice| api::obstacle("consumers", &notice, last_progress())),
     ];

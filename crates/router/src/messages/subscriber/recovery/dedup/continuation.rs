@@ -20,6 +20,8 @@ pub(super) enum Next {
     Log(LogDescriptor),
     /// The history has no more.
     End,
+    /// The log has stopped growing, and waiting for more might never end. That is no evidence of its end.
+    Paused,
 }
 
 pub(super) struct Continuation<'a> {
@@ -29,8 +31,6 @@ pub(super) struct Continuation<'a> {
     pub logs: &'a watch::Receiver<Vec<LogState>>,
     /// An operation of the recovered log that the provider is known to have.
     pub seen: Option<OpSeq>,
-    /// The message that the reading has to reach came from this author and stream, so a log has listed it.
-    pub was_signed: bool,
 }
 
 impl Continuation<'_> {
@@ -53,8 +53,8 @@ impl Continuation<'_> {
         };
         if let Ok(found) = tokio::time::timeout(BACKLOG_GRACE, waiting).await {
             found
-        } else if self.is_end(log, next).await {
-            Ok(Next::End)
+        } else if self.is_paused(log, next).await {
+            Ok(Next::Paused)
         } else if self.provider.is_replica() {
             Err(ApplyError::ReplicaExhausted(self.provider.peer))
         } else {
@@ -62,15 +62,11 @@ impl Continuation<'_> {
         }
     }
 
-    /// Whether a log that has stopped growing counts as complete, because waiting for more might never end.
-    async fn is_end(&self, log: &LogDescriptor, next: OpSeq) -> bool {
+    async fn is_paused(&self, log: &LogDescriptor, next: OpSeq) -> bool {
         let Recovery { cx, subscription, .. } = *self.recovery;
         if !self.provider.is_replica() {
             // The author of a queue may sign no more until this subscriber acknowledges.
             return self.logs.borrow().iter().any(|state| state.descriptor == *log && !state.closed && state.consumed);
-        }
-        if self.was_signed {
-            return false;
         }
         // Another origin's message may be in no log of this author.
         let upstream = Upstream { author: subscription.author, provider: Some(self.provider.peer) };

@@ -6,6 +6,9 @@
 //! unused sequence between them. A *hole* is a run of missing messages for which there are too few such sequences.
 //!
 //! The first commit relies on the result, and can end further searches. So the search covers the stream's later logs too.
+//! If they pause before a message from another origin, it continues with the next comparison, which alone can skip more.
+//!
+//! Missing messages that form no hole may still be undelivered, so they are [reported](crate::messages::presumed).
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -20,9 +23,11 @@ use rhio_core::wire::{Floor, LogState, Slot};
 use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::{PolledState, SinkError};
 use tokio::sync::watch;
+use tracing::info;
 
 use super::continuation::{Continuation, Next};
 use super::twins::{Twin, Twins};
+use crate::messages::presumed::{self, Skipped};
 use crate::messages::provenance::{find_by_position, source_header, source_position};
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::manifests::ManifestReader;
@@ -31,8 +36,10 @@ use crate::replication::client::source_selection::Provider;
 
 /// How many subjects are tracked. Further ones explain no hole.
 const MAX_SUBJECTS: usize = 1 << 16;
-/// The `origin` of an unattributed message in the index.
-const UNATTRIBUTED: usize = 1;
+/// The `origin` in the index of an unattributed message from the log's own author and stream.
+const OWN: usize = 1;
+/// That of any other unattributed message.
+const TWIN: usize = 2;
 
 pub(super) struct HoleSearch<'a> {
     pub recovery: &'a Recovery<'a>,
@@ -42,6 +49,10 @@ pub(super) struct HoleSearch<'a> {
     pub logs: &'a watch::Receiver<Vec<LogState>>,
     /// The position up to which no message is wanted.
     pub skipped: Option<Position>,
+    /// The source timestamp up to which the checkpoint or a watermark covers all subjects.
+    pub reached: u64,
+    /// The stored message before which recovery skips the log.
+    pub presumed_start: Option<Position>,
 }
 
 /// The destination's messages under the subscription's filter.
@@ -51,6 +62,10 @@ struct Held {
     /// By the hash of a source subject, the source timestamps of its oldest and newest replicated message.
     spans: HashMap<u64, (u64, u64)>,
     hasher: RandomState,
+    /// The last unattributed message that the checkpoint has passed.
+    passed: Option<(Position, LocalSeq)>,
+    /// The last unattributed message from the log's own author and stream.
+    last_own: Option<Position>,
 }
 
 /// The log's records since the last one that the destination holds.
@@ -61,6 +76,8 @@ struct Gap {
     /// The position before the first missing record.
     from: Position,
     missing: u64,
+    /// Those of them that are not counted as presumed yet.
+    uncounted: Skipped,
     /// A missing record may have had another subscriber than the messages around it.
     is_unexplained: bool,
 }
@@ -72,6 +89,12 @@ struct Findings {
     hole: Option<Position>,
     /// The last record that matches an unattributed message.
     last: Option<Position>,
+    /// The position at which the log has [paused](Next::Paused).
+    paused: Option<Position>,
+    /// The missing records that will be skipped.
+    presumed: Skipped,
+    /// Those after them, which a later twin would skip.
+    pending: Skipped,
 }
 
 impl Held {
@@ -100,52 +123,119 @@ impl Gap {
         if self.after < next { self.after.0 } else { 0 }
     }
 
-    /// Whether more records are missing than the stream can have removed before sequence `next`.
     fn is_hole(&self, next: LocalSeq, stream: &PolledState) -> bool {
+        self.missing > self.max_removed(next, stream)
+    }
+
+    /// How many messages the stream can have removed between the gap's start and sequence `next`.
+    fn max_removed(&self, next: LocalSeq, stream: &PolledState) -> u64 {
         let first = self.start(next) + 1;
         let deleted = (stream.last.0 + 1).saturating_sub(stream.first.0).saturating_sub(stream.messages);
         let removed = stream.first.0.saturating_sub(first) + deleted;
-        self.missing > removed.min(next.0.saturating_sub(first))
+        removed.min(next.0.saturating_sub(first))
+    }
+}
+
+/// A message's `origin` in the index; 0 unless it is unattributed.
+fn origin(twins: &Twins<'_>, message: &ScannedMessage) -> usize {
+    match twins.position(message) {
+        _ if !twins.is_unattributed(message) => 0,
+        Some(_) => TWIN,
+        None => OWN,
     }
 }
 
 impl HoleSearch<'_> {
-    /// The watermark that the unattributed messages seem to give, if a hole refutes it. `seen` is an operation that the
-    /// peer is known to have. Fails while the peer's logs end too early to decide.
+    /// The watermark that the unattributed messages seem to give, if a hole refutes it or the log pauses before it.
+    /// `seen` is an operation that the peer is known to have. Fails while the peer's logs end too early to decide.
     pub async fn find(&self, twins: &Twins<'_>, seen: Option<OpSeq>) -> Result<Option<Floor>, ApplyError> {
-        let Recovery { subscription, descriptor, sink, .. } = *self.recovery;
         let Some(newest) = twins.newest_unattributed.filter(|newest| *newest > self.cursor.through.time) else {
             return Ok(None);
         };
         // A checkpoint in this or a related log shows that the subscription has already continued these messages.
-        let has_checkpoint = self.cursor.local > LocalSeq(0);
-        if has_checkpoint || twins.has_original || self.is_store() || self.has_earlier_checkpoint().await? {
+        let has_continued = self.cursor.local > LocalSeq(0) && !self.has_twins_ahead(twins);
+        if has_continued || self.has_earlier_checkpoint().await? {
             return Ok(None);
         }
+        let mut held = self.scan(twins).await?;
+        let continuation = Continuation { recovery: self.recovery, provider: self.provider, logs: self.logs, seen };
+        let findings = self.read(twins, &mut held, &continuation, newest, None).await?;
+        let floor = |through| Floor { filter: self.recovery.subscription.filter.clone(), through };
+        // Recovery relies on the log's own messages at once, so no later comparison could test them.
+        if let Some(own) = held.last_own.filter(|own| findings.paused.is_some_and(|at| at.time < own.time)) {
+            return match self.provider.is_replica() {
+                true => Err(ApplyError::ReplicaExhausted(self.provider.peer)),
+                false => Ok(Some(floor(own))),
+            };
+        }
+        if let Some((from, last)) = findings.hole.zip(findings.last)
+            && !precedes(last, from)
+            && !twins.has_original
+            && !self.is_store()
+        {
+            // A manifest shows neither a record's subject, nor whether the source still has it.
+            held.index.unload();
+            if self.read(twins, &mut held, &continuation, last.time, Some(from)).await?.hole.is_some() {
+                return Ok(Some(floor(last)));
+            }
+        }
+        self.report(findings.presumed);
+        Ok(None)
+    }
+
+    /// Whether an unattributed message from another origin may yet become a watermark.
+    fn has_twins_ahead(&self, twins: &Twins<'_>) -> bool {
+        twins.newest_unattributed_twin > Some(self.reached)
+    }
+
+    async fn scan(&self, twins: &Twins<'_>) -> Result<Held, SinkError> {
+        let Recovery { subscription, sink, .. } = *self.recovery;
         let mut held = Held::default();
-        let incarnation = descriptor.incarnation();
-        let mut was_signed = false;
         let mut walk = sink.read_headers(&subscription.local_filter, LocalSeq(1), sink.last_seq().await?);
-        while let Some(message) = walk.next().await.map_err(SinkError::from)? {
+        while let Some(message) = walk.next().await? {
             held.add(&message, &twins.source_subject(&message));
-            was_signed |=
-                source_header(&message).is_some_and(|(of, at)| of == incarnation.as_bytes() && at.time == newest);
+            let position = source_position(&message);
+            let origin = origin(twins, &message);
+            // The search may have paused in an earlier log, whose checkpoint only `reached` shows.
+            if origin != 0 && precedes(position, self.cursor.through) || origin == TWIN && position.time <= self.reached
+            {
+                held.passed = held.passed.max(Some((position, LocalSeq(message.seq))));
+            } else if origin == OWN {
+                held.last_own = held.last_own.max(Some(position));
+            }
         }
-        drop(walk);
-        let continuation =
-            Continuation { recovery: self.recovery, provider: self.provider, logs: self.logs, seen, was_signed };
-        let Findings { hole: Some(from), last: Some(last) } =
-            self.read(twins, &mut held, &continuation, newest, None).await?
-        else {
-            return Ok(None);
-        };
-        if precedes(last, from) {
-            return Ok(None);
+        Ok(held)
+    }
+
+    fn report(&self, skipped: Skipped) {
+        if skipped.at_most == 0 {
+            return;
         }
-        // A manifest shows neither a record's subject, nor whether the source still has it.
-        held.index.unload();
-        let hole = self.read(twins, &mut held, &continuation, last.time, Some(from)).await?.hole;
-        Ok(hole.map(|_| Floor { filter: subscription.filter.clone(), through: last }))
+        let Recovery { subscription, descriptor, sink, .. } = *self.recovery;
+        let is_from_queue = self.logs.borrow().iter().any(|log| log.consumed && log.descriptor.same_origin(descriptor));
+        let remedy = presumed::remedy(&subscription.display_name(), is_from_queue, sink.capabilities().is_queue);
+        info!(
+            parent: subscription.status.span(),
+            code = "history_presumed_delivered",
+            at_most = skipped.at_most,
+            through = skipped.through.seq.0,
+            %remedy,
+            "skipping messages that the destination stream lacks, because it holds later ones and no checkpoint is left; \
+             if several subscribers wrote these subjects, some may never have been delivered"
+        );
+        subscription.presumed.lock().add(descriptor, skipped, remedy);
+    }
+
+    /// Counts the records of a gap that ends at the stored message `next`, if they can be wanted and may be skipped.
+    fn count_gap(&self, findings: &mut Findings, gap: &Gap, next: IndexedMessage, stream: &PolledState) {
+        let capabilities = self.recovery.sink.capabilities();
+        if self.is_store() || gap.max_removed(next.local, stream) > 0 {
+            findings.pending.extend(gap.uncounted);
+        }
+        // Recovery fills the gaps between the log's own messages, unless the stream is expected to remove messages.
+        if next.origin == TWIN || next.origin == OWN && (capabilities.is_queue || capabilities.is_short_lived) {
+            findings.presumed.extend(std::mem::take(&mut findings.pending));
+        }
     }
 
     /// A KV bucket or an object store stays in one share, and its subscriber skips outdated messages.
@@ -182,7 +272,9 @@ impl HoleSearch<'_> {
         let counts_history =
             stream.first <= sink.configured_first_seq() || descriptor.filter().is_some_and(|all| filter.covers(all));
         let mut findings = Findings::default();
-        let mut gap = Gap { from: self.cursor.through, ..Gap::default() };
+        let counted = subscription.presumed.lock().counted_through(descriptor);
+        let after = held.passed.map(|(_, local)| local).unwrap_or_default();
+        let mut gap = Gap { after, from: self.cursor.through, ..Gap::default() };
         let mut log = descriptor.clone();
         let mut head = self.cursor.head;
         let mut reached = self.cursor.through;
@@ -198,6 +290,7 @@ impl HoleSearch<'_> {
                     Next::Operation => {}
                     Next::Log(successor) => break successor,
                     Next::End => return Ok(findings),
+                    Next::Paused => return Ok(Findings { paused: Some(reached), ..findings }),
                 }
                 let (operation, slots) = manifests.next_with_slots(None).await?.ok_or(ApplyError::Stalled)?;
                 for (index, record) in operation.records().iter().enumerate() {
@@ -208,11 +301,18 @@ impl HoleSearch<'_> {
                     if precedes(position, earlier_logs_end) {
                         continue;
                     }
-                    let Some(IndexedMessage { local, origin }) = self.lookup(twins, held, position).await? else {
+                    let Some(stored @ IndexedMessage { local, origin }) = self.lookup(twins, held, position).await?
+                    else {
                         if self.skipped.is_some_and(|through| precedes(position, through)) {
                             gap = Gap { after: gap.after, from: position, ..Gap::default() };
                         } else if payloads_above.is_none() {
                             gap.missing += 1;
+                            let is_expired = self.presumed_start.is_some_and(|start| precedes(position, start));
+                            let count = if is_expired { &mut findings.presumed } else { &mut gap.uncounted };
+                            count.extend(Skipped {
+                                at_most: u64::from(!precedes(position, counted)),
+                                through: position,
+                            });
                         } else if let Some(Slot::Present(_, parts)) = slots.get(index)
                             && self.is_wanted(twins, &operation, &Outgoing { index, position, parts: parts.clone() })
                         {
@@ -221,7 +321,8 @@ impl HoleSearch<'_> {
                         }
                         continue;
                     };
-                    if origin == UNATTRIBUTED {
+                    self.count_gap(&mut findings, &gap, stored, &stream);
+                    if origin != 0 {
                         findings.last = Some(position);
                     }
                     if gap.is_hole(local, &stream) && (counts_history || gap.start(local) > 0) {
@@ -264,7 +365,7 @@ impl HoleSearch<'_> {
     ) -> Result<Option<IndexedMessage>, SinkError> {
         let Recovery { subscription, sink, .. } = *self.recovery;
         let read = |first, last| sink.read_headers(&subscription.local_filter, first, last);
-        let tag = |message: &ScannedMessage| if twins.is_unattributed(message) { UNATTRIBUTED } else { 0 };
+        let tag = |message: &ScannedMessage| origin(twins, message);
         Ok(find_by_position(&mut held.index, position, read, tag).await?)
     }
 

@@ -72,6 +72,8 @@ pub(super) struct Twins<'a> {
     subscribed_at: u64,
     /// The greatest source timestamp of an [unattributed](Self::is_unattributed) message.
     pub newest_unattributed: Option<u64>,
+    /// The same among those from another origin.
+    pub newest_unattributed_twin: Option<u64>,
     index: DestinationIndex,
     /// The earlier rhio implementation has delivered some of the author's messages. Those have no source position, so
     /// they are not twins.
@@ -106,6 +108,7 @@ impl<'a> Twins<'a> {
             last_unrecorded: None,
             subscribed_at: 0,
             newest_unattributed: None,
+            newest_unattributed_twin: None,
             index: DestinationIndex::default(),
             has_original: false,
         };
@@ -122,6 +125,8 @@ impl<'a> Twins<'a> {
             if twins.is_unattributed(&message) {
                 twins.newest_unattributed =
                     twins.newest_unattributed.max(source_header(&message).map(|(_, at)| at.time));
+                twins.newest_unattributed_twin =
+                    twins.newest_unattributed_twin.max(twins.position(&message).map(|at| at.time));
             }
             if let Some(position) = twins.position(&message) {
                 twins.index.add_to_zone_map(LocalSeq(message.seq), position);
@@ -191,7 +196,7 @@ impl<'a> Twins<'a> {
     }
 
     /// The source position of a message that did not come from the log's own stream. Those that did are found by recovery.
-    fn position(&self, message: &ScannedMessage) -> Option<Position> {
+    pub fn position(&self, message: &ScannedMessage) -> Option<Position> {
         match source_header(message) {
             Some((incarnation, position)) => (incarnation != self.incarnation.as_bytes()).then_some(position),
             None => original::author(&message.headers).is_none().then(|| message.position()),
