@@ -1,23 +1,26 @@
-//! Nodes of this version and of `1b73891`, with no direct path, at iroh's own relay and at `rhio relay` of both versions.
+//! Nodes of this version and of released ones, with no direct path, at iroh's own relay and at `rhio relay` of both.
 
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 use testkit::login::Certificates;
 use testkit::wan::Wan;
-use testkit::{Cluster, IrohRelay, LogEvent, Rhio, RhioBuilder, eventually};
+use testkit::{Cluster, IrohRelay, LogEvent, Rhio, RhioBuilder, Tinyproxy, eventually};
 
 use super::SOON;
 use super::relays::{PORT, apart_with, peer_path};
 
-fn released(rhio: RhioBuilder) -> RhioBuilder {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../.servers/released/1b73891/rhio");
+const V0_2: &str = "1b73891";
+const V0_4: &str = "dbe26184";
+
+fn released(rhio: RhioBuilder, commit: &str) -> RhioBuilder {
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("../.servers/released/{commit}/rhio"));
     assert!(path.is_file(), "{} is missing: scripts/released builds it", path.display());
-    // It logs no codes.
+    // 0.2 logs no codes.
     rhio.binary(path).allow_any_log()
 }
 
-/// Two clusters without UDP, and a third site for their relay.
+/// Two clusters without UDP, a third site for their relay, and a fourth for a proxy.
 struct Sites {
     a: Cluster,
     b: Cluster,
@@ -28,12 +31,16 @@ struct Sites {
 }
 
 impl Sites {
-    /// The subscriber `b` runs this version; with `is_mixed`, the author `a` runs `1b73891`.
-    async fn new(scheme: &str, is_mixed: bool) -> Self {
-        let (wan, folder) = (Wan::new(3), TempDir::new().unwrap());
+    /// The subscriber `b` runs this version, and the author `a` that of `commit`, if there is one.
+    async fn new(scheme: &str, commit: Option<&str>) -> Self {
+        let wan = Wan::new(4);
+        let folder = TempDir::new().unwrap();
         wan.site(0).set_udp(false);
         wan.site(1).set_udp(false);
-        let change = |name: &str, rhio| if is_mixed && name == "a" { released(rhio) } else { rhio };
+        let change = |name: &str, rhio| match commit {
+            Some(commit) if name == "a" => released(rhio, commit),
+            _ => rhio,
+        };
         let (mut a, mut b) = apart_with(&wan, folder.path(), change).await;
         let address = wan.site(2).address().to_string();
         let (url, certificates) = (format!("{scheme}://{address}:{PORT}"), Certificates::of(&[&address]));
@@ -80,8 +87,8 @@ impl Sites {
 #[tokio::test]
 #[ignore = "needs root, iroh-relay and the released daemon: make test-release"]
 async fn nodes_replicate_over_irohs_relay() {
-    for is_mixed in [false, true] {
-        let mut sites = Sites::new("https", is_mixed).await;
+    for commit in [None, Some(V0_2)] {
+        let mut sites = Sites::new("https", commit).await;
         let nodes = [sites.a.rhio.public_key(), sites.b.rhio.public_key()];
         let _relay = IrohRelay::start(sites.wan.site(2), PORT, &sites.certificates, &nodes).await;
         sites.replicate().await;
@@ -92,8 +99,8 @@ async fn nodes_replicate_over_irohs_relay() {
 #[tokio::test]
 #[ignore = "needs root and the released daemon: make test-release"]
 async fn current_nodes_replicate_over_a_released_relay() {
-    let mut sites = Sites::new("https", false).await;
-    let _relay = sites.start_relay(released(Rhio::builder("relay")), &sites.tls_setting()).await;
+    let mut sites = Sites::new("https", None).await;
+    let _relay = sites.start_relay(released(Rhio::builder("relay"), V0_2), &sites.tls_setting()).await;
     sites.replicate().await;
     common::finish(sites.a, sites.b).await;
 }
@@ -102,7 +109,7 @@ async fn current_nodes_replicate_over_a_released_relay() {
 #[ignore = "needs root and the released daemon: make test-release"]
 async fn a_released_node_logs_in_to_a_current_relay_and_with_tls_its_login_is_bound() {
     for (scheme, logins) in [("https", ["tls", "tls"]), ("http", ["unbound", "url"])] {
-        let mut sites = Sites::new(scheme, true).await;
+        let mut sites = Sites::new(scheme, Some(V0_2)).await;
         let settings = if scheme == "https" { sites.tls_setting() } else { format!("urls: [{:?}]", sites.url) };
         let relay = sites.start_relay(Rhio::builder("relay"), &settings).await;
         sites.replicate().await;
@@ -114,4 +121,30 @@ async fn a_released_node_logs_in_to_a_current_relay_and_with_tls_its_login_is_bo
         common::finish(sites.a, sites.b).await;
         relay.finish().await;
     }
+}
+
+#[tokio::test]
+#[ignore = "needs root, tinyproxy and the released daemon: make test-release"]
+async fn a_node_behind_a_proxy_replicates_both_ways_with_0_4() {
+    let mut sites = Sites::new("https", Some(V0_4)).await;
+    let Sites { a, b, url, certificates, wan, .. } = &mut sites;
+    // The proxy is all that the current node can reach.
+    wan.cut(1, 0, true);
+    wan.cut(1, 2, true);
+    let proxy = Tinyproxy::start_at(wan.site(3), "", "BasicAuth ann secret").await;
+    let ca = certificates.file("ca.pem");
+    let address = proxy.address();
+    let extra = format!("network: {{ relays: [{url:?}], relay_ca: {ca:?}, proxy: 'http://ann:secret@{address}' }}");
+    b.rhio.rewrite_config(|config| config.extra = extra);
+    tokio::join!(a.create_stream("BACK", &["back.>"]), b.create_stream("BACK", &["back.>"]));
+    b.publish("back.>", "BACK");
+    a.subscribe("back.>", "BACK", b);
+    b.publisher(&["back.x"]).await.publish(500).await;
+
+    let _relay = sites.start_relay(Rhio::builder("relay"), &sites.tls_setting()).await;
+    sites.replicate().await;
+    let report = sites.b.check("BACK", "back.>", &sites.a, "BACK").await.until_clean(SOON).await;
+    report.assert_clean();
+    assert_eq!(report.arrived, 500);
+    common::finish(sites.a, sites.b).await;
 }
