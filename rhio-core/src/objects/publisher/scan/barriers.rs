@@ -5,7 +5,7 @@
 //! listed, and the markers are logged once the changes in that listing are. Later changes belong to the next round, so
 //! continuous writing starves no marker. A `_SUCCESS` also waits for the deletes of the objects that the listing lacks.
 //!
-//! If the listing has [too many](super::overflow) new markers, the round keeps those of its own that follow a skipped one.
+//! If the listing has [too many](super::overflow) unlogged markers, the round keeps those of its own that follow a skipped one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -97,7 +97,7 @@ pub(super) struct Barriers {
     listing: BTreeSet<Box<str>>,
     /// The sweep that follows it.
     sweep: TableSweep,
-    /// The new markers that it has found during congestion.
+    /// The new and rewritten markers that it has found during congestion.
     overflow: Overflow,
     /// Those that an ended listing has kept. They are awaited, but not scheduled yet.
     admitted: Vec<ScannedObject>,
@@ -249,6 +249,7 @@ impl ScanScheduler {
             None if table.next.is_empty() => barriers.due.push_back(name.clone()),
             None => {}
         }
+        barriers.overflow.exempt.remove(&key);
         barriers.held.entry(key.clone()).or_insert(false);
         table.next.push((key, Held { entry, is_deferred: false }));
         self.waiting.extend(barriers.release(&name));
@@ -301,9 +302,8 @@ impl ScanScheduler {
         let observed = inventory.compare(&seen.key, seen.size, seen.modified, &seen.etag);
         // Subscribers wait for an object that is logged as unreadable.
         if matches!(observed, Observed::New | Observed::Changed) && !inventory.is_unread(&seen.key) {
-            // A changed marker may differ from every listing, and would then take the place of the others for ever.
-            let is_new = observed == Observed::New && !self.busy.contains(&seen.key);
-            if is_new && self.is_congested() && self.barriers.markers.contains(seen.key.as_str()) {
+            let is_exempt = self.busy.contains(&seen.key) || self.barriers.overflow.exempt.contains(&seen.key);
+            if !is_exempt && self.is_congested() && self.barriers.markers.contains(seen.key.as_str()) {
                 if let Some(key) = self.barriers.overflow.offer(seen) {
                     self.skip_marker(&key);
                 }
@@ -359,7 +359,10 @@ impl ScanScheduler {
     pub(super) fn schedule_admitted(&mut self, inventory: &Inventory, now_ms: u64) {
         for seen in std::mem::take(&mut self.barriers.admitted) {
             let key = seen.key.clone();
-            if !inventory.holds(&key) {
+            if !inventory.is_current(&key, seen.size, seen.modified, &seen.etag) && !inventory.is_unread(&key) {
+                if inventory.holds(&key) && !self.barriers.holds(&key) {
+                    self.barriers.overflow.exempt.insert(key.clone());
+                }
                 self.on_new_version(inventory, seen, now_ms);
             }
             self.review(inventory, &key, false);
@@ -368,7 +371,11 @@ impl ScanScheduler {
 
     /// The listing for held markers is complete.
     pub fn end_table_listing(&mut self) {
-        for seen in self.barriers.overflow.take() {
+        let admitted = self.barriers.overflow.take();
+        if admitted.is_empty() && !self.is_congested() {
+            self.barriers.overflow.exempt.clear();
+        }
+        for seen in admitted {
             self.await_listed(&seen);
             self.barriers.admitted.push(seen);
         }

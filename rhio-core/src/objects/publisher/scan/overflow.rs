@@ -1,10 +1,13 @@
-//! Bounds the new commit markers that a table's listing adds while too many are held.
+//! Bounds the new and rewritten commit markers that a table's listing adds while too many are held.
 //!
 //! Key order is not commit order, so the choice is made at the listing's end. It keeps the markers that are logged first: those
 //! of inner tables, and then the lowest ranks. None of them waits for one that is left out, so each listing makes progress.
+//!
+//! The exception is a logged marker that differs from every listing, although reading it finds nothing to log. It would be
+//! chosen each time, so after the first it is exempt from the choice. It is never held.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::ScannedObject;
 use crate::object::ObjectKey;
@@ -17,6 +20,8 @@ pub(super) const MAX_ADMITTED: usize = 5_000;
 pub(super) struct Overflow {
     /// By the length of the table's name, rank and key.
     candidates: BTreeMap<(Reverse<usize>, Rank, ObjectKey), ScannedObject>,
+    /// The logged markers that were admitted, and have not been held since.
+    pub exempt: BTreeSet<ObjectKey>,
 }
 
 impl Overflow {

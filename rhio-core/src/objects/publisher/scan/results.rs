@@ -29,8 +29,12 @@ impl ScanScheduler {
             let key = request.key().clone();
             self.mark_idle(&key);
             self.end_check(inventory, &key, &result);
-            self.check_notified(&key, &result, now_ms);
-            self.apply_result(inventory, request, result, now_ms);
+            if self.is_left_to_listing(&request, &result) {
+                self.hinted.remove(&key);
+            } else {
+                self.check_notified(&key, &result, now_ms);
+                self.apply_result(inventory, request, result, now_ms);
+            }
             self.flush_hint(&key);
             self.review(inventory, &key, false);
         }

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ScanResult, ScanScheduler};
+use super::{ScanRequest, ScanResult, ScanScheduler};
 use crate::log::catalog::CatalogEntry;
 use crate::object::ObjectKey;
 use crate::objects::markers::{self, COMPLETION};
@@ -107,6 +107,17 @@ impl ScanScheduler {
             self.withdrawals.waiting.remove(key);
         }
         self.resume(inventory, key, entries);
+    }
+
+    /// Whether a check has found the next version of a withdrawn marker while too many are held. Reading it would hold one
+    /// more for each rewritten folder, so it is left to a listing, unless a round or a notification needs it.
+    pub(super) fn is_left_to_listing(&self, request: &ScanRequest, result: &ScanResult) -> bool {
+        let ScanRequest::Glance(key) = request else { return false };
+        matches!(result, ScanResult::There(_) | ScanResult::Described(..))
+            && self.is_congested()
+            && self.withdrawals.pending.contains(key)
+            && !self.barriers.awaits(key)
+            && !self.notifications.contains(key)
     }
 
     /// Logs a marker's delete, and then the entries that wait for it.

@@ -250,6 +250,40 @@ fn an_outer_success_marker_follows_many_inner_ones_without_holding_all_of_them()
     assert!(daemon.peak <= MAX_HELD, "{}", daemon.peak);
 }
 
+fn rewritten(objects: &[ScannedObject]) -> Vec<ScannedObject> {
+    objects.iter().map(|old| seen(old.key.as_str(), 2)).collect()
+}
+
+#[test]
+fn rewritten_partitions_are_logged_without_holding_all_of_their_markers() {
+    let mut old = vec![seen("t/_SUCCESS", 1)];
+    let name = |number: usize| format!("t/p{:05}/{}", number / 2, ["_SUCCESS", "data"][number % 2]);
+    old.extend(objects(2 * (MAX_HELD + PAGE), name));
+    let all = rewritten(&old);
+    let mut daemon = Daemon::restarted(&old);
+    daemon.sync(&all, &bucket(&all));
+    daemon.logged.retain(|entry| matches!(entry, CatalogEntry::Put(_)));
+    let order: BTreeMap<_, _> = daemon.logged.iter().filter_map(CatalogEntry::key).zip(1..).collect();
+    assert!(all[1..].chunks(2).all(|partition| order[&partition[0].key] > order[&partition[1].key]));
+    assert_eq!(all.len(), order[&all[0].key]);
+    assert!(daemon.peak <= MAX_HELD, "{}", daemon.peak);
+}
+
+#[test]
+fn markers_that_differ_from_every_listing_starve_no_others() {
+    let commits = objects(MAX_HELD + PAGE, |number| format!("t/_delta_log/{number:05}.json"));
+    let (old, new) = commits.split_at(MAX_ADMITTED + 1);
+    let listed = [rewritten(old).as_slice(), new].concat();
+    let respond = bucket(&commits);
+    let requests = AtomicUsize::new(0);
+    let mut daemon = Daemon::restarted(old);
+    daemon.sync(&listed, &|request: &ScanRequest| {
+        assert!(requests.fetch_add(1, Ordering::Relaxed) < 10 * commits.len(), "the listings make no progress");
+        respond(request)
+    });
+    assert!(daemon.logged == puts(new));
+}
+
 #[test]
 fn untracked_failures_are_logged_block_nothing_and_share_a_backoff() {
     let count = MAX_PENDING + MAX_LOGGED + PAGE;
