@@ -58,6 +58,7 @@ impl Sink {
     /// Probes for the stream's last sequence. When it returns one, every earlier record is stored or dropped. Replies
     /// that arrive meanwhile are only counted, in the [tally](Self::tally). `None` on a timeout, or without a leader.
     pub async fn probe_end(&mut self, subject: &[u8], reply_id: u64) -> Result<Option<StreamEnd>, SinkError> {
+        self.destination.check_subject(subject)?;
         let reply = self.control_lines.reply_subject(&self.destination, &self.exchange, subject, reply_id).await?;
         let subject = self.destination.publish_subject(subject);
         let has_same_name_stream = self.acks.has_same_name_stream;

@@ -68,7 +68,7 @@ impl LoopGuard {
         {
             return Err(SinkError::IsSource(destination.name().to_owned()));
         }
-        let Some(earlier) = earlier else { return Ok(()) };
+        let Some(earlier) = earlier.filter(|earlier| destination.captures(&earlier.subject)) else { return Ok(()) };
         let trace = self.trace(destination, acks, &earlier.subject, earlier.position).await?;
         if trace.is_some_and(|trace| trace.is_complete() && !trace.has_untraced_hops()) {
             return Ok(());
@@ -111,8 +111,9 @@ impl LoopGuard {
         for record in records {
             let subject = &*record.parts.subject;
             let is_long = subject.len() > SHORT_SUBJECT_LEN;
-            // Skip a subject that may exceed the server's `max_control_line`, or that the user may not publish to.
-            if is_long || traced.contains(&subject) || destination.violation(subject).is_some() {
+            // Skip a subject that may exceed the server's `max_control_line`, or that may not be written. A trace
+            // is a publish too, and an older server delivers it.
+            if is_long || traced.contains(&subject) || destination.check_subject(subject).is_err() {
                 continue;
             }
             traced.push(subject);
