@@ -38,7 +38,7 @@ pub(crate) use error::Kind as ErrorKind;
 use error::Operation;
 pub(crate) use raw::RawRequests;
 pub(crate) use stream::{Detail, Stream, StreamDetails};
-use types::{Account, Response, StreamConfig};
+use types::{Account, ApiError, StreamConfig};
 use wire::{Api, StreamNames};
 
 /// How long the server may take to deny a request.
@@ -165,8 +165,13 @@ impl JetStream {
 }
 
 fn parse<T: DeserializeOwned>(operation: Operation, payload: &[u8]) -> Result<T, Error> {
-    match serde_json::from_slice(payload).map_err(|error| operation.malformed(&error))? {
-        Response::Ok(response) => Ok(response),
-        Response::Err { error } => Err(operation.rejected(error)),
+    #[derive(serde::Deserialize)]
+    struct Rejection {
+        error: ApiError,
+    }
+    // Two passes are faster than an untagged enum, which copies every field first.
+    match serde_json::from_slice(payload) {
+        Ok(Rejection { error }) => Err(operation.rejected(error)),
+        Err(_) => serde_json::from_slice(payload).map_err(|error| operation.malformed(&error)),
     }
 }

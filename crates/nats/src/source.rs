@@ -188,6 +188,11 @@ impl SourceStream {
         self.client.polls.first(&self.name).map(SourceSeq)
     }
 
+    /// The configured subjects in the client's last successful poll of this stream. Sends no request.
+    pub fn polled_subjects(&self) -> Option<Vec<String>> {
+        self.client.polls.subjects(&self.name)
+    }
+
     /// The record with this sequence, unless it is missing or rhio has replicated it.
     pub async fn message(&self, seq: SourceSeq) -> Result<Option<SourceRecord>, SourceError> {
         let single = get(&self.client, &self.name, GetRequest { seq: seq.0, filter: None }).await?;

@@ -20,11 +20,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use rhio_core::id::PublicKey;
+use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::settings::nats;
 
 use crate::client::Client;
 
 pub mod catalog_sizes;
+pub mod contents;
 mod descriptors;
 mod error;
 pub mod format1;
@@ -34,6 +36,7 @@ mod logs;
 mod metadata;
 mod records;
 mod reserve;
+mod shared_read;
 mod stream;
 pub mod stream_replicas;
 pub mod subject;
@@ -47,6 +50,7 @@ pub use logs::{LogSubject, StateReader, StoredCommit};
 pub use records::{RecordGuard, RecordHandle, SharedRecord};
 use reserve::Reserve;
 pub use rhio_core::messages::subscriber::overlap::SubscriptionScope;
+use shared_read::SharedReads;
 use stream::StateStream;
 
 /// One node's view of the state stream. Clones share their caches.
@@ -58,6 +62,8 @@ pub struct StateStore {
     format1: Arc<Format1Logs>,
     /// Whether a log in an unsupported format was reported.
     has_warned_of_format: Arc<AtomicBool>,
+    /// Every entry reads its author's descriptors when it starts.
+    descriptor_reads: Arc<SharedReads<Vec<LogDescriptor>>>,
     ingest_probe: Arc<IngestProbe>,
     reserve: Arc<Reserve>,
 }
@@ -70,6 +76,7 @@ impl StateStore {
             node,
             format1: Arc::default(),
             has_warned_of_format: Arc::default(),
+            descriptor_reads: Arc::default(),
             ingest_probe: Arc::default(),
             reserve: Arc::default(),
         })

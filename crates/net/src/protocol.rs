@@ -15,6 +15,7 @@ pub mod resume;
 pub mod service;
 pub mod shard;
 pub mod skipped;
+pub mod source_stream;
 pub mod token;
 mod version;
 

@@ -72,7 +72,9 @@ pub struct IdleTimeout {
     started: Instant,
     /// When the connection last carried traffic, and its byte count then.
     last_active: Instant,
-    received: u64,
+    bytes: u64,
+    /// Whether the traffic is what this node sends, instead of what it receives.
+    is_outbound: bool,
 }
 
 impl Default for IdleTimeout {
@@ -87,7 +89,21 @@ impl IdleTimeout {
     pub fn new(max_idle: Duration, max_wait: Duration) -> Self {
         let now = Instant::now();
         // Earlier traffic counts at the first poll.
-        Self { max_idle, max_wait, poll_interval: Duration::from_secs(1), started: now, last_active: now, received: 0 }
+        Self {
+            max_idle,
+            max_wait,
+            poll_interval: Duration::from_secs(1),
+            started: now,
+            last_active: now,
+            bytes: 0,
+            is_outbound: false,
+        }
+    }
+
+    /// Counts the traffic that this node sends, as the peer's timeout does.
+    #[must_use]
+    pub fn outbound(self) -> Self {
+        Self { is_outbound: true, ..self }
     }
 
     /// Sets how often [`Self::run`] checks the connection. The default is once a second.
@@ -115,14 +131,14 @@ impl IdleTimeout {
 
     /// Whether it has expired, for callers with a loop of their own. Poll at least once a second.
     pub fn is_expired(&mut self, connection: &Connection) -> bool {
-        let (received, _) = traffic(connection);
-        self.is_expired_at(Instant::now(), received)
+        let (received, sent) = traffic(connection);
+        self.is_expired_at(Instant::now(), if self.is_outbound { sent } else { received })
     }
 
-    fn is_expired_at(&mut self, now: Instant, received: u64) -> bool {
-        if received.saturating_sub(self.received) >= KEEPALIVE_BYTES {
+    fn is_expired_at(&mut self, now: Instant, bytes: u64) -> bool {
+        if bytes.saturating_sub(self.bytes) >= KEEPALIVE_BYTES {
             self.last_active = now;
-            self.received = received;
+            self.bytes = bytes;
         }
         now - self.last_active.max(self.started) >= self.max_idle || now - self.started >= self.max_wait
     }

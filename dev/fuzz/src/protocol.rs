@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use rhio_core::codec::DecodeError;
 use rhio_core::wire::{Frame, FrameHeader, HEADER_LEN};
-use rhio_net::protocol::{Capabilities, Header, Version, content, exists, extension, resume, skipped};
+use rhio_net::protocol::{Capabilities, Header, Version, content, exists, extension, resume, skipped, source_stream};
 
 use crate::{decode, seeds};
 
@@ -33,6 +33,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     plain.push(frame(rhio_core::wire::VERSION, 17, b"\x04warp\x03\x1b[H\x0ateleport-2").to_vec());
     plain.push(extension::encode(content::REQUEST, &[2]).to_vec());
     plain.push(extension::encode(skipped::NOTICE, &[1; skipped::LEN]).to_vec());
+    plain.push(extension::encode(source_stream::REQUEST, b"orders").to_vec());
     plain.push(extension::encode(resume::REQUEST, &[1; resume::REQUEST_LEN]).to_vec());
     plain.push(extension::encode(exists::REQUEST, b"\0\x03out\0\x03a/b\0\0\0\0\0\0\0\x07").to_vec());
     let extended: Vec<_> = plain.iter().map(|bytes| with_fields(bytes).to_vec()).collect();
@@ -60,6 +61,9 @@ fn extension_frame(bytes: Bytes) {
     );
     if let Ok(through) = skipped::decode(payload.clone()) {
         assert!(payload.starts_with(&skipped::encode(through)));
+    }
+    if let Ok(name) = source_stream::decode(payload.clone()) {
+        assert_eq!(name, payload);
     }
     if let Ok(request) = resume::Request::decode(payload.clone()) {
         assert_eq!(request.encode(), payload);

@@ -26,6 +26,7 @@ struct StreamPolls {
     found_at: Option<Instant>,
     /// The stream's first sequence in the last response.
     first: Option<u64>,
+    subjects: Option<Vec<String>>,
     deletes: u64,
 }
 
@@ -46,6 +47,10 @@ impl Polls {
     /// The stream's first sequence when it was last polled, unless that failed.
     pub fn first(&self, name: &str) -> Option<u64> {
         self.0.lock().get(name)?.first
+    }
+
+    pub fn subjects(&self, name: &str) -> Option<Vec<String>> {
+        self.0.lock().get(name)?.subjects.clone()
     }
 
     pub fn count_delete(&self, name: &str) {
@@ -89,6 +94,9 @@ impl Polls {
         let response = leader::info(&stream).await.map(Arc::new);
         self.record(name, response.is_ok());
         self.with(name, |polls| polls.first = response.as_ref().ok().map(|info| info.state.first_sequence));
+        if let Ok(info) = &response {
+            self.with(name, |polls| polls.subjects = Some(info.config.subjects.clone()));
+        }
         match response {
             Ok(info) => waiting.into_iter().for_each(|caller| drop(caller.send(Ok(Arc::clone(&info))))),
             Err(error) => drop(waiting.pop().map(|caller| caller.send(Err(error)))),

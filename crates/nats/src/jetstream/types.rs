@@ -5,7 +5,6 @@ pub(super) use async_nats::jetstream::consumer::IntoConsumerConfig;
 pub(crate) use async_nats::jetstream::consumer::pull::Config as ConsumerConfig;
 pub(crate) use async_nats::jetstream::consumer::{AckPolicy, DeliverPolicy, Info as ConsumerInfo};
 pub(crate) use async_nats::jetstream::message::StreamMessage;
-pub(super) use async_nats::jetstream::response::Response;
 pub(super) use async_nats::jetstream::stream::RawMessage;
 pub(crate) use async_nats::jetstream::stream::{
     ClusterInfo, Config as StreamConfig, DiscardPolicy, Info as StreamInfo, PeerInfo, RetentionPolicy, StorageType,

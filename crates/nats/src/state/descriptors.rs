@@ -40,9 +40,21 @@ impl StateStore {
 
     /// The author's logs that this node can serve, oldest epoch first. Skips those in an unknown format, with one warning.
     pub async fn descriptors(&self, author: PublicKey) -> Result<Vec<LogDescriptor>, StateError> {
-        let mut logs = self.descriptors_with_format1(author).await?;
-        logs.retain(|log| !self.is_format1(log.id()));
-        Ok(logs)
+        self.select_descriptors(author, |_| true).await
+    }
+
+    /// Those of [`Self::descriptors`] for which `is_wanted` holds.
+    pub async fn select_descriptors(
+        &self,
+        author: PublicKey,
+        is_wanted: impl Fn(&LogDescriptor) -> bool,
+    ) -> Result<Vec<LogDescriptor>, StateError> {
+        self.descriptors_with_format1(author, |log| is_wanted(log) && !self.is_format1(log.id())).await
+    }
+
+    /// The logs of an author's stream, oldest epoch first.
+    pub async fn stream_logs(&self, author: PublicKey, stream: &str) -> Result<Vec<LogDescriptor>, StateError> {
+        self.select_descriptors(author, |log| log.source().is_some_and(|source| source.stream == stream)).await
     }
 
     /// The ids under which an author's descriptors are stored. Unlike reading them, this creates no consumer.
@@ -55,8 +67,19 @@ impl StateStore {
         Ok(subjects.iter().filter_map(id).collect())
     }
 
-    /// Like [`Self::descriptors`], with the [`format1`] message logs. It reads the state stream from sequence 1.
-    pub async fn descriptors_with_format1(&self, author: PublicKey) -> Result<Vec<LogDescriptor>, StateError> {
+    /// Like [`Self::select_descriptors`], with the [`format1`] message logs.
+    pub async fn descriptors_with_format1(
+        &self,
+        author: PublicKey,
+        is_wanted: impl Fn(&LogDescriptor) -> bool,
+    ) -> Result<Vec<LogDescriptor>, StateError> {
+        let logs = self.descriptor_reads.get(author, || self.read_descriptors(author)).await?;
+        Ok(logs.iter().filter(|log| is_wanted(log)).cloned().collect())
+    }
+
+    /// Reads the state stream from sequence 1.
+    async fn read_descriptors(&self, author: PublicKey) -> Result<Vec<LogDescriptor>, StateError> {
+        let mut seen = BTreeSet::new();
         let mut messages = self.stream.messages(&StatePattern::Descriptors(author).of(self.node), 1).await?;
         let mut logs = Vec::new();
         while let Some(message) = messages.next().await? {
@@ -65,7 +88,7 @@ impl StateStore {
                 _ => LogDescriptor::read(&mut Decoder::new(message.payload.clone())),
             };
             match decoded.map_err(|error| self.stream.undecodable(message.seq, error)) {
-                Ok(log) if !logs.contains(&log) => logs.push(log),
+                Ok(log) if seen.insert(log.id()) => logs.push(log),
                 Ok(_) => {}
                 Err(error @ StateError::Format { .. }) => {
                     if !self.has_warned_of_format.swap(true, Ordering::Relaxed) {

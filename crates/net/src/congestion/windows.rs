@@ -39,11 +39,11 @@ const SEND_TOTAL: u32 = 512 * MIB;
 const METERED_MTU_INTERVAL: Duration = Duration::from_secs(86_400);
 /// MTU discovery stops when a probe would gain fewer bytes than this: just over half of the range from 1,200 to 1,452.
 const MIN_MTU_GAIN: u16 = 127;
-/// Streams that a peer may have open at once.
-const MAX_STREAMS: u32 = 1024;
+/// Streams that a peer may have open at once. Each of 1,000 subscriptions keeps two open.
+const MAX_STREAMS: u32 = 3072;
 /// Concurrent content requests to one peer. A finished stream counts against [`MAX_STREAMS`] for one more RTT, so they
 /// may occupy twice as many. The rest is for the streams that replicate messages and object listings.
-pub(crate) const MAX_CONTENT_STREAMS: usize = MAX_STREAMS as usize * 3 / 8;
+pub(crate) const MAX_CONTENT_STREAMS: usize = MAX_STREAMS as usize / 8;
 /// Further streams for objects that were just published, and for reads that a user waits for.
 pub(crate) const MAX_LIVE_STREAMS: usize = 8;
 pub(crate) const MAX_USER_STREAMS: usize = 32;

@@ -32,8 +32,10 @@ const LOCAL: &[&str] = &[
     super::service::INSTANCE,
     super::service::LOCATE,
     super::service::OMISSIONS,
+    super::service::PUBLICATIONS,
     super::shard::CAPABILITY,
     super::skipped::CAPABILITY,
+    super::source_stream::CAPABILITY,
 ];
 /// Listed only by a node with `network.metered`, which asks its peers to dial metered connections.
 pub const METERED: &str = "metered";

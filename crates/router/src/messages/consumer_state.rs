@@ -13,7 +13,6 @@ use rhio_core::id::LogId;
 use rhio_core::messages::consumers::cursor::ConsumerCursor;
 use rhio_core::messages::consumers::ownership::Ownership;
 use rhio_core::messages::identity::index::DestinationIndex;
-use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{SharedRecord, StateError, StateStore};
 use serde::{Deserialize, Serialize};
 
@@ -122,6 +121,8 @@ pub struct FollowerStatus {
     pub rows: Vec<ConsumerStatus>,
     /// The subscription's patterns that match no consumer at either site.
     pub unmatched: Vec<String>,
+    /// Having no consumer is normal, because a pattern has selected the stream.
+    pub may_be_empty: bool,
     /// The time of the last snapshot whose messages have all been replicated.
     pub replicated: Option<u64>,
     /// A missing feature or setting.
@@ -158,8 +159,7 @@ impl ConsumerState {
     pub fn record(&self, stream: &str) -> Arc<StreamRecord> {
         let mut records = self.records.lock();
         Arc::clone(records.entry(stream.to_owned()).or_insert_with(|| {
-            let key = blake3::hash(stream.as_bytes()).to_hex()[..16].to_owned();
-            let stored = SharedRecord::new(StateSubject::Consumers(key));
+            let stored = SharedRecord::new(super::records::consumers(stream));
             Arc::new(StreamRecord { stored, known: Mutex::default() })
         }))
     }
@@ -168,6 +168,11 @@ impl ConsumerState {
     pub fn forget(&self, subscription_id: &str) {
         self.followers.lock().remove(subscription_id);
         self.records.lock().retain(|_, record| Arc::strong_count(record) > 1);
+    }
+
+    /// Drops the record of a stream whose publication has stopped, unless it is in use.
+    pub fn forget_stream(&self, stream: &str) {
+        self.records.lock().retain(|name, record| name != stream || Arc::strong_count(record) > 1);
     }
 
     pub fn status(&self, subscription_id: &str) -> Vec<FollowedConsumer> {
@@ -180,7 +185,10 @@ impl ConsumerState {
     pub fn is_ready(&self, subscription_id: &str) -> Option<bool> {
         let follower = self.followers.lock().get(subscription_id).cloned()?;
         let view = follower.view.lock();
-        if view.rows.is_empty() || !view.unmatched.is_empty() || (view.problem.is_some() && !view.is_promoted()) {
+        if (view.rows.is_empty() && !view.may_be_empty)
+            || !view.unmatched.is_empty()
+            || (view.problem.is_some() && !view.is_promoted())
+        {
             return Some(false);
         }
         view.rows.iter().filter_map(|row| view.current(row).ready).min()

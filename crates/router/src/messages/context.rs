@@ -26,6 +26,7 @@ use super::subscription::Subscription;
 use crate::replication;
 use crate::replication::logs::replica::LogReplica;
 use crate::runtime::barrier::Barrier;
+use crate::runtime::start_limit::StartLimit;
 use crate::status::metrics::Metrics;
 use crate::status::traces::Traces;
 
@@ -95,6 +96,10 @@ impl Registry {
         self.publications.borrow().clone()
     }
 
+    pub fn publications_of(&self, stream: &str) -> Vec<Arc<Publication>> {
+        self.publications.borrow().iter().filter(|publication| publication.stream == stream).cloned().collect()
+    }
+
     pub fn watch_publications(&self) -> watch::Receiver<Vec<Arc<Publication>>> {
         self.publications.subscribe()
     }
@@ -130,15 +135,22 @@ impl Registry {
     }
 
     /// The publications that overlap a filter: those that this subscriber may read, and those that it may not. A
-    /// readable one is omitted if a wider one on the same stream covers it.
-    pub fn matching(&self, filter: &Filter, subscriber: &PublicKey) -> (Vec<Arc<Publication>>, Vec<Arc<Publication>>) {
+    /// readable one is omitted if a wider one on the same stream covers it. With `stream`, only its own count.
+    pub fn matching(
+        &self,
+        filter: &Filter,
+        stream: Option<&str>,
+        subscriber: &PublicKey,
+    ) -> (Vec<Arc<Publication>>, Vec<Arc<Publication>>) {
         let list = self.publications.borrow();
-        let matching = list.iter().filter(|p| p.filter.overlaps(filter)).cloned();
+        let matching =
+            list.iter().filter(|p| stream.is_none_or(|only| only == p.stream) && p.filter.overlaps(filter)).cloned();
         let (admitted, refused): (Vec<_>, Vec<_>) = matching.partition(|p| p.readership.admits(subscriber));
         let wider = |p: &Publication| {
-            admitted
-                .iter()
-                .any(|other| other.stream == p.stream && other.filter != p.filter && other.filter.covers(&p.filter))
+            p.filter.as_str() != ">"
+                && admitted
+                    .iter()
+                    .any(|other| other.stream == p.stream && other.filter != p.filter && other.filter.covers(&p.filter))
         };
         (admitted.iter().filter(|p| !wider(p)).cloned().collect(), refused)
     }
@@ -149,10 +161,16 @@ pub struct Budgets {
     pub(crate) unsigned: Arc<Budget>,
     pub(crate) rings: Arc<Budget>,
     pub(crate) staged: Arc<Budget>,
+    pub(crate) starts: StartLimit,
 }
 
 impl Default for Budgets {
     fn default() -> Self {
-        Self { unsigned: Budget::new(UNSIGNED), rings: Budget::new(RINGS), staged: Budget::new(STAGED) }
+        Self {
+            unsigned: Budget::new(UNSIGNED),
+            rings: Budget::new(RINGS),
+            staged: Budget::new(STAGED),
+            starts: StartLimit::default(),
+        }
     }
 }

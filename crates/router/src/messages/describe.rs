@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::messages::consumers::roles::{Role, Term};
@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::context::Context;
 use super::description::{DescribedLog, DescribedStream, Description, MAX_CONSUMERS};
+use super::offers::{self, Offers};
 use super::publication::Publication;
 use super::publication::live_log::LiveLog;
 use super::subscription::Subscription;
@@ -39,6 +40,9 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Serialize, Deserialize)]
 struct Request {
     filter: String,
+    /// The only source stream. rhio 0.4 ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    stream: Option<String>,
     #[serde(default)]
     consumers: Vec<String>,
     /// Also list consumers that are not durable. rhio 0.4 does not set this, and would copy them.
@@ -62,7 +66,12 @@ pub async fn fetch(cx: &Context, subscription: &Subscription, with_consumers: bo
         Diagnostic::new(code, format!("author {} did not describe '{filter}': {why}", author.short()))
     };
     let patterns = if with_consumers { subscription.consumers() } else { ConsumerPatterns::default() };
-    let request = Request { filter: filter.to_string(), consumers: patterns.0.clone(), with_ephemeral: true };
+    let request = Request {
+        filter: filter.to_string(),
+        stream: subscription.source_stream.clone(),
+        consumers: patterns.0.clone(),
+        with_ephemeral: true,
+    };
     let request =
         serde_json::to_vec(&request).map_err(|error| failed(ErrorCode::SourceUnavailable, &error.to_string()))?;
     let body = services::request(&cx.replication, author, DESCRIBE, &request)
@@ -70,6 +79,10 @@ pub async fn fetch(cx: &Context, subscription: &Subscription, with_consumers: bo
         .map_err(|error| services::diagnose(&cx.replication, author, DESCRIBE, &error))?;
     match serde_json::from_slice(&body) {
         Ok(Response::Described(mut description)) if description.is_valid() => {
+            description.streams.retain(|stream| subscription.reads(&stream.name));
+            if description.streams.is_empty() {
+                return Err(failed(ErrorCode::NothingPublished, "no publication matches"));
+            }
             for stream in &mut description.streams {
                 stream.consumers.retain(|consumer| patterns.matches(&consumer.name));
             }
@@ -123,6 +136,7 @@ pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> 
 struct Query {
     peer: PublicKey,
     filter: Filter,
+    stream: Option<String>,
     consumers: ConsumerPatterns,
     with_ephemeral: bool,
     catch_up_by: Instant,
@@ -137,20 +151,24 @@ impl Query {
 
     fn parse(peer: PublicKey, body: &[u8]) -> anyhow::Result<Self> {
         ensure!(body.len() <= MAX_REQUEST_BYTES, "the request is too large");
-        let Request { filter, consumers, with_ephemeral } =
+        let Request { filter, stream, consumers, with_ephemeral } =
             serde_json::from_slice(body).context("the request is malformed")?;
         let is_valid =
             consumers.len() <= ConsumerPatterns::MAX && consumers.iter().all(|it| ConsumerPatterns::is_valid(it));
         ensure!(is_valid, "the consumer patterns are invalid");
         let filter = Filter::parse(&filter).context("the filter is invalid")?;
         let catch_up_by = Instant::now() + CATCH_UP_TIMEOUT;
-        Ok(Self { peer, filter, consumers: ConsumerPatterns(consumers), with_ephemeral, catch_up_by })
+        Ok(Self { peer, filter, stream, consumers: ConsumerPatterns(consumers), with_ephemeral, catch_up_by })
     }
 }
 
 async fn respond(cx: &Context, peer: PublicKey, body: &[u8]) -> anyhow::Result<Response> {
     let query = Query::parse(peer, body)?;
-    let (admitted, refused) = cx.registry.matching(&query.filter, &peer);
+    let Offers { admitted, refused, undecided, .. } =
+        offers::published(cx, &query.filter, query.stream.as_deref(), &peer).await;
+    if let Some(stream) = undecided {
+        bail!("it has not found out yet whether stream '{stream}' holds this subject");
+    }
     if admitted.is_empty() {
         return Ok(if refused.is_empty() { Response::NotPublished } else { Response::Refused });
     }
@@ -172,10 +190,8 @@ async fn respond(cx: &Context, peer: PublicKey, body: &[u8]) -> anyhow::Result<R
 /// Adds the consumers that both sides select, and that receive a subject which the peer may read.
 async fn add_consumers(cx: &Context, query: &Query, stream: &mut DescribedStream) -> anyhow::Result<()> {
     // Unlike `Registry::matching`, this includes a publication that a wider one covers.
-    let mut readable = cx.registry.publications();
-    readable.retain(|it| {
-        it.stream == stream.name && it.filter.overlaps(&query.filter) && it.readership.admits(&query.peer)
-    });
+    let mut readable = cx.registry.publications_of(&stream.name);
+    readable.retain(|it| it.filter.overlaps(&query.filter) && it.readership.admits(&query.peer));
     let shared = ConsumerPatterns(readable.iter().flat_map(|publication| publication.consumers().0).collect());
     stream.shares_consumers = !shared.is_empty();
     if shared.is_empty() || query.consumers.is_empty() {
@@ -197,9 +213,12 @@ async fn add_consumers(cx: &Context, query: &Query, stream: &mut DescribedStream
 /// Adds each consumer's failover role, and its term, which counts promotions. The ownership record is stored before
 /// consumers change and is read here after them, so an active consumer never has an outdated term.
 async fn add_roles(cx: &Context, stream: &mut DescribedStream) -> anyhow::Result<()> {
+    let terms = stream.terms.insert(BTreeMap::new());
+    if stream.consumers.is_empty() {
+        return Ok(());
+    }
     let record = cx.consumers.record(&stream.name);
     let ownership = record.latest(&cx.state).await?;
-    let terms = stream.terms.insert(BTreeMap::new());
     for consumer in &mut stream.consumers {
         match ownership.role(&consumer.name, consumer.is_standby) {
             // An interrupted promotion can leave an active consumer paused. It is reported as resumed already.

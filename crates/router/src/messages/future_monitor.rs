@@ -87,7 +87,8 @@ fn contested(cx: &Context) -> Vec<Scope> {
     for versioned in VERSIONED.into_iter().filter_map(|filter| Filter::parse(filter).ok()) {
         scopes.extend(subscriptions.iter().filter_map(|subscription| {
             let filter = subscription.local_filter.intersection(&versioned)?;
-            cx.registry.is_contested(subscription).then(|| (subscription.stream.clone(), filter))
+            let is_store = subscription.source_stream.is_none() || subscription.stream_subjects.captures_any(&filter);
+            (is_store && cx.registry.is_contested(subscription)).then(|| (subscription.stream.clone(), filter))
         }));
     }
     scopes

@@ -30,6 +30,11 @@ const ANY_ID: u64 = 0;
 pub struct IntentLogs(Mutex<HashMap<String, Arc<IntentLog>>>);
 
 impl IntentLogs {
+    /// Drops a stream's log, unless a session uses it. The next one recovers from the stored record.
+    pub fn forget(&self, stream: &str) {
+        self.0.lock().retain(|name, log| name != stream || Arc::strong_count(log) > 1);
+    }
+
     pub fn get(&self, state: &Arc<StateStore>, stream: &str, id: u64) -> Arc<IntentLog> {
         let mut logs = self.0.lock();
         if let Some(log) = logs.get(stream).filter(|log| log.id == id) {

@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::error_span;
 
+use super::stream_subjects::StreamSubjects;
 use crate::replication::forwarding::redirect::Redirector;
 use crate::replication::notices::store::ForeignAuthors;
 use crate::replication::server::readership::Readership;
@@ -56,6 +57,7 @@ pub fn open_log_state(log: &LogDescriptor, tail: Tail) -> LogState {
 pub struct Publication {
     pub filter: Filter,
     pub stream: String,
+    pub stream_subjects: StreamSubjects,
     logs: watch::Sender<Logs>,
     grant: Mutex<Option<Arc<SignedGrant>>>,
     signatures: Mutex<Signatures>,
@@ -80,6 +82,7 @@ impl Publication {
         Self {
             filter,
             stream,
+            stream_subjects: StreamSubjects::default(),
             logs: watch::Sender::default(),
             grant: Mutex::default(),
             signatures: Mutex::default(),
@@ -94,9 +97,20 @@ impl Publication {
     }
 
     pub fn set_readers(&self, readers: Readers) {
+        if self.readership.allowed() == readers {
+            return;
+        }
         self.readership.set_allowed(readers);
         // Wake the sessions, so that they check access again.
         self.logs.send_modify(|_| ());
+    }
+
+    /// Records the source stream's subjects. A change wakes the watches, which may have to offer it now.
+    pub fn update_subjects(&self, subjects: &[String]) {
+        if !self.stream_subjects.equals(subjects) {
+            self.stream_subjects.set(subjects);
+            self.logs.send_modify(|_| ());
+        }
     }
 
     /// Whether more than one node may read it.

@@ -28,8 +28,10 @@ use tracing::field::Empty;
 use super::journal::Journal;
 use super::presumed::Presumed;
 use super::prune_guard::PruneGuard;
+use super::stream_subjects::StreamSubjects;
 use crate::replication::control::Control;
 use crate::replication::logs::replica::LogReplicas;
+use crate::replication::selection::Selection;
 use crate::replication::server::readership::Readership;
 use crate::runtime::supervisor::Supervised;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -59,13 +61,17 @@ pub struct Discards {
 pub struct Subscription {
     /// The author's subjects.
     pub filter: Filter,
-    /// The same subjects in the destination stream.
+    /// The only stream of the author that it reads; `None` for all that publish its subjects.
+    pub source_stream: Option<String>,
+    /// Its subjects in the destination stream.
     pub local_filter: Filter,
     /// Maps between the two.
     pub subjects: SubjectMap,
     /// The part of `filter` that it writes itself. Overlapping subscriptions write the rest.
     pub scope: SubscriptionScope,
     pub stream: String,
+    /// Those of `stream`.
+    pub stream_subjects: StreamSubjects,
     pub author: PublicKey,
     pub start: Start,
     pub writes: WriteOptions,
@@ -105,13 +111,15 @@ impl Subscription {
     pub fn new(entry: &SubscribeSubject, scope: SubscriptionScope, author: PublicKey, stop: CancellationToken) -> Self {
         let filter = entry.subject.clone();
         let stream = entry.stream.clone();
-        let id = format!("subscription:subject:{filter}:{stream}:{}", author.short());
+        let id = id(&filter, &stream, author);
         let span = error_span!(parent: None, "subscription", subscription = %id, %stream, subject = %filter, peer = %author, peer_name = Empty);
         let name = format!("subscription to '{filter}' from {} into stream '{stream}'", author.short());
         let status = EntryStatus::new(id, name, span);
         let subscription = Self {
             local_filter: entry.local_subject(),
             filter,
+            source_stream: entry.source_stream.clone(),
+            stream_subjects: StreamSubjects::default(),
             subjects: entry.subjects.clone(),
             scope,
             stream,
@@ -137,16 +145,27 @@ impl Subscription {
     pub fn matches_config(&self, entry: &SubscribeSubject, scope: &SubscriptionScope) -> bool {
         (&self.scope, &self.stream, &self.subjects, self.start) == (scope, &entry.stream, &entry.subjects, entry.start)
             && self.writes == entry.writes
+            && self.source_stream == entry.source_stream
     }
 
     /// Applies the settings that change without a restart of the worker.
     pub fn update(&self, entry: &SubscribeSubject) {
         self.status.set_label(entry.name.clone());
+        self.status.set_pattern(entry.pattern.clone());
         self.control.set_paused_by_config(entry.paused);
         let mut shared = self.shared.lock();
         shared.missing = entry.missing;
         shared.create.clone_from(&entry.create);
         shared.consumers.clone_from(&entry.consumers);
+    }
+
+    pub fn selection(&self) -> Selection {
+        Selection::messages(&self.filter, self.source_stream.as_deref())
+    }
+
+    /// Whether it reads its subjects from this stream of the author.
+    pub fn reads(&self, stream: &str) -> bool {
+        self.source_stream.as_ref().is_none_or(|only| only == stream)
     }
 
     pub fn display_name(&self) -> String {
@@ -284,6 +303,11 @@ impl Subscription {
         }
         blake3::hash(text.as_bytes()).to_hex()[..16].to_owned()
     }
+}
+
+/// Identifies a subscription in status and commands.
+pub fn id(filter: &Filter, stream: &str, author: PublicKey) -> String {
+    format!("subscription:subject:{filter}:{stream}:{}", author.short())
 }
 
 impl Supervised for Subscription {

@@ -99,7 +99,7 @@ fn may_forward(cx: &Context, reader: &PublicKey, subscription: &BucketSubscripti
     let interest = Interest::Bucket(subscription.remote.clone());
     cx.replication.forwarding.enabled
         && (*reader == subscription.author
-            || !cx.replication.grants.governing(subscription.author, &interest, reader).is_empty())
+            || !cx.replication.grants.governing(subscription.author, &interest.into(), reader).is_empty())
 }
 
 pub async fn find(cx: &Context, subscription: &BucketSubscription, hash: &BlobHash) -> Option<Location> {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::operation::Head;
 use rhio_core::sources::providers::{Gap, Providers};
-use rhio_core::wire::{CloseCode, Frame, Interest, LogState, Pull};
+use rhio_core::wire::{CloseCode, Frame, LogState, Pull};
 use rhio_nats::state::StateError;
 use rhio_net::protocol::resume;
 use rhio_net::stream::FramePrefix;
@@ -30,6 +30,7 @@ use super::context::Context;
 use super::control::Control;
 use super::forwarding::upstream::Upstream;
 use super::logs::replica::{LogReplica, LogReplicas};
+use super::selection::Selection;
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{MAX_BACKOFF, RetryAction, Supervised, Worker, WriteConflicts};
 use crate::runtime::timeouts::{PeerError, RESPONSE_TIMEOUT, within};
@@ -70,7 +71,7 @@ pub trait LogConsumer: Send + Sync {
     fn entry(&self) -> &dyn Supervised;
     fn author(&self) -> PublicKey;
     /// The subjects or bucket to request.
-    fn interest(&self) -> Interest;
+    fn selection(&self) -> Selection;
     /// The operator's pause and resync requests.
     fn control(&self) -> &Control;
 
@@ -289,7 +290,7 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
         let mut recovered = consumer.prepare().await?;
         let query = ProviderQuery {
             author: consumer.author(),
-            interest: consumer.interest(),
+            selection: consumer.selection(),
             status: consumer.entry().status(),
             was_on_replica: *was_on_replica,
             unavailable_on: unavailable_on.take(),
@@ -304,7 +305,7 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
                 let mut following = pin!(consumer.follow(recovered, &provider, &mut watch));
                 let upstream = Upstream { author: query.author, provider: Some(provider.peer) };
                 // Requests the author's heartbeats, so that a stalled replica cannot pass for an idle author.
-                let monitoring = Box::pin(upstream.monitor(cx, &query.interest, consumer.held(), consumer.control()));
+                let monitoring = Box::pin(upstream.monitor(cx, &query.selection, consumer.held(), consumer.control()));
                 tokio::select! {
                     outcome = &mut following => outcome,
                     never = monitoring, if provider.is_replica() => match never {},

@@ -1,7 +1,7 @@
 //! Holds the newest forwarding grant of each publication: this node's own, and those of the authors that it reads.
 //!
 //! A grant is an author's signed statement of who may read a publication's logs, and until when replicas (other nodes
-//! that store them) may serve them. Its offer is what is published; a reader's interest is what it requests. Grants are
+//! that store them) may serve them. Its offer is what is published; a reader's selection is what it requests. Grants are
 //! persisted in JetStream, so that a restarted replica can forward while the author is unreachable.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -12,18 +12,21 @@ use parking_lot::Mutex;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::peers::grant::{Offer, RetainedRange, SignedGrant, governing};
 use rhio_core::statement::StatementError;
-use rhio_core::wire::Interest;
+use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
 use rhio_net::links::GuestPolicy;
 use tokio::sync::{broadcast, watch};
 use tracing::debug;
 
+use super::selection::Selection;
 use crate::runtime::clock::now_millis;
 use crate::runtime::supervisor::{MAX_BACKOFF, retry};
 
-/// The maximum number of grants per author.
-const MAX_OFFERS: usize = 256;
-const MAX_SUPERSEDED: usize = 64;
+/// The maximum number and bytes of one author's grants. Beyond them the oldest are evicted: they are no longer renewed.
+const MAX_OFFERS: usize = 4096;
+const MAX_BYTES: usize = 32 << 20;
+/// Removing one reader supersedes the grant of every publication.
+const MAX_SUPERSEDED: usize = MAX_OFFERS;
 /// The maximum number of queued refresh requests. A replica repeats one that is dropped.
 const MAX_REFRESHES: usize = 64;
 
@@ -74,6 +77,13 @@ impl Grants {
                     }
                 }
             }
+            let evicted: Vec<_> = stored.keys().filter(|name| !known.borrow().contains_key(*name)).cloned().collect();
+            for (author, offer) in evicted {
+                match self.state.drop_subject(&StateSubject::Grant { author, offer: offer.clone() }).await {
+                    Ok(()) => drop(stored.remove(&(author, offer))),
+                    Err(_) => failed = true,
+                }
+            }
             if failed {
                 tokio::time::sleep(MAX_BACKOFF).await;
             } else if known.changed().await.is_err() {
@@ -114,8 +124,7 @@ impl Grants {
         let name = (grant.by(), grant.statement().offer.name());
         self.known.send_if_modified(|known| {
             let version = grant.statement().version;
-            let has_capacity = || known.keys().filter(|(author, _)| *author == name.0).count() < MAX_OFFERS;
-            let is_new = known.get(&name).map_or_else(has_capacity, |before| before.statement().version < version);
+            let is_new = known.get(&name).is_none_or(|before| before.statement().version < version);
             if is_new {
                 self.refusing.lock().remove(&name.0);
                 let grant = Arc::new(grant);
@@ -124,6 +133,9 @@ impl Grants {
                     logs_of(&before).for_each(|log| drop(by_log.remove(&log)));
                 }
                 by_log.extend(logs_of(&grant).map(|log| (log, Arc::clone(&grant))));
+                while let Some(evicted) = evict(known, grant.by()) {
+                    logs_of(&evicted).for_each(|log| drop(by_log.remove(&log)));
+                }
             }
             is_new
         });
@@ -167,7 +179,7 @@ impl Grants {
     }
 
     pub fn of(&self, author: PublicKey) -> Vec<Arc<SignedGrant>> {
-        self.known.borrow().values().filter(|grant| grant.by() == author).cloned().collect()
+        of_author(&self.known.borrow(), author).cloned().collect()
     }
 
     /// Remembers a superseded own grant until it expires.
@@ -183,7 +195,7 @@ impl Grants {
 
     /// Own grants that revoke something from this reader: all forwarding (`until` is 0), or the access that a
     /// superseded grant gave it.
-    pub fn revocations(&self, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
+    pub fn revocations(&self, selection: &Selection, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
         let superseded = self.superseded.lock();
         let was_admitted = |offer: &Offer| {
             let mut grants = superseded.iter().map(|grant| grant.statement());
@@ -192,19 +204,20 @@ impl Grants {
         let revokes = |grant: &&Arc<SignedGrant>| {
             let body = grant.statement();
             // Nearly all grants fail the first test, which is the cheapest.
-            (body.until == 0 || was_admitted(&body.offer))
-                && body.offer.meets(interest)
+            (body.until == 0 || !superseded.is_empty())
+                && selection.has_offer(&body.offer)
                 && if body.admission.admits(reader) { body.until == 0 } else { was_admitted(&body.offer) }
         };
-        self.known.borrow().values().filter(|grant| grant.by() == self.me).filter(revokes).cloned().collect()
+        of_author(&self.known.borrow(), self.me).filter(revokes).cloned().collect()
     }
 
-    /// When forwarding of this interest expires, in Unix milliseconds; `None` if it is not allowed.
-    pub fn until(&self, author: PublicKey, interest: &Interest) -> Option<u64> {
+    /// When forwarding of this selection expires, in Unix milliseconds; `None` if it is not allowed.
+    pub fn until(&self, author: PublicKey, selection: &Selection) -> Option<u64> {
         let known = self.known.borrow();
         let now = now_millis();
-        let body = self.current(&known).filter(|grant| grant.by() == author).map(|grant| grant.statement());
-        body.filter(|body| body.offer.meets(interest)).map(|body| body.until).filter(|until| *until > now).max()
+        let selected =
+            of_author(&known, author).map(|grant| grant.statement()).filter(|body| selection.has_offer(&body.offer));
+        selected.map(|body| body.until).max().filter(|until| *until > now && !self.refusing.lock().contains(&author))
     }
 
     /// Whether a grant lets `reader` have this log at `now`, in Unix milliseconds.
@@ -225,18 +238,32 @@ impl Grants {
         self.known.subscribe()
     }
 
-    /// The valid grants that overlap this interest and admit `reader`, except those that a wider one covers. The grants
+    /// The valid grants that overlap this selection and admit `reader`, except those that a wider one covers. The grants
     /// of an author that refuses this node count only if `reader` is this node.
-    pub fn governing(&self, author: PublicKey, interest: &Interest, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
+    pub fn governing(&self, author: PublicKey, selection: &Selection, reader: &PublicKey) -> Vec<Arc<SignedGrant>> {
         let known = self.known.borrow();
-        let of_author = || known.iter().filter(|((by, _), _)| *by == author).map(|(_, grant)| grant);
-        let found = governing(of_author().map(|grant| &**grant), interest, reader, now_millis());
-        let is_found = |grant: &&Arc<SignedGrant>| found.iter().any(|one| std::ptr::eq(*one, &***grant));
-        match *reader == self.me {
-            true => of_author().filter(is_found).cloned().collect(),
-            false => self.current(&known).filter(is_found).cloned().collect(),
+        if *reader != self.me && self.refusing.lock().contains(&author) {
+            return Vec::new();
         }
+        let selected: Vec<_> =
+            of_author(&known, author).filter(|grant| selection.has_offer(&grant.statement().offer)).collect();
+        let found = governing(selected.iter().map(|grant| &***grant), &selection.interest, reader, now_millis());
+        selected.into_iter().filter(|grant| found.iter().any(|one| std::ptr::eq(*one, &***grant))).cloned().collect()
     }
+}
+
+fn of_author(known: &KnownGrants, author: PublicKey) -> impl Iterator<Item = &Arc<SignedGrant>> {
+    known.range((author, String::new())..).take_while(move |(name, _)| name.0 == author).map(|(_, grant)| grant)
+}
+
+/// Removes an author's oldest grant, if it has too many.
+fn evict(known: &mut KnownGrants, author: PublicKey) -> Option<Arc<SignedGrant>> {
+    let bytes: usize = of_author(known, author).map(|grant| grant.raw().len()).sum();
+    if of_author(known, author).count() <= MAX_OFFERS && bytes <= MAX_BYTES {
+        return None;
+    }
+    let oldest = of_author(known, author).min_by_key(|grant| grant.statement().version)?.statement().offer.name();
+    known.remove(&(author, oldest))
 }
 
 /// The logs that a grant lists. Their ids cover the author and the offer, so no other known grant lists them.

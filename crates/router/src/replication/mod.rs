@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`client`], [`server`] | receive and send a log; [`coalescing`] delays their progress reports |
 //! | [`forwarding`], [`grants`] | let subscribers serve an author's logs to others, with its signed permission |
+//! | [`selection`] | which logs a subscription reads |
 //! | [`logs`] | the stored logs: local copies, search, proofs of conflicting versions |
 //! | [`recovery`] | returns a log to an author that has lost its end |
 //! | [`receipts`], [`receipt_store`] | subscribers' signed statements of what they store |
@@ -32,6 +33,7 @@ pub mod peer_records;
 pub mod receipt_store;
 pub mod receipts;
 pub mod recovery;
+pub mod selection;
 pub mod server;
 pub mod services;
 pub mod session_error;

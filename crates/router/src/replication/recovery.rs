@@ -4,25 +4,27 @@
 //!
 //! Each subscriber pauses its subscriptions to that author until the author has queried all of them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::messages::publisher::signer::{self, MAX_RECLAIM_PAUSE, RemoteReplica, ReplicaResponse};
-use rhio_core::wire::{Batch, Frame, Interest, LogState, Pull, Want};
+use rhio_core::wire::{Batch, Frame, LogState, Pull, Want};
 use rhio_nats::state::LogSubject;
 use rhio_net::{Connection, FrameReader, FrameWriter, Incoming, StreamError, stream};
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::Instant;
 
 use super::context::Context;
+use super::selection::Selection;
 use super::session_error::SessionError;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 
 /// Pauses the subscriptions to an author, so that they store nothing that the recovery misses. `None` on timeout; the
-/// author then counts this node as unresponsive.
-pub async fn pause_subscriptions(cx: &Context, author: PublicKey) -> Option<OwnedRwLockWriteGuard<()>> {
-    tokio::time::timeout(RESPONSE_TIMEOUT, cx.recovery.write(author)).await.ok()
+/// author then counts this node as unresponsive. The recoveries of its logs share one pause.
+pub async fn pause_subscriptions(cx: &Context, author: PublicKey) -> Option<Arc<OwnedRwLockWriteGuard<()>>> {
+    tokio::time::timeout(RESPONSE_TIMEOUT, cx.recovery.write_jointly(author)).await.ok()
 }
 
 /// Sends the peer's own log from `next` on. The subscriptions must be [paused](pause_subscriptions).
@@ -92,10 +94,10 @@ pub async fn first_operation(cx: &Context, connection: Connection, log: LogId) -
 pub async fn query_logs(
     connection: &Connection,
     author: PublicKey,
-    interest: Interest,
+    selection: Selection,
 ) -> Result<Vec<LogState>, StreamError> {
-    let (mut writer, mut reader) = stream::open(connection).await?;
-    writer.send(&Frame::Seek { author, interest }).await?;
+    let (mut writer, mut reader) = selection.open(connection).await?;
+    writer.send(&Frame::Seek { author, interest: selection.interest }).await?;
     loop {
         match reader.next().await? {
             Some(Frame::Logs(logs)) => return Ok(logs),

@@ -32,7 +32,7 @@ use super::context::Context;
 use super::recovery;
 use super::session_error::SessionError;
 use crate::runtime::quotas::{QuotaPermit, Quotas};
-use crate::runtime::timeouts::{FRAME_TIMEOUT, PeerTimeout, RESPONSE_TIMEOUT, within};
+use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout, PeerTimeout, RESPONSE_TIMEOUT, within};
 use crate::status::{Count, EntryStatus};
 use flow_control::FlowControl;
 use readership::{Readership, SessionGuard};
@@ -45,8 +45,8 @@ const LINGER: Duration = Duration::from_secs(5);
 pub const CATCH_UP_PRIORITY: i32 = 0;
 /// Concurrent catch-up sessions, in total and per peer. Each reads up to 3 MiB ahead.
 const MAX_CATCH_UPS: (usize, usize) = (256, 64);
-/// Half the time after which a subscriber gives up on a silent connection.
-const CATCH_UP_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A catch-up session passes its permit to a waiting one after this long. Each turn creates two NATS consumers.
+const CATCH_UP_TURN: Duration = Duration::from_secs(10);
 /// An idle session frees its compression history after this long.
 const HISTORY_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The operations and payload bytes at which a [group](ServedLog::is_grouped) is full.
@@ -294,6 +294,7 @@ struct CatchUp<A> {
     payloads: A,
     next: OpSeq,
     _permit: QuotaPermit,
+    turn_ends: Instant,
 }
 
 impl<S: ServedLog> ServerSession<'_, S> {
@@ -348,9 +349,11 @@ impl<S: ServedLog> ServerSession<'_, S> {
                     writer.set_priority(S::PRIORITY);
                     let open = match catch_up.take().filter(|open| open.next == seq) {
                         Some(open) => open,
-                        None => self.open(writer, seq).await?,
+                        None => Box::pin(self.open(writer, seq)).await?,
                     };
-                    catch_up = self.send_commits(writer, open, head).await?;
+                    catch_up = Box::pin(self.send_commits(writer, open, head)).await?;
+                    catch_up
+                        .take_if(|open| Instant::now() >= open.turn_ends && self.cx.catch_ups.is_contended(self.peer));
                 }
                 Step::Wait => {
                     catch_up = None;
@@ -369,10 +372,21 @@ impl<S: ServedLog> ServerSession<'_, S> {
         }
     }
 
+    /// Waits for a catch-up permit, for half the time after which the subscriber would report a stall and reconnect.
+    async fn wait_for_turn(&self) -> Result<QuotaPermit, SessionError> {
+        let mut timeout = IdleTimeout::new(RESPONSE_TIMEOUT / 2, FRAME_TIMEOUT / 2).outbound();
+        let permit = timeout.run(self.connection, self.cx.catch_ups.acquire(self.peer)).await;
+        // The log or the access to it may have ended meanwhile.
+        self.source.head(&mut self.source.watch()).map_err(SessionError::Refused)?;
+        if !self.source.admits(&self.peer) {
+            return Err(SessionError::Refused(CloseCode::Refused));
+        }
+        permit.flatten().ok_or(SessionError::Refused(CloseCode::Unavailable))
+    }
+
     /// Starts reading at `seq`, or at the first operation that is not pruned.
     async fn open(&self, writer: &mut FrameWriter, seq: OpSeq) -> Result<CatchUp<S::PayloadReader>, SessionError> {
-        let permit = tokio::time::timeout(CATCH_UP_QUEUE_TIMEOUT, self.cx.catch_ups.acquire(self.peer)).await;
-        let permit = permit.ok().flatten().ok_or(SessionError::Refused(CloseCode::Unavailable))?;
+        let permit = self.wait_for_turn().await?;
         let state = &self.cx.state;
         let subject = self.source.subject();
         let Some(stored) = state.find(subject, seq).await? else {
@@ -395,7 +409,8 @@ impl<S: ServedLog> ServerSession<'_, S> {
             self.session.lock().skip_to(first);
         }
         let reader = state.read(subject, stored.seq).await?;
-        Ok(CatchUp { reader, payloads: self.source.payload_reader(), next: first, _permit: permit })
+        let turn_ends = Instant::now() + CATCH_UP_TURN;
+        Ok(CatchUp { reader, payloads: self.source.payload_reader(), next: first, _permit: permit, turn_ends })
     }
 
     /// The operation after a group, if it may join it.

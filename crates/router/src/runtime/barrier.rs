@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -35,11 +35,17 @@ impl<K> Default for Barrier<K> {
 struct Slot {
     preempted: CancellationToken,
     lock: Arc<RwLock<()>>,
+    joint: Arc<tokio::sync::Mutex<Weak<OwnedRwLockWriteGuard<()>>>>,
 }
 
 impl<K: Clone + Eq + Hash> Barrier<K> {
     fn slot(&self, key: &K) -> Slot {
-        self.slots.lock().entry(key.clone()).or_default().clone()
+        let mut slots = self.slots.lock();
+        if !slots.contains_key(key) {
+            // Forgets unused keys. Every guard and every waiter holds a reference to its lock.
+            slots.retain(|_, slot| Arc::strong_count(&slot.lock) > 1);
+        }
+        slots.entry(key.clone()).or_default().clone()
     }
 
     /// Takes shared access. The caller must stop when the token is cancelled, and drop the guard once nothing is in flight.
@@ -47,6 +53,18 @@ impl<K: Clone + Eq + Hash> Barrier<K> {
         let guard = self.slot(&key).lock.read_owned().await;
         // Read the token after locking, so that a preemption during the wait does not cancel it.
         (self.slot(&key).preempted, guard)
+    }
+
+    /// Like [`write`](Self::write), but concurrent callers share the access. It excludes only readers.
+    pub async fn write_jointly(&self, key: K) -> Arc<OwnedRwLockWriteGuard<()>> {
+        let slot = self.slot(&key);
+        let mut joint = slot.joint.lock().await;
+        if let Some(guard) = joint.upgrade() {
+            return guard;
+        }
+        let guard = Arc::new(self.write(key).await);
+        *joint = Arc::downgrade(&guard);
+        guard
     }
 
     /// Cancels all readers, and takes exclusive access.

@@ -6,5 +6,6 @@ pub mod log_throttle;
 pub mod poll_timer;
 pub mod progress;
 pub mod quotas;
+pub mod start_limit;
 pub mod supervisor;
 pub mod timeouts;

@@ -21,6 +21,18 @@ pub fn max_maintenance_delay(client: &Client) -> Duration {
     client.idle_interval() * MAINTENANCE_INTERVALS
 }
 
+/// Rounds a deadline on a node with many streams, so that their workers share a wake-up.
+pub fn aligned(client: &Client, deadline: Instant) -> Instant {
+    aligned_to(ALIGNMENT, client, deadline)
+}
+
+fn aligned_to(step: Duration, client: &Client, deadline: Instant) -> Instant {
+    if client.idle_interval().is_zero() {
+        return deadline;
+    }
+    *EPOCH + round(deadline.saturating_duration_since(*EPOCH), step)
+}
+
 /// Delays an idle worker's checks by as long as it has been idle, up to the client's [idle
 /// interval](Client::idle_interval).
 pub struct IdleBackoff {
@@ -106,11 +118,8 @@ impl PollTimer {
 
     fn schedule(&mut self, interval: Duration) {
         self.is_backed_off = interval > self.period;
-        let mut deadline = self.ticked_at + interval;
-        if !self.idle.client.idle_interval().is_zero() {
-            let step = if interval >= ALIGNMENT { ALIGNMENT } else { self.period };
-            deadline = *EPOCH + round(deadline.saturating_duration_since(*EPOCH), step);
-        }
+        let step = if interval >= ALIGNMENT { ALIGNMENT } else { self.period };
+        let deadline = aligned_to(step, &self.idle.client, self.ticked_at + interval);
         self.sleep.as_mut().reset(deadline);
     }
 }

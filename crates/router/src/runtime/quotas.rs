@@ -65,12 +65,19 @@ pub struct Quotas {
     per_peer: usize,
     /// Each peer's free permits: overall, and from the reserve.
     by_peer: Mutex<HashMap<PublicKey, [Arc<Semaphore>; 2]>>,
+    /// Each caller that waits for a permit holds a reference.
+    waiters: Arc<()>,
 }
 
 impl Quotas {
     pub fn new(total: usize, per_peer: usize) -> Self {
         let reserve = total / RESERVE_DIVISOR;
-        Self { total: Pool::new(total - reserve, reserve), per_peer, by_peer: Mutex::default() }
+        Self {
+            total: Pool::new(total - reserve, reserve),
+            per_peer,
+            by_peer: Mutex::default(),
+            waiters: Arc::default(),
+        }
     }
 
     fn semaphores(&self, peer: PublicKey) -> [Arc<Semaphore>; 2] {
@@ -84,9 +91,15 @@ impl Quotas {
 
     /// Waits for a permit. `None` on shutdown.
     pub async fn acquire(&self, peer: PublicKey) -> Option<QuotaPermit> {
+        let _waiting = Arc::clone(&self.waiters);
         let [own, reserve_limit] = self.semaphores(peer);
         let own = own.acquire_owned().await.ok()?;
         Some((own, self.total.acquire(&reserve_limit, 1).await?))
+    }
+
+    /// Whether a request may be waiting for one of this peer's permits.
+    pub fn is_contended(&self, peer: PublicKey) -> bool {
+        Arc::strong_count(&self.waiters) > 1 && self.try_acquire(peer).is_none()
     }
 
     pub fn try_acquire(&self, peer: PublicKey) -> Option<QuotaPermit> {

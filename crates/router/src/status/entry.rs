@@ -28,6 +28,25 @@ const MAX_CHANGES: u64 = 5;
 /// health after a subscriber last requested it. Subscribers retry every few seconds.
 const ALTERED_WINDOW: Duration = Duration::from_secs(15);
 
+/// How long a pattern may take to follow a stream or bucket that has disappeared or gained subjects.
+pub(crate) const PATTERN_GRACE: Duration = Duration::from_secs(20);
+
+/// Whether an entry can get this error because its pattern has yet to follow a change.
+fn may_precede_expansion(diagnostic: &Diagnostic) -> bool {
+    matches!(
+        diagnostic.error_code(),
+        ErrorCode::StreamMissing
+            | ErrorCode::StreamChanged
+            | ErrorCode::NotCaptured
+            | ErrorCode::BucketMissing
+            | ErrorCode::BucketEmpty
+            | ErrorCode::NotPublished
+            | ErrorCode::NothingPublished
+            | ErrorCode::PeerUnavailable
+            | ErrorCode::SourceUnavailable
+    )
+}
+
 fn not_started() -> Diagnostic {
     Diagnostic::new(ErrorCode::NotStarted, "still starting, with no progress for a minute")
 }
@@ -48,6 +67,11 @@ struct Inner {
     report: Report,
     /// The name that the configuration gives it.
     label: Option<String>,
+    pattern: Option<String>,
+    /// The start of the [`PATTERN_GRACE`], during which it is reported as starting. Cleared when it is active.
+    grace_from: Option<Instant>,
+    /// The error for which it waits has not been counted or logged.
+    is_deferred: bool,
     /// While it is paused, its failures are neither logged nor shown as its state.
     is_paused: bool,
     /// An outage of a dependency that the worker itself has not run into.
@@ -79,6 +103,18 @@ struct Inner {
 }
 
 impl Inner {
+    fn is_in_grace(&self, diagnostic: &Diagnostic) -> bool {
+        self.grace_from.is_some_and(|from| from.elapsed() < PATTERN_GRACE) && may_precede_expansion(diagnostic)
+    }
+
+    /// Whether an error is not reported yet. The first such error starts the grace period.
+    fn defers(&mut self, diagnostic: &Diagnostic) -> bool {
+        if self.pattern.is_some() && may_precede_expansion(diagnostic) {
+            self.grace_from.get_or_insert_with(Instant::now);
+        }
+        self.is_in_grace(diagnostic)
+    }
+
     /// Counts a change to waiting. Returns whether the entry is flapping.
     fn is_flapping(&mut self) -> bool {
         !self.change_log.allow(Instant::now())
@@ -97,6 +133,7 @@ impl Inner {
         let state = match (&self.report.state, &self.outage) {
             _ if self.is_paused => State::Paused,
             (State::Active, Some(outage)) => State::Waiting(outage.clone()),
+            (State::Waiting(why), _) if self.is_in_grace(why) => State::Starting,
             (state, _) => state.clone(),
         };
         Report { lag_age, state, ..self.report.clone() }
@@ -145,6 +182,9 @@ impl Inner {
 
     /// Records an error about one item. Returns whether to log it.
     fn record_error(&mut self, diagnostic: &Diagnostic) -> bool {
+        if self.defers(diagnostic) {
+            return false;
+        }
         let new = self.report.last_error.as_ref().is_none_or(|last| last.diagnostic != *diagnostic);
         self.count_error(diagnostic);
         let now = Instant::now();
@@ -164,6 +204,9 @@ impl EntryStatus {
         let inner = Inner {
             report: Report::default(),
             label: None,
+            pattern: None,
+            grace_from: None,
+            is_deferred: false,
             is_paused: false,
             outage: None,
             caught_up_at: None,
@@ -198,7 +241,11 @@ impl EntryStatus {
 
     /// Names the entry's records in the state stream: one subject token.
     pub fn state_key(&self) -> String {
-        blake3::hash(self.id.as_bytes()).to_hex()[..32].to_owned()
+        Self::state_key_of(&self.id)
+    }
+
+    pub fn state_key_of(id: &str) -> String {
+        blake3::hash(id.as_bytes()).to_hex()[..32].to_owned()
     }
 
     /// The name that the configuration gives it.
@@ -213,6 +260,24 @@ impl EntryStatus {
 
     pub fn set_label(&self, label: Option<String>) {
         self.inner.lock().label = label;
+    }
+
+    /// The name of the pattern that it was expanded from.
+    pub fn pattern(&self) -> Option<String> {
+        self.inner.lock().pattern.clone()
+    }
+
+    pub fn has_pattern(&self) -> bool {
+        self.inner.lock().pattern.is_some()
+    }
+
+    /// Whether an error is not reported yet, because the entry's pattern may be about to follow its cause.
+    pub(crate) fn is_in_grace(&self, diagnostic: &Diagnostic) -> bool {
+        self.inner.lock().is_in_grace(diagnostic)
+    }
+
+    pub fn set_pattern(&self, pattern: Option<String>) {
+        self.inner.lock().pattern = pattern;
     }
 
     pub fn set_collection(&self, is_collection: bool) {
@@ -245,6 +310,7 @@ impl EntryStatus {
     pub fn set_active(&self) {
         let mut inner = self.inner.lock();
         let before = std::mem::replace(&mut inner.report.state, State::Active);
+        inner.grace_from = None;
         let is_flapping = inner.change_log.suppressed() > 0;
         drop(inner);
         match before {
@@ -307,8 +373,16 @@ impl EntryStatus {
         let diagnostic = diagnostic.of_collection(self.is_collection());
         let log = {
             let mut inner = self.inner.lock();
+            let is_deferred = inner.defers(&diagnostic);
+            let was_deferred = std::mem::replace(&mut inner.is_deferred, is_deferred);
+            if is_deferred {
+                debug!(parent: self.span(), code = diagnostic.code(), "waiting: {diagnostic}");
+                inner.report.state = State::Waiting(diagnostic);
+                inner.report.lag = Lag::default();
+                return;
+            }
             let before = match &inner.report.state {
-                State::Waiting(before) => Some(before),
+                State::Waiting(before) => Some(before).filter(|_| !was_deferred),
                 State::Starting | State::Active | State::Paused => None,
             };
             let new = before.is_none_or(|before| !before.is_similar(&diagnostic));
@@ -401,6 +475,7 @@ impl EntryStatus {
         let diagnostic = match &inner.report.state {
             _ if inner.is_paused => return None,
             State::Active | State::Paused => return None,
+            State::Waiting(diagnostic) if inner.is_in_grace(diagnostic) => return None,
             State::Waiting(diagnostic) => diagnostic.clone(),
             State::Starting if inner.has_recent_progress() => return None,
             State::Starting => not_started(),

@@ -13,5 +13,6 @@ pub mod traces;
 pub use conditions::{RecentLosses, summarize};
 pub use diagnostic::{Diagnostic, ErrorCode};
 pub use entry::EntryStatus;
+pub(crate) use entry::PATTERN_GRACE;
 pub use losses::{Absence, AbsenceRule};
 pub use report::{Count, Lag, LastError, LogEnd, Rejection, Report, State};

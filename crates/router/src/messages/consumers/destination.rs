@@ -88,8 +88,8 @@ impl<'a> Destination<'a> {
 
     /// Whether this site publishes the consumer, so that another site can follow it.
     pub fn shares(&self, name: &str) -> bool {
-        let publications = self.cx.registry.publications();
-        publications.iter().any(|it| it.stream == self.subscription.stream && it.consumers().matches(name))
+        let publications = self.cx.registry.publications_of(&self.subscription.stream);
+        publications.iter().any(|it| it.consumers().matches(name))
     }
 
     /// The configuration of a copy of the source's consumer.

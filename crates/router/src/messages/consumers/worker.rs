@@ -1,5 +1,6 @@
 //! The background task of site failover. For every subscription with `consumers`, it runs a *round* every two seconds:
 //! it fetches a snapshot of the source site's consumers, and moves their paused local copies to the same positions.
+//! On a node with many streams, rounds that find no change back off.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -15,9 +16,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::destination::{Destination, check_server};
 use super::round::{self, Options, SCAN_BUDGET};
 use super::snapshot::{self, FETCH_TIMEOUT};
-use crate::messages::consumer_state::{Follower, RoundCache};
+use crate::messages::consumer_state::{Follower, MAX_AGE_SECONDS, RoundCache};
 use crate::messages::{Context, Subscription};
 use crate::runtime::clock::now_millis;
+use crate::runtime::poll_timer::{IdleBackoff, aligned};
+use crate::runtime::quotas::Quotas;
 use crate::status::diagnostic::ErrorCode;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
@@ -25,15 +28,26 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a round waits for the messages that its snapshot counts, to compare the backlogs.
 const REPLICATION_WAIT: Duration = Duration::from_secs(1);
 const MAX_ROUNDS: usize = 8;
+/// The longest interval between idle rounds. A position must not become too old in between.
+const MAX_ROUND_INTERVAL: Duration = Duration::from_secs(MAX_AGE_SECONDS * 2 / 3);
+/// Concurrent fetches, in total and per author. An author serves eight requests of a peer, and commands need some.
+const MAX_FETCHES: (usize, usize) = (1024, 6);
+
+struct Permits {
+    fetches: Quotas,
+    rounds: Semaphore,
+}
 
 /// Never returns.
 pub async fn run(cx: Arc<Context>) {
-    let permits = Semaphore::new(MAX_ROUNDS);
+    let permits = Permits { fetches: Quotas::new(MAX_FETCHES.0, MAX_FETCHES.1), rounds: Semaphore::new(MAX_ROUNDS) };
     let mut ids: HashSet<String> = HashSet::new();
     let mut running: FuturesUnordered<BoxFuture<'_, String>> = FuturesUnordered::new();
     loop {
         for subscription in cx.registry.subscriptions() {
-            if !subscription.consumers().is_empty() && ids.insert(subscription.status.id().to_owned()) {
+            let id = subscription.status.id();
+            if !ids.contains(id) && !subscription.consumers().is_empty() {
+                ids.insert(id.to_owned());
                 running.push(Box::pin(follow(&cx, subscription, &permits)));
             }
         }
@@ -48,14 +62,30 @@ pub async fn run(cx: Arc<Context>) {
 }
 
 /// Returns the subscription's id once it has stopped or selects no consumers.
-async fn follow(cx: &Context, subscription: Arc<Subscription>, permits: &Semaphore) -> String {
+async fn follow(cx: &Context, subscription: Arc<Subscription>, permits: &Permits) -> String {
     let follower = cx.consumers.follower(subscription.status.id());
     // Keeps the stream's record of which subscription manages which consumer in memory between rounds.
     let _record = cx.consumers.record(&subscription.stream);
+    let mut backoff = IdleBackoff::new(&cx.client);
+    let mut due = Instant::now();
+    let mut last_activity = None;
     loop {
-        let next = Instant::now() + ROUND_INTERVAL;
-        if !subscription.control.is_paused() {
-            subscription.stop.run_until_cancelled(poll(cx, &subscription, &follower, permits)).await;
+        let started = Instant::now();
+        let next = aligned(&cx.client, started + ROUND_INTERVAL);
+        // Replicated messages, commands and reloads end the backoff.
+        let roles: Vec<_> = follower.view.lock().rows.iter().map(|row| row.consumer.role).collect();
+        let activity = Some((subscription.status.report().last_progress, roles, subscription.consumers()));
+        if activity != last_activity {
+            last_activity = activity;
+            backoff.touch();
+            due = started;
+        }
+        if started >= due && !subscription.control.is_paused() {
+            let round = Box::pin(poll(cx, &subscription, &follower, permits));
+            if subscription.stop.run_until_cancelled(round).await != Some(true) {
+                backoff.touch();
+            }
+            due = started + backoff.current().min(MAX_ROUND_INTERVAL);
         }
         sleep_until(next).await;
         if subscription.stop.is_cancelled() || subscription.consumers().is_empty() {
@@ -65,13 +95,19 @@ async fn follow(cx: &Context, subscription: Arc<Subscription>, permits: &Semapho
 }
 
 /// Runs one round. The status shows its error as the `failure`, and a missing feature or setting as the `problem`.
-async fn poll(cx: &Context, subscription: &Subscription, follower: &Follower, permits: &Semaphore) {
+/// Returns whether it was idle: the source is unchanged, and nothing is left to do.
+async fn poll(cx: &Context, subscription: &Subscription, follower: &Follower, permits: &Permits) -> bool {
     if let Err(problem) = check_server(cx) {
         follower.view.lock().problem = Some(problem);
-        return;
+        return false;
     }
+    // A command holds the cache for long, and must not wait behind other subscriptions' fetches either.
+    drop(follower.cache.lock().await);
+    let permit = permits.fetches.acquire(subscription.author).await;
     let mut cache = follower.cache.lock().await;
     let fetch_error = snapshot::refresh(cx, subscription, &mut cache, FETCH_TIMEOUT).await.err();
+    drop(permit);
+    let is_unchanged = cache.is_stored;
     let source_replied = fetch_error.is_none();
     let is_replicated = source_replied && snapshot::track_replication(subscription, &mut cache, REPLICATION_WAIT).await;
     let options = Options { source_replied, is_replicated, budget: SCAN_BUDGET, ..Options::default() };
@@ -83,6 +119,8 @@ async fn poll(cx: &Context, subscription: &Subscription, follower: &Follower, pe
     view.failure = error.map(|error| (since, error));
     let lacks_feature = fetch_error.filter(|error| error.error_code() == ErrorCode::PeerLacksFeature);
     view.problem = lacks_feature.or_else(|| cache.snapshot.as_ref().and_then(snapshot::problem));
+    let is_settled = view.rows.iter().all(|row| row.consumer.reason.is_none() && row.shortfall.unwrap_or(0) == 0);
+    is_unchanged && is_replicated && is_settled && view.failure.is_none()
 }
 
 async fn apply(
@@ -90,14 +128,14 @@ async fn apply(
     subscription: &Subscription,
     cache: &mut RoundCache,
     options: Options<'_>,
-    permits: &Semaphore,
+    permits: &Permits,
 ) -> Result<()> {
     // If the source has not responded since the start, the round uses the last stored snapshot. A new one is stored.
     snapshot::load(cx, subscription, cache).await?;
     snapshot::store(cx, subscription, cache).await?;
     let record = cx.consumers.record(&subscription.stream);
     let mut destination = Box::pin(Destination::lock(cx, subscription, &record)).await?;
-    let _permit = permits.acquire().await?;
+    let _permit = permits.rounds.acquire().await?;
     Box::pin(round::run(&mut destination, cache, options)).await?;
     Ok(())
 }

@@ -73,10 +73,8 @@ impl StreamHead {
 /// This node's logs of streams with this name, latest first.
 pub(super) async fn own_logs(cx: &Context, stream: &str) -> Result<Vec<KnownLog>, PublishError> {
     let mut logs = Vec::new();
-    for descriptor in cx.state.descriptors(cx.me).await?.into_iter().rev() {
-        if descriptor.source().is_some_and(|source| source.stream == stream)
-            && let Some((tail, _)) = own_end(cx, &descriptor).await?
-        {
+    for descriptor in cx.state.stream_logs(cx.me, stream).await?.into_iter().rev() {
+        if let Some((tail, _)) = own_end(cx, &descriptor).await? {
             logs.push(KnownLog { descriptor, through: tail.through });
         }
     }

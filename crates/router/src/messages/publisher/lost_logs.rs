@@ -14,7 +14,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::messages::publisher::signer::{KnownLog, Tail, TailRecord, tail_record};
 use rhio_core::subject::Filter;
-use rhio_core::wire::{Interest, LogState};
+use rhio_core::wire::LogState;
 use rhio_nats::source::{SourceError, SourceStream};
 use tracing::{debug, info, warn};
 
@@ -22,6 +22,7 @@ use super::error::PublishError;
 use super::recovery::{SourceStreamEnd, own_end, reclaim, subscribers};
 use crate::messages::{Context, Publication};
 use crate::replication::recovery::{first_operation, query_logs};
+use crate::replication::selection::Selection;
 
 /// The maximum number of logs that are recovered at once, because a subscriber could report any number.
 const MAX_RECOVERED_LOGS: usize = 4;
@@ -32,7 +33,7 @@ pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Queries the subscribers for logs of a publication that are missing here, and recovers them.
 pub async fn find(cx: &Context, publication: &Publication, source: &SourceStream) -> Result<(), PublishError> {
-    let known = cx.state.descriptors(cx.me).await?;
+    let known = cx.state.stream_logs(cx.me, &publication.stream).await?;
     let ours = |log: &&LogDescriptor| {
         let source = log.source().filter(|_| log.author == cx.me);
         source.is_some_and(|source| source.stream == publication.stream && source.filter == publication.filter)
@@ -143,8 +144,8 @@ async fn has_gap(source: &SourceStream, filter: &Filter, previous: Tail, next: P
 /// This node's logs under the publication's filter, from the subscribers that respond in time.
 pub(super) async fn query_subscribers(cx: &Context, publication: &Publication, timeout: Duration) -> Vec<LogState> {
     let responses = join_all(subscribers(cx, publication).map(|peer| async move {
-        let interest = Interest::Messages(publication.filter.clone());
-        let query = async { query_logs(&cx.replication.links.connect(&peer).await, cx.me, interest).await };
+        let selection = Selection::messages(&publication.filter, Some(&publication.stream));
+        let query = async { query_logs(&cx.replication.links.connect(&peer).await, cx.me, selection).await };
         tokio::time::timeout(timeout, query).await.ok().and_then(Result::ok).unwrap_or_default()
     }));
     responses.await.into_iter().flatten().collect()

@@ -90,7 +90,7 @@ async fn has_replaced_values_again(cx: &Context, source: &SourceStream, about: &
     if source.is_queue() || !source.info().replaces {
         return Ok(false);
     }
-    for log in cx.state.descriptors(cx.me).await?.into_iter().rev() {
+    for log in cx.state.stream_logs(cx.me, &about.stream).await?.into_iter().rev() {
         if log.source() == Some(about)
             && let Some((tail, _)) = own_end(cx, &log).await?
         {
@@ -112,9 +112,9 @@ struct StoredLogs<'a> {
 impl OwnLogs for StoredLogs<'_> {
     type Error = PublishError;
 
-    /// The descriptors, which identify a log and its source, of all of this node's logs, oldest first.
+    /// The descriptors, which identify a log and its source, of this node's logs of the stream, oldest first.
     async fn descriptors(&self) -> Result<Vec<LogDescriptor>, PublishError> {
-        Ok(self.cx.state.descriptors(self.cx.me).await?)
+        Ok(self.cx.state.stream_logs(self.cx.me, &self.publication.stream).await?)
     }
 
     async fn end(&self, log: &LogDescriptor) -> Result<Option<(Tail, u64)>, PublishError> {

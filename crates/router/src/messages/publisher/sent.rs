@@ -48,9 +48,9 @@ pub(super) async fn inherit_format1(
     if !source.is_queue() {
         return Ok(());
     }
-    for log in cx.state.descriptors_with_format1(cx.me).await? {
+    for log in cx.state.descriptors_with_format1(cx.me, |log| cx.state.is_format1(log.id())).await? {
         let is_ours = log.source().is_some_and(|of| of.stream == publication.stream && of.filter == publication.filter);
-        let Some(mut listed) = Sent::new(&log).filter(|_| is_ours && cx.state.is_format1(log.id())) else { continue };
+        let Some(mut listed) = Sent::new(&log).filter(|_| is_ours) else { continue };
         let (handle, None) = cx.state.record::<Sent>(&records::sent_in_format1(&log)).await? else { continue };
         let mut commits = cx.state.read(&cx.state.own_subject(log.id()), 1).await?;
         while let Some(commit) = commits.next().await? {

@@ -13,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use rhio_core::id::PublicKey;
 use rhio_core::peers::grant::SignedGrant;
 use rhio_core::subject::Filter;
-use rhio_core::wire::{CloseCode, Frame, Interest, LogState, MAX_LOGS};
+use rhio_core::wire::{CloseCode, Frame, LogState, MAX_LOGS};
 use rhio_net::links::Incoming;
 use rhio_net::stream::StreamError;
 use tokio::sync::watch;
@@ -21,9 +21,11 @@ use tracing::warn;
 
 use super::redirect::RedirectCheck;
 use crate::messages::context::Context;
+use crate::messages::offers::{self, Offers};
 use crate::messages::publication::live_log::LogProgress;
 use crate::messages::publication::{Publication, open_log_state};
 use crate::replication::coalescing::may_delay_list;
+use crate::replication::selection::Selection;
 use crate::replication::session_error::SessionError;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
 use crate::status::State;
@@ -37,23 +39,35 @@ const STARTUP_GRACE: Duration = Duration::from_secs(15);
 const PRIORITY: i32 = 2;
 
 /// Serves a watch until the subscriber leaves, or is redirected to a replica because this node serves too many itself.
-pub async fn serve(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
-    run(cx, incoming, filter, RedirectCheck::periodic()).await
+pub async fn serve(
+    cx: &Context,
+    incoming: Incoming,
+    filter: Filter,
+    stream: Option<String>,
+) -> Result<(), SessionError> {
+    run(cx, incoming, filter, stream, RedirectCheck::periodic()).await
 }
 
 /// Like [`serve`], for a redirected subscriber that monitors whether its replica keeps up.
-pub async fn serve_without_redirect(cx: &Context, incoming: Incoming, filter: Filter) -> Result<(), SessionError> {
-    run(cx, incoming, filter, RedirectCheck::NEVER).await
+pub async fn serve_without_redirect(
+    cx: &Context,
+    incoming: Incoming,
+    filter: Filter,
+    stream: Option<String>,
+) -> Result<(), SessionError> {
+    run(cx, incoming, filter, stream, RedirectCheck::NEVER).await
 }
 
 async fn run(
     cx: &Context,
     mut incoming: Incoming,
     filter: Filter,
+    stream: Option<String>,
     mut check: RedirectCheck,
 ) -> Result<(), SessionError> {
     let peer = incoming.peer;
     incoming.writer.set_priority(PRIORITY);
+    let selection = Selection::messages(&filter, stream.as_deref());
     let mut published = cx.registry.watch_publications();
     let mut sent_logs: Option<Vec<LogState>> = None;
     let mut sent_at = tokio::time::Instant::now();
@@ -61,14 +75,23 @@ async fn run(
     let opened = tokio::time::Instant::now();
     loop {
         published.borrow_and_update();
-        let (admitted, refused) = cx.registry.matching(&filter, &peer);
-        let is_refused = admitted.is_empty() && !refused.is_empty();
+        let Offers { admitted, refused, unrelated, undecided } =
+            offers::published(cx, &filter, stream.as_deref(), &peer).await;
+        if admitted.len() > MAX_LOGS && admitted.iter().any(|publication| publication.status.has_pattern()) {
+            let reason =
+                format!("the subject matches more than {MAX_LOGS} streams; narrow it, or use 'subscribe.streams'");
+            let refusal = Frame::Refused { code: CloseCode::Unavailable, reason };
+            return within(RESPONSE_TIMEOUT, incoming.writer.send(&refusal)).await;
+        }
+        // Subscribed before the logs are read, so that no change is missed.
+        let mut watches: Vec<_> = admitted.iter().chain(&refused).chain(&unrelated).map(|of| of.logs()).collect();
+        let is_refused = admitted.is_empty() && undecided.is_none() && !refused.is_empty();
         if !is_refused && check.redirect(cx, &mut incoming, &admitted, &filter).await? {
             return Ok(());
         }
         let mut grants: Vec<_> = admitted.iter().filter_map(|publication| publication.grant()).collect();
         // Replicas must also learn that a publication has ended or has other subscribers now.
-        let mut ended = cx.replication.grants.revocations(&Interest::Messages(filter.clone()), &peer);
+        let mut ended = cx.replication.grants.revocations(&selection, &peer);
         ended.retain(|grant| !grants.contains(grant));
         grants.append(&mut ended);
         // While NATS is unreachable, the stored grant still admits a removed subscriber, so `revocations` misses it.
@@ -91,21 +114,21 @@ async fn run(
         let logs = states(&admitted);
         // `pending` counts the messages that are not signed yet. On a slow link, a list may be delayed if the logs have
         // only grown a little, which the subscriber learns from the batches anyway.
-        let is_idle = sent_logs.as_ref() == Some(&logs) && logs.iter().all(|log| log.closed || log.pending == Some(0));
+        let is_idle = undecided.is_none()
+            && sent_logs.as_ref() == Some(&logs)
+            && logs.iter().all(|log| log.closed || log.pending == Some(0));
         let may_delay = |sent_logs: &Vec<_>| {
             incoming.writer.is_compression_worthwhile() && may_delay_list(sent_logs, &logs, sent_at.elapsed())
         };
         // Each list restarts the timeout after which a subscriber without an open log warns that nothing is published.
         let needs_keepalive = opened.elapsed() < STARTUP_GRACE
             && logs.iter().all(|log| log.closed)
-            && admitted.iter().any(|publication| publication.status.report().state == State::Starting);
+            && (undecided.is_some() || admitted.iter().any(|of| of.status.report().state == State::Starting));
         if needs_keepalive || sent_logs.as_ref().is_none_or(|sent_logs| *sent_logs != logs && !may_delay(sent_logs)) {
             sent_at = tokio::time::Instant::now();
             within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Logs(logs.clone()))).await?;
             sent_logs = Some(logs);
         }
-        let mut watches: Vec<_> = admitted.iter().chain(&refused).map(|publication| publication.logs()).collect();
-        watches.iter_mut().for_each(watch::Receiver::mark_unchanged);
         let mut changes: FuturesUnordered<_> = watches.iter_mut().map(|watch| watch.changed()).collect();
         tokio::select! {
             frame = incoming.reader.next() => {
@@ -168,7 +191,9 @@ fn states(publications: &[Arc<Publication>]) -> Vec<LogState> {
             LogState { pending: progress.unsigned(), consumed, ..open_log_state(&live.descriptor, progress.tail) }
         }));
     }
-    // A frame holds only so many, and the newest matter most.
+    // A frame holds only so many. The open ones matter most, and then the newest.
+    states.sort_by_key(|state| (!state.closed, state.descriptor.epoch));
+    states.drain(..states.len().saturating_sub(MAX_LOGS));
     states.sort_by_key(|state| state.descriptor.epoch);
-    states.split_off(states.len().saturating_sub(MAX_LOGS))
+    states
 }

@@ -30,6 +30,12 @@ struct MessagePublisher {
     conflicts: WriteConflicts,
 }
 
+impl Drop for MessagePublisher {
+    fn drop(&mut self) {
+        self.cx.consumers.forget_stream(&self.publication.stream);
+    }
+}
+
 impl Worker for MessagePublisher {
     type Failure = PublishError;
 
@@ -39,7 +45,7 @@ impl Worker for MessagePublisher {
 
     async fn attempt(&mut self) -> Result<Infallible, PublishError> {
         let reason = std::mem::replace(&mut self.reason, RecoveryCause::Start);
-        let (session, follower) = Session::open(&self.cx, &self.publication, reason, self.losses).await?;
+        let (session, follower) = Box::pin(Session::open(&self.cx, &self.publication, reason, self.losses)).await?;
         let mut session = Box::new(session);
         let Err(error) = session.run(follower).await;
         // The append in flight decides where the log ends.

@@ -20,7 +20,7 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Opens the destination stream. With `create`, a missing one is created first. One that was deleted is created again
-/// only if the operator has requested a resync, and the subscription is not paused.
+/// only if it is the copy of a whole stream or the operator has requested a resync, and not during a pause.
 pub(super) async fn open_destination(cx: &Context, subscription: &Subscription) -> Result<Sink, ApplyError> {
     let Subscription { stream, local_filter, author, control, .. } = subscription;
     let open = || Box::pin(Sink::open(&cx.client, stream, local_filter, *author));
@@ -32,7 +32,8 @@ pub(super) async fn open_destination(cx: &Context, subscription: &Subscription) 
         opened => return Ok(opened?),
     }
     let requests = control.requests();
-    if has_existed && (requests.resync.is_none() || requests.paused) {
+    let is_wanted = subscription.source_stream.is_some() || requests.resync.is_some();
+    if has_existed && (!is_wanted || requests.paused) {
         let message = format!("destination stream '{stream}' was deleted, and is not re-created automatically");
         return Err(ApplyError::NotCreated(Diagnostic::new(ErrorCode::StreamDeleted, message)));
     }
@@ -52,9 +53,15 @@ async fn create(cx: &Context, subscription: &Subscription, settings: &CreateStre
         let message = format!("'{}' matches {count} source streams; narrow it to one", subscription.filter);
         return Err(Diagnostic::new(ErrorCode::StreamNotCreated, message));
     };
-    let filters = local_filters(cx, subscription, source);
+    let mut filters = local_filters(cx, subscription, source);
     let mut siblings = cx.registry.subscriptions();
     siblings.retain(|other| other.stream == subscription.stream);
+    let shared: Vec<_> = siblings
+        .iter()
+        .filter_map(|entry| entry.create()?.shared_filter)
+        .chain(settings.shared_filter.clone())
+        .collect();
+    filters.extend_from_slice(&shared);
     let mut plan = Plan {
         stream: &subscription.stream,
         filters: &filters,
@@ -66,7 +73,8 @@ async fn create(cx: &Context, subscription: &Subscription, settings: &CreateStre
         is_shared: false,
     };
     // A size or age limit that is copied from one source is refused if other source streams write here too.
-    plan.is_shared = plan.copied_limit().is_some() && has_other_source(cx, subscription, source, &siblings).await;
+    plan.is_shared = !shared.is_empty()
+        || plan.copied_limit().is_some() && has_other_source(cx, subscription, source, &siblings).await;
     provision::create(&cx.client, &plan, cx.state.name()).await.map_err(|error| {
         let code = match error {
             CreateError::Plan(PlanError::Unsupported { .. }) => ErrorCode::NatsLacksFeature,
@@ -98,7 +106,10 @@ async fn has_other_source(
     if siblings.iter().any(|other| other.author != subscription.author) {
         return true;
     }
-    for other in siblings.iter().filter(|other| !subscription.filter.covers(&other.filter)) {
+    for other in siblings {
+        if subscription.filter.covers(&other.filter) && subscription.source_stream == other.source_stream {
+            continue;
+        }
         // A subscription that the author does not serve writes nothing, and reports that itself.
         let description = describe::fetch(cx, other, false).await.unwrap_or_default();
         if description.streams.iter().any(|stream| stream.name != source.name) {

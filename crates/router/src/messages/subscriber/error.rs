@@ -181,11 +181,11 @@ impl ApplyError {
     /// Whether the destination keeps what it has acknowledged. It does after `Rejected`, and may have lost it after
     /// `DestinationLost`. `Interrupted` means that the cause was elsewhere.
     pub(super) fn session_end(&self, has_uncommitted: bool) -> SessionEnd {
-        use SinkError::{Denied, Overlap, Rejected, SubjectTooLong, TooLarge};
+        use SinkError::{Denied, NotCaptured, Overlap, Rejected, SubjectTooLong, TooLarge};
         match self {
-            Self::Sink(Rejected { .. } | TooLarge { .. } | SubjectTooLong(_) | Denied(_) | Overlap(_)) => {
-                SessionEnd::Rejected
-            }
+            Self::Sink(
+                Rejected { .. } | TooLarge { .. } | SubjectTooLong(_) | Denied(_) | NotCaptured { .. } | Overlap(_),
+            ) => SessionEnd::Rejected,
             _ if self.is_checkpoint_refused() => SessionEnd::Rejected,
             // The state stream has its own leader elections, so its failure says nothing about the destination.
             Self::State(_) => SessionEnd::Interrupted { has_uncommitted },
@@ -198,10 +198,11 @@ impl ApplyError {
 impl DestinationError for ApplyError {
     /// Whether one write failed on a working connection, so that the others in flight may have been stored.
     fn is_rejection(&self) -> bool {
-        use SinkError::{Denied, Rejected, SubjectTooLong, TooLarge};
+        use SinkError::{Denied, NotCaptured, Rejected, SubjectTooLong, TooLarge};
         matches!(
             self,
-            Self::Sink(Rejected { .. } | Denied(_) | TooLarge { .. } | SubjectTooLong(_)) | Self::OutOfOrder(_)
+            Self::Sink(Rejected { .. } | Denied(_) | NotCaptured { .. } | TooLarge { .. } | SubjectTooLong(_))
+                | Self::OutOfOrder(_)
         )
     }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use rhio_core::wire::{Interest, LogState};
+use rhio_core::wire::LogState;
 use tracing::debug;
 
 use super::error::{ApplyError, MAX_REPLICA_LAG};
@@ -25,10 +25,10 @@ pub(super) async fn falls_behind(cx: &Context, subscription: &Subscription, mut 
 async fn compare(cx: &Context, subscription: &Subscription, replica_logs: &mut LogList) -> Result<(), ApplyError> {
     let max_lag = failpoint::setting("RHIO_TEST_BEHIND_SECONDS").map_or(MAX_REPLICA_LAG, Duration::from_secs);
     let author = subscription.author;
-    let interest = Interest::Messages(subscription.filter.clone());
+    let selection = subscription.selection();
     let connection = cx.replication.links.wait(&author).await;
     let mut watch =
-        LogWatch::open_without_redirect::<ApplyError>(&cx.replication, &connection, author, interest).await?;
+        LogWatch::open_without_redirect::<ApplyError>(&cx.replication, &connection, author, selection).await?;
     let mut newest = None;
     loop {
         let author_logs = match newest.take() {

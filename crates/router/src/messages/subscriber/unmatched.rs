@@ -18,8 +18,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Runs until the subject is known to match: a message has arrived, or the subject covers the whole filter of a log
 /// that has messages. It reports only while the subscription has no lag, since a match may otherwise still arrive.
 pub async fn run(cx: Arc<Context>, subscription: Arc<Subscription>) {
-    // Any other start skips messages that may match.
-    if subscription.start != Start::All {
+    // Any other start skips messages that may match. A whole stream has no subject to mistype.
+    if subscription.start != Start::All || subscription.source_stream.is_some() {
         return;
     }
     loop {

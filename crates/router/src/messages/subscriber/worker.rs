@@ -18,7 +18,7 @@ use rhio_core::messages::subscriber::applier::{Cursor, Violation};
 use rhio_core::messages::subscriber::resume;
 use rhio_core::messages::subscriber::start::{Start, StartPosition, is_retention_unknown};
 use rhio_core::subject::Filter;
-use rhio_core::wire::{CloseCode, Interest, LogState};
+use rhio_core::wire::{CloseCode, LogState};
 use rhio_net::connection::Connection;
 use rhio_net::stream::StreamError;
 use tokio::sync::{Mutex, watch};
@@ -39,6 +39,7 @@ use crate::replication::client::source_selection::Provider;
 use crate::replication::client::{self, Fault, LastCompared, LogConsumer, Subscriber};
 use crate::replication::control::{Control, DRAIN_TIMEOUT, Requests};
 use crate::replication::logs::replica::LogReplicas;
+use crate::replication::selection::Selection;
 use crate::runtime::clock::now_nanos;
 use crate::runtime::supervisor::{self, BoxedTask, MAX_BACKOFF, Supervised};
 use crate::status::Lag;
@@ -60,9 +61,18 @@ pub fn run(cx: Arc<Context>, subscription: Arc<Subscription>) -> BoxedTask {
     Box::pin(async move {
         let replication = Arc::clone(&cx.replication);
         let worker = Mutex::default();
-        let consumer = MessageSubscriber { cx, subscription, started: now_nanos(), worker: &worker };
+        let consumer = MessageSubscriber {
+            cx: Arc::clone(&cx),
+            subscription: Arc::clone(&subscription),
+            started: now_nanos(),
+            worker: &worker,
+        };
         supervisor::run(Subscriber::new(replication, consumer)).await;
         worker.into_inner().stop_sessions(STOP_TIMEOUT).await;
+        // The streams of a pattern come and go.
+        if subscription.status.has_pattern() {
+            cx.intent_logs.forget(&subscription.stream);
+        }
     })
 }
 
@@ -119,8 +129,8 @@ impl LogConsumer for MessageSubscriber<'_> {
         self.subscription.author
     }
 
-    fn interest(&self) -> Interest {
-        Interest::Messages(self.subscription.filter.clone())
+    fn selection(&self) -> Selection {
+        self.subscription.selection()
     }
 
     fn control(&self) -> &Control {
@@ -135,8 +145,10 @@ impl LogConsumer for MessageSubscriber<'_> {
     async fn prepare(&self) -> Result<DestinationIdentity, ApplyError> {
         let cx = &self.cx;
         let subscription = &*self.subscription;
-        let Subscription { stream, filter, author, replicas, .. } = subscription;
+        let Subscription { stream, author, replicas, .. } = subscription;
+        let _starting = cx.budgets.starts.acquire().await;
         let sink = create::open_destination(cx, subscription).await?;
+        subscription.stream_subjects.set(&sink.info().subjects);
         let destination = identity::resolve(cx, subscription, &sink).await?;
         let id = subscription.checkpoint_id(destination.id);
         if subscription.start != Start::All {
@@ -151,7 +163,7 @@ impl LogConsumer for MessageSubscriber<'_> {
         // A later change of the filter must find what was replicated under this one.
         cx.state.put_filter(stream, destination.id, &id, &subscription.scope).await?;
         // The forwarder needs the replicas while the author is unreachable.
-        replicas.load(&cx.state, *author, filter, destination.id, &id).await?;
+        replicas.load(&cx.state, *author, &subscription.selection(), destination.id, &id).await?;
         Ok(destination)
     }
 

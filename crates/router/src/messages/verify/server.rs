@@ -45,8 +45,8 @@ pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> 
 
 async fn respond(cx: &Context, peer: PublicKey, request: &Request) -> Result<Response> {
     let Request { stream, incarnation, filter, query } = request;
-    let (admitted, _) = cx.registry.matching(filter, &peer);
-    let found = admitted.into_iter().find(|found| found.stream == *stream && found.filter.covers(filter));
+    let (admitted, _) = cx.registry.matching(filter, Some(stream), &peer);
+    let found = admitted.into_iter().find(|found| found.filter.covers(filter));
     let Some(publication) = found else { return Ok(Response::Refused) };
     let Logs { live, lineage, .. } = publication.logs().borrow().clone();
     let live = live.context("the publication is not running")?;

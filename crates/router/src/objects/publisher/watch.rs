@@ -19,7 +19,9 @@ use crate::objects::context::Context;
 use crate::objects::publication::CatalogEnd;
 use crate::replication::forwarding::redirect::{Introduced, grant_delay, introduce};
 use crate::replication::session_error::SessionError;
+use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
+use crate::status::PATTERN_GRACE;
 
 /// Control frames go before everything else.
 const PRIORITY: i32 = 2;
@@ -34,7 +36,7 @@ pub async fn serve(cx: &Context, mut incoming: Incoming, bucket: &str) -> Result
     let publication = cx.registry.publication(bucket);
     let Some(publication) = publication.filter(|publication| publication.readership.admits(&peer)) else {
         // A former reader gets the grants that end its access, or its right to forward the bucket.
-        for grant in cx.replication.grants.revocations(&Interest::Bucket(bucket.to_owned()), &peer) {
+        for grant in cx.replication.grants.revocations(&Interest::Bucket(bucket.to_owned()).into(), &peer) {
             send(&mut incoming.writer, &Frame::Charter(grant.raw().clone())).await?;
         }
         refuse(cx, &mut incoming.writer, peer, bucket).await?;
@@ -115,8 +117,17 @@ async fn send(writer: &mut FrameWriter, frame: &Frame) -> Result<(), SessionErro
     within(FRAME_TIMEOUT, writer.send(frame)).await
 }
 
+/// Whether a publication that the peer could read has ended so recently that its pattern may not have followed yet.
+fn is_just_unpublished(cx: &Context, peer: &PublicKey, bucket: &str) -> bool {
+    let Some(signed) = cx.replication.grants.get(cx.me, Offer::Bucket(bucket.to_owned()).name()) else { return false };
+    let grant = signed.statement();
+    // The grant is about to be revoked, or its version is the time of that.
+    let is_recent = grant.until > 0 || Duration::from_millis(now_millis().abs_diff(grant.version)) < PATTERN_GRACE;
+    is_recent && grant.admission.admits(peer) && cx.registry.publication(bucket).is_none()
+}
+
 async fn refuse(cx: &Context, writer: &mut FrameWriter, peer: PublicKey, bucket: &str) -> Result<(), SessionError> {
-    if cx.replication.log_throttle.should_log(peer, bucket) {
+    if !is_just_unpublished(cx, &peer, bucket) && cx.replication.log_throttle.should_log(peer, bucket) {
         warn!(
             code = "bucket_subscription_denied",
             peer = %peer,

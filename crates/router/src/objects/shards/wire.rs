@@ -79,7 +79,7 @@ impl rpc::Message for Response {
 
 /// Whether the author's signed list of readers admits a peer. Requests name keys, so both sides check this.
 pub fn may_read(cx: &Context, peer: &PublicKey, author: PublicKey, bucket: &str) -> bool {
-    !cx.replication.grants.governing(author, &Interest::Bucket(bucket.to_owned()), peer).is_empty()
+    !cx.replication.grants.governing(author, &Interest::Bucket(bucket.to_owned()).into(), peer).is_empty()
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ async fn is_deleted(
 pub async fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> Option<Bytes> {
     let Request { author, bucket, key, epoch, hops } = serde_json::from_slice(&body).ok()?;
     let key = ObjectKey::new(key).ok()?;
-    let grants = cx.replication.grants.governing(author, &Interest::Bucket(bucket.clone()), &peer);
+    let grants = cx.replication.grants.governing(author, &Interest::Bucket(bucket.clone()).into(), &peer);
     if !cx.replication.forwarding.enabled || grants.is_empty() {
         return None;
     }

@@ -12,14 +12,15 @@ use futures_util::FutureExt;
 use futures_util::future::Fuse;
 use rhio_core::codec::DecodeError;
 use rhio_core::id::PublicKey;
-use rhio_core::peers::grant::{SignedGrant, listed};
+use rhio_core::peers::grant::{Offer, SignedGrant, listed};
 use rhio_core::statement::StatementError;
-use rhio_core::wire::{CloseCode, Frame, Interest, LogState};
+use rhio_core::wire::{CloseCode, Frame, Interest, LogState, MAX_LOGS};
 use rhio_net::discovery::gossip::Gossip;
-use rhio_net::{Connection, FrameReader, FrameWriter, StreamError, stream};
+use rhio_net::{Connection, FrameReader, FrameWriter, StreamError};
 
 use crate::replication::context::Context;
 use crate::replication::grants::Grants;
+use crate::replication::selection::Selection;
 use crate::runtime::timeouts::{PeerError, RESPONSE_TIMEOUT, within};
 
 /// Completes when a better peer to replicate from is available, which ends a watch on a replica.
@@ -31,6 +32,7 @@ pub struct LogWatch {
     reader: FrameReader,
     first: Option<Vec<LogState>>,
     author: PublicKey,
+    selection: Selection,
     grants: Arc<Grants>,
     gossip: Arc<Gossip>,
     /// `None` if the peer is the author.
@@ -41,7 +43,6 @@ pub struct LogWatch {
 /// The state for checking a replica's list against the grants.
 struct Replica {
     me: PublicKey,
-    interest: Interest,
     logs: Vec<LogState>,
     preempted: Fuse<Preemption>,
 }
@@ -52,9 +53,9 @@ impl LogWatch {
         cx: &Context,
         connection: &Connection,
         author: PublicKey,
-        interest: Interest,
+        selection: impl Into<Selection>,
     ) -> Result<Self, E> {
-        Self::request(cx, connection, author, Frame::Watch(interest), None).await
+        Self::request(cx, connection, author, selection.into(), Frame::Watch, None).await
     }
 
     /// Like [`open`](Self::open), but sends `Seek`, which the author never answers with a redirect to replicas.
@@ -62,9 +63,9 @@ impl LogWatch {
         cx: &Context,
         connection: &Connection,
         author: PublicKey,
-        interest: Interest,
+        selection: impl Into<Selection>,
     ) -> Result<Self, E> {
-        Self::request(cx, connection, author, Frame::Seek { author, interest }, None).await
+        Self::request(cx, connection, author, selection.into(), |interest| Frame::Seek { author, interest }, None).await
     }
 
     /// Opens a watch on a replica, which ends when `preempted` completes.
@@ -72,28 +73,38 @@ impl LogWatch {
         cx: &Context,
         connection: &Connection,
         author: PublicKey,
-        interest: Interest,
+        selection: impl Into<Selection>,
         preempted: Preemption,
     ) -> Result<Self, E> {
-        let request = Frame::Seek { author, interest: interest.clone() };
-        let replica = Replica { me: cx.me, interest, logs: Vec::new(), preempted: preempted.fuse() };
-        Self::request(cx, connection, author, request, Some(replica)).await
+        let request = |interest| Frame::Seek { author, interest };
+        let replica = Replica { me: cx.me, logs: Vec::new(), preempted: preempted.fuse() };
+        Self::request(cx, connection, author, selection.into(), request, Some(replica)).await
     }
 
     async fn request<E: PeerError>(
         cx: &Context,
         connection: &Connection,
         author: PublicKey,
-        request: Frame,
+        selection: Selection,
+        request: impl FnOnce(Interest) -> Frame,
         replica: Option<Replica>,
     ) -> Result<Self, E> {
         let requesting = async {
-            let (mut writer, reader) = stream::open(connection).await?;
-            writer.send(&request).await?;
+            let (mut writer, reader) = selection.open(connection).await?;
+            writer.send(&request(selection.interest.clone())).await?;
             let grants = Arc::clone(&cx.grants);
             let gossip = Arc::clone(&cx.gossip);
-            let mut watch =
-                Self { _writer: writer, reader, first: None, author, grants, gossip, replica, referred: Vec::new() };
+            let mut watch = Self {
+                _writer: writer,
+                reader,
+                first: None,
+                author,
+                selection,
+                grants,
+                gossip,
+                replica,
+                referred: Vec::new(),
+            };
             watch.first = Some(watch.next().await?);
             Ok(watch)
         };
@@ -115,7 +126,7 @@ impl LogWatch {
             };
             match frame {
                 Some(Frame::Logs(logs)) => {
-                    let Some(replica) = &mut self.replica else { return Ok(logs) };
+                    let Some(replica) = &mut self.replica else { return self.selected(logs) };
                     replica.logs = logs;
                     return self.listed();
                 }
@@ -153,12 +164,26 @@ impl LogWatch {
         &self.referred
     }
 
+    /// Removes other streams' logs from the list of an older release. A full list may lack some of this stream's.
+    fn selected(&self, mut logs: Vec<LogState>) -> Result<Vec<LogState>, StreamError> {
+        let is_full = logs.len() == MAX_LOGS;
+        logs.retain(|log| !self.selection.is_other_stream(&log.descriptor));
+        if is_full && logs.len() < MAX_LOGS { Err(StreamError::Closed(CloseCode::Unavailable)) } else { Ok(logs) }
+    }
+
     /// The replica's logs that a grant lists. Without a grant the watch fails, so that such a replica cannot keep it
     /// open.
     fn listed(&self) -> Result<Vec<LogState>, StreamError> {
         let unavailable = StreamError::Closed(CloseCode::Unavailable);
         let Some(replica) = &self.replica else { return Err(unavailable) };
-        let grants = self.grants.governing(self.author, &replica.interest, &replica.me);
+        let mut grants = self.grants.governing(self.author, &self.selection, &replica.me);
+        // The grant of a whole stream matches every filter. Only the replica knows whether it has such subjects.
+        grants.retain(|grant| match &grant.statement().offer {
+            Offer::Messages { stream, filter } if filter.as_str() == ">" => {
+                replica.logs.iter().filter_map(|log| log.descriptor.source()).any(|source| source.stream == *stream)
+            }
+            _ => true,
+        });
         let grants: Vec<&SignedGrant> = grants.iter().map(|grant| &**grant).collect();
         if grants.is_empty() { Err(unavailable) } else { Ok(listed(&grants, &replica.logs)) }
     }

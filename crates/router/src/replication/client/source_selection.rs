@@ -18,7 +18,6 @@ use rhio_core::peers::grant::Offer;
 use rhio_core::peers::limits::REPLICA_IDLE_TIMEOUT;
 use rhio_core::sources::providers::{Gap, Providers, distance};
 use rhio_core::sources::redirect::{DIAL_TIMEOUT, redirect_targets};
-use rhio_core::wire::Interest;
 use rhio_net::{Connection, StreamError, stream};
 use thiserror::Error;
 use tokio::time::Instant;
@@ -27,6 +26,7 @@ use tracing::{debug, info, warn};
 use super::log_watch::{LogWatch, Preemption};
 use crate::replication::context::Context;
 use crate::replication::grants::Grants;
+use crate::replication::selection::Selection;
 use crate::runtime::clock::now_millis;
 use crate::runtime::timeouts::{PeerError, PeerTimeout};
 use crate::status::{Diagnostic, EntryStatus, Rejection};
@@ -89,7 +89,7 @@ impl Provider {
 
 pub struct ProviderQuery<'a> {
     pub author: PublicKey,
-    pub interest: Interest,
+    pub selection: Selection,
     pub status: &'a EntryStatus,
     /// The last provider was a replica, so the author is not waited for.
     pub was_on_replica: bool,
@@ -148,7 +148,7 @@ async fn search<E: PeerError + Send>(
             return (provider, Ok(watch));
         }
         if let Ok(connection) = tokio::time::timeout(timeout, cx.links.wait(&author)).await {
-            let watch = LogWatch::open(cx, &connection, author, query.interest.clone()).await;
+            let watch = LogWatch::open(cx, &connection, author, query.selection.clone()).await;
             if watch.is_ok() {
                 cx.grants.set_refused(author, false);
             }
@@ -233,8 +233,8 @@ async fn try_replicas(
             continue;
         };
         let preempted = author_returns(cx, query.author, providers.author_backoff(now_millis()));
-        let interest = query.interest.clone();
-        match LogWatch::open_on_replica::<ReplicaError>(cx, &connection, query.author, interest, preempted).await {
+        let selection = query.selection.clone();
+        match LogWatch::open_on_replica::<ReplicaError>(cx, &connection, query.author, selection, preempted).await {
             Ok(watch) => {
                 info!(
                     parent: query.status.span(),

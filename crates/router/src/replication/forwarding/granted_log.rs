@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::replication::context::Context;
 use crate::replication::grants::{Grants, KnownGrants};
 use crate::replication::logs::replica::{LogReplica, LogReplicas};
+use crate::replication::selection::Selection;
 use crate::replication::server::LogAccess;
 use crate::replication::server::readership::Readership;
 use crate::runtime::clock::now_millis;
@@ -31,7 +32,7 @@ pub struct GrantedLogWatch {
 /// A stored copy of a log, with the grants that decide who may read it.
 pub struct GrantedLog {
     pub replica: Arc<LogReplica>,
-    interest: Interest,
+    selection: Selection,
     grants: Arc<Grants>,
     /// Cancelled when the replica's subscription stops.
     stop: CancellationToken,
@@ -39,17 +40,17 @@ pub struct GrantedLog {
 
 impl GrantedLog {
     pub fn new(cx: &Context, replica: Arc<LogReplica>, stop: CancellationToken) -> Self {
-        let interest = match &replica.descriptor.about {
-            About::Messages(source) => Interest::Messages(source.filter.clone()),
-            About::Bucket(bucket) => Interest::Bucket(bucket.clone()),
+        let selection = match &replica.descriptor.about {
+            About::Messages(source) => Selection::messages(&source.filter, Some(&source.stream)),
+            About::Bucket(bucket) => Interest::Bucket(bucket.clone()).into(),
         };
-        Self { replica, interest, grants: Arc::clone(&cx.grants), stop }
+        Self { replica, selection, grants: Arc::clone(&cx.grants), stop }
     }
 
     /// When the grant that admits the reader and lists this log expires, in Unix milliseconds; 0 if there is none.
     fn until(&self, reader: &PublicKey) -> u64 {
         let author = self.replica.descriptor.author;
-        let governing = self.grants.governing(author, &self.interest, reader);
+        let governing = self.grants.governing(author, &self.selection, reader);
         let listing = governing.iter().find(|grant| grant.statement().terms(author, self.replica.log).is_some());
         listing.map_or(0, |grant| grant.statement().until)
     }

@@ -13,7 +13,6 @@ use rhio_core::backoff::Backoff;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::operation::Operation;
 use rhio_core::log::query::{MAX_HOPS, Query, QueryKind, SignedHeartbeat};
-use rhio_core::wire::Interest;
 use rhio_net::protocol::service::OMISSIONS;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
@@ -21,6 +20,7 @@ use tracing::debug;
 use crate::replication::context::Context;
 use crate::replication::control::Control;
 use crate::replication::logs::replica::{HEARTBEAT_INTERVAL, LogReplicas};
+use crate::replication::selection::Selection;
 use crate::replication::services;
 use crate::runtime::clock::now_nanos;
 use crate::runtime::supervisor::backoff;
@@ -77,7 +77,7 @@ impl Upstream {
     pub async fn monitor(
         self,
         cx: &Context,
-        interest: &Interest,
+        selection: &Selection,
         replicas: &LogReplicas,
         control: &Control,
     ) -> Infallible {
@@ -86,7 +86,7 @@ impl Upstream {
         let mut metered_retries = METERED_BACKOFF.start();
         loop {
             let is_needed = cx.links.get(&self.author).is_none_or(|connection| connection.is_metered());
-            let logs = if is_needed { self.open_logs(cx, interest) } else { Vec::new() };
+            let logs = if is_needed { self.open_logs(cx, selection) } else { Vec::new() };
             let is_metered = !logs.is_empty() && self.is_metered(cx);
             let before = std::mem::take(&mut positions);
             let mut is_current = !logs.is_empty();
@@ -128,9 +128,9 @@ impl Upstream {
     }
 
     /// The logs that the author is writing, according to its grants.
-    fn open_logs(self, cx: &Context, interest: &Interest) -> Vec<LogId> {
+    fn open_logs(self, cx: &Context, selection: &Selection) -> Vec<LogId> {
         let mut logs = Vec::new();
-        for signed in cx.grants.governing(self.author, interest, &cx.me) {
+        for signed in cx.grants.governing(self.author, selection, &cx.me) {
             let grant = signed.statement();
             let open = grant.logs.iter().filter(|terms| terms.closed.is_none());
             logs.extend(open.map(|terms| grant.descriptor(self.author, terms).id()));

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
-use rhio_core::log::descriptor::{Kind, LogDescriptor};
+use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::messages::publisher::signer::Tail;
-use rhio_core::subject::Filter;
 use rhio_nats::state::{LogSubject, StateError, StateStore};
 use rhio_net::stream::FramePrefix;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+
+use crate::replication::selection::Selection;
 
 /// How often a subscription requests a heartbeat from an author that is not connected: a signed statement of
 /// where its log ends, which other nodes relay.
@@ -58,7 +59,7 @@ impl LogReplicas {
         &self,
         state: &StateStore,
         author: PublicKey,
-        filter: &Filter,
+        selection: &Selection,
         created: u64,
         id: &str,
     ) -> Result<(), StateError> {
@@ -66,12 +67,7 @@ impl LogReplicas {
             return Ok(());
         }
         let mut found = Vec::new();
-        for descriptor in state.descriptors(author).await? {
-            let wanted =
-                descriptor.kind() == Kind::Messages && descriptor.filter().is_some_and(|of| of.overlaps(filter));
-            if !wanted {
-                continue;
-            }
+        for descriptor in state.select_descriptors(author, |log| selection.has_log(log)).await? {
             let subject = state.copy_subject(author, descriptor.id(), id);
             let last = match state.last(&subject).await {
                 Ok(last) => last.map(|stored| stored.operations(state)).transpose()?,

@@ -27,7 +27,20 @@ const MAX_NAMED: usize = 3;
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
     Subject(#[serde(deserialize_with = "filter")] Filter),
-    Bucket { name: String, prefix: String },
+    Bucket {
+        name: String,
+        prefix: String,
+    },
+    /// A whole stream. Only a peer with the capability `source-stream` can decode it.
+    Stream {
+        name: String,
+        #[serde(deserialize_with = "filters")]
+        subjects: Vec<Filter>,
+    },
+}
+
+fn filters<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Filter>, D::Error> {
+    Vec::<String>::deserialize(deserializer)?.iter().map(|text| Filter::parse(text).map_err(D::Error::custom)).collect()
 }
 
 fn filter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Filter, D::Error> {
@@ -37,17 +50,33 @@ fn filter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Filter, D::Error
 impl Scope {
     pub fn overlaps(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Subject(one), Self::Subject(other)) => one.overlaps(other),
+            (Self::Stream { name, .. }, Self::Stream { name: other, .. }) => name == other,
             (Self::Bucket { name, prefix }, Self::Bucket { name: other_name, prefix: other_prefix }) => {
                 name == other_name && (prefix.starts_with(other_prefix) || other_prefix.starts_with(prefix))
             }
-            _ => false,
+            _ => self.subjects().iter().any(|one| other.subjects().iter().any(|other| one.overlaps(other))),
+        }
+    }
+
+    pub fn subjects(&self) -> &[Filter] {
+        match self {
+            Self::Subject(filter) => std::slice::from_ref(filter),
+            Self::Stream { subjects, .. } => subjects,
+            Self::Bucket { .. } => &[],
+        }
+    }
+
+    /// The same for an older release, with a stream's subjects in place of the stream.
+    fn by_subject(&self) -> Vec<Self> {
+        match self {
+            Self::Stream { subjects, .. } => subjects.iter().cloned().map(Self::Subject).collect(),
+            _ => vec![self.clone()],
         }
     }
 
     fn noun(&self) -> &'static str {
         match self {
-            Self::Subject(_) => "messages",
+            Self::Subject(_) | Self::Stream { .. } => "messages",
             Self::Bucket { .. } => "objects",
         }
     }
@@ -57,6 +86,7 @@ impl fmt::Display for Scope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Subject(filter) => write!(f, "subject '{}'", plain(filter.as_str())),
+            Self::Stream { name, .. } => write!(f, "stream '{}'", plain(name)),
             Self::Bucket { name, prefix } if prefix.is_empty() => write!(f, "bucket '{}'", plain(name)),
             Self::Bucket { name, prefix } => write!(f, "prefix '{}' of bucket '{}'", plain(prefix), plain(name)),
         }
@@ -76,6 +106,16 @@ pub struct Skipped {
 }
 
 impl Skipped {
+    /// The same for an older release. The copy of a whole stream has the subjects of its source.
+    pub fn by_subject(&self) -> Vec<Self> {
+        let is_copy = matches!(self.source, Some(Scope::Stream { .. }));
+        let part = |scope: Scope| {
+            let source = if is_copy { Some(scope.clone()) } else { self.source.clone() };
+            Self { scope, source, ..*self }
+        };
+        self.scope.by_subject().into_iter().map(part).collect()
+    }
+
     /// Whether a subscription gets such items from their author.
     pub fn is_covered_by(&self, author: PublicKey, scope: &Scope) -> bool {
         let is_same_kind = self.scope.noun() == scope.noun();
@@ -127,6 +167,12 @@ pub struct Notices {
 }
 
 impl Notices {
+    /// The same without [`Scope::Stream`], for an older release.
+    pub fn by_subject(&self) -> Self {
+        let skipped = self.skipped.iter().flat_map(Skipped::by_subject).collect();
+        Self { skipped, waiting: self.waiting.iter().flat_map(Scope::by_subject).collect() }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.skipped.is_empty() && self.waiting.is_empty()
     }
@@ -221,6 +267,22 @@ mod tests {
         assert_eq!(notices.encode(), text.as_bytes());
         assert!(serde_json::from_str::<Notices>(r#"{"later":1}"#).unwrap().is_empty());
         assert!(serde_json::from_str::<Notices>(r#"{"waiting":[{"subject":"s. x"}]}"#).is_err());
+    }
+
+    #[test]
+    fn streams_match_by_name_and_reach_older_releases_as_subjects() {
+        let filter = Filter::parse("s.>").unwrap();
+        let stream = |name: &str| Scope::Stream { name: name.to_owned(), subjects: vec![filter.clone()] };
+        assert!(stream("S").overlaps(&stream("S")) && !stream("S").overlaps(&stream("T")));
+        assert!(stream("S").overlaps(&Scope::Subject(filter.clone())) && !stream("S").overlaps(&bucket("S", "")));
+        let about = |scope: Scope| Notices {
+            skipped: vec![Skipped { scope: scope.clone(), ..skipped(Some(scope.clone())) }],
+            waiting: vec![scope],
+        };
+        let notices = about(stream("S"));
+        assert!(notices.encode().ends_with(br#""waiting":[{"stream":{"name":"S","subjects":["s.>"]}}]}"#));
+        assert_eq!(Notices::decode(notices.encode()).unwrap(), notices);
+        assert_eq!(notices.by_subject(), about(Scope::Subject(filter)));
     }
 
     #[test]

@@ -38,6 +38,8 @@ pub struct Request {
     pub prefix: String,
     /// The subject filters of a stream's publications.
     pub subjects: Vec<String>,
+    /// That stream's name; `None` from rhio 0.4.
+    pub stream: Option<String>,
     /// Whether to describe the destinations, because the wait has other nodes.
     pub identify: bool,
     /// If set, the subscriber skips the audit and writes or searches for a marker, to show whether two nodes share a

@@ -17,11 +17,23 @@ use crate::replication::notices::format::{Notices, Scope, Skipped};
 use crate::replication::notices::store::PublicationNotices;
 use crate::replication::server::readership::Readership;
 use crate::router::contexts::Contexts;
-use crate::status::EntryStatus;
+use crate::status::{EntryStatus, State};
 
 /// The author's subjects that a subscription requests.
 pub fn stream_scope(subscription: &Subscription) -> Scope {
-    Scope::Subject(subscription.filter.clone())
+    match &subscription.source_stream {
+        Some(name) => Scope::Stream { name: name.clone(), subjects: subscription.stream_subjects.captured() },
+        None => Scope::Subject(subscription.filter.clone()),
+    }
+}
+
+/// The part of a publication under `filter`.
+fn published_scope(publication: &Publication, filter: &Filter) -> Scope {
+    if !publication.status.has_pattern() {
+        return Scope::Subject(filter.clone());
+    }
+    let subjects = publication.stream_subjects.captured().iter().filter_map(|it| it.intersection(filter)).collect();
+    Scope::Stream { name: publication.stream.clone(), subjects }
 }
 
 /// The author's bucket and prefix that a subscription requests.
@@ -35,7 +47,7 @@ pub fn subscribed(contexts: &Contexts) -> Vec<(PublicKey, Scope)> {
     streams.chain(buckets).collect()
 }
 
-/// Runs every second, and when a peer requests notices. A change wakes the QUIC streams that send them to subscribers.
+/// Runs periodically, and when a peer requests notices. A change wakes the QUIC streams that send them to subscribers.
 pub fn refresh(contexts: &Contexts) {
     let mut published = Vec::new();
     let mut add = |status: &EntryStatus, readership: &Readership, mut notices: Notices| {
@@ -72,11 +84,11 @@ pub fn refresh(contexts: &Contexts) {
 
 /// `subscriptions` write to the published stream. `is_total` means that the publication has no items of its own.
 fn of_stream(publication: &Publication, subscriptions: &[&Subscription]) -> Notices {
-    let whole = || Scope::Subject(publication.filter.clone());
+    let whole = || published_scope(publication, &publication.filter);
     let logs = publication.logs();
     let logs = logs.borrow();
     let Some(live) = &logs.live else {
-        let waiting = publication.status.is_waiting().then(whole).into_iter().collect();
+        let waiting = matches!(publication.status.report().state, State::Waiting(_)).then(whole).into_iter().collect();
         return Notices { skipped: Vec::new(), waiting };
     };
     let is_empty = live.progress().borrow().tail.total.items == 0 && logs.closed.iter().all(|log| log.total.items == 0);
@@ -90,14 +102,14 @@ fn of_stream(publication: &Publication, subscriptions: &[&Subscription]) -> Noti
         // precedes its own last message, so if it has one, the subscription's progress counts as evidence too.
         if found.contains(&subscription.author) || !is_empty && has_replicated(subscription, &shared) {
             skipped.push(Skipped {
-                scope: Scope::Subject(shared),
+                scope: published_scope(publication, &shared),
                 author: subscription.author,
                 source: Some(stream_scope(subscription)),
                 is_total: is_empty,
             });
         }
     }
-    if !has_writer {
+    if !has_writer && !found.is_empty() {
         skipped = without_source(&found, &whole(), is_empty);
     }
     Notices { skipped, waiting: Vec::new() }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
 use rhio_net::protocol::notices::CAPABILITY;
+use rhio_net::protocol::source_stream;
 use rhio_net::{Connection, Incoming, StreamError, rpc, stream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -25,7 +26,7 @@ use crate::router::contexts::Contexts;
 use crate::runtime::supervisor::backoff;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, IdleTimeout, PeerTimeout, RESPONSE_TIMEOUT, within};
 
-/// How often publications and subscriptions are checked for changes.
+/// How often publications and subscriptions are checked for changes. With many streams it grows to 5 s.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The author and scope of every subscription.
@@ -47,7 +48,7 @@ pub async fn run(contexts: Contexts) {
                 streams.entry(author).or_insert_with(|| AbortOnDropHandle::new(spawn()));
             }
         }
-        sleep(REFRESH_INTERVAL).await;
+        sleep(REFRESH_INTERVAL.max(contexts.messages.client.idle_interval() / 6)).await;
     }
 }
 
@@ -112,13 +113,14 @@ pub async fn fetch(contexts: &Contexts, author: PublicKey) -> Result<Notices, Se
 
 /// The author's end.
 pub async fn serve(contexts: &Contexts, incoming: Incoming) -> Result<(), SessionError> {
-    let Incoming { peer, mut reader, mut writer, .. } = incoming;
+    let Incoming { peer, mut reader, mut writer, connection } = incoming;
     let store = &contexts.replication.notices;
     let Some(_permit) = store.streams.try_acquire(peer) else {
         writer.reset(CloseCode::Unavailable);
         return Ok(());
     };
     within::<_, SessionError>(RESPONSE_TIMEOUT, rpc::receive::<NoticeRequest>(&mut reader)).await?;
+    let has_streams = connection.supports(source_stream::CAPABILITY).await;
     collect::refresh(contexts);
     let mut published = store.published.subscribe();
     let mut sent = None;
@@ -128,12 +130,15 @@ pub async fn serve(contexts: &Contexts, incoming: Incoming) -> Result<(), Sessio
         let notices = addressed_to(peer, &published.borrow_and_update());
         if sent.as_ref() != Some(&notices) {
             sent = Some(notices.clone());
-            within::<_, SessionError>(FRAME_TIMEOUT, rpc::send(&mut writer, &notices)).await?;
+            let frame = if has_streams { notices.clone() } else { notices.by_subject() };
+            within::<_, SessionError>(FRAME_TIMEOUT, rpc::send(&mut writer, &frame)).await?;
         }
         tokio::select! {
             report = rpc::receive::<NoticeReport>(&mut reader) => {
                 let NoticeReport(reported) = report?;
-                let skipped = notices.skipped.into_iter().filter(|one| reported.contains(one)).collect();
+                let is_reported =
+                    |one: &Skipped| reported.contains(one) || one.by_subject().iter().any(|part| reported.contains(part));
+                let skipped = notices.skipped.into_iter().filter(is_reported).collect();
                 _report = store.reports.insert(peer, Notices { skipped, waiting: Vec::new() });
             }
             Ok(()) = published.changed() => {}

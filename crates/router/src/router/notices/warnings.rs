@@ -12,7 +12,7 @@ use rhio_api::model::{Comparison, Verification};
 use rhio_core::id::PublicKey;
 use rhio_net::protocol::notices::CAPABILITY;
 
-use super::collect::{self, bucket_scope};
+use super::collect::{self, bucket_scope, stream_scope};
 use super::exchange::{fetch, not_covered};
 use crate::messages::subscription::Subscription;
 use crate::objects::subscription::BucketSubscription;
@@ -56,7 +56,7 @@ impl<'a> NoticeSnapshot<'a> {
     /// What a subscription of this node lacks, according to its author's notices.
     pub fn of_subscription(&self, author: PublicKey, scope: &Scope) -> Option<SkipWarning> {
         let received = self.notices.iter().find(|received| received.peer == author)?;
-        let skipped = overlapping(scope, not_covered(&received.notices.skipped, author, &self.subscribed));
+        let skipped = not_covered(&overlapping(scope, &received.notices.skipped), author, &self.subscribed);
         warning(self.contexts, &skipped, "this node", received.at)
     }
 
@@ -66,12 +66,11 @@ impl<'a> NoticeSnapshot<'a> {
         let received = self.notices.iter().find(|received| received.peer == subscription.author)?;
         let is_direct = subscription.provider().is_none_or(|provider| provider == subscription.author);
         // The subscription itself waits only if the author serves it directly and this publication covers all of it.
-        let is_hidden = |scope: &&Scope| match scope {
-            Scope::Subject(filter) => {
-                filter.overlaps(&subscription.filter) && !(is_direct && filter.covers(&subscription.filter))
-            }
-            Scope::Bucket { .. } => false,
+        let covers = |scope: &Scope| {
+            subscription.source_stream.is_some() || scope.subjects().iter().any(|it| it.covers(&subscription.filter))
         };
+        let subscribed = stream_scope(subscription);
+        let is_hidden = |scope: &&Scope| scope.overlaps(&subscribed) && !(is_direct && covers(scope));
         let scope = received.notices.waiting.iter().find(is_hidden).filter(|_| !subscription.status.is_waiting())?;
         let message = format!("the author's publication of {scope} is waiting, so its new messages do not arrive");
         Some(Diagnostic::new(ErrorCode::PeerUnavailable, message))
@@ -138,9 +137,8 @@ impl<'a> NoticeSnapshot<'a> {
     }
 }
 
-fn overlapping(scope: &Scope, mut skipped: Vec<Skipped>) -> Vec<Skipped> {
-    skipped.retain(|one| one.scope.overlaps(scope));
-    skipped
+fn overlapping(scope: &Scope, skipped: &[Skipped]) -> Vec<Skipped> {
+    skipped.iter().filter(|one| one.scope.overlaps(scope)).cloned().collect()
 }
 
 fn warning(contexts: &Contexts, skipped: &[Skipped], subscriber: &str, since: SystemTime) -> Option<SkipWarning> {
@@ -158,7 +156,7 @@ pub async fn annotate(
     let mut warnings = NoticeSnapshot::new(contexts).downstream(author, &scope);
     match fetch(contexts, author).await {
         Ok(notices) => {
-            let skipped = overlapping(&scope, not_covered(&notices.skipped, author, &collect::subscribed(contexts)));
+            let skipped = not_covered(&overlapping(&scope, &notices.skipped), author, &collect::subscribed(contexts));
             warnings.extend(warning(contexts, &skipped, "this node", SystemTime::now()));
         }
         Err(error) if verification.result == Comparison::Equal => {

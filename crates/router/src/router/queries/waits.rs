@@ -349,7 +349,14 @@ fn start_audits(cx: &Contexts, target: &Target) -> Auditor {
     // With several nodes, each describes its destination, so that a shared one can be detected. `probe` is `None` in an
     // audit: a request with one asks the node to write or search for a marker in its destination instead.
     let identify = target.nodes.len() > 1;
-    let request = audit::Request { bucket, prefix: prefix.unwrap_or_default(), subjects, identify, probe: None };
+    let request = audit::Request {
+        bucket,
+        prefix: prefix.unwrap_or_default(),
+        subjects,
+        stream: target.stream.clone(),
+        identify,
+        probe: None,
+    };
     let grace = (cx.objects.started + RECONNECT_MILLIS).saturating_sub(now_millis()).min(RECONNECT_MILLIS);
     Auditor::start(&cx.replication, &target.nodes, &request, Instant::now() + Duration::from_millis(grace))
 }

@@ -56,7 +56,11 @@ async fn audit(cx: &Contexts, author: PublicKey, request: &Request) -> Result<Au
     let mut follows_deletes = false;
     let mut destinations = Vec::new();
     for subscription in cx.messages.registry.subscriptions() {
-        if subscription.author == author && filters.iter().any(|filter| filter.overlaps(&subscription.filter)) {
+        let is_read = request.stream.as_ref().is_none_or(|stream| subscription.reads(stream));
+        if subscription.author == author
+            && is_read
+            && filters.iter().any(|filter| filter.overlaps(&subscription.filter))
+        {
             outcomes.push((subscription.journal.audits.push(""), subscription.stop.clone()));
             subscription.journal.changed.notify_one();
             if request.identify {

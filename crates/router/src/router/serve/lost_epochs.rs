@@ -29,7 +29,7 @@ pub(super) async fn check(cx: &Contexts, incoming: &Incoming, log: LogId) -> Res
         let served = publication.view().borrow().as_ref().map(|view| view.descriptor.epoch);
         let Some(served) = served.filter(|_| publication.readership.admits(peer)) else { continue };
         let bucket = publication.bucket.name();
-        let querying = query_logs(connection, me, Interest::Bucket(bucket.to_owned()));
+        let querying = query_logs(connection, me, Interest::Bucket(bucket.to_owned()).into());
         let Ok(Ok(copies)) = timeout(QUERY_TIMEOUT, querying).await else { break };
         // A log's id is the hash of its descriptor, so a signed operation also proves the bucket and the epoch.
         let Some(copy) = copies.into_iter().find(|copy| copy.descriptor.id() == log) else { continue };

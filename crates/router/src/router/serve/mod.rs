@@ -18,7 +18,9 @@ mod replica_watch;
 use std::time::Duration;
 
 use rhio_core::wire::{CloseCode, Frame, Interest, Pull, Want};
-use rhio_net::protocol::{content, delta, exists, join, notices, partial, receipts, resume, service, shard};
+use rhio_net::protocol::{
+    content, delta, exists, join, notices, partial, receipts, resume, service, shard, source_stream,
+};
 use rhio_net::{Incoming, StreamError, stream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
@@ -36,6 +38,7 @@ use crate::objects::publisher::{exists_server, hash_server, redirect, watch as b
 use crate::objects::shards;
 use crate::replication::receipts::exchange;
 use crate::replication::recovery;
+use crate::replication::selection::Selection;
 use crate::replication::server::{self, LogRequest};
 use crate::replication::session_error::SessionError;
 use crate::runtime::quotas::Quotas;
@@ -45,9 +48,9 @@ use peer_requests::PeerRequests;
 /// How long a peer may take to send a stream's first frame.
 const FIRST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of open streams of all peers.
-const MAX_STREAMS: usize = 8192;
+const MAX_STREAMS: usize = 4 * MAX_STREAMS_PER_PEER;
 /// The same for one peer: enough for two connections, because a new one overlaps the one that it replaces.
-const MAX_STREAMS_PER_PEER: usize = 2048;
+const MAX_STREAMS_PER_PEER: usize = 6144;
 
 /// Serves each incoming stream in a task of its own, until stopped.
 pub fn run(cx: Contexts, services: PeerRequests, mut incoming: mpsc::Receiver<Incoming>, tasks: Tasks) -> BoxedTask {
@@ -122,7 +125,8 @@ async fn serve_stream(cx: &Contexts, services: &PeerRequests, mut incoming: Inco
         Ok(Ok(Some(receipts::AUDIT_REQUEST))) => Box::pin(audits::serve(cx, incoming)).await,
         Ok(Ok(Some(service::REQUEST))) => Box::pin(services.serve(incoming)).await,
         Ok(Ok(Some(resume::REQUEST))) => Box::pin(serve_resumed(cx, incoming, deadline)).await,
-        Ok(Ok(_)) => serve_request(cx, incoming, deadline).await,
+        Ok(Ok(Some(source_stream::REQUEST))) => serve_source_stream(cx, incoming, deadline).await,
+        Ok(Ok(_)) => serve_request(cx, incoming, None, deadline).await,
         Ok(Err(error)) => Err(error.into()),
         Err(_) => Err(StreamError::Timeout.into()),
     };
@@ -147,25 +151,40 @@ async fn serve_resumed(cx: &Contexts, mut incoming: Incoming, deadline: Instant)
     let reading = timeout_at(deadline, incoming.reader.next_extension(resume::REQUEST, resume::REQUEST_LEN));
     let payload = reading.await.map_err(|_| StreamError::Timeout)??.ok_or(StreamError::Truncated)?;
     incoming.writer.resume(resume::Request::decode(payload).map_err(StreamError::from)?);
-    serve_request(cx, incoming, deadline).await
+    serve_request(cx, incoming, None, deadline).await
 }
 
-async fn serve_request(cx: &Contexts, mut incoming: Incoming, deadline: Instant) -> Result<(), SessionError> {
+/// Serves a watch of one source stream.
+async fn serve_source_stream(cx: &Contexts, mut incoming: Incoming, deadline: Instant) -> Result<(), SessionError> {
+    let reading = timeout_at(deadline, incoming.reader.next_extension(source_stream::REQUEST, source_stream::MAX_LEN));
+    let payload = reading.await.map_err(|_| StreamError::Timeout)??.ok_or(StreamError::Truncated)?;
+    let stream = source_stream::decode(payload).map_err(StreamError::from)?;
+    serve_request(cx, incoming, Some(stream), deadline).await
+}
+
+async fn serve_request(
+    cx: &Contexts,
+    mut incoming: Incoming,
+    stream: Option<String>,
+    deadline: Instant,
+) -> Result<(), SessionError> {
     let request = timeout_at(deadline, incoming.request()).await.map_err(|_| StreamError::Timeout)??;
     let Some(request) = request else { return Ok(()) };
     match request {
-        Frame::Watch(Interest::Messages(filter)) => watch::serve(&cx.messages, incoming, filter).await,
+        Frame::Watch(Interest::Messages(filter)) => watch::serve(&cx.messages, incoming, filter, stream).await,
         Frame::Watch(Interest::Bucket(bucket)) => bucket_watch::serve(&cx.objects, incoming, &bucket).await,
         // A subscriber that this node has redirected to a replica sends `Seek` for this node's own logs. For messages,
         // it monitors whether the replica keeps up. For a bucket, it reports that no replica serves it.
         Frame::Seek { author, interest: Interest::Messages(filter) } if author == cx.replication.me => {
-            watch::serve_without_redirect(&cx.messages, incoming, filter).await
+            watch::serve_without_redirect(&cx.messages, incoming, filter, stream).await
         }
         Frame::Seek { author, interest: Interest::Bucket(bucket) } if author == cx.replication.me => {
             redirect::fall_back(&cx.objects, incoming, &bucket).await;
             Ok(())
         }
-        Frame::Seek { author, interest } => replica_watch::serve(cx, incoming, author, &interest).await,
+        Frame::Seek { author, interest } => {
+            Box::pin(replica_watch::serve(cx, incoming, author, &Selection { interest, stream })).await
+        }
         Frame::Hello { seen_at } => cx.replication.gossip.serve(incoming, seen_at).await.map_err(Into::into),
         Frame::Pull(pull) => Box::pin(serve_pull(cx, incoming, pull)).await,
         Frame::Blob => serve_content(cx, incoming, RequestOptions::PLAIN).await,
@@ -176,7 +195,7 @@ async fn serve_request(cx: &Contexts, mut incoming: Incoming, deadline: Instant)
 async fn serve_content(cx: &Contexts, incoming: Incoming, options: RequestOptions) -> Result<(), SessionError> {
     let peer = incoming.peer;
     let connection = incoming.connection.clone();
-    match content_server::serve(&cx.objects, incoming, options).await {
+    match Box::pin(content_server::serve(&cx.objects, incoming, options)).await {
         Err(BlobError::Stream(error)) => Err(error.into()),
         Err(error) if error.is_violation() => {
             warn!(

@@ -14,7 +14,9 @@ use rhio_core::peers::grant::SignedGrant;
 use rhio_core::wire::{CloseCode, Frame, Interest, LogState, MAX_LOGS};
 use rhio_net::{Incoming, StreamError};
 
+use crate::messages::offers;
 use crate::replication::logs::replica::LogReplica;
+use crate::replication::selection::Selection;
 use crate::replication::session_error::SessionError;
 use crate::router::contexts::Contexts;
 use crate::runtime::timeouts::{FRAME_TIMEOUT, RESPONSE_TIMEOUT, within};
@@ -32,7 +34,7 @@ pub async fn serve(
     cx: &Contexts,
     mut incoming: Incoming,
     author: PublicKey,
-    interest: &Interest,
+    selection: &Selection,
 ) -> Result<(), SessionError> {
     let peer = incoming.peer;
     incoming.writer.set_priority(PRIORITY);
@@ -42,9 +44,11 @@ pub async fn serve(
     loop {
         grants.borrow_and_update();
         let forwards = cx.replication.forwarding.enabled;
-        let governing = if forwards { cx.replication.grants.governing(author, interest, &peer) } else { Vec::new() };
+        let mut governing =
+            if forwards { cx.replication.grants.governing(author, selection, &peer) } else { Vec::new() };
+        offers::retain_forwarded(&cx.messages, author, selection, &mut governing).await;
         let logs =
-            if peer == author { logs_for_author(cx, author, interest) } else { granted_logs(cx, author, &governing) };
+            if peer == author { logs_for_author(cx, author, selection) } else { granted_logs(cx, author, &governing) };
         if logs.is_empty() {
             // The refusal does not reveal whether this node has a log that the peer may not read.
             let reason = format!("this node has no data from author {author} that {peer} may read");
@@ -63,7 +67,11 @@ pub async fn serve(
             within::<_, SessionError>(FRAME_TIMEOUT, incoming.writer.send(&Frame::Logs(logs.clone()))).await?;
             sent_logs = Some(logs);
         }
-        let pause = if has_changed && matches!(interest, Interest::Bucket(_)) { Duration::ZERO } else { POLL_INTERVAL };
+        let pause = if has_changed && matches!(selection.interest, Interest::Bucket(_)) {
+            Duration::ZERO
+        } else {
+            POLL_INTERVAL
+        };
         tokio::select! {
             frame = incoming.reader.next() => {
                 return match frame? {
@@ -79,19 +87,16 @@ pub async fn serve(
 }
 
 /// The replicas of an author's logs, for the author itself, which may have lost them.
-fn logs_for_author(cx: &Contexts, author: PublicKey, interest: &Interest) -> Vec<LogState> {
-    let filter = match interest {
-        Interest::Messages(filter) => filter,
-        Interest::Bucket(bucket) => {
-            let subscriptions = cx.objects.registry.subscriptions();
-            let subscriptions = subscriptions.iter().filter(|of| of.author == author && of.remote == *bucket);
-            let copies = subscriptions.flat_map(|of| of.catalog_copies.all());
-            return copies.map(|copy| log_state(&copy)).take(MAX_LOGS).collect();
-        }
-    };
+fn logs_for_author(cx: &Contexts, author: PublicKey, selection: &Selection) -> Vec<LogState> {
+    if let Interest::Bucket(bucket) = &selection.interest {
+        let subscriptions = cx.objects.registry.subscriptions();
+        let subscriptions = subscriptions.iter().filter(|of| of.author == author && of.remote == *bucket);
+        let copies = subscriptions.flat_map(|of| of.catalog_copies.all());
+        return copies.map(|copy| log_state(&copy)).take(MAX_LOGS).collect();
+    }
     let subscriptions = cx.messages.registry.subscriptions();
     let logs = subscriptions.iter().filter(|of| of.author == author).flat_map(|of| of.replicas.all());
-    let logs = logs.filter(|replica| replica.descriptor.filter().is_some_and(|covered| covered.overlaps(filter)));
+    let logs = logs.filter(|replica| selection.has_log(&replica.descriptor));
     logs.map(|replica| log_state(&replica)).take(MAX_LOGS).collect()
 }
 

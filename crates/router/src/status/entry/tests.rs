@@ -114,3 +114,26 @@ fn errors_are_counted_by_code_and_a_persistent_one_counts_once() {
     let last = entry.report().last_error.unwrap().diagnostic;
     assert_eq!((last.code(), last.to_string().as_str()), ("message-not-replicable", "a message"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_of_a_pattern_reports_a_missing_source_after_a_grace_period() {
+    let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+    entry.set_pattern(Some("*".to_owned()));
+    let missing = Diagnostic::new(ErrorCode::StreamMissing, "gone");
+    for earlier in [None, Some(1)] {
+        entry.set_active();
+        tokio::time::advance(2 * LOG_INTERVAL).await;
+        entry.set_waiting(missing.clone());
+        assert_eq!(entry.report().state, State::Starting);
+        assert_eq!(entry.report().errors.get(&ErrorCode::StreamMissing).copied(), earlier);
+        assert!(entry.conditions().is_empty() && entry.due_reminder(Instant::now()).is_none());
+        tokio::time::advance(PATTERN_GRACE).await;
+        assert_eq!(entry.report().state, State::Waiting(missing.clone()));
+        entry.set_waiting(missing.clone());
+    }
+    entry.set_active();
+    entry.set_waiting(missing);
+    let denied = Diagnostic::new(ErrorCode::NatsPermission, "denied");
+    entry.set_waiting(denied.clone());
+    assert_eq!(entry.report().state, State::Waiting(denied));
+}

@@ -39,9 +39,11 @@ impl Session {
         reason: RecoveryCause,
         losses: LossHistory,
     ) -> Result<(Self, Follower), PublishError> {
+        let _starting = cx.budgets.starts.acquire().await;
         let server = cx.server_id();
         cx.state.ensure().await?;
         let stream = SourceStream::open(&cx.client, &publication.stream, &publication.filter).await?;
+        publication.stream_subjects.set(&stream.info().subjects);
         if publication.status.is_state_full() {
             pruning::free_storage(cx, publication, &stream).await?;
         }
@@ -71,7 +73,7 @@ impl Session {
                 follower.ignore_gaps_through(log.through.seq);
             }
         }
-        let publications = cx.registry.publications().iter().filter(|other| other.stream == publication.stream).count();
+        let publications = cx.registry.publications_of(&publication.stream).len();
         let follower = follower.share(&cx.readers, &stream, publications);
         if cx.server_id() != server {
             return Err(RecoveryCause::ServerRestarted.into());

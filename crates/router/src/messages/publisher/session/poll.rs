@@ -80,6 +80,9 @@ impl Session {
             // Read the log's end before the stream's bounds, or a message signed in between would look lost.
             let tail = live.progress().borrow().tail;
             let bounds = live.source.bounds().await?;
+            if let Some(subjects) = live.source.polled_subjects() {
+                publication.update_subjects(&subjects);
+            }
             let counts = match consumer {
                 Some(consumer) => consumer.counts().await?.ok_or(RecoveryCause::ConsumerModified)?,
                 None => ConsumerCounts::default(),

@@ -85,7 +85,8 @@ impl Copies for Recovery<'_> {
 
     /// The author's logs that this node knows of, oldest first, including those that the first release stored.
     async fn known(&self) -> Result<Vec<LogDescriptor>, ApplyError> {
-        let mut known = self.cx.state.descriptors_with_format1(self.subscription.author).await?;
+        let is_read = |log: &LogDescriptor| log.source().is_none_or(|source| self.subscription.reads(&source.stream));
+        let mut known = self.cx.state.descriptors_with_format1(self.subscription.author, is_read).await?;
         for OtherLog { descriptor, .. } in self.inherited_logs() {
             if !known.contains(descriptor) {
                 known.insert(known.partition_point(|log| log.epoch <= descriptor.epoch), descriptor.clone());

@@ -55,6 +55,7 @@ pub async fn connect(
     if sink.created() != destination.created {
         return Err(ApplyError::DestinationChanged);
     }
+    subscription.stream_subjects.set(&sink.info().subjects);
     if subscription.writes.is_idempotent() && !sink.capabilities().acks {
         let reason = "'exclusive' and 'deduplicate' need acknowledgements, and the stream has no_ack".to_owned();
         let stream = subscription.stream.clone();

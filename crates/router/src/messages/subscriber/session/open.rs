@@ -40,6 +40,7 @@ pub async fn run(
     let filter =
         descriptor.filter().cloned().ok_or(Violation::Frame("a non-message log for a subject subscription"))?;
     Box::pin(retry.rejections.flush(&cx.state)).await;
+    let starting = cx.budgets.starts.acquire().await;
     let sink = connect(cx, subscription, descriptor, *destination, retry, provider.connection.is_metered()).await?;
     // The source is a queue that deletes what is replicated, and an interest stream without consumers would store none.
     if assigned.consumed && sink.info().lacks_interest() {
@@ -59,6 +60,7 @@ pub async fn run(
         Recovered::Complete(end) => return Ok(end),
         Recovered::Incomplete(resumption) => resumption,
     };
+    drop(starting);
     let Pulling { reader, acks, logs, subject, replica } = pull(opening, &fenced.sink, &state, &resumption).await?;
 
     let Fenced { sink, exclusive, .. } = fenced;

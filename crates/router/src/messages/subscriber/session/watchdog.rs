@@ -213,7 +213,7 @@ impl Session<'_> {
     fn awaits_only_the_author(&self) -> bool {
         !self.provider.is_replica()
             && match self.subscription.status.report().state {
-                State::Starting => true,
+                State::Starting => !self.subscription.status.is_waiting(),
                 State::Waiting(why) => matches!(why.error_code(), ErrorCode::NotConnected | ErrorCode::NoAddress),
                 State::Active | State::Paused => false,
             }

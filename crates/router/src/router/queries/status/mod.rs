@@ -36,8 +36,9 @@ pub struct Status {
     /// Subjects first, then buckets.
     pub publications: Vec<model::Publication>,
     /// Subjects first, then buckets, then those that cannot start because of the peer that they name. The daemon adds
-    /// `local_subject`, `percent_complete` and `seconds_remaining`.
+    /// `percent_complete` and `seconds_remaining`.
     pub subscriptions: Vec<model::Subscription>,
+    pub patterns: Vec<model::Pattern>,
     /// Further counters of the running bucket entries, by id.
     pub buckets: BTreeMap<String, BucketStats>,
     /// Known and connected peers.
@@ -97,13 +98,15 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
     let Contexts { replication, messages, objects } = contexts;
     let status = Status {
         peers: if detail == Detail::Full { peers::list(replication, &reconciled.joined) } else { Vec::new() },
+        patterns: if detail == Detail::Full { reconciled.patterns.clone() } else { Vec::new() },
         conditions: reconciled.conditions.clone(),
         transfers: objects.store.transfers.list().into_iter().map(|one| transfer(contexts, one)).collect(),
         forks: replication.forks.list(),
         recent_forks: replication.forks.recent(&replication.links.configured_peers()),
         ..Status::default()
     };
-    let mut builder = Builder { contexts, notices: NoticeSnapshot::new(contexts), detail, status };
+    let mut builder =
+        Builder { contexts, notices: NoticeSnapshot::new(contexts), detail, status, by_pattern: BTreeMap::new() };
     for entry in messages.registry.publications() {
         publications::add_stream(&mut builder, &entry);
     }
@@ -117,6 +120,10 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
         subscriptions::add_bucket(&mut builder, &entry);
     }
     let mut status = builder.status;
+    for (pattern, conditions) in &builder.by_pattern {
+        let summaries = summarize(conditions.iter()).into_iter();
+        status.conditions.extend(summaries.map(|summary| (format!("pattern '{pattern}'"), summary)));
+    }
     let blobs = objects.blob_requests.conditions().into_iter();
     status.conditions.extend(blobs.map(|condition| ("blobs referenced by messages".to_owned(), condition)));
     status.conditions.extend(duplicate_keys::conditions(replication));
@@ -134,12 +141,22 @@ struct Builder<'a> {
     notices: NoticeSnapshot<'a>,
     detail: Detail,
     status: Status,
+    /// The conditions of patterns' entries, which are reported once for each pattern and error code.
+    by_pattern: BTreeMap<String, Vec<Diagnostic>>,
 }
 
 impl Builder<'_> {
     /// Adds errors of an entry that degrade health.
     fn degrade(&mut self, entry: &EntryStatus, conditions: impl IntoIterator<Item = Diagnostic>) {
-        self.status.conditions.extend(conditions.into_iter().map(|condition| (entry.name().to_owned(), condition)));
+        for condition in conditions.into_iter().filter(|condition| !entry.is_in_grace(condition)) {
+            match entry.pattern().zip(entry.label()) {
+                Some((pattern, label)) => {
+                    let condition = Diagnostic::new(condition.error_code(), format!("{label}: {condition}"));
+                    self.by_pattern.entry(pattern).or_default().push(condition);
+                }
+                None => self.status.conditions.push((entry.name().to_owned(), condition)),
+            }
+        }
     }
 
     /// Turns warnings about a publication that skips other authors' items into notices. If a subscriber gets nothing at

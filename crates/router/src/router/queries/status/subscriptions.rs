@@ -17,6 +17,7 @@ use crate::messages::consumer_state::ConsumerState;
 use crate::messages::subscription::Subscription;
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::subscription::handover::HandoverStatus;
+use crate::replication::selection::Selection;
 use crate::router::notices::{bucket_scope, stream_scope};
 use crate::router::reconcile::names::BlockedSubscription;
 use crate::router::reconcile::placeholder::Placeholder;
@@ -41,11 +42,12 @@ pub(super) fn add_stream(builder: &mut Builder, subscription: &Subscription) {
     }
     let mut described = model::Subscription {
         stream: Some(subscription.stream.clone()),
+        local_subject: (!subscription.subjects.is_identity()).then(|| subscription.local_filter.to_string()),
         via_replica: subscription.replicas.reaches_author(),
         consumers: if builder.detail == Detail::Full { consumers.status(status.id()) } else { Vec::new() },
         standby_ready: consumers.is_ready(status.id()),
         readers: builder.readers(&subscription.readership),
-        forwardable_until: grant_expiry(builder, subscription.author, &Interest::Messages(subscription.filter.clone())),
+        forwardable_until: grant_expiry(builder, subscription.author, &subscription.selection()),
         notices,
         ..api::subscription(status, &report, Kind::Subject, subscription.filter.to_string())
     };
@@ -76,7 +78,7 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
         pins: subscription.pins.list().into_iter().collect(),
         via_replica: subscription.catalog_copies.reaches_author(),
         readers: builder.readers(&subscription.readership),
-        forwardable_until: grant_expiry(builder, subscription.author, &Interest::Bucket(remote.clone())),
+        forwardable_until: grant_expiry(builder, subscription.author, &Interest::Bucket(remote.clone()).into()),
         held_deletes: subscription.holds_deletes(),
         notices,
         write_strategy: subscription.has_bucket().then(write_strategy),
@@ -98,6 +100,7 @@ pub(super) fn blocked(Placeholder { entry, status }: &Placeholder) -> model::Sub
     match entry {
         BlockedSubscription::Subject(entry) => model::Subscription {
             stream: Some(entry.stream.clone()),
+            local_subject: (!entry.subjects.is_identity()).then(|| entry.local_subject().to_string()),
             author_name: Some(entry.author.to_string()),
             ..api::subscription(status, &report, Kind::Subject, entry.subject.as_str().to_owned())
         },
@@ -120,9 +123,9 @@ fn set_peers(builder: &Builder, entry: &mut model::Subscription, author: PublicK
     entry.provider_name = provider.and_then(|provider| links.name(&provider));
 }
 
-fn grant_expiry(builder: &Builder, author: PublicKey, interest: &Interest) -> Option<String> {
+fn grant_expiry(builder: &Builder, author: PublicKey, selection: &Selection) -> Option<String> {
     match builder.detail {
-        Detail::Full => expiry(builder.contexts.replication.grants.until(author, interest)?),
+        Detail::Full => expiry(builder.contexts.replication.grants.until(author, selection)?),
         Detail::Progress => None,
     }
 }
