@@ -7,9 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes;
 use common::peer::{Log, Peer, batch, next_request};
 use common::{SOON, publish, records, texts, wait_for_records};
+use futures_util::StreamExt;
 use p2panda_core::SigningKey;
 use rhio_core::id::OpSeq;
+use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::operation::Operation;
+use rhio_core::subject::Filter;
 use rhio_core::wire::{Absent, CloseCode, Frame, LogState, Pull, VERSION, Want, encode_batch};
 use rhio_net::stream::{self, FrameReader, FrameWriter};
 use testkit::{Cluster, LogEvent};
@@ -383,4 +386,57 @@ async fn a_subscriber_waits_until_its_author_has_queried_all_others() {
         texts = asking => assert_eq!(texts, ["0", "1"]),
     }
     common::finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_subject_that_the_destination_does_not_capture_is_never_published() {
+    let modes: [fn(testkit::Subscribe) -> testkit::Subscribe; 4] = [
+        |plain| plain,
+        testkit::Subscribe::strict_order,
+        testkit::Subscribe::deduplicate,
+        testkit::Subscribe::exclusive,
+    ];
+    let run = async |mode: fn(testkit::Subscribe) -> testkit::Subscribe, subject: &'static str| {
+        let mut b = Cluster::new("b").await;
+        b.create_stream("S", &["s.>"]).await;
+        let mut bad = Peer::beside(&b).await;
+        b.rhio.rewrite_config(|config| {
+            config.nodes.push(bad.as_node());
+            config.subscribe.push(mode(testkit::Subscribe::new(">", "S", bad.public_key())));
+        });
+        common::expect_restarts(&mut b);
+        b.rhio.allow_event("stream-does-not-capture");
+        let client = b.client().await;
+        let mut published = client.subscribe(subject).await.unwrap();
+        client.flush().await.unwrap();
+        b.start().await;
+
+        let mut log = Log::of(&bad.key);
+        let source = Source { filter: Filter::parse(">").unwrap(), ..log.descriptor.source().unwrap().clone() };
+        log.descriptor = LogDescriptor::messages(log.descriptor.author, log.descriptor.epoch, source);
+        let record = log.record(subject, "");
+        let frame = batch(&log.sign(&record), &record);
+        let answer: Answer = Box::new(move |_| vec![frame.clone()]);
+        let serving = async {
+            loop {
+                serve(bad.accept().await, &mut log, &(Box::new(tell) as Logs), &answer).await;
+            }
+        };
+        let checking = async {
+            common::waits_with(&b, "stream-does-not-capture", "").await;
+            client.publish(subject, "marker".into()).await.unwrap();
+            assert_eq!(published.next().await.unwrap().payload, "marker");
+            if !subject.starts_with('$') {
+                common::update_stream(&b, "S", serde_json::json!({"subjects": ["s.>", subject]})).await;
+                assert_eq!(common::subjects(&wait_for_records(&b, "S", 1).await), [subject]);
+            }
+        };
+        tokio::select! {
+            () = serving => {}
+            () = checking => {}
+        }
+        b.rhio.finish().await;
+    };
+    let cases = modes.map(|mode| run(mode, "core.x")).into_iter().chain([run(modes[0], "$JS.API.STREAM.INFO.other")]);
+    futures_util::future::join_all(cases).await;
 }

@@ -9,7 +9,7 @@ use rhio_core::id::{LogId, OpHash, OpSeq};
 use rhio_core::log::operation::Head;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Batch, CloseCode, Frame, Interest, Pull, VERSION, Want};
-use rhio_net::protocol::resume;
+use rhio_net::protocol::{extension, resume, source_stream};
 use rhio_net::stream;
 use testkit::{Cluster, LogEvent, eventually};
 
@@ -324,7 +324,7 @@ async fn two_nodes_at_their_stream_limit_leave_capacity_for_a_third() {
     for bad in [&first, &second] {
         for _ in 0..4 {
             let connection = bad.dial(&a).await;
-            for _ in 0..512 {
+            for _ in 0..1536 {
                 let (mut writer, reader) = stream::open(&connection).await.expect("a stream");
                 writer.send(&nothing).await.expect("it is sent");
                 open.push((connection.clone(), writer, reader));
@@ -337,4 +337,54 @@ async fn two_nodes_at_their_stream_limit_leave_capacity_for_a_third() {
     assert_eq!(logs.len(), 1);
     drop(open);
     assert_unharmed(a, b).await;
+}
+
+#[tokio::test]
+async fn an_invalid_source_stream_frame_is_a_violation() {
+    let (mut a, b, bad) = scene().await;
+    a.rhio.allow_event("peer_protocol_violation");
+    let frame = |name: &[u8]| extension::encode(source_stream::REQUEST, name);
+    for invalid in [frame(b"S.>"), frame(&[b'S'; 256]), frame(b"orders").slice(..8)] {
+        let connection = bad.dial(&a).await;
+        let (mut writer, _reader) = stream::open(&connection).await.expect("a stream");
+        writer.send_bytes(invalid).await.expect("it is sent");
+        writer.finish().await;
+        assert_eq!(closed_with(&connection).await, CloseCode::Protocol);
+    }
+    assert_unharmed(a, b).await;
+}
+
+mod release {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "lasts longer than a catch-up turn"]
+    async fn lagging_pulls_take_turns() {
+        let (a, b, reader) = scene().await;
+        // More than a session sends without an acknowledgement.
+        a.publisher(&["s.x"]).await.size(32 * 1024).publish(1_500).await;
+        eventually!(SOON, "all of it", b.stream_len("S").await == 1_501);
+        let connection = reader.dial(&a).await;
+        let (_watch_writer, _watch_reader, logs) = watch(&connection, "s.>").await;
+        let served = tokio::sync::watch::Sender::new(0);
+        let pulls = (0..100).map(|_| async {
+            let (mut writer, mut reader) = stream::open(&connection).await.expect("a stream");
+            writer.send(&pull(&logs[0])).await.expect("it is sent");
+            loop {
+                let Some(Frame::Batch(batch)) = reader.next().await.expect("no refusal") else { panic!("no batch") };
+                let operation = rhio_core::log::operation::Operation::verify(batch.operation).expect("an operation");
+                assert_ne!(Some(operation.head()), logs[0].head, "one pull has ended before all have started");
+                served.send_modify(|count| *count += u32::from(operation.seq().0 == 0));
+                writer.send(&Frame::Applied(operation.head())).await.expect("it is sent");
+                // A slow destination, so that no pull ends within its turn.
+                tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            }
+        });
+        let mut count = served.subscribe();
+        tokio::select! {
+            _ = join_all(pulls) => {}
+            all = tokio::time::timeout(4 * SOON, count.wait_for(|count| *count == 100)) => assert!(all.is_ok()),
+        }
+        assert_unharmed(a, b).await;
+    }
 }
