@@ -1,4 +1,5 @@
-//! What idle streams cost: CPU and NATS connections of both rhios and both servers, for 30 streams and for 300.
+//! What idle streams cost: CPU and NATS connections of both rhios and both servers, for 30 streams and for 300, and
+//! each daemon's CPU and memory for 300. One `streams` entry at each site replicates them with their consumers.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -6,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use async_nats::jetstream;
 use serde_json::json;
-use testkit::{Cluster, create_stream, link};
+use testkit::{Cluster, create_stream, eventually, link};
 
 use crate::load::wait_for;
 use crate::options::{Options, Side};
@@ -15,6 +16,9 @@ use crate::report::{Report, Target};
 /// The stream counts, and the keys of their CPU and connections.
 const CASES: [(usize, &str, &str); 2] =
     [(30, "idle_30_cpu", "idle_30_connections"), (300, "idle_300_cpu", "idle_300_connections")];
+/// The keys of each daemon's CPU and memory.
+const DAEMONS: [(&str, &str); 2] =
+    [("idle_author_cpu", "idle_author_memory"), ("idle_subscriber_cpu", "idle_subscriber_memory")];
 
 /// Both cases run at the same time, on servers of their own.
 pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
@@ -23,10 +27,15 @@ pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let (few, many) = (start(CASES[0].0).await?, start(CASES[1].0).await?);
     tokio::time::sleep(Duration::from_secs(settle)).await;
     let (started, before) = (Instant::now(), [cpu_seconds(&few), cpu_seconds(&many)]);
+    let daemons_before = many.each_ref().map(|site| process_seconds(site.rhio.process_id()));
     tokio::time::sleep(Duration::from_secs(window)).await;
     let used = [cpu_seconds(&few) - before[0], cpu_seconds(&many) - before[1]];
     let elapsed = started.elapsed().as_secs_f64();
     report.ratio("CPU of 300 idle streams", "30 idle streams", used[1] / used[0], Target::AtMost(3.0));
+    for ((site, before), (cpu, memory)) in many.iter().zip(daemons_before).zip(DAEMONS) {
+        report.add(cpu, Side::Rhio, 100.0 * (process_seconds(site.rhio.process_id()) - before) / elapsed);
+        report.add(memory, Side::Rhio, site.rhio.rss_bytes() as f64 / f64::from(1 << 20));
+    }
 
     for ((mut sites, seconds), (_, cpu, connections)) in [few, many].into_iter().zip(used).zip(CASES) {
         report.add(cpu, Side::Rhio, 100.0 * seconds / elapsed);
@@ -47,25 +56,33 @@ async fn start(streams: usize) -> anyhow::Result<[Cluster; 2]> {
     let (client_a, client_b) = (a.client().await, b.client().await);
     for number in 0..streams {
         let (stream, subject) = (format!("S{number}"), format!("s.{number}"));
-        for client in [&client_a, &client_b] {
-            create_stream(client, &stream, &[&subject], json!({})).await?;
-        }
-        a.publish(&subject, &stream);
-        b.subscribe(&subject, &stream, &a);
-        jetstream::new(client_a.clone()).publish(subject, "x".into()).await?.await?;
+        create_stream(&client_a, &stream, &[&subject], json!({})).await?;
+        let context = jetstream::new(client_a.clone());
+        let consumer = jetstream::consumer::pull::Config { durable_name: Some("app".to_owned()), ..Default::default() };
+        context.create_consumer_on_stream(consumer, &stream).await?;
+        context.publish(subject, "x".into()).await?.await?;
     }
+    let entry = json!({"match": "*", "consumers": ["*"]});
+    a.rhio.set_env("RHIO_PUBLISH__STREAMS", &json!([entry]).to_string());
+    let entry = json!({"match": "*", "consumers": ["*"], "public_key": a.rhio.public_key()});
+    b.rhio.set_env("RHIO_SUBSCRIBE__STREAMS", &json!([entry]).to_string());
     a.rhio.try_start().await?;
     b.rhio.try_start().await?;
-    for number in 0..streams {
-        wait_for(&client_b, &format!("S{number}"), 0, 1).await?;
+    let copies = jetstream::new(client_b.clone());
+    for stream in (0..streams).map(|number| format!("S{number}")) {
+        eventually!(Duration::from_secs(120), format!("a copy of {stream}"), copies.get_stream(&stream).await.is_ok());
+        wait_for(&client_b, &stream, 0, 1).await?;
     }
     Ok([a, b])
 }
 
-/// From the scheduler's nanoseconds: the 10 ms ticks of `stat` are too coarse for an idle process.
 fn cpu_seconds(sites: &[Cluster]) -> f64 {
-    let pids = sites.iter().flat_map(|site| [site.nats.process_id(), site.rhio.process_id()]);
-    let threads = pids.flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten());
+    sites.iter().flat_map(|site| [site.nats.process_id(), site.rhio.process_id()]).map(process_seconds).sum()
+}
+
+/// From the scheduler's nanoseconds: the 10 ms ticks of `stat` are too coarse for an idle process.
+fn process_seconds(pid: u32) -> f64 {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok());
     stats.filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e9
 }

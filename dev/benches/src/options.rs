@@ -207,7 +207,7 @@ pub enum Part {
     Reconnect,
     /// Memory when nothing happens, and the state of messages that come one by one
     Footprint,
-    /// CPU and NATS connections of 30 and of 300 idle streams
+    /// CPU, memory and NATS connections of 30 and of 300 idle streams
     IdleStreams,
     /// What an app's own signature costs
     Signing,

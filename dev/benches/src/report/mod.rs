@@ -49,7 +49,7 @@ const fn metric(key: &'static str, what: &'static str, unit: &'static str, digit
 }
 
 /// All metrics, in table order.
-const METRICS: [Metric; 35] = [
+const METRICS: [Metric; 39] = [
     metric("plain_p50", "plain publish in B, p50", "ms", 3, false),
     metric("plain_p90", "  p90", "ms", 3, false),
     metric("plain_p99", "  p99", "ms", 3, false),
@@ -70,6 +70,10 @@ const METRICS: [Metric; 35] = [
     metric("idle_b", "  rhio B", "MiB", 1, false),
     metric("idle_30_cpu", "CPU of both sites, 30 idle streams", "% of a core", 2, false),
     metric("idle_300_cpu", "  300 idle streams", "% of a core", 2, false),
+    metric("idle_author_cpu", "CPU with 300 idle streams, author", "% of a core", 2, false),
+    metric("idle_subscriber_cpu", "  subscriber", "% of a core", 2, false),
+    metric("idle_author_memory", "Memory with 300 idle streams, author", "MiB", 0, false),
+    metric("idle_subscriber_memory", "  subscriber", "MiB", 0, false),
     metric("idle_30_connections", "NATS connections of both sites, 30 idle streams", "", 0, false),
     metric("idle_300_connections", "  300 idle streams", "", 0, false),
     metric("common_peak_a", "memory, peak with everything in common, rhio A", "MiB", 1, false),
