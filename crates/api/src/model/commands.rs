@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::consumers::Move;
+use super::patterns::PeerPublications;
 use super::verification::{Pruned, Verification};
 
 /// A duration.
@@ -78,6 +79,8 @@ pub enum Outcome {
     Invite(Invite),
     /// Of `join`.
     Joined(JoinedPeer),
+    /// Of `peers show`.
+    Published(PeerPublications),
     /// Of a job. It also has a `message`, so it must be tried before `Done`.
     Job(Box<Job>),
     /// Of the others.
@@ -86,12 +89,13 @@ pub enum Outcome {
 
 impl Outcome {
     /// The plain-text form: an invite's token, or the message.
-    pub fn text(&self) -> &str {
+    pub fn text(&self) -> String {
         match self {
             Self::Invite(Invite { token: text, .. })
             | Self::Joined(JoinedPeer { message: text, .. })
-            | Self::Done(CommandResult { message: text }) => text,
-            Self::Job(job) => &job.message,
+            | Self::Done(CommandResult { message: text }) => text.clone(),
+            Self::Published(published) => published.text(),
+            Self::Job(job) => job.message.clone(),
         }
     }
 }
@@ -127,7 +131,7 @@ pub struct Job {
     pub id: String,
     /// Its state.
     pub state: JobState,
-    /// The results and errors as lines of text.
+    /// The results and errors as lines of text; a summary if there are more than 20.
     pub message: String,
     /// Its progress.
     pub progress: JobProgress,
@@ -137,6 +141,9 @@ pub struct Job {
     pub verifications: Vec<Verification>,
     /// The results of `resync --prune`.
     pub pruned: Vec<Pruned>,
-    /// One error for each subscription that has no result.
+    /// One error for each subscription that has no result, and for each pattern that the results do not cover.
     pub errors: Vec<String>,
+    /// Whether results and errors are left out to fit the NATS server's `max_payload`. Never true over HTTP.
+    #[serde(default)]
+    pub is_truncated: bool,
 }

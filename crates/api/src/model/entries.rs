@@ -168,6 +168,9 @@ pub struct Publication {
     /// The entry's `name` in the configuration; `null` without one.
     #[serde(default)]
     pub label: Option<String>,
+    /// The name of the pattern that it was expanded from; `null` if the configuration lists it.
+    #[serde(default)]
+    pub pattern: Option<String>,
     /// Subject or bucket.
     pub kind: Kind,
     /// The subject filter, or the bucket.
@@ -253,6 +256,9 @@ pub struct Subscription {
     /// The entry's `name` in the configuration; `null` without one.
     #[serde(default)]
     pub label: Option<String>,
+    /// The name of the pattern that it was expanded from; `null` if the configuration lists it.
+    #[serde(default)]
+    pub pattern: Option<String>,
     /// Subject or bucket.
     pub kind: Kind,
     /// The subject filter, or the author's bucket.

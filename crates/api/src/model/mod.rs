@@ -10,9 +10,11 @@ mod collection_status;
 mod commands;
 mod consumers;
 mod entries;
+pub mod folding;
 mod objects;
 mod operations;
 pub mod original;
+mod patterns;
 mod peers;
 mod receipts;
 mod verification;
@@ -27,6 +29,7 @@ pub use entries::{Blocker, EntryErrors, Handover, HandoverReason, HeldBack};
 pub use entries::{EntryState, Kind, Lag, LogPosition, Losses, Obstacle, Publication, Reader, Subscription, Totals};
 pub use objects::{Blob, BlobTotals, Catalog, CatalogObject, CatalogPage, Direction, StoredObject, Transfer};
 pub use operations::{Contradiction, Fork, Operation, OperationCount, OperationKind, SignedOperation};
+pub use patterns::{MatchState, Pattern, PatternMatch, PeerPublications, PublishedSubject};
 pub use peers::{HeldLog, LearntAddress, OpenInvite, Origin, Peer, PeerCount, SavedBytes, Side, Way, title};
 pub use receipts::{
     Audit, AuditState, Missing, MissingReason, MissingUnit, ReaderReceipt, ReceiptState, Wait, WaitState,
@@ -237,6 +240,12 @@ pub struct NodeStatus {
     /// Open invites.
     #[serde(default)]
     pub invites: Vec<OpenInvite>,
+    /// Configured entries that select streams, buckets or nodes by name, and their matches.
+    #[serde(default)]
+    pub patterns: Vec<Pattern>,
+    /// Whether entries of patterns are left out to fit the NATS server's `max_payload`. Never true over HTTP.
+    #[serde(default)]
+    pub is_truncated: bool,
     /// Publications.
     pub publications: Vec<Publication>,
     /// Subscriptions.

@@ -4,7 +4,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use super::spec::AccessRule::{Metadata, Open, Protected};
 use super::spec::{CollectionSpec, CommandSpec, HttpSpec, Input, Method, NatsSpec, Route, Scope, Subject};
-use crate::model::{CommandResult, Invite, InviteRequest, Job, JoinRequest, JoinedPeer};
+use crate::model::{CommandResult, Invite, InviteRequest, Job, JoinRequest, JoinedPeer, PeerPublications};
 
 /// Declares an enum from rows of `Variant: "summary" => spec`, so that `all()` cannot miss a variant.
 macro_rules! operations {
@@ -90,8 +90,9 @@ operations! {
     }
 }
 
-const SUBSCRIPTION: Input =
-    Input::Name("The subscription's name or percent-encoded id, or its destination stream or bucket.");
+const SUBSCRIPTION: Input = Input::Name(
+    "The subscription's name or percent-encoded id, its destination stream or bucket, or a pattern's name.",
+);
 const SUBSCRIPTION_OR_ALL: Input = Input::Name("A subscription, as for `pause`, or `*` for all that have `consumers`.");
 const PIN: Input = Input::Name("`NODE/BUCKET/PREFIX`, percent-encoded.");
 
@@ -119,7 +120,7 @@ operations! {
         ConfirmDeletes: "Apply a bucket subscription's held deletes" => CommandSpec {
             route: post("/api/v1/subscriptions/{name}/confirm-deletes"),
             subject: required(per_node("deletes")),
-            input: SUBSCRIPTION,
+            input: Input::Name("The subscription's name or percent-encoded id, or its destination stream or bucket."),
             output: schema::<CommandResult>,
         },
         Promote: "Hand a subscription's consumers to this site's applications" => CommandSpec {
@@ -169,6 +170,12 @@ operations! {
             subject: per_node("join"),
             input: Input::Json(schema::<JoinRequest>),
             output: schema::<JoinedPeer>,
+        },
+        ShowPeer: "List what a peer publishes to this node" => CommandSpec {
+            route: get("/api/v1/peers/{name}/publications"),
+            subject: per_node("show-peer"),
+            input: Input::Name("The peer's name or public key."),
+            output: schema::<PeerPublications>,
         },
         RemovePeer: "Remove a joined peer or revoke an open invite" => CommandSpec {
             route: delete("/api/v1/peers/{name}"),
