@@ -20,6 +20,7 @@ pub fn publication(status: &EntryStatus, kind: Kind, name: String) -> model::Pub
     model::Publication {
         id: status.id().to_owned(),
         label: status.label(),
+        pattern: status.pattern(),
         kind,
         name,
         stream: None,
@@ -51,6 +52,7 @@ pub fn subscription(status: &EntryStatus, report: &Report, kind: Kind, name: Str
     model::Subscription {
         id: status.id().to_owned(),
         label: status.label(),
+        pattern: status.pattern(),
         kind,
         name,
         stream: None,

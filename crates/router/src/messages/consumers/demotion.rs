@@ -10,9 +10,9 @@ use rhio_api::CommandError;
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
 use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation};
 use rhio_nats::consumers::{Change, ConsumerSnapshot};
-use tokio::time::timeout;
 use tracing::info;
 
+use super::batch::Batch;
 use super::destination::{Destination, begin_move};
 use super::outcome::CONFLICT_REMEDY;
 use super::{config, view};
@@ -23,11 +23,18 @@ use crate::messages::{Context, Subscription, describe};
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Demotes the subscription's consumers, or `only` one of them. Safe to cancel and to repeat.
-pub async fn demote(cx: &Context, subscription: &Subscription, only: Option<&str>) -> Result<Move, CommandError> {
+pub async fn demote(
+    cx: &Context,
+    subscription: &Subscription,
+    only: Option<&str>,
+    batch: &Batch,
+) -> Result<Move, CommandError> {
     let mut report = begin_move(cx, subscription)?;
-    let paused = Box::pin(pause_all(cx, subscription, only, &mut report)).await;
+    let _permit = batch.permit().await;
+    let paused = Box::pin(pause_all(cx, subscription, only, batch, &mut report)).await;
     paused.map_err(|error| CommandError::unavailable(format!("failed to demote: {error}; repeat the command")))?;
-    if report.consumers.is_empty() && report.notes.is_empty() {
+    // The job judges a pattern's entries together.
+    if report.consumers.is_empty() && report.notes.is_empty() && subscription.status.pattern().is_none() {
         let selected = only.map_or_else(|| subscription.consumers().0.join("', '"), str::to_owned);
         let message = format!("nothing to demote: no durable consumer here matches '{selected}'");
         return Err(CommandError::conflict(message));
@@ -36,7 +43,13 @@ pub async fn demote(cx: &Context, subscription: &Subscription, only: Option<&str
     Ok(report)
 }
 
-async fn pause_all(cx: &Context, subscription: &Subscription, only: Option<&str>, report: &mut Move) -> Result<()> {
+async fn pause_all(
+    cx: &Context,
+    subscription: &Subscription,
+    only: Option<&str>,
+    batch: &Batch,
+    report: &mut Move,
+) -> Result<()> {
     let is_selected = |name: &str| only.is_none_or(|only| only == name);
     let record = cx.consumers.record(&subscription.stream);
     let mut destination = Box::pin(Destination::lock(cx, subscription, &record)).await?;
@@ -71,9 +84,12 @@ async fn pause_all(cx: &Context, subscription: &Subscription, only: Option<&str>
             "consumer '{name}' has no leader and was not paused (if it is ephemeral, name the others with --consumer)"
         );
     }
+    if consumers.is_empty() {
+        return Ok(());
+    }
     // Still under the lock, so that the periodic update replaces no unreported position. `true` includes the consumers.
-    let source = timeout(COMPARE_TIMEOUT, Box::pin(describe::fetch(cx, subscription, true))).await;
-    let source = source.ok().and_then(Result::ok);
+    let source =
+        batch.request(subscription, COMPARE_TIMEOUT, Box::pin(describe::fetch(cx, subscription, true))).await.ok();
     report.notes.extend(consumers.iter().filter_map(|consumer| note(&destination, source.as_ref(), &consumer.name)));
     Ok(())
 }

@@ -6,6 +6,7 @@
 //! the copies at the new one.
 
 pub mod backlog;
+mod batch;
 mod claims;
 mod config;
 mod demotion;
@@ -19,6 +20,7 @@ mod snapshot;
 mod view;
 mod worker;
 
+pub use batch::Batch;
 pub use demotion::demote;
 pub use promotion::{PromoteOptions, promote, verify_backlog};
 pub use worker::run;

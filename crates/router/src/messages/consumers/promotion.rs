@@ -29,6 +29,7 @@ use self::drain::QuietPeriod;
 use self::proof::BacklogSource;
 use self::report::Reporter;
 use self::verdict::{Action, Blocker, ConsumerCheck};
+use super::batch::Batch;
 use super::destination::{Destination, begin_move};
 use super::outcome::Outcome;
 use super::round::{self, Options, Promoting, SCAN_BUDGET};
@@ -69,6 +70,9 @@ struct Promotion<'a> {
     cx: &'a Context,
     subscription: &'a Subscription,
     options: &'a PromoteOptions,
+    batch: &'a Batch,
+    /// It is a pattern's entry, and may have nothing to move. The job judges those entries together.
+    is_expanded: bool,
     deadline: Instant,
     /// When the source last replied.
     replied_at: Instant,
@@ -91,9 +95,10 @@ pub async fn promote(
     cx: &Context,
     subscription: &Subscription,
     options: PromoteOptions,
+    batch: &Batch,
     progress: &Progress,
 ) -> Result<Move, CommandError> {
-    let mut promotion = Promotion::new(cx, subscription, &options)?;
+    let mut promotion = Promotion::new(cx, subscription, &options, batch)?;
     Box::pin(promotion.run(progress)).await?;
     Ok(promotion.report)
 }
@@ -108,7 +113,8 @@ pub async fn verify_backlog(
 ) -> Verification {
     let options =
         PromoteOptions { consumer: None, dry_run: true, force: false, timeout: VERIFY_TIMEOUT, is_alone: false };
-    let Ok(mut promotion) = Promotion::new(cx, subscription, &options) else { return verification };
+    let batch = Batch::default();
+    let Ok(mut promotion) = Promotion::new(cx, subscription, &options, &batch) else { return verification };
     if cx.replication.links.get(&subscription.author).is_some() {
         // Only the shortfalls matter here. Other blockers are not differences between the streams.
         let _ = Box::pin(promotion.run(progress)).await;
@@ -130,11 +136,18 @@ fn list(blockers: &[Blocker]) -> String {
 }
 
 impl<'a> Promotion<'a> {
-    fn new(cx: &'a Context, subscription: &'a Subscription, options: &'a PromoteOptions) -> Result<Self, CommandError> {
+    fn new(
+        cx: &'a Context,
+        subscription: &'a Subscription,
+        options: &'a PromoteOptions,
+        batch: &'a Batch,
+    ) -> Result<Self, CommandError> {
         Ok(Self {
             cx,
             subscription,
             options,
+            batch,
+            is_expanded: subscription.status.pattern().is_some(),
             deadline: Instant::now() + options.timeout,
             replied_at: Instant::now(),
             quiet: QuietPeriod::default(),
@@ -200,6 +213,10 @@ impl<'a> Promotion<'a> {
         let follower = self.cx.consumers.follower(self.subscription.status.id());
         let record = self.cx.consumers.record(&self.subscription.stream);
         let mut cache = follower.cache.lock().await;
+        let queued = Instant::now();
+        let _permit = self.batch.permit().await;
+        // Time in the queue does not count against the source.
+        self.replied_at += queued.elapsed();
         self.shortfalls.clear();
         let unreachable = self.refresh(&mut cache).await?;
         let source_replied = unreachable.is_none();
@@ -274,7 +291,8 @@ impl<'a> Promotion<'a> {
     /// Fetches a new snapshot of the source's consumers. On failure, falls back to the stored one and returns the reason.
     async fn refresh(&mut self, cache: &mut RoundCache) -> Result<Option<String>> {
         let timeout = if self.options.force { FORCED_FETCH_TIMEOUT } else { FETCH_TIMEOUT };
-        let Err(error) = snapshot::refresh(self.cx, self.subscription, cache, timeout).await else {
+        let request = snapshot::refresh(self.cx, self.subscription, cache, Duration::MAX);
+        let Err(error) = self.batch.request(self.subscription, timeout, request).await else {
             self.replied_at = Instant::now();
             return Ok(None);
         };
@@ -296,7 +314,7 @@ impl<'a> Promotion<'a> {
         let mut reasons = Vec::from_iter(cache.snapshot.as_ref().and_then(snapshot::problem).map(|it| it.to_string()));
         if !self.options.force {
             self.fatal_error = reasons.first().cloned().map(CommandError::conflict);
-            if !self.options.dry_run {
+            if !self.options.dry_run && cache.streams().iter().any(|stream| !stream.consumers.is_empty()) {
                 reasons.extend(self.quiet.observe(cache, self.options.consumer.as_deref()));
             }
             let wait = if reasons.is_empty() { REPLICATION_WAIT } else { Duration::ZERO };
@@ -372,7 +390,9 @@ impl<'a> Promotion<'a> {
             |check: &ConsumerCheck<'_>| check.action(force) == Action::Leave && !check.outcome.has_other_owner;
         let is_done =
             |check: &ConsumerCheck<'_>| check.outcome.role == ConsumerRole::Promoted || check.outcome.starts_at_end;
+        let was_forced = checks.iter().any(|check| check.plan() == Some(PromotionPlan::RefuseForced));
         let reason = match consumer {
+            _ if checks.is_empty() && self.is_expanded => return None,
             Some(name) if checks.is_empty() => format!("neither site has a consumer '{name}'"),
             None if checks.is_empty() && !unmatched.is_empty() => consumer_state::unmatched(unmatched),
             None if checks.is_empty() => "no selected consumer exists here".to_owned(),
@@ -382,14 +402,11 @@ impl<'a> Promotion<'a> {
             _ if force || self.is_committed || !checks.iter().all(is_left) => return None,
             // Nothing would move. If a consumer has a blocker, as when both sites are active, that reports the cause.
             _ if checks.iter().any(|check| check.blocker(dry_run).is_some()) => return None,
+            _ if self.is_expanded && !was_forced => return None,
             _ if dry_run => "every selected consumer is active here; run the check at the standby".to_owned(),
             // A repeated command succeeds, unless the earlier one was forced and lost the source's position. A consumer
             // with deliver policy `new` (`starts_at_end`) is never marked as promoted, so it is done once it exists.
-            _ if checks.iter().any(is_done)
-                && checks.iter().all(|it| it.plan() != Some(PromotionPlan::RefuseForced)) =>
-            {
-                return None;
-            }
+            _ if checks.iter().any(is_done) && !was_forced => return None,
             // The consumers are active through such a forced promotion, or without any, as at the primary site.
             _ => checks.iter().filter_map(|check| check.note(force)).take(MAX_LISTED).collect::<Vec<_>>().join("; "),
         };
@@ -405,8 +422,11 @@ impl<'a> Promotion<'a> {
         if self.options.force {
             return Vec::new();
         }
+        // A stream without consumers, such as a KV bucket, moves with its site, so its data must be here.
+        let is_data_only = checks.is_empty() && self.options.consumer.is_none();
         // A consumer without a leader is missing from the snapshot, so no check shows that it needs a drain.
-        let awaited = if checks.iter().any(needs_drain) { drain_blockers } else { leaderless.as_slice() };
+        let awaited =
+            if is_data_only || checks.iter().any(needs_drain) { drain_blockers } else { leaderless.as_slice() };
         let mut blockers: Vec<_> = awaited.iter().map(|text| Blocker { text: text.clone(), is_final: false }).collect();
         let is_decidable =
             |check: &&ConsumerCheck<'_>| drain_blockers.is_empty() || check.plan() != Some(PromotionPlan::Prove);

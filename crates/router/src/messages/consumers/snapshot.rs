@@ -9,6 +9,7 @@ use rhio_nats::state::subject::StateSubject;
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
+use super::batch::timed_out;
 use crate::messages::consumer_state::{MAX_AGE_SECONDS, RoundCache, Snapshot, age};
 use crate::messages::{Context, Subscription, describe};
 use crate::runtime::clock::now_millis;
@@ -28,10 +29,7 @@ pub async fn refresh(
 ) -> Result<(), Diagnostic> {
     let time = now_millis();
     let fetched = tokio::time::timeout(timeout, Box::pin(describe::fetch(cx, subscription, true))).await;
-    let description = fetched.map_err(|_| {
-        let message = format!("the author did not reply within {} s", timeout.as_secs());
-        Diagnostic::new(ErrorCode::SourceUnavailable, message)
-    })??;
+    let description = fetched.map_err(|_| timed_out(timeout))??;
     cache.is_stored &= cache.snapshot.as_ref().is_some_and(|known| known.description == description);
     cache.snapshot = Some(Snapshot { description, time });
     Ok(())

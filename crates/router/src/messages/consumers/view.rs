@@ -35,6 +35,7 @@ pub fn show(
         view.rows.push(round.row(outcome, earlier));
     }
     view.replicated = cache.replicated;
+    view.may_be_empty = cache.snapshot.is_some() && destination.subscription.status.pattern().is_some();
     view.unmatched = if cache.snapshot.is_some() { unmatched(destination, outcomes) } else { Vec::new() };
 }
 
@@ -50,8 +51,11 @@ pub fn show_moved(destination: &Destination<'_>, name: &str, role: ConsumerRole)
     rows.insert(rows.partition_point(|it| it.consumer.name.as_str() < name), row);
 }
 
-/// The subscription's patterns that select nothing.
+/// The subscription's patterns that select nothing. One of a pattern's many streams need not have any consumer.
 pub fn unmatched(destination: &Destination<'_>, outcomes: &[Outcome]) -> Vec<String> {
+    if destination.subscription.status.pattern().is_some() {
+        return Vec::new();
+    }
     let names = || outcomes.iter().map(|outcome| &outcome.name).chain(destination.consumers.keys());
     let mut patterns = destination.subscription.consumers().0;
     patterns.retain(|pattern| {

@@ -17,7 +17,9 @@ use crate::objects::import::put::{self, PutRequest, Stored};
 mod deletes;
 pub mod jobs;
 mod pins;
+mod replies;
 mod resync;
+mod selection;
 mod subscriptions;
 
 use jobs::{JobKind, runner};
@@ -32,7 +34,7 @@ const TIMEOUT: Duration = Duration::from_secs(19);
 pub enum Command {
     /// Stores a file in a published bucket. The reply is its hash.
     Import(FileImport),
-    /// Pauses the subscriptions with this name, id, or destination stream or bucket.
+    /// Pauses the subscriptions with this name, id, pattern, or destination stream or bucket.
     Pause(String),
     /// Resumes them.
     Resume(String),
@@ -73,6 +75,8 @@ pub enum Command {
         /// The local name of the inviter.
         name: String,
     },
+    /// Lists what the peer with this name or public key publishes to this node.
+    ShowPeer(String),
     /// Removes the joined peer with this name or public key, or else revokes the open invite with this name.
     RemovePeer(String),
     /// After a key change, copies the peers that joined by invite under this node's previous public key.
@@ -91,17 +95,17 @@ impl Router {
 
     /// Runs an operator's command, and returns the reply: within 20 s, except for an import.
     pub async fn command(&self, command: Command) -> Result<Reply, CommandError> {
-        let Self { contexts, settings, membership, tasks, jobs, .. } = self;
+        let Self { contexts, settings, membership, jobs, .. } = self;
         match command {
             // No timeout: the duration depends on the file's size.
             Command::Import(request) => {
                 Ok(Reply::Text(file::import(&contexts.objects, &settings.import, request).await?.hash.to_string()))
             }
-            Command::Pause(name) => with_timeout(subscriptions::pause(contexts, &name)).await.map(Reply::Text),
-            Command::Resume(name) => with_timeout(subscriptions::resume(contexts, &name)).await.map(Reply::Text),
-            Command::Resync(name) => with_timeout(resync::run(contexts, &name)).await.map(Reply::Text),
+            Command::Pause(name) => with_timeout(subscriptions::pause(self, &name)).await.map(Reply::Text),
+            Command::Resume(name) => with_timeout(subscriptions::resume(self, &name)).await.map(Reply::Text),
+            Command::Resync(name) => with_timeout(resync::run(self, &name)).await.map(Reply::Text),
             Command::StartJob { name, kind, wait } => {
-                let id = runner::start(contexts, tasks, jobs, &name, kind)?;
+                let id = runner::start(self, &name, kind)?;
                 jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job)))
             }
             Command::PollJob { id, wait } => jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job))),
@@ -110,6 +114,7 @@ impl Router {
             Command::Unpin(path) => with_timeout(pins::unpin(self, &path)).await.map(Reply::Text),
             Command::Invite { name, ttl, endpoints } => with_timeout(membership.invite(&name, ttl, endpoints)).await,
             Command::Join { token, name } => with_timeout(membership.join(&token, &name)).await,
+            Command::ShowPeer(node) => with_timeout(self.peer_publications(&node)).await.map(Reply::Published),
             Command::RemovePeer(target) => with_timeout(membership.remove(&target)).await,
             Command::InheritPeers(previous) => with_timeout(membership.inherit(previous)).await,
         }

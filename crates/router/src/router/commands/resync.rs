@@ -3,15 +3,20 @@
 
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use rhio_api::CommandError;
 use rhio_nats::client::inspector::AccountInspector;
 use rhio_nats::jetstream::facts::Retention;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
+use tracing::warn;
 
-use super::subscriptions::{Target, find, store_error};
+use super::replies::{MAX_LISTED, combine};
+use super::selection::{Target, find};
+use super::subscriptions::{MAX_STORING, store_error};
 use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::objects::subscription::BucketSubscription;
+use crate::router::Router;
 use crate::router::contexts::Contexts;
 use crate::router::reply::counted;
 use crate::runtime::clock::now_nanos;
@@ -19,19 +24,60 @@ use crate::status::{Diagnostic, ErrorCode, State};
 
 /// How long a resync is awaited for its result. It continues after that.
 const RESYNC_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a resync waits for the other requests of its command to be stored.
+const STORE_TIMEOUT: Duration = Duration::from_secs(12);
+/// How long the reply waits for many subscriptions. Their requests are still stored after that.
+const BATCH_REPLY_TIMEOUT: Duration = Duration::from_secs(16);
 /// How long a bucket's resync waits for the audit that follows it, which checks that no object was altered.
 const AUDIT_REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub async fn run(contexts: &Contexts, name: &str) -> Result<String, CommandError> {
-    let resync = async |target: Target| match &target {
-        Target::Stream(subscription) => resync_stream(contexts, subscription, &target.title()).await,
-        Target::Bucket(subscription) => Ok(resync_bucket(subscription).await),
-    };
-    Ok(try_join_all(find(contexts, name)?.into_iter().map(resync)).await?.join("\n"))
+pub async fn run(router: &Router, name: &str) -> Result<String, CommandError> {
+    let targets = find(router, name)?.targets;
+    if targets.is_empty() {
+        return Err(CommandError::conflict(format!("pattern '{name}' matches nothing; see `rhio status`")));
+    }
+    let count = targets.len();
+    let running = resync_all(router.contexts.clone(), targets);
+    if count <= MAX_LISTED {
+        return running.await;
+    }
+    // If a timeout cancelled it, a repeated command would never reach the last subscriptions on a busy node.
+    let (sender, reply) = oneshot::channel();
+    router.tasks.spawn_cancellable(async move {
+        if let Err(Err(CommandError { reason, .. })) = sender.send(running.await) {
+            warn!(
+                code = "resync_incomplete",
+                error = reason,
+                "failed to resync some subscriptions; repeat the command"
+            );
+        }
+    });
+    match timeout(BATCH_REPLY_TIMEOUT, reply).await {
+        Ok(Ok(reply)) => reply,
+        Ok(Err(_)) => Err(CommandError::unavailable("the node is stopping or failing over; repeat the command")),
+        Err(_) => Ok(format!("resync of {count} subscriptions is still starting; check its result with `rhio verify`")),
+    }
 }
 
-/// Stores a request to resync a stream, and returns its id.
-pub async fn request_resync(contexts: &Contexts, subscription: &Subscription) -> Result<u64, CommandError> {
+async fn resync_all(contexts: Contexts, targets: Vec<Target>) -> Result<String, CommandError> {
+    let storing = Semaphore::new(MAX_STORING);
+    let running: Vec<_> = targets.iter().map(|target| resync(&contexts, target, &storing)).collect();
+    combine(&targets, join_all(running).await)
+}
+
+async fn resync(contexts: &Contexts, target: &Target, storing: &Semaphore) -> Result<String, CommandError> {
+    match target {
+        Target::Stream(subscription) => resync_stream(contexts, subscription, &target.title(), storing).await,
+        Target::Bucket(subscription) => Ok(resync_bucket(subscription).await),
+    }
+}
+
+/// Stores a request to resync a stream, and returns its id. The resync starts after `barrier`.
+pub async fn request_resync(
+    contexts: &Contexts,
+    subscription: &Subscription,
+    barrier: impl Future<Output = ()>,
+) -> Result<u64, CommandError> {
     let Subscription { stream, control, .. } = subscription;
     let facts = AccountInspector::new(&contexts.messages.client, RESYNC_REPLY_TIMEOUT).stream(stream).await;
     if facts.is_ok_and(|facts| facts.retention != Retention::Limits) {
@@ -42,7 +88,8 @@ pub async fn request_resync(contexts: &Contexts, subscription: &Subscription) ->
         return Err(CommandError::conflict(reason));
     }
     let id = now_nanos();
-    control.update(&contexts.replication.state, |requests| requests.resync = Some(id)).await.map_err(store_error)?;
+    let state = &contexts.replication.state;
+    control.update_after(state, |requests| requests.resync = Some(id), barrier).await.map_err(store_error)?;
     Ok(id)
 }
 
@@ -54,11 +101,22 @@ pub async fn resync_result(subscription: &Subscription, id: u64) -> Option<Resul
     Some(outcome)
 }
 
-async fn resync_stream(contexts: &Contexts, subscription: &Subscription, title: &str) -> Result<String, CommandError> {
+async fn resync_stream(
+    contexts: &Contexts,
+    subscription: &Subscription,
+    title: &str,
+    storing: &Semaphore,
+) -> Result<String, CommandError> {
     // A subscription with `create` waits after its stream was deleted, until a resync lets it create another.
     let is_recreating = subscription.create().is_some()
         && matches!(subscription.status.report().state, State::Waiting(why) if why.error_code() == ErrorCode::StreamDeleted);
-    let id = request_resync(contexts, subscription).await?;
+    let permit = storing.acquire().await;
+    // Running resyncs would slow the storing of the other requests. The semaphore is fair, so this waits for them.
+    let all_stored = async move {
+        drop(permit);
+        let _ = timeout(STORE_TIMEOUT, storing.acquire_many(MAX_STORING as u32)).await;
+    };
+    let id = Box::pin(request_resync(contexts, subscription, all_stored)).await?;
     let control = &subscription.control;
     if control.is_paused() {
         return Ok(format!("resync of {title} is queued; it starts{}", control.starts_when()));

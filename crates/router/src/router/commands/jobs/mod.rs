@@ -13,10 +13,12 @@ use rhio_api::model::{Job, JobProgress};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::replies::MAX_LISTED;
 use crate::runtime::progress::Progress;
 
 mod report;
 pub mod runner;
+mod scope;
 
 /// The maximum number of unfinished scans, and of other jobs. They count separately, so that scans never block a
 /// failover.
@@ -77,7 +79,7 @@ impl JobKind {
 /// A job's work on one subscription.
 pub struct JobPart {
     pub id: String,
-    /// The subscription's name, else its id.
+    /// The subscription as `rhio status` names it.
     pub title: String,
     /// Its phase is empty once the work has ended.
     pub progress: Progress,
@@ -87,6 +89,8 @@ pub struct JobEntry {
     pub id: String,
     pub kind: JobKind,
     pub parts: Vec<JobPart>,
+    /// What the selected patterns lack. A command with other gaps has another result, so it cannot join this job.
+    gaps: Vec<String>,
     polled: Mutex<Instant>,
     superseded: CancellationToken,
     finished: CancellationToken,
@@ -131,10 +135,14 @@ impl JobEntry {
         if let Some((_, job)) = &*self.result.lock() {
             return job.clone();
         }
-        let progress = self.parts.iter().find_map(|part| {
+        let mut unfinished = self.parts.iter().filter_map(|part| {
             let JobProgress { phase, done, total } = part.progress.get();
             (!phase.is_empty()).then(|| JobProgress { phase: format!("{}: {phase}", part.title), done, total })
         });
+        let mut progress = unfinished.next();
+        if let Some(progress) = progress.as_mut().filter(|_| self.parts.len() > MAX_LISTED) {
+            progress.phase = format!("{} of {} left; {}", unfinished.count() + 1, self.parts.len(), progress.phase);
+        }
         let message = format!("job {} is running", self.id);
         Job { id: self.id.clone(), message, progress: progress.unwrap_or_default(), ..Job::default() }
     }
@@ -155,13 +163,13 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    pub fn admit(&self, kind: JobKind, parts: Vec<JobPart>) -> Result<Admission, CommandError> {
+    pub fn admit(&self, kind: JobKind, parts: Vec<JobPart>, gaps: Vec<String>) -> Result<Admission, CommandError> {
         let mut entries = self.entries.lock();
         expire(&mut entries);
         let mut unfinished = 0;
         for entry in entries.iter().filter(|entry| entry.is_running()) {
             let shared = parts.iter().filter(|part| entry.includes(part)).count();
-            if entry.kind == kind && shared == parts.len() && shared == entry.parts.len() {
+            if entry.kind == kind && entry.gaps == gaps && shared == parts.len() && shared == entry.parts.len() {
                 return Ok(Admission::Joined(entry.id.clone()));
             }
             if kind.supersedes(&entry.kind) && shared > 0 {
@@ -179,6 +187,7 @@ impl Jobs {
             id: format!("{:016x}", fastrand::u64(..)),
             kind,
             parts,
+            gaps,
             polled: Mutex::new(Instant::now()),
             superseded: CancellationToken::new(),
             finished: CancellationToken::new(),
@@ -234,7 +243,11 @@ mod tests {
     }
 
     fn admit(jobs: &Jobs, kind: JobKind, id: usize) -> Result<Admission, CommandError> {
-        jobs.admit(kind, vec![JobPart { id: id.to_string(), title: id.to_string(), progress: Progress::default() }])
+        jobs.admit(
+            kind,
+            vec![JobPart { id: id.to_string(), title: id.to_string(), progress: Progress::default() }],
+            Vec::new(),
+        )
     }
 
     fn start(jobs: &Jobs, kind: JobKind, id: usize) -> Arc<JobEntry> {

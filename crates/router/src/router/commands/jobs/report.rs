@@ -8,21 +8,107 @@ use rhio_api::model::{
 };
 use rhio_core::text::visible;
 
-use super::JobKind;
+use super::{JobKind, JobPart};
+use crate::router::commands::replies::MAX_LISTED;
 use crate::router::reply::counted;
 
-/// Sets `state` and `message` from the results. The message ends with one line for each error.
-pub fn conclude(kind: &JobKind, job: Job) -> Job {
+/// A summary has the details of this many results, and this many errors.
+const MAX_DETAILED: usize = 5;
+/// The most lines of one result in a summary.
+const MAX_DETAIL_LINES: usize = 5;
+
+/// Sets `state` and `message` from the results. The message ends with the errors, one on each line.
+pub fn conclude(kind: &JobKind, job: Job, parts: &[JobPart], notes: &[String]) -> Job {
     let has_succeeded = job.errors.is_empty()
         && job.verifications.iter().all(|one| one.result == Comparison::Equal)
         && !job.moves.iter().any(|one| fails_readiness_check(kind, one) || promotes_nothing(kind, one));
-    let mut lines: Vec<String> = job.moves.iter().flat_map(|one| move_lines(kind, one)).collect();
-    lines.extend(job.verifications.iter().flat_map(verification_lines));
-    lines.extend(job.pruned.iter().flat_map(prune_lines));
-    lines.extend(job.errors.iter().map(|error| format!("error: {error}")));
+    let shown = for_display(job.clone(), parts);
+    let is_large = parts.len() > MAX_LISTED;
+    let mut lines = if is_large { summary(kind, shown, parts.len()) } else { results(kind, &shown).concat() };
+    lines.extend(notes.iter().map(|note| format!("note: {note}")));
+    let listed = if is_large { MAX_DETAILED } else { usize::MAX };
+    lines.extend(job.errors.iter().take(listed).map(|error| format!("error: {error}")));
+    if job.errors.len() > listed {
+        lines.push(format!("error: and {} more; --json lists all", job.errors.len() - listed));
+    }
     // A key with a line break must not forge a line.
     let message = lines.iter().map(|line| visible(line.as_bytes())).collect::<Vec<_>>().join("\n");
     Job { state: if has_succeeded { JobState::Succeeded } else { JobState::Failed }, message, ..job }
+}
+
+/// Replaces the ids of unnamed subscriptions with their titles.
+fn for_display(mut job: Job, parts: &[JobPart]) -> Job {
+    let moved = job.moves.iter_mut().map(|one| &mut one.subscription);
+    let verified = job.verifications.iter_mut().map(|one| &mut one.subscription);
+    for name in moved.chain(verified).chain(job.pruned.iter_mut().map(|one| &mut one.subscription)) {
+        if let Some(part) = parts.iter().find(|part| part.id == *name) {
+            name.clone_from(&part.title);
+        }
+    }
+    job
+}
+
+/// The lines of each result.
+fn results(kind: &JobKind, job: &Job) -> Vec<Vec<String>> {
+    let moves = job.moves.iter().map(|one| move_lines(kind, one));
+    moves.chain(job.verifications.iter().map(verification_lines)).chain(job.pruned.iter().map(prune_lines)).collect()
+}
+
+/// The totals of a job on `total` subscriptions, and its worst results.
+fn summary(kind: &JobKind, mut job: Job, total: usize) -> Vec<String> {
+    let mut lines = vec![totals(kind, &job, total)];
+    let is_incomplete = |moved: &Move| {
+        fails_readiness_check(kind, moved) || moved.consumers.iter().any(|one| !is_moved(one) || one.skipped > Some(0))
+    };
+    job.moves.retain(|one| is_incomplete(one) || !one.notes.is_empty());
+    job.moves.sort_by_key(|one| (!fails_readiness_check(kind, one), !is_incomplete(one), one.consumers.is_empty()));
+    job.verifications.retain(|one| one.result != Comparison::Equal || !one.notes.is_empty());
+    job.verifications.sort_by_key(|one| (one.result == Comparison::Equal, one.result == Comparison::Unknown));
+    job.pruned.retain(|one| one.removed > 0 || !one.notes.is_empty());
+    let notable = results(kind, &job);
+    for result in notable.iter().take(MAX_DETAILED) {
+        lines.extend(result.iter().take(MAX_DETAIL_LINES).cloned());
+        lines.extend((result.len() > MAX_DETAIL_LINES).then(|| "  …".to_owned()));
+    }
+    if notable.len() > MAX_DETAILED {
+        lines.push(format!("and {} more with findings; --json lists all", notable.len() - MAX_DETAILED));
+    }
+    lines
+}
+
+fn totals(kind: &JobKind, job: &Job, total: usize) -> String {
+    match kind {
+        JobKind::Verify { .. } => {
+            let equal = job.verifications.iter().filter(|one| one.result == Comparison::Equal).count();
+            let compared: u64 = job.verifications.iter().map(|one| one.compared).sum();
+            format!("{equal} of {total} subscriptions are equal ({compared} compared)")
+        }
+        JobKind::Prune => {
+            let keys = counted(job.pruned.iter().map(|one| one.removed).sum(), "key");
+            format!("{} of {total} subscriptions: removed {keys} that the source no longer has", job.pruned.len())
+        }
+        JobKind::Promote { .. } | JobKind::Demote { .. } => {
+            let done = || job.moves.iter().filter(|one| !fails_readiness_check(kind, one));
+            let moved = || done().flat_map(|one| &one.consumers).filter(|one| is_moved(one));
+            let consumers = counted(moved().count() as u64, "consumer");
+            let mut facts = vec![format!("{} of {total} subscriptions: {} {consumers}", done().count(), verb(kind))];
+            let unknown = moved().filter(|one| one.replayed.is_some() && one.skipped.is_none()).count();
+            facts.extend(tally(&[
+                (moved().filter_map(|one| one.replayed).sum(), "messages may be replayed"),
+                (moved().filter_map(|one| one.skipped).sum(), "skipped"),
+                (unknown as u64, "with an unknown skipped count"),
+            ]));
+            facts.join("; ")
+        }
+    }
+}
+
+fn verb(kind: &JobKind) -> &'static str {
+    match kind {
+        JobKind::Demote { .. } => "demoted",
+        JobKind::Promote { dry_run: true, .. } => "would promote",
+        _ => "promoted",
+    }
 }
 
 fn fails_readiness_check(kind: &JobKind, moved: &Move) -> bool {
@@ -51,11 +137,7 @@ fn is_moved(consumer: &MovedConsumer) -> bool {
 }
 
 fn move_lines(kind: &JobKind, moved: &Move) -> Vec<String> {
-    let verb = match kind {
-        JobKind::Demote { .. } => "demoted",
-        _ if moved.dry_run => "would promote",
-        _ => "promoted",
-    };
+    let verb = verb(kind);
     let count = counted(moved.consumers.iter().filter(|one| is_moved(one)).count() as u64, "consumer");
     let Move { subscription, stream, .. } = moved;
     let mut lines = vec![if fails_readiness_check(kind, moved) {
@@ -175,7 +257,7 @@ mod tests {
                 consumers: vec![MovedConsumer::default()],
                 notes: Vec::new(),
             };
-            let job = conclude(&promotion(true, force), Job { moves: vec![moved], ..Job::default() });
+            let job = conclude(&promotion(true, force), Job { moves: vec![moved], ..Job::default() }, &[], &[]);
             assert_eq!((job.state, job.message.lines().next()), (state, Some(headline)));
         }
     }
@@ -215,6 +297,8 @@ mod tests {
         let job = conclude(
             &JobKind::Verify { deep: false },
             Job { verifications: vec![found.finish(None)], ..Job::default() },
+            &[],
+            &[],
         );
         let lines: Vec<_> = job.message.lines().collect();
         assert_eq!((job.state, lines.len()), (JobState::Failed, 27));

@@ -4,6 +4,7 @@
 //! its source. `resync --prune` re-fetches what a KV bucket lacks, and then removes the keys that the source no longer
 //! has.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,15 +16,17 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::report::conclude;
-use super::{Admission, JobEntry, JobKind, JobPart, Jobs};
-use crate::messages::consumers::{self, PromoteOptions};
+use super::scope::{Scope, inapplicable};
+use super::{Admission, JobEntry, JobKind, JobPart};
+use crate::messages::consumers::{self, Batch, PromoteOptions};
 use crate::messages::subscription::{ResyncReport, Subscription};
+use crate::router::Router;
 use crate::router::commands::resync::{describe_unrestored, request_resync, resync_result};
-use crate::router::commands::subscriptions::{Target, find};
+use crate::router::commands::selection::Target;
 use crate::router::contexts::Contexts;
 use crate::router::notices::{annotate, bucket_scope, stream_scope};
+use crate::router::reconcile::Reconciler;
 use crate::router::reply::counted;
-use crate::router::tasks::Tasks;
 use crate::runtime::progress::Progress;
 use crate::status::State;
 use crate::{messages, objects};
@@ -34,65 +37,26 @@ const RESYNC_TIMEOUT: Duration = Duration::from_secs(3600);
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts a job, or joins an equal one that is running, and returns its id.
-pub fn start(
-    contexts: &Contexts,
-    tasks: &Tasks,
-    jobs: &Jobs,
-    name: &str,
-    kind: JobKind,
-) -> Result<String, CommandError> {
-    let targets = targets(contexts, name, &kind)?;
-    let entry = match jobs.admit(kind, targets.iter().map(part).collect())? {
+pub fn start(router: &Router, name: &str, kind: JobKind) -> Result<String, CommandError> {
+    let Router { contexts, reconciler, tasks, jobs, .. } = router;
+    let scope = Scope::of(contexts, reconciler, name, &kind)?;
+    let entry = match jobs.admit(kind, scope.parts(contexts), scope.gaps.clone())? {
         Admission::New(entry) => entry,
         Admission::Joined(id) => return Ok(id),
     };
     let id = entry.id.clone();
     tasks.spawn(|stop| {
-        Runner { contexts: contexts.clone(), scan_lock: Arc::clone(&jobs.scan_lock), entry, stop }.run(targets)
+        let runner = Runner {
+            contexts: contexts.clone(),
+            reconciler: Arc::clone(reconciler),
+            scan_lock: Arc::clone(&jobs.scan_lock),
+            batch: Batch::default(),
+            entry,
+            stop,
+        };
+        runner.run(name.to_owned(), scope)
     });
     Ok(id)
-}
-
-/// The subscriptions that `name` selects and to which the job applies. For `promote` and `demote`, which are not scans
-/// of a whole destination, `*` selects every stream subscription.
-fn targets(contexts: &Contexts, name: &str, kind: &JobKind) -> Result<Vec<Target>, CommandError> {
-    let mut targets: Vec<Target> = if name == "*" && !kind.is_scan() {
-        contexts.messages.registry.subscriptions().into_iter().map(Target::Stream).collect()
-    } else {
-        find(contexts, name)?
-    };
-    targets.retain(|target| match (kind, target) {
-        (JobKind::Verify { .. }, _) => true,
-        (_, Target::Bucket(_)) => false,
-        (JobKind::Prune, Target::Stream(entry)) => entry.stream.starts_with("KV_"),
-        (_, Target::Stream(entry)) => !entry.consumers().is_empty(),
-    });
-    if targets.is_empty() {
-        return Err(inapplicable(kind));
-    }
-    let Some(consumer) = kind.consumer() else { return Ok(targets) };
-    targets.retain(|target| matches!(target, Target::Stream(entry) if entry.consumers().matches(consumer)));
-    if targets.is_empty() {
-        return Err(CommandError::conflict(format!(
-            "no selected subscription has 'consumers' that match '{consumer}'"
-        )));
-    }
-    Ok(targets)
-}
-
-fn inapplicable(kind: &JobKind) -> CommandError {
-    match kind {
-        JobKind::Prune => CommandError::invalid("only a KV bucket can be pruned"),
-        _ => CommandError::conflict(
-            "no selected subscription has 'consumers'; set subscribe.nats_subjects[].consumers (docs/operations/site-failover.md)",
-        ),
-    }
-}
-
-fn part(target: &Target) -> JobPart {
-    let (status, ..) = target.parts();
-    let id = status.id().to_owned();
-    JobPart { title: status.label().unwrap_or_else(|| id.clone()), id, progress: Progress::default() }
 }
 
 enum Output {
@@ -103,15 +67,17 @@ enum Output {
 
 struct Runner {
     contexts: Contexts,
+    reconciler: Arc<Reconciler>,
     scan_lock: Arc<Mutex<()>>,
+    batch: Batch,
     entry: Arc<JobEntry>,
     stop: CancellationToken,
 }
 
 impl Runner {
-    async fn run(self, targets: Vec<Target>) {
+    async fn run(self, name: String, mut scope: Scope) {
         let mut running: Vec<BoxFuture<'_, Result<Output, String>>> = Vec::new();
-        for (target, part) in targets.iter().zip(&self.entry.parts) {
+        for (target, part) in scope.targets.iter().zip(&self.entry.parts) {
             running.push(Box::pin(self.run_part(target, part)));
         }
         let mut job = Job::default();
@@ -123,7 +89,26 @@ impl Runner {
                 Err(error) => job.errors.push(error),
             }
         }
-        self.entry.finish(conclude(&self.entry.kind, job));
+        let kind = &self.entry.kind;
+        if matches!(kind, JobKind::Promote { force: false, dry_run: false, .. })
+            && let Ok(later) = Scope::of(&self.contexts, &self.reconciler, &name, kind)
+        {
+            scope.add_later_gaps(later);
+        }
+        job.errors.extend(scope.nothing_moved(kind, &job));
+        job.errors.splice(..0, scope.gaps);
+        self.forget_stopped();
+        self.entry.finish(conclude(kind, job, &self.entry.parts, &scope.notes));
+    }
+
+    /// Drops the consumer state of targets that have no worker to do so.
+    fn forget_stopped(&self) {
+        let cx = &self.contexts.messages;
+        let running = cx.registry.subscriptions();
+        let ids: BTreeSet<&str> = running.iter().map(|entry| entry.status.id()).collect();
+        for part in self.entry.parts.iter().filter(|part| !ids.contains(part.id.as_str())) {
+            cx.consumers.forget(&part.id);
+        }
     }
 
     async fn run_part(&self, target: &Target, part: &JobPart) -> Result<Output, String> {
@@ -144,10 +129,10 @@ impl Runner {
             (&JobKind::Promote { ref consumer, dry_run, force, timeout }, Target::Stream(entry)) => {
                 let is_alone = self.entry.parts.len() == 1;
                 let options = PromoteOptions { consumer: consumer.clone(), dry_run, force, timeout, is_alone };
-                Box::pin(consumers::promote(cx, entry, options, progress)).await.map(Output::Moved)
+                Box::pin(consumers::promote(cx, entry, options, &self.batch, progress)).await.map(Output::Moved)
             }
             (JobKind::Demote { consumer }, Target::Stream(entry)) => {
-                Box::pin(consumers::demote(cx, entry, consumer.as_deref())).await.map(Output::Moved)
+                Box::pin(consumers::demote(cx, entry, consumer.as_deref(), &self.batch)).await.map(Output::Moved)
             }
             (&JobKind::Verify { deep }, Target::Stream(entry)) => {
                 let _guard = self.lock_scans(progress).await;
@@ -195,7 +180,7 @@ async fn resync(contexts: &Contexts, subscription: &Subscription) -> Result<Resy
         None => Err(refuse("pruning needs a direct connection to the author, which is not connected")),
     };
     require_author()?;
-    let id = request_resync(contexts, subscription).await?;
+    let id = request_resync(contexts, subscription, async {}).await?;
     let started = Instant::now();
     let mut unblocked = Instant::now();
     while started.elapsed() < RESYNC_TIMEOUT && !subscription.control.is_paused() {

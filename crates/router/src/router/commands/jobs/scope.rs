@@ -1,0 +1,173 @@
+//! Determines the subscriptions that a job runs on, and whether its results cover the selected patterns. No IO.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rhio_api::CommandError;
+use rhio_api::model::{self, ConsumerRole, Job, MatchState, MovedConsumer, Pattern};
+use rhio_core::settings::patterns::matches;
+use rhio_core::settings::router::Subscribe;
+
+use super::{JobKind, JobPart};
+use crate::messages::consumer_state;
+use crate::router::commands::selection::{Selection, Target};
+use crate::router::contexts::Contexts;
+use crate::router::reconcile::{Reconciled, Reconciler};
+use crate::runtime::progress::Progress;
+
+pub struct Scope {
+    pub targets: Vec<Target>,
+    /// Why the targets do not cover the selected patterns. Each fails the job, which still runs on the targets.
+    pub gaps: Vec<String>,
+    /// What the selected patterns leave out without failing the job.
+    pub notes: Vec<String>,
+    has_whole_pattern: bool,
+}
+
+impl Scope {
+    /// The subscriptions that `name` selects and to which the job applies. For `promote` and `demote`, `*` selects all.
+    pub fn of(contexts: &Contexts, reconciler: &Reconciler, name: &str, kind: &JobKind) -> Result<Self, CommandError> {
+        let needs_source = !matches!(kind, JobKind::Promote { force: true, .. } | JobKind::Demote { .. });
+        let configured = reconciler.with_configured(|configured| configured.subscribe.clone());
+        let mut scope = reconciler.with_reconciled(|reconciled| {
+            let mut all = Selection::all(contexts, reconciled);
+            if !needs_source {
+                all.add_retired(reconciled);
+            }
+            let Selection { targets, mut patterns } =
+                if name == "*" && !kind.is_scan() { all } else { all.named(name)? };
+            patterns.retain(|pattern| kind.is_scan() || has_consumers(pattern, &configured));
+            let gaps = patterns.iter().flat_map(|pattern| gaps(pattern, reconciled)).collect();
+            let left_out = |pattern| [MatchState::Skipped, MatchState::Gone].map(|state| summarize(pattern, state));
+            let notes = patterns.iter().flat_map(left_out).flatten().collect();
+            Ok::<_, CommandError>(Self { targets, gaps, notes, has_whole_pattern: !patterns.is_empty() })
+        })?;
+        scope.targets.retain(|target| match (kind, target) {
+            (JobKind::Verify { .. }, _) => true,
+            (_, Target::Bucket(_)) => false,
+            (JobKind::Prune, Target::Stream(entry)) => entry.stream.starts_with("KV_"),
+            (_, Target::Stream(entry)) => !entry.consumers().is_empty(),
+        });
+        if scope.targets.is_empty() {
+            let gaps = scope.gaps.join("; ");
+            return Err(if gaps.is_empty() { inapplicable(kind) } else { CommandError::conflict(gaps) });
+        }
+        if !needs_source {
+            scope.notes.append(&mut scope.gaps);
+        }
+        let Some(consumer) = kind.consumer() else { return Ok(scope) };
+        scope.targets.retain(|target| matches!(target, Target::Stream(entry) if entry.consumers().matches(consumer)));
+        if scope.targets.is_empty() {
+            let reason = format!("no selected subscription has 'consumers' that match '{consumer}'");
+            return Err(CommandError::conflict(reason));
+        }
+        Ok(scope)
+    }
+
+    /// One part for each target. Those that share a name also get their author and destination in the title.
+    pub fn parts(&self, contexts: &Contexts) -> Vec<JobPart> {
+        let mut counts = BTreeMap::<String, usize>::new();
+        for target in &self.targets {
+            *counts.entry(target.name()).or_default() += 1;
+        }
+        let part = |target: &Target| {
+            let mut title = target.name();
+            if counts.get(&title) > Some(&1) {
+                let name = contexts.replication.links.name(&target.author());
+                let key = target.author().to_string();
+                title = format!("{title} from {} into {}", model::title(name.as_deref(), &key), target.destination());
+            }
+            JobPart { id: target.status().id().to_owned(), title, progress: Progress::default() }
+        };
+        self.targets.iter().map(part).collect()
+    }
+
+    /// Adds the gaps that have opened while the job ran, given the scope at its end.
+    pub fn add_later_gaps(&mut self, mut later: Self) {
+        let ids: BTreeSet<&str> = self.targets.iter().map(|target| target.status().id()).collect();
+        let added = later.targets.iter().find(|target| !ids.contains(target.status().id()));
+        later.gaps.retain(|gap| !self.gaps.contains(gap));
+        self.gaps.extend(later.gaps);
+        self.gaps.extend(added.map(|target| format!("{} appeared meanwhile; repeat the command", target.title())));
+    }
+
+    /// The error of a move that has found no consumer. A pattern's entry may have none, so they are judged together.
+    pub fn nothing_moved(&self, kind: &JobKind, job: &Job) -> Option<String> {
+        let expanded = self.targets.iter().filter_map(|target| match target {
+            Target::Stream(entry) => entry.status.pattern().map(|_| entry),
+            Target::Bucket(_) => None,
+        });
+        let expanded: Vec<_> = expanded.collect();
+        if kind.is_scan() || expanded.is_empty() || !job.errors.is_empty() {
+            return None;
+        }
+        let consumers: Vec<&MovedConsumer> = job.moves.iter().flat_map(|moved| &moved.consumers).collect();
+        let wanted: BTreeSet<String> = match kind.consumer() {
+            Some(name) => [name.to_owned()].into(),
+            None => expanded.iter().flat_map(|entry| entry.consumers().0).collect(),
+        };
+        let unmatched = wanted.into_iter().filter(|pattern| !consumers.iter().any(|it| matches(pattern, &it.name)));
+        let unmatched: Vec<_> = unmatched.collect();
+        let JobKind::Promote { dry_run, force, .. } = *kind else {
+            let is_empty = consumers.is_empty() && job.moves.iter().all(|moved| moved.notes.is_empty());
+            return is_empty
+                .then(|| format!("nothing to demote: no durable consumer here matches '{}'", unmatched.join("', '")));
+        };
+        // A consumer that the command leaves as it is has no `replayed`.
+        let is_moved = |it: &&MovedConsumer| it.role == ConsumerRole::Promoted && (!dry_run || it.replayed.is_some());
+        if job.moves.iter().any(|moved| !moved.ready) {
+            None
+        } else if consumers.is_empty() {
+            Some(format!("nothing to promote: {}", consumer_state::unmatched(&unmatched)))
+        } else if !force && !consumers.iter().any(is_moved) {
+            Some(
+                "nothing to promote: every selected consumer is active here; run the command at the standby".to_owned(),
+            )
+        } else {
+            (dry_run && !force && self.has_whole_pattern && !unmatched.is_empty())
+                .then(|| consumer_state::unmatched(&unmatched))
+        }
+    }
+}
+
+pub fn inapplicable(kind: &JobKind) -> CommandError {
+    match kind {
+        JobKind::Prune => CommandError::invalid("only a KV bucket can be pruned"),
+        _ => CommandError::conflict(
+            "no selected subscription has 'consumers'; set subscribe.nats_subjects[].consumers or \
+             subscribe.streams[].consumers (docs/operations/site-failover.md)",
+        ),
+    }
+}
+
+fn has_consumers(pattern: &Pattern, configured: &Subscribe) -> bool {
+    let streams = configured.streams.iter().map(|it| (it.selector.pattern.as_str(), &it.author, &it.consumers));
+    let subjects = configured.subject_patterns.iter().map(|it| (it.subject.as_str(), &it.author, &it.consumers));
+    pattern.section != "subscribe.s3_buckets"
+        && streams.chain(subjects).any(|(selects, author, consumers)| {
+            !consumers.is_empty() && pattern.selects == selects && pattern.node == Some(author.to_string())
+        })
+}
+
+fn gaps(pattern: &Pattern, reconciled: &Reconciled) -> Vec<String> {
+    let name = &pattern.name;
+    let mut gaps = Vec::from_iter(summarize(pattern, MatchState::Refused));
+    if !pattern.is_current {
+        let reason = pattern.error.as_deref().unwrap_or("it has no listing yet");
+        gaps.push(format!("pattern '{name}' is not current: {reason}"));
+    } else if gaps.is_empty() && pattern.in_state(MatchState::Matched).next().is_none() {
+        gaps.push(format!("pattern '{name}' matches nothing"));
+    }
+    let blocked = reconciled.placeholders.iter().find(|entry| entry.status.pattern().as_ref() == Some(name));
+    gaps.extend(blocked.map(|entry| format!("pattern '{name}': the {} is not running", entry.status.name())));
+    gaps
+}
+
+/// The first match in a state, and the number of further ones.
+fn summarize(pattern: &Pattern, state: MatchState) -> Option<String> {
+    let mut found = pattern.in_state(state);
+    let first = format!("pattern '{}': {} {}", pattern.name, state.as_str(), found.next()?.summary());
+    Some(match found.count() {
+        0 => first,
+        more => format!("{first} (and {more} more)"),
+    })
+}
