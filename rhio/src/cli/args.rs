@@ -18,7 +18,7 @@ use crate::server::request::{Request, parse_endpoint};
 /// What the commands on a subscription take.
 #[derive(Clone, Debug, Args)]
 pub struct SubscriptionArgs {
-    /// A subscription's name, id or BUCKET/PREFIX, or a local stream or bucket for all subscriptions into it
+    /// A NAME from `rhio status`, a subscription's id or BUCKET/PREFIX, or a local stream or bucket for all subscriptions into it
     name: String,
 
     #[command(flatten)]
@@ -42,7 +42,7 @@ impl SubscriptionArgs {
 /// What both `rhio promote` and `rhio demote` take.
 #[derive(Clone, Debug, Args)]
 pub struct MoveArgs {
-    /// A subscription's name or id, or a local stream for all subscriptions into it
+    /// A NAME from `rhio status`, a subscription's id, or a local stream for all subscriptions into it
     #[arg(required_unless_present = "all")]
     name: Option<String>,
 
@@ -160,6 +160,10 @@ pub struct StatusArgs {
     /// Query over NATS instead of HTTP
     #[arg(long)]
     pub nats: bool,
+
+    /// List every entry and match of large patterns
+    #[arg(long)]
+    pub all: bool,
 
     /// Refresh continuously and show rates, until Ctrl-C
     #[arg(short, long)]

@@ -189,7 +189,7 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// List, remove or export peers
+    /// List, show, remove or export peers
     #[command(after_help = help::PEERS_HELP)]
     Peers {
         /// What to do instead of listing them.
@@ -233,6 +233,11 @@ pub enum ProofAction {
 pub enum PeersAction {
     /// List peers and open invites (the default)
     List,
+    /// Show what a peer publishes to this node, and the 'subscribe' section for it
+    Show {
+        /// The peer's name or public key
+        node: String,
+    },
     /// Remove a joined peer, or revoke an open invite
     Remove {
         /// The peer's name or public key
@@ -307,6 +312,7 @@ impl Command {
             Self::Peers { action, target } => match action.unwrap_or(PeersAction::List) {
                 PeersAction::List => cli.with_node(target, |node| control::list_peers(node, json)),
                 PeersAction::Export => cli.with_node(target, |node| control::export_peers(node, json)),
+                PeersAction::Show { node } => send((target, Request::named(Verb::ShowPeer, &node))),
                 PeersAction::Remove { name } => send((target, Request::named(Verb::RemovePeer, &name))),
                 PeersAction::Inherit { public_key } => send((target, Request::named(Verb::InheritPeers, &public_key))),
             },

@@ -21,7 +21,7 @@ pub async fn run(node: NodeClient, request: Request, json: bool) -> CommandResul
         print_json(&outcome);
         return Ok(ExitCode::SUCCESS);
     }
-    outcome.text().lines().for_each(|line| print(&terminal::line(line)));
+    print_lines(&outcome);
     if let Outcome::Invite(invite) = &outcome {
         let config = node.node_config();
         let name = config.and_then(|config| config.name.as_deref()).unwrap_or("NAME");
@@ -42,6 +42,10 @@ pub async fn run(node: NodeClient, request: Request, json: bool) -> CommandResul
     Ok(ExitCode::SUCCESS)
 }
 
+fn print_lines(outcome: &Outcome) {
+    outcome.text().lines().for_each(|line| print(&terminal::line(line)));
+}
+
 /// `rhio join`. The token `-` is the first line of standard input.
 pub async fn join(node: NodeClient, mut token: String, name: String, json: bool) -> CommandResult {
     if token == "-" {
@@ -52,12 +56,32 @@ pub async fn join(node: NodeClient, mut token: String, name: String, json: bool)
     if token.trim().is_empty() {
         return Err("the token is empty; pass the output of `rhio invite`".to_owned());
     }
-    run(node, Request::json(Verb::Join, &JoinRequest { token, name }), json).await
+    let show = Request::named(Verb::ShowPeer, &name);
+    let joined = node.command(&Request::json(Verb::Join, &JoinRequest { token, name })).await?;
+    if !json {
+        print_lines(&joined);
+    }
+    let publications = node.command(&show).await.inspect_err(|reason| {
+        terminal::report("note", format_args!("joined, but failed to list what the peer publishes: {reason}"));
+    });
+    if json {
+        print_json(&JoinResult { joined, publications: publications.ok() });
+    } else if let Ok(publications) = &publications {
+        print_lines(publications);
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+#[derive(serde::Serialize)]
+struct JoinResult {
+    #[serde(flatten)]
+    joined: Outcome,
+    publications: Option<Outcome>,
 }
 
 pub async fn list_peers(node: NodeClient, json: bool) -> CommandResult {
     let status = node.status().await?;
-    let view = View { width: output::size().0, colour: output::colour(), before: None };
+    let view = View { width: output::size().0, colour: output::colour(), before: None, all: false };
     print_result(&status.peers, &render::peers(&status, &view), json);
     Ok(ExitCode::SUCCESS)
 }

@@ -64,6 +64,9 @@ Checks, by their name in --json:
   state_stream           it exists or can be created, and retains what is written
   publish_stream,
   subscribe_stream       the stream exists and captures the subject; explains its retention and guarantees
+  publish_pattern,
+  subscribe_pattern      the permission to list streams or buckets, and what the pattern matches now
+  stale_state            listed only if deleted streams have left state ('subjects' in --json)
   standby_stream         a stream with 'consumers' suits an application that moves here
   overlap                no subject is published from two streams
   publish_bucket,
@@ -134,10 +137,13 @@ Exit status:
 pub const PAUSE_HELP: &str = command_help!(
     "\
 Returns once writes in flight have finished. The subscription stays paused across restarts and keeps
-reporting its lag. Messages that the source stream discards in the meantime are lost."
+reporting its lag. Messages that the source stream discards in the meantime are lost.
+A paused pattern also pauses what it matches later."
 );
 
-pub const RESUME_HELP: &str = command_help!("The subscription continues from its checkpoint.");
+pub const RESUME_HELP: &str = command_help!(
+    "The subscription continues from its checkpoint. One entry of a paused pattern can be resumed alone."
+);
 
 pub const RESYNC_HELP: &str = command_help!(
     "\
@@ -149,6 +155,7 @@ nothing, and a long resync continues after the command returns."
 pub const VERIFY_HELP: &str = "\
 Run it against the subscriber. It names what is missing, extra, altered or out of order, and allows
 for retention, filters and writes in progress. It changes nothing, and only digests cross the link.
+A pattern also fails if it is not current, has refused something or matches nothing.
 To check a proof file, use `rhio proof verify`.
 
 Exit status:
@@ -201,6 +208,7 @@ Example:
 pub const JOIN_HELP: &str = command_help!(
     "\
 Afterwards each node counts as listed in the other's 'nodes', without a restart.
+It ends with what the inviter publishes to this node, as `rhio peers show` does.
 
 Example:
   rhio join - --name berlin < token.txt"
@@ -235,6 +243,8 @@ Shows health, each problem with its remedy, subscriptions with their lag, public
 and peers. Queries the daemon over HTTP, or over NATS with --nats or when http_bind_port is 0. If
 several nodes share a NATS account, it retries until the one with the configured key responds, or
 shows another with a note. Colour is used only on a terminal, and not when NO_COLOR is set.
+
+Of a pattern with more than 10 entries, it lists at most 10 that need attention; --all lists all.
 
 With --url, a required token comes from --config, RHIO_API__TOKEN or RHIO_API__TOKEN_FILE, and a
 private CA from SSL_CERT_FILE.

@@ -40,14 +40,16 @@ pub fn request(verb: Verb, mut options: Value) -> Request {
 /// Starts a job, shows its progress on standard error, and prints its result.
 pub async fn run(node: NodeClient, request: Request, json: bool) -> CommandResult {
     let job = complete(&node, &request).await?;
+    // The last lines are the errors, which go to standard error.
+    let last = job.message.lines().rev().take(job.errors.len());
+    let errors: Vec<_> = last.map_while(|line| line.strip_prefix("error: ")).collect();
     if json {
         print_json(&job);
     } else {
-        // The last lines repeat the errors, which go to standard error.
-        let results = job.message.lines().count().saturating_sub(job.errors.len());
+        let results = job.message.lines().count() - errors.len();
         job.message.lines().take(results).for_each(|line| print(&terminal::line(line)));
     }
-    job.errors.iter().for_each(|error| terminal::report("error", error));
+    errors.iter().rev().for_each(|error| terminal::report("error", error));
     Ok(if job.state == JobState::Succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

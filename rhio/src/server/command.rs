@@ -78,6 +78,7 @@ fn outcome(reply: Reply, name: String) -> Outcome {
         Reply::Peer { name, public_key } => {
             Outcome::Joined(JoinedPeer { name, public_key: public_key.to_string(), message })
         }
+        Reply::Published(published) => Outcome::Published(published),
         Reply::Job(job) => Outcome::Job(job),
         Reply::Text(_) => Outcome::Done(CommandResult { message }),
     }

@@ -72,6 +72,7 @@ impl Request {
             Verb::ConfirmDeletes => Ok(Command::ConfirmDeletes(text)),
             Verb::Pin => Ok(Command::Pin(text)),
             Verb::Unpin => Ok(Command::Unpin(text)),
+            Verb::ShowPeer => Ok(Command::ShowPeer(text)),
             Verb::RemovePeer => Ok(Command::RemovePeer(text)),
             Verb::InheritPeers => text
                 .parse()
@@ -95,6 +96,7 @@ pub(super) fn target(command: &Command) -> &str {
         | Command::ConfirmDeletes(name)
         | Command::Pin(name)
         | Command::Unpin(name)
+        | Command::ShowPeer(name)
         | Command::RemovePeer(name)
         | Command::StartJob { name, .. }
         | Command::Invite { name, .. }

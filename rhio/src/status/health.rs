@@ -1,5 +1,6 @@
 //! Derives the node's health, readiness and list of problems from its checks and status. No IO.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rhio_api::model::{
@@ -63,21 +64,25 @@ pub fn evaluate(inputs: &Inputs) -> Health {
         let is_failing = |local: Option<&String>, checks: &[Check]| {
             local.is_some_and(|local| checks.iter().any(|check| check.name == *local && !is_ok(check)))
         };
+        let mut blocked = Vec::new();
         for entry in inputs.subscriptions {
             let is_explained = is_offline(&entry.author)
                 || is_failing(entry.stream.as_ref(), &streams)
                 || is_failing(entry.bucket.as_ref(), &buckets);
             let label = entry.label.as_ref().map(|label| format!(" '{label}'")).unwrap_or_default();
             let what = format!("subscription{label} to '{}' of {}", entry.name, entry.author_title());
-            problems.extend(waiting(what, entry.state, &entry.blocker).filter(|_| !is_explained));
+            let problem = waiting(what, entry.state, &entry.blocker).filter(|_| !is_explained);
+            blocked.extend(problem.map(|problem| (entry.pattern.as_deref(), problem)));
         }
         for entry in inputs.publications {
             let is_explained =
                 is_failing(entry.stream.as_ref(), &streams) || is_failing(entry.bucket.as_ref(), &buckets);
             let label = entry.label.as_ref().map(|label| format!(" '{label}'")).unwrap_or_default();
             let what = format!("publication{label} of '{}'", entry.name);
-            problems.extend(waiting(what, entry.state, &entry.blocker).filter(|_| !is_explained));
+            let problem = waiting(what, entry.state, &entry.blocker).filter(|_| !is_explained);
+            blocked.extend(problem.map(|problem| (entry.pattern.as_deref(), problem)));
         }
+        problems.extend(merge_by_pattern(blocked));
     }
     problems.extend(inputs.conditions.iter().map(|(what, diagnostic)| of_diagnostic(what, diagnostic)));
     let status = match (is_down, problems.is_empty() && ready) {
@@ -86,6 +91,25 @@ pub fn evaluate(inputs: &Inputs) -> Health {
         (false, false) => Verdict::Degraded,
     };
     Health { status, ready, problems, nats, state, network, streams, buckets }
+}
+
+/// Keeps one problem for each pattern and error code, which counts the others.
+fn merge_by_pattern(blocked: Vec<(Option<&str>, Problem)>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mut groups = BTreeMap::<_, (Problem, usize)>::new();
+    for (pattern, problem) in blocked {
+        match pattern {
+            Some(pattern) => groups.entry((pattern, problem.code.clone())).or_insert((problem, 0)).1 += 1,
+            None => problems.push(problem),
+        }
+    }
+    for ((pattern, _), (mut first, count)) in groups {
+        if count > 1 {
+            first.what = format!("{} and {} more of pattern '{pattern}'", first.what, count - 1);
+        }
+        problems.push(first);
+    }
+    problems
 }
 
 /// Makes a new standby unready, because it is still building its indexes.

@@ -37,7 +37,35 @@ pub struct Recorder {
 #[derive(Debug, Default)]
 struct Inner {
     newest: Option<SystemTime>,
-    series: BTreeMap<String, VecDeque<Sample>>,
+    series: BTreeMap<String, Samples>,
+}
+
+/// An entry's samples, oldest first. They are run-length encoded, so an idle entry stores one.
+#[derive(Debug, Default)]
+struct Samples {
+    runs: VecDeque<(Sample, usize)>,
+    len: usize,
+}
+
+impl Samples {
+    fn push(&mut self, sample: Sample) {
+        match self.runs.back_mut() {
+            Some((last, count)) if *last == sample => *count += 1,
+            _ => self.runs.push_back((sample, 1)),
+        }
+        match self.runs.front_mut() {
+            _ if self.len < LENGTH => self.len += 1,
+            Some((_, count)) if *count > 1 => *count -= 1,
+            _ => {
+                self.runs.pop_front();
+                self.runs.shrink_to(self.runs.len() + 1);
+            }
+        }
+    }
+
+    fn iter(&self) -> impl DoubleEndedIterator<Item = &Sample> {
+        self.runs.iter().flat_map(|(sample, count)| std::iter::repeat_n(sample, *count))
+    }
 }
 
 impl Recorder {
@@ -47,10 +75,7 @@ impl Recorder {
         let mut before = std::mem::take(&mut inner.series);
         for (id, sample) in samples {
             let mut series = before.remove(&id).unwrap_or_default();
-            while series.len() >= LENGTH {
-                series.pop_front();
-            }
-            series.push_back(sample);
+            series.push(sample);
             inner.series.insert(id, series);
         }
         inner.newest = Some(now);
@@ -95,6 +120,18 @@ mod tests {
         }
         assert_eq!(recorder.earlier_backlog("a", now + Duration::from_secs(1)), Some((500, 5.0)));
         assert_eq!(recorder.earlier_backlog("b", now), None);
+    }
+
+    #[test]
+    fn an_idle_entry_stores_one_sample() {
+        let mut samples = Samples::default();
+        let values: Vec<u64> = (0..500).map(|step| (step / 3).min(80)).collect();
+        for (index, &messages) in values.iter().enumerate() {
+            samples.push(Sample { messages, ..Sample::default() });
+            let expected = &values[(index + 1).saturating_sub(LENGTH)..=index];
+            assert!(samples.iter().map(|sample| &sample.messages).eq(expected), "{index}");
+        }
+        assert_eq!(samples.runs.len(), 1);
     }
 
     #[test]

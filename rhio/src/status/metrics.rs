@@ -82,6 +82,7 @@ pub fn render(overview: &Overview) -> Result<String> {
         )?;
     }
     objects(&page, &status)?;
+    patterns(&page, &status.patterns)?;
     let original = original::metrics(&status)?;
     let Status { publications, mut subscriptions, peers: known, .. } = status;
     // Subscriptions can share a bucket, so their `local` label includes the prefix.
@@ -432,6 +433,19 @@ fn names(page: &Page, publications: &[Publication], subscriptions: &[Subscriptio
     for peer in peers.iter().filter(|peer| peer.configured) {
         let labels = [model::title(None, &peer.public_key), peer.name.as_deref().unwrap_or_default()];
         gauge.with_label_values(&labels).set(1.0);
+    }
+    Ok(())
+}
+
+/// Patterns of one section that share a name are added up.
+fn patterns(page: &Page, patterns: &[model::Pattern]) -> Result<()> {
+    let help = "Streams, buckets or subjects that a pattern selects, by state";
+    let matches = page.gauge("rhio_pattern_matches", help, &["pattern", "section", "state"])?;
+    for pattern in patterns {
+        for state in model::MatchState::ALL {
+            let labels = [pattern.name.as_str(), pattern.section.as_str(), state.as_str()];
+            matches.with_label_values(&labels).add(pattern.in_state(state).count() as f64);
+        }
     }
     Ok(())
 }

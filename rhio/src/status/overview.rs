@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use rhio_api::model;
 use rhio_api::times::rfc3339;
 use rhio_collections::Collections;
-use rhio_config::{Config, HealthFormat, PeerRef, RateInEffect, S3Gateway, Secret, SubscribeSubject};
+use rhio_config::{Config, HealthFormat, RateInEffect, S3Gateway, Secret};
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_nats::client::Client;
 use rhio_nats::state::{StateError, StateStore};
@@ -89,22 +89,7 @@ struct Configured {
     require_token: bool,
     health_format: HealthFormat,
     s3_gateway: Option<Arc<S3Gateway>>,
-    /// The subscriptions that have a `local_subject`.
-    mapped: Vec<SubscribeSubject>,
     redundancy: Redundancy,
-}
-
-impl Configured {
-    fn local_subject(&self, entry: &model::Subscription) -> Option<String> {
-        let found = self.mapped.iter().find(|one| {
-            let is_author = match &one.author {
-                PeerRef::Key(key) => key.to_string() == entry.author,
-                PeerRef::Name(name) => Some(name) == entry.author_name.as_ref(),
-            };
-            is_author && Some(&one.stream) == entry.stream.as_ref() && one.subject.to_string() == entry.name
-        });
-        found.map(|one| one.local_subject().to_string())
-    }
 }
 
 impl Overview {
@@ -134,15 +119,12 @@ impl Overview {
 
     /// Applies the node's name and HTTP settings, at startup and after each reload.
     pub fn configure(&self, config: &Config) {
-        let subjects = config.subscribe.nats_subjects.iter();
-        let mapped = subjects.filter(|entry| entry.local_subject() != entry.subject).cloned().collect();
         let configured = Configured {
             name: config.name.clone(),
             api_token: config.api_token.clone(),
             require_token: config.api_require_token,
             health_format: config.health_format,
             s3_gateway: config.s3_gateway.clone().map(Arc::new),
-            mapped,
             redundancy: Redundancy::new(config),
         };
         *self.configured.write() = Arc::new(configured);
@@ -243,16 +225,14 @@ impl Overview {
         self.leading().map(|running| running.router.status()).unwrap_or_default()
     }
 
-    /// The router's status, with the fields of subscriptions that need the configuration or the history. Its cost grows with
+    /// The router's status, with the fields of subscriptions that need the history. Its cost grows with
     /// the number of entries, so a request takes only one.
     pub fn snapshot(&self) -> Status {
         let mut status = self.router_status();
-        let configured = self.configured();
         let now = SystemTime::now();
         for entry in &mut status.subscriptions {
             let progress = Progress::of(entry, &status.buckets, &status.transfers);
             let active = progress.filter(|_| entry.state == model::EntryState::Active);
-            entry.local_subject = configured.local_subject(entry);
             entry.percent_complete = progress.map(Progress::percent);
             entry.seconds_remaining =
                 active.and_then(|active| active.seconds_remaining(self.recorder.earlier_backlog(&entry.id, now)));
@@ -314,7 +294,7 @@ impl Overview {
         // The lists are empty if the router has stopped in between.
         let config_revision = revision.filter(|_| self.is_serving());
         let health = self.health_of(&status);
-        let Status { peers, invites, publications, subscriptions, buckets, transfers, .. } = status;
+        let Status { peers, invites, patterns, publications, subscriptions, buckets, transfers, .. } = status;
         let blobs = model::BlobTotals {
             count: buckets.values().map(|bucket| bucket.objects.messages).sum(),
             bytes: buckets.values().map(|bucket| bucket.objects.bytes).sum(),
@@ -342,6 +322,8 @@ impl Overview {
             health,
             peers,
             invites,
+            patterns,
+            is_truncated: false,
             publications,
             subscriptions,
             collections: self.collections(),

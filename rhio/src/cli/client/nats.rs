@@ -86,6 +86,10 @@ pub async fn leader_status(
         let result = status(client, wanted).await;
         let is_found = result.as_ref().is_ok_and(|reply| wanted.is_none_or(|wanted| reply.is_of(wanted)));
         if is_found || !config.ha_enabled || Instant::now() >= deadline {
+            // The tunnel has no size limit, but needs the node's key.
+            if is_found && wanted.is_some() && result.as_ref().is_ok_and(|reply| reply.status.is_truncated) {
+                return Tunnel::status(client, config).await.or(result);
+            }
             return result;
         }
         sleep(RETRY).await;

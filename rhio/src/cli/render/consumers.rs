@@ -4,7 +4,7 @@ use rhio_api::model::{ActiveSite, ConsumerRole, FollowedConsumer, NodeStatus, Su
 
 use super::View;
 use super::numbers::{count, duration};
-use super::sections::section;
+use super::sections::{listed, partial_section};
 use super::table::{Cell, Column, Row};
 use super::text::Tone;
 
@@ -19,10 +19,11 @@ pub(super) fn consumers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         Column::number("AGE"),
     ];
     let mut rows = Vec::new();
-    for subscription in &status.subscriptions {
+    for subscription in listed(&status.subscriptions, view) {
         rows.extend(subscription.consumers.iter().map(|consumer| row(subscription, consumer)));
     }
-    section("Consumers", &columns, &rows, view)
+    let total = status.subscriptions.iter().map(|entry| entry.consumers.len()).sum();
+    partial_section("Consumers", &columns, &rows, total, view)
 }
 
 fn row(subscription: &Subscription, consumer: &FollowedConsumer) -> Row {

@@ -3,6 +3,7 @@
 pub mod collections;
 mod consumers;
 pub mod numbers;
+mod patterns;
 mod sections;
 pub mod table;
 pub mod text;
@@ -18,6 +19,8 @@ pub struct View<'a> {
     pub colour: bool,
     /// The node's previous status. Counters that have grown since then are shown as rates.
     pub before: Option<&'a NodeStatus>,
+    /// Large patterns are not folded.
+    pub all: bool,
 }
 
 /// Renders the whole status, problems first, with a final newline. It has no control sequences except the view's
@@ -30,6 +33,7 @@ pub fn render(status: &NodeStatus, view: &View<'_>) -> String {
     lines.push(String::new());
     lines.extend(facts(status, view));
     for section in [
+        patterns::patterns(status, view),
         sections::subscriptions(status, view),
         consumers::consumers(status, view),
         sections::publications(status, view),
@@ -58,7 +62,10 @@ pub fn peers(status: &NodeStatus, view: &View<'_>) -> String {
 
 fn verdict(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     let health = &status.health;
-    let is_idle = status.publications.is_empty() && status.subscriptions.is_empty() && status.collections.is_empty();
+    let is_idle = status.publications.is_empty()
+        && status.subscriptions.is_empty()
+        && status.collections.is_empty()
+        && !status.is_truncated;
     let (word, tone) = match (health.status, health.ready) {
         (Verdict::Running, true) => ("Running", Tone::Good),
         (Verdict::Running, false) => ("Running", Tone::Warning),

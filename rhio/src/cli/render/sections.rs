@@ -1,5 +1,6 @@
 //! The tables of `rhio status`: subscriptions, publications, transfers, peers and invites.
 
+use rhio_api::model::folding::{Entry, fold};
 use rhio_api::model::{
     Blocker, CheckState, Direction, EntryErrors, EntryState, Kind, Lag, Losses, NodeStatus, Obstacle, OpenInvite, Peer,
     Publication, Side, Subscription, Totals, Transfer, Way, title,
@@ -21,13 +22,34 @@ const BAR: usize = 12;
 const OLD_ERROR: f64 = 600.0;
 
 pub(super) fn section(heading: &str, columns: &[Column], rows: &[Row], view: &View<'_>) -> Vec<String> {
-    if rows.is_empty() {
+    partial_section(heading, columns, rows, rows.len(), view)
+}
+
+/// A section with some of its `total` rows.
+pub(super) fn partial_section(
+    heading: &str,
+    columns: &[Column],
+    rows: &[Row],
+    total: usize,
+    view: &View<'_>,
+) -> Vec<String> {
+    if total == 0 {
         return Vec::new();
     }
-    let heading = format!("{heading} ({})", count(rows.len() as u64));
-    let mut lines = vec![paint(view.colour, Tone::Bold, &heading)];
-    lines.extend(table(columns, rows, view.width, view.colour));
+    let mut lines = vec![paint(view.colour, Tone::Bold, &format!("{heading} ({})", count(total as u64)))];
+    if !rows.is_empty() {
+        lines.extend(table(columns, rows, view.width, view.colour));
+    }
+    if total > rows.len() {
+        let note = format!("  {} from patterns not shown; --all lists them", count((total - rows.len()) as u64));
+        lines.push(paint(view.colour, Tone::Dim, &note));
+    }
     lines
+}
+
+/// The entries that get a row.
+pub(super) fn listed<'a, T: Entry>(entries: &'a [T], view: &View<'_>) -> Vec<&'a T> {
+    if view.all { entries.iter().collect() } else { fold(entries) }
 }
 
 fn state(state: EntryState) -> Cell {
@@ -172,7 +194,7 @@ fn forwarding(status: &NodeStatus, entry: &Subscription) -> Option<(Tone, String
 /// What a subscription replicates, where its row does not show that.
 fn source(entry: &Subscription) -> Option<(Tone, String)> {
     let mapped = entry.local_subject.as_ref().map(|local| format!(" as {local}"));
-    (entry.label.is_some() || mapped.is_some())
+    ((entry.label.is_some() && entry.pattern.is_none()) || mapped.is_some())
         .then(|| (Tone::Dim, format!("replicates {}{}", entry.name, mapped.unwrap_or_default())))
 }
 
@@ -259,8 +281,8 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
         ];
         Row { cells, notes }
     };
-    let rows: Vec<_> = status.subscriptions.iter().map(row).collect();
-    section("Subscriptions", &columns, &rows, view)
+    let rows: Vec<_> = listed(&status.subscriptions, view).into_iter().map(row).collect();
+    partial_section("Subscriptions", &columns, &rows, status.subscriptions.len(), view)
 }
 
 pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
@@ -283,7 +305,8 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
         let code = entry.blocker.code.as_ref().or(entry.errors.last_error_code.as_ref());
         let is_explained = is_explained(status, code, local, None);
         let mut notes = if is_explained { Vec::new() } else { error_notes(status, &entry.blocker, &entry.errors) };
-        notes.extend(entry.label.as_ref().map(|_| (Tone::Dim, format!("publishes {}", entry.name))));
+        let label = entry.label.as_ref().filter(|_| entry.pattern.is_none());
+        notes.extend(label.map(|_| (Tone::Dim, format!("publishes {}", entry.name))));
         let readers: Vec<_> = entry.readers.iter().filter_map(|reader| reader.name.as_deref()).collect();
         notes.extend((!readers.is_empty()).then(|| (Tone::Dim, format!("read by {}", readers.join(", ")))));
         if let Some(unreplicable) = entry.unreplicable.filter(|count| *count > 0) {
@@ -311,8 +334,8 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
         ];
         Row { cells, notes }
     };
-    let rows: Vec<_> = status.publications.iter().map(row).collect();
-    section("Publications", &columns, &rows, view)
+    let rows: Vec<_> = listed(&status.publications, view).into_iter().map(row).collect();
+    partial_section("Publications", &columns, &rows, status.publications.len(), view)
 }
 
 /// `#######-----  58 %`.

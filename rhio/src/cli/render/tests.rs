@@ -16,6 +16,7 @@ fn subscription(id: &str, kind: Kind, name: &str, into: &str) -> Subscription {
     Subscription {
         id: id.into(),
         label: None,
+        pattern: None,
         kind,
         name: name.into(),
         stream: (kind == Kind::Subject).then(|| into.into()),
@@ -64,6 +65,7 @@ fn publication(id: &str, kind: Kind, name: &str) -> Publication {
     Publication {
         id: id.into(),
         label: None,
+        pattern: None,
         kind,
         name: name.into(),
         stream: (kind == Kind::Subject).then(|| "energy".into()),
@@ -135,6 +137,8 @@ fn idle() -> NodeStatus {
         denied_subjects: Vec::new(),
         under_replicated: Vec::new(),
         invites: Vec::new(),
+        patterns: Vec::new(),
+        is_truncated: false,
         network_id: "rhio-default-network-1".into(),
         time: "2026-01-01T03:12:00Z".into(),
         started: "2026-01-01T00:00:00Z".into(),
@@ -243,7 +247,7 @@ fn busy() -> NodeStatus {
 }
 
 fn shown(status: &NodeStatus, width: usize) -> String {
-    render(status, &View { width, colour: false, before: None })
+    render(status, &View { width, colour: false, all: false, before: None })
 }
 
 fn assert_fits(text: &str, max: usize) {
@@ -296,7 +300,7 @@ fn names_replace_keys_and_an_offline_peer_is_one_fault() {
     }
     assert!(!text.contains(&AUTHOR[..10]), "{text}");
     assert_eq!((text.matches("not connected").count(), text.matches("does not answer").count()), (1, 1), "{text}");
-    let alone = peers(&status, &View { width: 80, colour: false, before: None });
+    let alone = peers(&status, &View { width: 80, colour: false, all: false, before: None });
     assert!(alone.contains(AUTHOR) && alone.contains("does not answer"), "{alone}");
 }
 
@@ -353,19 +357,19 @@ fn watching_shows_rates_and_only_of_the_same_process() {
     after.uptime_seconds += 2.0;
     after.subscriptions[0].applied = Totals { messages: 1024, bytes: 3 << 20 };
     after.publications[0].sealed.messages += 5000;
-    let text = render(&after, &View { width: 80, colour: false, before: Some(&before) });
+    let text = render(&after, &View { width: 80, colour: false, all: false, before: Some(&before) });
     assert!(text.contains("    now 12 messages/s, 1.0 MiB/s\n"), "{text}");
     assert!(text.contains("    now 2,500 messages/s, 0 B/s\n"), "{text}");
     assert_eq!(text.matches("now 0 objects/s, 0 B/s").count(), 2, "{text}");
     assert_fits(&text, 80);
     after.started = "2026-01-02T00:00:00Z".into();
-    assert!(!render(&after, &View { width: 80, colour: false, before: Some(&before) }).contains("now "));
+    assert!(!render(&after, &View { width: 80, colour: false, all: false, before: Some(&before) }).contains("now "));
 }
 
 #[test]
 fn colours_change_no_column() {
     let colourless = shown(&busy(), 80);
-    let coloured = render(&busy(), &View { width: 80, colour: true, before: None });
+    let coloured = render(&busy(), &View { width: 80, colour: true, all: false, before: None });
     let mut stripped = String::new();
     for (i, part) in coloured.split('\x1b').enumerate() {
         stripped.push_str(if i == 0 { part } else { part.split_once('m').expect("a whole code").1 });

@@ -18,6 +18,7 @@ const SCRIPT: &str = concat!(
     include_str!("dashboard/details.js"),
     include_str!("dashboard/faults.js"),
     include_str!("dashboard/commands.js"),
+    include_str!("dashboard/patterns.js"),
     include_str!("dashboard/entries.js"),
     include_str!("dashboard/objects.js"),
     include_str!("dashboard/collections.js"),

@@ -6,6 +6,7 @@
 mod collections;
 mod endpoints;
 mod import;
+mod truncate;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -151,13 +152,17 @@ fn log_denied(denied: &[String]) {
 
 async fn run_command(request: &Request, overview: &Overview, verb: Verb, as_json: bool) {
     match command::execute(overview, &request::Request { verb, payload: request.payload().clone() }, "nats").await {
-        Ok(outcome) if as_json => {
+        Ok(mut outcome) if as_json => {
+            if reply_json(request, &outcome).await {
+                return;
+            }
+            truncate::job(&mut outcome);
             if !reply_json(request, &outcome).await {
                 let reason = "the command ran, but its result is larger than the NATS server's max_payload; use HTTP";
                 reply_text(request, Err(CommandError::new(ErrorKind::TooLarge, reason))).await;
             }
         }
-        outcome => reply_text(request, outcome.map(|outcome| outcome.text().to_owned())).await,
+        outcome => reply_text(request, outcome.map(|outcome| outcome.text())).await,
     }
 }
 
@@ -186,8 +191,7 @@ async fn reply_identity(request: &Request, overview: &Overview) {
     }
 }
 
-/// Replies with the JSON of `/api/v1/status`. If that exceeds `max_payload`, the lists of obstacles are omitted; their counts
-/// remain, and HTTP serves them.
+/// Replies with the JSON of `/api/v1/status`. If that exceeds `max_payload`, it is truncated.
 async fn reply_status(request: &Request, overview: &Overview) {
     let mut status = overview.status().await;
     if let Err(refusal) = command::require_leader(overview) {
@@ -196,12 +200,14 @@ async fn reply_status(request: &Request, overview: &Overview) {
     if reply_json(request, &status).await {
         return;
     }
-    status.publications.iter_mut().for_each(|entry| entry.errors.obstacles.clear());
-    status.subscriptions.iter_mut().for_each(|entry| entry.errors.obstacles.clear());
-    if !reply_json(request, &status).await {
-        let reason = "the status is larger than the NATS server's max_payload; use HTTP instead: GET /api/v1/status";
-        reply_text(request, Err(CommandError::new(ErrorKind::TooLarge, reason))).await;
+    for step in truncate::STATUS_STEPS {
+        step(&mut status);
+        if reply_json(request, &status).await {
+            return;
+        }
     }
+    let reason = "the status is larger than the NATS server's max_payload; use HTTP instead: GET /api/v1/status";
+    reply_text(request, Err(CommandError::new(ErrorKind::TooLarge, reason))).await;
 }
 
 async fn reply_json(request: &Request, value: &(impl serde::Serialize + Sync)) -> bool {

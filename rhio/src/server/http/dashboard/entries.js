@@ -129,6 +129,10 @@ class Entries {
     this.entries = [];
     this.slots.filter.addEventListener("input", () => this.filter());
     this.slots.only.addEventListener("change", () => this.filter());
+    this.slots.all.addEventListener("click", () => {
+      this.all = !this.all;
+      this.filter();
+    });
   }
 
   begin(view) {
@@ -145,7 +149,6 @@ class Entries {
     show(this.section, entries.length > 0);
     text(slots.count, count(entries.length));
     show(slots.tools, entries.length > LONG_LIST);
-    this.list.show(entries, (entry) => entry.id, (view, entry) => this.update(view, entry));
     this.filter();
   }
 
@@ -160,7 +163,7 @@ class Entries {
     show(slots.why, Boolean(entry.waits_for) && isExplained(entry, entry.waits_for, entry.code));
     text(slots.name, entryName(entry));
     text(slots["toggle-name"], `Details of ${entryName(entry)}`);
-    text(slots.source, entry.label ? `${entry.name}: ` : "");
+    text(slots.source, entry.label && !(entry.pattern && entry.name === ">") ? `${entry.name}: ` : "");
     for (const cell of view.root.querySelectorAll("[colspan]")) attribute(cell, "colspan", entry.applied && status.commands_enabled ? "7" : "6");
     if (entry.applied) {
       text(slots.lead, bucket ? "objects into bucket " : "messages into stream ");
@@ -223,15 +226,25 @@ class Entries {
     const long = !slots.tools.hidden;
     const words = long ? slots.filter.value.trim().toLowerCase() : "";
     const only = long && slots.only.checked;
-    let shown = 0;
-    for (const view of this.list.views.values()) {
-      const entry = view.entry;
+    const fits = (entry) => {
       const fields = [entry.label, entry.name, entry.local_subject, entry.stream, bucketPath(entry), entry.author, entry.author_name,
         ...entry.readers.flatMap((reader) => [reader.public_key, reader.name])];
-      const fits = (!only || troubled(entry)) && (!words || fields.some((field) => field?.toLowerCase().includes(words)));
-      show(view.root, fits);
-      shown += Number(fits);
-    }
+      return (!only || troubled(entry)) && (!words || fields.some((field) => field?.toLowerCase().includes(words)));
+    };
+    // A row stays while it shows details or a command's outcome.
+    const isOpen = (view) => view && !(view.slots.details.hidden && view.slots["outcome-row"].hidden);
+    const folded = fold(this.entries, words || only ? fits : (entry) => severity(entry) < HEALTHY || isOpen(this.list.views.get(entry.id)));
+    const rows = this.all ? this.entries : folded;
+    this.list.show(rows, (entry) => entry.id, (view, entry) => {
+      this.update(view, entry);
+      show(view.root, fits(entry));
+    });
+    const shown = rows.filter(fits).length;
+    const hidden = this.entries.filter(fits).length - folded.filter(fits).length;
+    show(slots.table, rows.length > 0);
+    show(slots.fold, hidden > 0);
+    text(slots.folded, this.all ? "" : `${count(hidden)} from patterns not shown.`);
+    text(slots.all, this.all ? "Show fewer" : "Show all");
     text(slots.shown, words || only ? `${count(shown)} of ${count(this.entries.length)} shown` : "");
   }
 }

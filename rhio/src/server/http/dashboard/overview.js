@@ -53,9 +53,9 @@ function verdictMore(status) {
   if (status.ha?.leader === null) {
     parts.push("Publications, subscriptions and peers are unknown until a leader responds.");
   } else if (isIdle(status)) {
-    parts.push("Add entries to the publish or subscribe section of the configuration.");
+    parts.push(status.patterns?.length ? "No pattern has a match to replicate." : "Add entries to the publish or subscribe section of the configuration.");
   } else {
-    const active = (entries) => entries.filter((entry) => entry.state === "active").length;
+    const active = (entries) => count(entries.filter((entry) => entry.state === "active").length);
     if (status.subscriptions.length) parts.push(`${active(status.subscriptions)} of ${many(status.subscriptions.length, "subscription", "subscriptions")} active`);
     const paused = status.subscriptions.filter((entry) => entry.state === "paused").length;
     if (paused) parts.push(`${count(paused)} paused`);
@@ -218,6 +218,7 @@ function render() {
   showVerdict(status);
   showNode(status);
   showTiles(status);
+  showPatterns(status.patterns ?? []);
   subscriptions.show(status.subscriptions);
   publications.show(status.publications);
   show(byId("objects"), [...status.subscriptions, ...status.publications].some((entry) => entry.kind === "bucket"));

@@ -77,7 +77,8 @@ async function poll() {
   const begun = performance.now();
   try {
     await refresh();
-    Object.assign(contact, { failedSince: null, lastAnswer: status.time, pause: POLL });
+    const pause = Math.min(SLOWEST_POLL, Math.max(POLL, tracks.size * POLL_PER_ENTRY));
+    Object.assign(contact, { failedSince: null, lastAnswer: status.time, pause });
     document.body.removeAttribute("data-stale");
     document.body.removeAttribute("data-bare");
     attribute(byId("live"), "data-live", "yes");

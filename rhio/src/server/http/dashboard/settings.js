@@ -8,6 +8,12 @@ const SPAN = 300, STEP = 3;
 /** A list longer than this can be filtered. */
 const LONG_LIST = 8;
 const MOST_PROBLEMS = 5, MOST_TRANSFERS = 15, MOST_DOTS = 24, MOST_LISTED = 5;
+/** A pattern with more entries is folded, and lists at most this many. */
+const MAX_PER_PATTERN = 10;
+/** Seconds of lag from which an entry of a folded pattern is listed. */
+const NOTABLE_LAG = 10;
+/** A large status is polled less often: milliseconds for each entry, and the longest interval. */
+const POLL_PER_ENTRY = 5, SLOWEST_POLL = 4000;
 const OBJECTS_PER_PAGE = 50, ENTITIES_PER_PAGE = 20;
 /** How much of an entity is shown. */
 const MAX_PROPERTIES = 30, MAX_VALUE_CHARS = 300;
