@@ -10,6 +10,7 @@ mod hostile;
 mod numbers;
 mod objects;
 mod page;
+mod patterns;
 mod quoting;
 mod secure;
 mod verdict;

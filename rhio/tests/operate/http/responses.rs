@@ -184,6 +184,7 @@ async fn the_nats_service_is_listed_and_returns_the_status() {
         "remove-peer",
         "resume",
         "resync",
+        "show-peer",
         "status",
         "unpin",
         "verify",
