@@ -35,6 +35,9 @@ pub mod log;
 pub mod messages;
 pub mod object;
 pub mod objects;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+pub mod patterns;
 pub mod peers;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]

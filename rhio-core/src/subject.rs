@@ -18,7 +18,7 @@
 
 use std::fmt;
 
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use thiserror::Error;
 
 /// Longest subject that rhio handles, in bytes. The server's default `max_control_line` is 4096 bytes for a whole
@@ -85,6 +85,11 @@ impl Filter {
             return Err(SubjectError::FullWildcardNotLast);
         }
         Ok(Self(text.into()))
+    }
+
+    /// `>`, which matches every subject.
+    pub fn all() -> Self {
+        Self(">".into())
     }
 
     /// The filter's text.
@@ -179,6 +184,12 @@ impl fmt::Debug for Filter {
 impl Serialize for Filter {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Filter {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::parse(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
     }
 }
 

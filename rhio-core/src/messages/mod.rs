@@ -2,6 +2,9 @@
 
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
+pub mod capture;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod consumers;
 pub mod headers;
 #[cfg(feature = "unstable")]

@@ -4,6 +4,8 @@ pub mod address;
 pub mod nats;
 pub mod net;
 #[allow(missing_docs)]
+pub mod patterns;
+#[allow(missing_docs)]
 pub mod router;
 #[allow(missing_docs)]
 pub mod streams;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::net::NodeEndpoint;
+pub use super::patterns::Selector;
 pub use super::streams::{ConsumerPatterns, CreateStream};
 use crate::id::PublicKey;
 use crate::messages::signed::Signatures;
@@ -15,6 +16,7 @@ pub use crate::messages::subscriber::start::Start;
 pub use crate::messages::subscriber::write_strategy::WriteOptions;
 pub use crate::objects::keys::{KeyFilter, KeyPatterns};
 pub use crate::objects::subscriber::transfer_plan::Deletes;
+use crate::peers::access::Readers;
 use crate::secret::Secret;
 use crate::subject::Filter;
 
@@ -56,6 +58,28 @@ pub struct DesiredEntries {
     pub subscribe: Subscribe,
     /// Streams whose missing messages a layer above recovers from other peers. A loss there does not degrade health.
     pub repaired_streams: Vec<String>,
+}
+
+impl DesiredEntries {
+    /// The peers that may read a publication. Names that are not among `nodes` are ignored.
+    pub fn readers(&self, nodes: &[Node], allow: Option<&[PeerRef]>) -> Readers {
+        let allow: Option<Vec<PublicKey>> =
+            allow.map(|peers| peers.iter().filter_map(|peer| peer.resolve(nodes)).collect());
+        Readers::of(self.is_open, &nodes.iter().map(|node| node.public_key).collect(), allow.as_deref())
+    }
+
+    pub fn has_stream_patterns(&self) -> bool {
+        !self.publish.streams.is_empty() || !self.subscribe.streams.is_empty()
+    }
+
+    pub fn has_bucket_patterns(&self) -> bool {
+        !self.publish.bucket_patterns.is_empty() || !self.subscribe.bucket_patterns.is_empty()
+    }
+
+    /// Whether it selects streams or buckets by pattern.
+    pub fn has_source_patterns(&self) -> bool {
+        self.has_stream_patterns() || self.has_bucket_patterns()
+    }
 }
 
 /// Checks the name of a node or an entry. A valid one needs no escaping in URLs, shells, subjects and labels, and is not a
@@ -124,12 +148,26 @@ pub struct Publish {
     pub s3_buckets: Vec<PublishBucket>,
     /// Subjects of local streams. On one stream, no two of them are the same or overlap in part.
     pub nats_subjects: Vec<PublishSubject>,
+    pub streams: Vec<PublishStreams>,
+    /// The configured `s3_buckets` whose `bucket` is a pattern.
+    pub bucket_patterns: Vec<PublishBucket>,
+}
+
+/// Whole streams, KV buckets and object stores. The other fields are as in [`PublishSubject`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PublishStreams {
+    pub name: Option<String>,
+    pub selector: Selector,
+    pub allow: Option<Vec<PeerRef>>,
+    pub consumers: ConsumerPatterns,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PublishBucket {
     /// A label for commands and status.
     pub name: Option<String>,
+    /// The name of the pattern that it was expanded from.
+    pub pattern: Option<String>,
     pub bucket: String,
     pub filter: KeyFilter,
     /// Keys that are signed only after the data written before them. `None`: those of Spark, Delta and Iceberg.
@@ -144,6 +182,8 @@ pub struct PublishBucket {
 pub struct PublishSubject {
     /// A label for commands and status.
     pub name: Option<String>,
+    /// The name of the pattern that it was expanded from.
+    pub pattern: Option<String>,
     pub subject: Filter,
     /// The local stream that captures it.
     pub stream: String,
@@ -163,16 +203,41 @@ pub struct Subscribe {
     pub s3_buckets: Vec<SubscribeBucket>,
     /// Other nodes' subjects. No two of one author into one local stream overlap.
     pub nats_subjects: Vec<SubscribeSubject>,
+    pub streams: Vec<SubscribeStreams>,
+    /// The configured `nats_subjects` whose author's name is a pattern. Their variables are not replaced yet.
+    pub subject_patterns: Vec<SubscribeSubject>,
+    /// The configured `s3_buckets` whose author's name or `remote_bucket` is a pattern, likewise.
+    pub bucket_patterns: Vec<SubscribeBucket>,
+}
+
+/// Other nodes' whole streams, each into a stream of the same name. The other fields are as in [`SubscribeSubject`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubscribeStreams {
+    pub name: Option<String>,
+    /// A name may be a pattern.
+    pub author: PeerRef,
+    pub selector: Selector,
+    /// The most streams that it replicates, including the copies whose source is gone.
+    pub max_streams: usize,
+    /// Only its overrides apply.
+    pub create: CreateStream,
+    pub writes: WriteOptions,
+    pub consumers: ConsumerPatterns,
+    pub paused: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubscribeBucket {
     /// A label for commands and status.
     pub name: Option<String>,
+    /// The name of the pattern that it was expanded from.
+    pub pattern: Option<String>,
     /// Its name at the author.
     pub remote_bucket: String,
     /// The local bucket for its objects. `None` only with [`Fetch::OnDemand`].
     pub local_bucket: Option<String>,
+    /// A missing local bucket is created.
+    pub create: bool,
     /// Which objects it stores.
     pub fetch: Fetch,
     pub author: PeerRef,
@@ -242,7 +307,11 @@ impl Fetch {
 pub struct SubscribeSubject {
     /// A label for commands and status.
     pub name: Option<String>,
+    /// The name of the pattern that it was expanded from.
+    pub pattern: Option<String>,
     pub subject: Filter,
+    /// The only stream of the author that it reads; `None` for all that publish the subject.
+    pub source_stream: Option<String>,
     /// The local stream that must capture it.
     pub stream: String,
     pub author: PeerRef,

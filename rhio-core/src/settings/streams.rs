@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use super::patterns::matches;
 use crate::subject::Filter;
 
 /// Selects durable consumers by name. `*` matches any run of characters.
@@ -35,13 +36,6 @@ pub fn is_jetstream_name(name: &str) -> bool {
     (1..=255).contains(&name.len()) && !name.contains(is_invalid)
 }
 
-fn matches(pattern: &str, name: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let Some(rest) = parts.next().and_then(|first| name.strip_prefix(first)) else { return false };
-    let Some(last) = parts.next_back() else { return rest.is_empty() };
-    parts.try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)).is_some_and(|rest| rest.ends_with(last))
-}
-
 /// How a created destination stream differs from its source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CreateStream {
@@ -49,6 +43,8 @@ pub struct CreateStream {
     pub subjects: Vec<Filter>,
     /// Other settings, by their names in JetStream's API.
     pub overrides: BTreeMap<&'static str, StreamSetting>,
+    /// If all nodes of a pattern write to the stream: their local subjects, including those of nodes that join later.
+    pub shared_filter: Option<Filter>,
 }
 
 /// A value in a stream's configuration.
@@ -60,20 +56,4 @@ pub enum StreamSetting {
     Number(i64),
     /// A policy or a description.
     Text(String),
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_pattern_matches_whole_names() {
-        for (pattern, name) in [("*", "a"), ("a", "a"), ("a*", "a"), ("*-eu", "b-eu"), ("a*b*c", "abbcc"), ("**", "a")]
-        {
-            assert!(matches(pattern, name), "{pattern} {name}");
-        }
-        for (pattern, name) in [("a", "ab"), ("b", "ab"), ("a*a", "a"), ("*b*b", "ab"), ("a*", "A")] {
-            assert!(!matches(pattern, name), "{pattern} {name}");
-        }
-    }
 }

@@ -1,12 +1,12 @@
 //! Derives a missing destination stream's configuration from that of the source stream, which its author (the
 //! publishing node) has sent, and from the subscription's `create` overrides. No IO.
 
+use rhio_core::messages::capture::{self, SubjectsError};
 use rhio_core::settings::router::CreateStream;
 use rhio_core::subject::Filter;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-use super::subjects::{self, SubjectsError};
 use crate::jetstream::limits::MESSAGE_OVERHEAD;
 use crate::jetstream::types::{DiscardPolicy, RetentionPolicy, StreamConfig};
 
@@ -102,7 +102,7 @@ impl Plan<'_> {
             return Err(PlanError::SharedLimit(limit));
         }
         let subjects = match self.create.subjects.as_slice() {
-            [] => subjects::derive(self.stream, self.filters, inbox_prefix)?,
+            [] => capture::derive(self.stream, self.filters, inbox_prefix)?,
             explicit => explicit.to_vec(),
         };
         config.subjects = subjects.iter().map(Filter::to_string).collect();
@@ -242,7 +242,7 @@ mod tests {
     ) -> Result<StreamConfig, PlanError> {
         let mut settings = copied(json!(StreamConfig::default()).as_object().unwrap());
         settings.extend(source.as_object().unwrap().clone());
-        let create = CreateStream { subjects: Vec::new(), overrides: overrides.iter().cloned().collect() };
+        let create = CreateStream { overrides: overrides.iter().cloned().collect(), ..CreateStream::default() };
         let filters = [Filter::parse("s.>").unwrap()];
         let plan = Plan {
             stream: "S",

@@ -1,12 +1,26 @@
 //! Derives the subjects of a destination stream that rhio creates from the filters of the subscriptions that write to
 //! it. It refuses those through which the publishing node (the author) could reach an API of NATS or rhio.
 
-use rhio_core::subject::Filter;
 use thiserror::Error;
 
-/// First tokens of the requests and state of NATS and rhio. An author could write to them if a stream captured them.
-const RESERVED: [&str; 11] =
-    ["$JS", "$JSC", "$NRG", "$SYS", "$SRV", "$MQTT", "$RHIO", "_INBOX", "rhio", "rhio-deltas", "rhio-index"];
+use crate::subject::Filter;
+
+/// First tokens of the requests, replies and state of NATS and rhio. An author could write to them if a stream captured them.
+const RESERVED: [&str; 13] = [
+    "$JS",
+    "$JSC",
+    "$NRG",
+    "$SYS",
+    "$SRV",
+    "$MQTT",
+    "$RHIO",
+    "_INBOX",
+    "_R_",
+    "_GR_",
+    "rhio",
+    "rhio-deltas",
+    "rhio-index",
+];
 
 /// Why the subjects do not follow from the subscriptions.
 #[derive(Debug, PartialEq, Eq, Error)]
@@ -22,7 +36,7 @@ pub enum SubjectsError {
 }
 
 /// Disjoint subjects that cover `filters`.
-pub(super) fn derive(stream: &str, filters: &[Filter], inbox_prefix: &str) -> Result<Vec<Filter>, SubjectsError> {
+pub fn derive(stream: &str, filters: &[Filter], inbox_prefix: &str) -> Result<Vec<Filter>, SubjectsError> {
     let store = store_subjects(stream);
     if !store.is_empty() {
         return match filters.iter().find(|filter| !store.iter().any(|subject| subject.overlaps(filter))) {

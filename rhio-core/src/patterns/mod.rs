@@ -1,0 +1,35 @@
+//! Expands the entries that select streams, buckets or nodes by name into ordinary publications and subscriptions.
+//!
+//! [`expand`] is a function of the configuration and the [`Facts`]: the local streams and buckets, each author's
+//! [`Listing`], and the stored [`Record`] of each source that was accepted before.
+
+mod buckets;
+mod expansion;
+mod facts;
+mod listing;
+mod nodes;
+mod publish;
+mod report;
+mod streams;
+#[cfg(test)]
+mod tests;
+
+pub use expansion::Expansion;
+pub use facts::{Facts, Input, LocalStream, Record, SourceId, StreamKind};
+pub use listing::{ListedSubject, Listing, Source, SourceKind};
+pub use report::{Match, Outcome, Reason, Report};
+
+use crate::id::PublicKey;
+use crate::settings::router::{DesiredEntries, Node};
+
+/// `nodes` has the configured and the joined peers.
+pub fn expand(configured: &DesiredEntries, nodes: &[Node], me: PublicKey, facts: &Facts) -> Expansion {
+    let cx = facts::Context { configured, nodes, me, facts: &facts.without_replaced() };
+    let mut expansion = Expansion { entries: configured.clone(), ..Expansion::default() };
+    publish::streams(&cx, &mut expansion);
+    publish::buckets(&cx, &mut expansion);
+    nodes::expand(&cx, &mut expansion);
+    streams::expand(&cx, &mut expansion);
+    buckets::expand(&cx, &mut expansion);
+    expansion
+}
