@@ -9,6 +9,7 @@ pub mod fault;
 pub mod jetstream;
 mod leader;
 pub mod lease;
+pub mod listing;
 pub mod managed;
 pub mod provision;
 pub mod read;

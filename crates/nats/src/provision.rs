@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rhio_core::subject::Filter;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use thiserror::Error;
 
 use crate::client::Client;
@@ -18,7 +18,6 @@ use crate::read::single::get_lossy;
 use crate::source::SourceError;
 
 mod plan;
-mod subjects;
 
 pub use plan::{Plan, PlanError};
 
@@ -94,6 +93,22 @@ pub async fn create(client: &Client, plan: &Plan<'_>, state_stream: &str) -> Res
         return Ok(());
     };
     client.jetstream.get_stream(plan.stream).await.map(drop).map_err(|_| error)
+}
+
+/// Replaces a stream's subjects if they still are `current`, and returns whether they were.
+pub async fn replace_subjects(
+    client: &Client,
+    stream: &str,
+    current: &[Filter],
+    new: &[Filter],
+) -> Result<bool, jetstream::Error> {
+    let mut pooled = client.pool.checkout().await?;
+    let mut jetstream = client.jetstream.over(&mut pooled, REQUEST_TIMEOUT);
+    let mut config = jetstream.stream_config(stream).await?;
+    if config.insert("subjects".to_owned(), json!(new)) != Some(json!(current)) {
+        return Ok(false);
+    }
+    jetstream.update_stream(stream, &config).await.map(|()| true)
 }
 
 /// Creates the stream with a `max_bytes` that holds a full source of the smallest messages plus rhio's headers. If NATS

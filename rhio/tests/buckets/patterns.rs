@@ -145,6 +145,21 @@ async fn the_same_entries_at_both_sites_neither_echo_nor_bring_back_a_bucket() {
     finish(a, b).await;
 }
 
+#[tokio::test]
+async fn renamed_copies_do_not_multiply_between_two_sites() {
+    let (mut a, mut b) = pair(Kind::Folder, Kind::Folder).await;
+    let mut sections = json!({ "publish": publish(), "subscribe": subscribe("*") });
+    sections["subscribe"]["s3_buckets"][0]["local_bucket"] = json!("{bucket}-copy");
+    configure(&mut a, &[&b], &sections);
+    configure(&mut b, &[&a], &sections);
+    add(&a, "cam-1").await;
+    start(&mut a, &mut b).await;
+    wait_for_keys(&b, "cam-1-copy", &["k"]).await;
+    wait_for_match(&a, SUBSCRIBE, "cam-1-copy", Some("skipped")).await;
+    assert!(!a.folder().join("cam-1-copy-copy").exists());
+    finish(a, b).await;
+}
+
 /// Whether a node has an index or a folder watch open.
 fn has_open_files(cluster: &Cluster) -> bool {
     let open = fs::read_dir(format!("/proc/{}/fd", cluster.rhio.process_id())).unwrap().flatten();
@@ -192,7 +207,8 @@ async fn an_unmounted_root_is_an_error_and_no_empty_list() {
     std::os::unix::fs::symlink(root.join(".hidden"), root.join("link")).unwrap();
     start(&mut a, &mut b).await;
     wait_for_keys(&b, "cam-1", &["k"]).await;
-    wait_for_pattern(&a, PUBLISH, |pattern| pattern["matches"].as_array().unwrap().len() == 1).await;
+    wait_for_pattern(&a, PUBLISH, |pattern| pattern["matches"].as_array().unwrap().len() == 2).await;
+    wait_for_match(&a, PUBLISH, "two words", Some("skipped")).await;
 
     a.rhio.terminate().await;
     fs::rename(&root, a.folder().join("drive")).unwrap();

@@ -16,6 +16,7 @@ mod ha;
 mod identity;
 mod metered;
 mod mixed;
+mod patterns;
 mod queues;
 mod receipts;
 mod upgrades;

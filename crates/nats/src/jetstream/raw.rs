@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use super::Error;
 use super::consumer::ConsumerPage;
@@ -28,6 +28,11 @@ struct Outcome {
     success: bool,
 }
 
+#[derive(Deserialize)]
+struct Configured {
+    config: Map<String, Value>,
+}
+
 impl<'a> RawRequests<'a> {
     pub fn new(api: &'a Api, exchange: &'a mut Exchange, timeout: Duration) -> Self {
         Self { api, exchange, timeout }
@@ -40,6 +45,20 @@ impl<'a> RawRequests<'a> {
     /// The name of a stream that captures a subject.
     pub async fn stream_by_subject(&mut self, subject: &str) -> Result<Option<String>, Error> {
         self.request("STREAM.NAMES", encode(&json!({ "subject": subject }))).await.map(StreamNames::last)
+    }
+
+    /// A page of `STREAM.NAMES` or `STREAM.LIST`.
+    pub async fn page<T: DeserializeOwned>(&mut self, request: &str, offset: usize) -> Result<T, Error> {
+        self.request(request, encode(&json!({ "offset": offset }))).await
+    }
+
+    /// A stream's configuration with the settings that rhio does not know, which an update must not drop.
+    pub async fn stream_config(&mut self, stream: &str) -> Result<Map<String, Value>, Error> {
+        self.request(&format!("STREAM.INFO.{stream}"), Bytes::new()).await.map(|info: Configured| info.config)
+    }
+
+    pub async fn update_stream(&mut self, stream: &str, config: &Map<String, Value>) -> Result<(), Error> {
+        self.request::<IgnoredAny>(&format!("STREAM.UPDATE.{stream}"), encode(config)).await.map(drop)
     }
 
     pub async fn stream_info(&mut self, stream: &str) -> Result<StreamSummary, Error> {

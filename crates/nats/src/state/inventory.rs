@@ -138,11 +138,19 @@ impl StateStore {
 
     /// The subjects under a filter, each with the node that it belongs to.
     pub(super) async fn matching(&self, filter: &str) -> Result<Vec<(PublicKey, StateSubject)>, StateError> {
+        self.matching_up_to(filter, MAX_SUBJECTS).await
+    }
+
+    pub(super) async fn matching_up_to(
+        &self,
+        filter: &str,
+        limit: usize,
+    ) -> Result<Vec<(PublicKey, StateSubject)>, StateError> {
         let parse = |subject: String| {
             let node = subject.split('.').nth(1)?.parse().ok()?;
             Some((node, StateSubject::parse(node, &subject)?))
         };
-        Ok(self.stream.subjects(filter, MAX_SUBJECTS).await?.into_iter().filter_map(parse).collect())
+        Ok(self.stream.subjects(filter, limit).await?.into_iter().filter_map(parse).collect())
     }
 
     async fn log_subjects(&self) -> Result<Vec<(LogId, LogSubject)>, StateError> {

@@ -22,6 +22,9 @@ use super::stream::StateMessage;
 use super::subject::{StatePattern, StateSubject};
 use super::{StateError, StateStore};
 
+/// The most records of patterns' sources that are listed.
+const MAX_MATCHED: usize = 100_000;
+
 impl StateStore {
     /// Stores the filter of a subscription that writes to the incarnation `created` of a destination stream, unless it has one.
     pub async fn put_filter(
@@ -142,6 +145,16 @@ impl StateStore {
     /// The state of a multipart upload. `name` is one subject token.
     pub async fn upload(&self, name: &str) -> Result<(RecordHandle, Option<Bytes>), StateError> {
         self.raw_record(&StateSubject::Upload(name.to_owned())).await
+    }
+
+    /// The records of the sources that patterns have accepted.
+    pub async fn matched_sources(&self) -> Result<Vec<Bytes>, StateError> {
+        self.last_of_each(&StatePattern::Matched).await
+    }
+
+    /// Their subjects, under every node key.
+    pub async fn matched_source_subjects(&self) -> Result<Vec<(PublicKey, StateSubject)>, StateError> {
+        self.matching_up_to(&StatePattern::Matched.of("*"), MAX_MATCHED).await
     }
 
     pub async fn uploads(&self) -> Result<Vec<Bytes>, StateError> {

@@ -38,6 +38,7 @@
 //! | `suspects.<subscription>` | JSON: the keys on which an earlier leader's request may still take effect |
 //! | `receipt.<name>` | a subscriber's latest receipt for one log and subscription |
 //! | `coverage.<name>` | JSON: what a destination stream stores of a log, or keys that a bucket has lost |
+//! | `matched.<key>` | JSON: a stream or bucket that a pattern has accepted from an author |
 //! | `peers` | JSON: the joined peers and the hashes of invites |
 //! | `lease` | JSON: which of the node's processes is the leader; only the last message counts |
 //! | `server.<log>` | the id of the NATS server that acknowledged the end of an own log |
@@ -111,6 +112,7 @@ pub enum StateSubject {
     Suspects(String),
     Receipt(String),
     Coverage(String),
+    Matched(String),
     Peers,
     Lease,
     Server(LogId),
@@ -175,6 +177,7 @@ impl StateSubject {
             Self::Suspects(id) => format!("{prefix}.suspects.{id}"),
             Self::Receipt(name) => format!("{prefix}.receipt.{name}"),
             Self::Coverage(name) => format!("{prefix}.coverage.{name}"),
+            Self::Matched(key) => format!("{prefix}.matched.{key}"),
             Self::Peers => format!("{prefix}.peers"),
             Self::Lease => format!("{prefix}.lease"),
             Self::Server(log) => format!("{prefix}.server.{log}"),
@@ -236,6 +239,7 @@ impl StateSubject {
             ["suspects", id] => Self::Suspects(id.to_owned()),
             ["receipt", name] => Self::Receipt(name.to_owned()),
             ["coverage", name] => Self::Coverage(name.to_owned()),
+            ["matched", key] => Self::Matched(key.to_owned()),
             ["peers"] => Self::Peers,
             ["lease"] => Self::Lease,
             ["server", log] => Self::Server(log.parse().ok()?),
@@ -280,6 +284,7 @@ pub enum StatePattern {
     CatalogProgress(String),
     /// What was sent of a published queue, by the queue's id.
     Sent(String),
+    Matched,
     Grants,
     Receipts,
     Forks,
@@ -305,6 +310,7 @@ impl StatePattern {
             Self::Checkpoints(subscription) => format!("{prefix}.ops.*.*.{subscription}"),
             Self::CatalogProgress(subscription) => format!("{prefix}.landed.*.{subscription}"),
             Self::Sent(stream) => format!("{prefix}.sent.{stream}.>"),
+            Self::Matched => format!("{prefix}.matched.*"),
             Self::Grants => format!("{prefix}.charter.>"),
             Self::Receipts => format!("{prefix}.receipt.*"),
             Self::Forks => format!("{prefix}.fork.>"),

@@ -29,6 +29,10 @@ pub const DIGESTS: &str = "stream-digests";
 pub const INSTANCE: &str = "instance-id";
 /// Service and capability: the publisher's signed statements of which messages it no longer holds.
 pub const OMISSIONS: &str = "log-omissions";
+/// Service and capability: the streams, subjects and buckets that the asking node may read.
+pub const PUBLICATIONS: &str = "publications";
+/// Service under the capability [`PUBLICATIONS`]: the sender's list has changed since this node fetched it.
+pub const PUBLICATIONS_CHANGED: &str = "publications-changed";
 
 /// The payload of a [`REQUEST`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@
 //! | `serve` | serves the streams that peers open |
 //! | `membership` | invites, joins and gossip |
 //! | `reconcile` | starts and stops workers to match the configuration and the `roster` of peers that joined by invite |
+//! | `patterns` | lists streams, buckets and peers' publications, for the entries that select them by name |
 //! | `notices` | exchanges warnings about blocked or incomplete publications with peers |
 //! | `follower` | keeps the bucket indexes current on a standby, which has no router |
 
@@ -48,6 +49,7 @@ mod contexts;
 mod follower;
 mod membership;
 mod notices;
+mod patterns;
 mod queries;
 mod reconcile;
 mod reply;
@@ -62,6 +64,8 @@ use contexts::Contexts;
 pub use follower::{FollowerReport, IndexFollower};
 use membership::gossip::AdvertisedLogs;
 use membership::{Membership, gossip};
+use patterns::listings::Listings;
+use patterns::local::{self, StreamPoller};
 pub use queries::catalog::{BucketPage, BucketQuery, CatalogInfo, CatalogObject, CatalogPage, CatalogQuery, ObjectRef};
 pub use queries::objects::{ObjectPage, is_object_cursor};
 pub use queries::proofs::ProofRequest;
@@ -203,10 +207,28 @@ impl Router {
             jobs: Default::default(),
         };
         router.reconcile(desired);
+        router.spawn_reconciler_inputs(gate.clone());
         router.spawn_background(connections, gate);
         let serving = serve::run(router.contexts.clone(), router.peer_requests(), incoming, router.tasks.clone());
         router.tasks.tracker.spawn(serving);
         router
+    }
+
+    /// The roster is loaded after the patterns' records, so that the gate opens with both in effect.
+    fn spawn_reconciler_inputs(&self, gate: RosterGate) {
+        let tasks = self.tasks.clone();
+        let contexts = self.contexts.clone();
+        let reconciler = Arc::clone(&self.reconciler);
+        let membership = Arc::clone(&self.membership);
+        let listings = Listings::serve(Arc::clone(&contexts.replication), Arc::clone(&reconciler), &self.peer_requests);
+        self.tasks.spawn_cancellable(async move {
+            let streams = StreamPoller::start(contexts.clone(), Arc::clone(&reconciler)).await;
+            tasks.spawn_cancellable(async move { membership.store.run().await });
+            tasks.spawn_cancellable(local::poll_buckets(contexts, reconciler));
+            gate.loaded(None).await;
+            tasks.spawn_cancellable(listings.run());
+            streams.run().await;
+        });
     }
 
     fn spawn_background(&self, connections: mpsc::Receiver<Connection>, gate: RosterGate) {
@@ -215,9 +237,8 @@ impl Router {
         let links = replication.links.clone();
         let grants = Arc::clone(&replication.grants);
         let cx = Arc::clone(replication);
-        let membership = Arc::clone(&self.membership);
         let reconciler = Arc::clone(&self.reconciler);
-        tasks.spawn_cancellable(async move { membership.store.run().await });
+        let loaded = gate.clone();
         tasks.spawn_cancellable(async move {
             loop {
                 tokio::time::sleep(REMIND_INTERVAL).await;
@@ -253,7 +274,11 @@ impl Router {
             tasks.spawn(|stop| notifications::run(Arc::clone(objects), subject, stop));
         }
         let cx = Arc::clone(objects);
-        tasks.spawn_cancellable(async move { checkpoint::abort_orphans(&cx).await });
+        tasks.spawn_cancellable(async move {
+            // The destinations of patterns are unknown until then.
+            loaded.loaded(None).await;
+            checkpoint::abort_orphans(&cx).await;
+        });
     }
 
     /// Starts and stops workers to match `desired`. Unchanged entries are not interrupted.

@@ -10,17 +10,16 @@ use super::write::sync_folder;
 use super::{mounts, volumes};
 use crate::bucket::MAX_BUCKETS;
 
-/// The folders in `root` that have a bucket's name, which hidden ones and `lost+found` do not. A pattern must not
-/// publish what a symbolic link points to, so links are left out.
+/// The folders in `root` except hidden ones and `lost+found`, even if no bucket can have their name.
+/// A pattern must not publish what a symbolic link points to, so links are left out.
 pub fn names(root: &Path) -> io::Result<BTreeSet<String>> {
     mounts::require_mounted(root)?;
     let mut names = BTreeSet::new();
     for entry in fs::read_dir(root)? {
         let entry = entry?;
-        if let Some(name) = entry.file_name().to_str().filter(|name| is_bucket_name(name))
-            && entry.file_type()?.is_dir()
-        {
-            names.insert(name.to_owned());
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if !name.starts_with('.') && name != "lost+found" && entry.file_type()?.is_dir() {
+            names.insert(name);
         }
         if names.len() > MAX_BUCKETS {
             return Err(io::Error::other(format!("it has more than {MAX_BUCKETS} folders")));

@@ -13,6 +13,7 @@ use std::time::Duration;
 use p2panda_core::SigningKey;
 use rhio_api::model::StandbyIndexes;
 use rhio_core::id::PublicKey;
+use rhio_core::patterns::{self, Facts};
 use rhio_core::settings::router::DesiredEntries;
 use rhio_core::throttle::Throttle;
 use rhio_nats::state::subject::StateSubject;
@@ -23,6 +24,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
+use super::patterns::records::RecordStore;
 use super::reconcile::names;
 use super::roster::Roster;
 use crate::objects::index::IndexDir;
@@ -57,13 +59,15 @@ pub struct IndexFollower {
 #[derive(Clone)]
 struct Configured {
     entries: DesiredEntries,
-    /// A subscription is built around its bucket. The follower sends it no request.
+    /// A subscription is built around its bucket. The follower only lists the buckets, for patterns.
     buckets: Buckets,
 }
 
 impl Configured {
     fn count(&self) -> u64 {
-        (self.entries.publish.s3_buckets.len() + self.entries.subscribe.s3_buckets.len()) as u64
+        let DesiredEntries { publish, subscribe, .. } = &self.entries;
+        let patterns = publish.bucket_patterns.len() + subscribe.bucket_patterns.len();
+        (publish.s3_buckets.len() + subscribe.s3_buckets.len() + patterns) as u64
     }
 }
 
@@ -84,6 +88,7 @@ impl IndexFollower {
             state,
             indexes,
             entries: Vec::new(),
+            listing_error: None,
             descriptors: Descriptors::default(),
             reports,
             warnings: Throttle::new(LOG_INTERVAL),
@@ -128,6 +133,8 @@ struct Rounds {
     state: Arc<StateStore>,
     indexes: IndexDir,
     entries: Vec<Entry>,
+    /// Why the buckets that patterns publish are unknown.
+    listing_error: Option<Diagnostic>,
     descriptors: Descriptors,
     reports: watch::Sender<FollowerReport>,
     warnings: Throttle<Instant>,
@@ -158,7 +165,8 @@ impl Rounds {
 
     async fn round(&mut self, configured: &Configured) -> Result<(), StateError> {
         let roster = if configured.count() == 0 { Roster::default() } else { self.roster().await? };
-        self.reconcile(configured, &roster);
+        let facts = self.facts(configured).await?;
+        self.reconcile(configured, &roster, &facts);
         self.descriptors.start_round();
         for position in 0..self.entries.len() {
             self.update(position).await;
@@ -177,10 +185,24 @@ impl Rounds {
         }
     }
 
+    /// What the leader expands bucket patterns from. The sources that it has stored stand in for its peers' listings.
+    async fn facts(&mut self, Configured { entries, buckets }: &Configured) -> Result<Facts, StateError> {
+        let mut facts = Facts::default();
+        if !entries.subscribe.bucket_patterns.is_empty() {
+            facts.records = RecordStore::load(Arc::clone(&self.state), self.key.verifying_key().into()).await?.stored;
+        }
+        self.listing_error = None;
+        if !entries.publish.bucket_patterns.is_empty() {
+            facts.buckets = buckets.names().await.map_err(|error| self.listing_error = Some(error)).ok();
+        }
+        Ok(facts)
+    }
+
     /// Keeps the unchanged entries. One that the leader cannot start is left out.
-    fn reconcile(&mut self, configured: &Configured, roster: &Roster) {
+    fn reconcile(&mut self, configured: &Configured, roster: &Roster, facts: &Facts) {
         let me = PublicKey::from(self.key.verifying_key());
-        let desired = names::resolve(&configured.entries, roster, me).desired;
+        let expansion = patterns::expand(&configured.entries, &roster.nodes(&configured.entries.nodes), me, facts);
+        let desired = names::resolve(&expansion.entries, roster, me).desired;
         let mut before = std::mem::take(&mut self.entries);
         for source in Source::all(&desired, &configured.buckets, me) {
             let unchanged = before.iter().position(|entry| entry.source.is_same(&source));
@@ -216,6 +238,10 @@ impl Rounds {
 
     fn publish(&self) {
         let mut indexes = StandbyIndexes::default();
+        if let Some(error) = &self.listing_error {
+            indexes.failed += 1;
+            set_error(&mut indexes, error);
+        }
         for entry in &self.entries {
             match entry.error() {
                 Some(error) => {

@@ -1,13 +1,16 @@
-//! Holds the configuration and the roster, the peers that joined by invite. Whenever either changes, it resolves peers'
-//! names and starts and stops the workers of publications and subscriptions to match.
+//! Holds the configuration, the roster (the peers that joined by invite) and the facts that patterns depend on. Whenever
+//! one changes, it expands patterns, resolves peers' names, and starts and stops the entries' workers to match.
 //!
 //! A subscription that cannot start gets a placeholder, which only shows the reason in the status.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rhio_api::model::Pattern;
 use rhio_core::id::PublicKey;
-use rhio_core::settings::router::{DesiredEntries, Node, Settings};
+use rhio_core::patterns::{self, Expansion, Facts, Input, Listing};
+use rhio_core::settings::router::{DesiredEntries, Node, Settings, SubscribeSubject};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -19,6 +22,7 @@ use crate::status::diagnostic::Diagnostic;
 pub mod gate;
 pub mod names;
 pub mod placeholder;
+mod reports;
 mod workers;
 
 use gate::{RosterGate, RosterLoad};
@@ -35,12 +39,16 @@ pub struct Reconciler {
     state: Mutex<State>,
     /// The configured and the joined peers.
     pub nodes: watch::Sender<Vec<Node>>,
+    /// Sent after every reconciliation.
+    pub expansion: watch::Sender<Arc<Expansion>>,
 }
 
 #[derive(Default)]
 struct State {
     configured: DesiredEntries,
     roster: Roster,
+    facts: Facts,
+    failures: reports::Failures,
     reconciled: Reconciled,
 }
 
@@ -52,11 +60,20 @@ pub struct Reconciled {
     pub placeholders: Vec<Placeholder>,
     /// Errors that degrade health, each with the name of what it affects.
     pub conditions: Vec<(String, Diagnostic)>,
+    pub patterns: Vec<Pattern>,
+    /// The former entries of the streams that their author no longer publishes.
+    pub retired: Vec<(SubscribeSubject, PublicKey)>,
 }
 
 impl Reconciler {
     pub fn new(contexts: Contexts, settings: Settings, tasks: Tasks, gate: RosterGate) -> Self {
-        Self { contexts, settings, tasks, gate, state: Mutex::default(), nodes: watch::Sender::default() }
+        let facts = Facts {
+            state_stream: contexts.replication.state.name().to_owned(),
+            inbox_prefix: contexts.messages.client.inbox_prefix().to_owned(),
+            ..Facts::default()
+        };
+        let state = Mutex::new(State { facts, ..State::default() });
+        Self { contexts, settings, tasks, gate, state, nodes: Default::default(), expansion: Default::default() }
     }
 
     pub fn with_configured<T>(&self, read: impl FnOnce(&DesiredEntries) -> T) -> T {
@@ -96,12 +113,60 @@ impl Reconciler {
         }
     }
 
+    /// What a peer may read. `None` until the joined peers are loaded.
+    pub fn listing(&self, peer: &PublicKey) -> Option<Listing> {
+        let _no_reconciliation = self.state.lock();
+        (self.gate.load() == RosterLoad::Done).then(|| self.expansion.borrow().listing(&self.nodes.borrow(), peer))
+    }
+
+    pub fn update_facts(&self, change: impl FnOnce(&mut Facts)) {
+        let mut state = self.state.lock();
+        let before = state.facts.clone();
+        change(&mut state.facts);
+        if state.facts != before {
+            self.apply(&mut state, &self.gate.load());
+        }
+    }
+
+    /// Records the outcome of refreshing one of the facts.
+    pub fn set_input(&self, input: Input, outcome: Result<(), Diagnostic>) {
+        self.mark(&input, outcome.is_err());
+        self.explain(input, outcome.err());
+    }
+
+    /// Marks a fact as outdated, without reporting an error yet.
+    pub fn set_stale(&self, input: Input) {
+        self.mark(&input, true);
+    }
+
+    /// Sets the error that the patterns which lack an input report.
+    pub fn explain(&self, input: Input, failure: Option<Diagnostic>) {
+        let mut state = self.state.lock();
+        if state.failures.get(&input) != failure.as_ref() {
+            state.failures.remove(&input);
+            state.failures.extend(failure.map(|failure| (input, failure)));
+            self.apply(&mut state, &self.gate.load());
+        }
+    }
+
+    fn mark(&self, input: &Input, is_stale: bool) {
+        let mut state = self.state.lock();
+        let is_change =
+            if is_stale { state.facts.stale.insert(input.clone()) } else { state.facts.stale.remove(input) };
+        if is_change {
+            self.apply(&mut state, &self.gate.load());
+        }
+    }
+
     fn apply(&self, state: &mut State, load: &RosterLoad) {
-        let Resolved { desired, blocked, mut conditions } =
-            names::resolve(&state.configured, &state.roster, self.contexts.replication.me);
-        self.nodes.send_if_modified(|nodes| std::mem::replace(nodes, desired.nodes.clone()) != *nodes);
-        workers::apply(self, &desired, &state.configured);
+        let me = self.contexts.replication.me;
+        let nodes = state.roster.nodes(&state.configured.nodes);
+        let expansion = Arc::new(patterns::expand(&state.configured, &nodes, me, &state.facts));
+        let Resolved { desired, blocked, mut conditions } = names::resolve(&expansion.entries, &state.roster, me);
+        self.nodes.send_if_modified(|current| std::mem::replace(current, nodes) != *current);
+        workers::apply(self, &desired, &expansion);
         self.gate.set(load.clone());
+        conditions.extend(expansion.reports.iter().flat_map(|report| reports::conditions(report, &state.failures)));
 
         // Until the roster is loaded, an unknown name may belong to a joined peer, so it is not reported as an error.
         if *load != RosterLoad::Done {
@@ -123,6 +188,9 @@ impl Reconciler {
         };
         let placeholders = blocked.into_iter().map(placeholder).collect();
         let joined = desired.nodes.iter().skip(state.configured.nodes.len()).map(|node| node.public_key).collect();
-        state.reconciled = Reconciled { joined, placeholders, conditions };
+        let patterns = expansion.reports.iter().map(|report| reports::describe(report, &state.failures)).collect();
+        let retired = expansion.retired_streams.clone();
+        state.reconciled = Reconciled { joined, placeholders, conditions, patterns, retired };
+        self.expansion.send_replace(expansion);
     }
 }

@@ -1,6 +1,8 @@
 //! Resolves the peer names in the configuration against its `nodes` list and the roster, the peers that joined by
 //! invite. A subscription is blocked while it names an unknown peer, or overlaps another one. No IO.
 
+use std::collections::BTreeSet;
+
 use rhio_core::id::PublicKey;
 use rhio_core::settings::router::{DesiredEntries, Fetch, PeerRef, SubscribeBucket, SubscribeSubject};
 
@@ -23,7 +25,7 @@ pub enum BlockedSubscription {
     Bucket(SubscribeBucket),
 }
 
-fn not_joined(peer: &PeerRef) -> Diagnostic {
+pub fn not_joined(peer: &PeerRef) -> Diagnostic {
     Diagnostic::new(ErrorCode::PeerNotJoined, format!("peer '{peer}' has not joined and is not named in 'nodes'"))
 }
 
@@ -82,9 +84,14 @@ pub fn resolve(configured: &DesiredEntries, roster: &Roster, me: PublicKey) -> R
     // themselves.
     let subjects =
         desired.publish.nats_subjects.iter().filter(|entry| !desired.repaired_streams.contains(&entry.stream));
-    let subjects = subjects.map(|entry| (entry.subject.as_str(), &entry.allow));
-    let buckets = desired.publish.s3_buckets.iter().map(|entry| (entry.bucket.as_str(), &entry.allow));
-    for (source, allow) in subjects.chain(buckets) {
+    let subjects = subjects.map(|entry| (entry.pattern.as_deref().unwrap_or(entry.subject.as_str()), &entry.allow));
+    let buckets = desired
+        .publish
+        .s3_buckets
+        .iter()
+        .map(|entry| (entry.pattern.as_deref().unwrap_or(&entry.bucket), &entry.allow));
+    // The publications of one pattern are reported together.
+    for (source, allow) in subjects.chain(buckets).collect::<BTreeSet<_>>() {
         let unknown = allow.iter().flatten().filter(|peer| peer.resolve(nodes).is_none());
         conditions.extend(unknown.map(|peer| (format!("'allow' of the publication of '{source}'"), not_joined(peer))));
     }

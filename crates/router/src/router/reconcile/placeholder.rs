@@ -17,7 +17,7 @@ pub struct Placeholder {
 impl Placeholder {
     /// The id ends with the author's name, whereas that of a running subscription ends with its key.
     pub fn new(entry: BlockedSubscription) -> Self {
-        let (status, label, is_paused) = match &entry {
+        let (status, label, pattern, is_paused) = match &entry {
             BlockedSubscription::Subject(entry) => {
                 let subject = &entry.subject;
                 let stream = &entry.stream;
@@ -25,7 +25,7 @@ impl Placeholder {
                 let id = format!("subscription:subject:{subject}:{stream}:{author}");
                 let span = error_span!(parent: None, "subscription", subscription = %id, %stream, %subject, peer_name = %author);
                 let name = format!("subscription to '{subject}' from {author} into stream '{stream}'");
-                (EntryStatus::new(id, name, span), &entry.name, entry.paused)
+                (EntryStatus::new(id, name, span), &entry.name, &entry.pattern, entry.paused)
             }
             BlockedSubscription::Bucket(entry) => {
                 let bucket = entry.local_bucket.as_deref().unwrap_or_default();
@@ -34,10 +34,11 @@ impl Placeholder {
                 let id = format!("subscription:bucket:{remote}:{local}:{author}");
                 let span = error_span!(parent: None, "subscription", subscription = %id, %bucket, peer_name = %author);
                 let name = title(&remote, &author.to_string(), &local);
-                (EntryStatus::new(id, name, span), &entry.name, entry.paused)
+                (EntryStatus::new(id, name, span), &entry.name, &entry.pattern, entry.paused)
             }
         };
         status.set_label(label.clone());
+        status.set_pattern(pattern.clone());
         status.set_paused(is_paused);
         Self { entry, status }
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use rhio_core::id::PublicKey;
 use rhio_core::messages::subscriber::overlap::{self, SubscriptionScope};
-use rhio_core::peers::access::Readers;
+use rhio_core::patterns::Expansion;
 use rhio_core::peers::grant::Offer;
 use rhio_core::settings::router::{
     DesiredEntries, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket, SubscribeSubject,
@@ -31,26 +31,30 @@ use crate::runtime::supervisor::{BoxedTask, Supervised, reconcile};
 use crate::status::EntryStatus;
 use crate::{messages, objects};
 
-/// `desired` is `configured` with its names resolved.
-pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, configured: &DesiredEntries) {
+/// `desired` has the expanded entries with their names resolved.
+pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, expansion: &Arc<Expansion>) {
     let Reconciler { contexts, settings, tasks, gate, .. } = reconciler;
-    contexts.replication.links.set_directory(directory(desired, settings, contexts.replication.me));
+    let mut directory = directory(desired, settings, contexts.replication.me);
+    directory.authors.extend(&expansion.authors);
+    contexts.replication.links.set_directory(directory);
     reconcile_messages(&contexts.messages, tasks, gate, desired);
     // Set before any publisher starts, and whether or not the author has joined, so that replicated objects, and their
     // backups under a subscription's `backup_prefix`, are not mistaken for local ones.
-    let destinations = configured.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::destination);
+    let subscribed = expansion.entries.subscribe.s3_buckets.iter().chain(&expansion.retired_buckets);
+    let destinations = subscribed.clone().filter_map(SubscribeBucket::destination);
     contexts.objects.store.set_destinations(destinations.collect());
-    let backups = configured.subscribe.s3_buckets.iter().filter_map(SubscribeBucket::backups);
+    let backups = subscribed.filter_map(SubscribeBucket::backups);
     contexts.objects.store.set_backups(backups.collect());
     reconcile_objects(&contexts.objects, tasks, gate, desired);
     withdraw_receipts(contexts);
-    tasks.spawn_cancellable(revoke_grants(contexts.clone()));
+    tasks.spawn_cancellable(revoke_grants(contexts.clone(), Arc::clone(expansion)));
 }
 
 fn directory(desired: &DesiredEntries, settings: &Settings, me: PublicKey) -> Directory {
     let DesiredEntries { nodes, publish, subscribe, .. } = desired;
     let subjects = publish.nats_subjects.iter().map(|entry| &entry.allow);
-    let buckets = publish.s3_buckets.iter().map(|entry| &entry.allow);
+    let subjects = subjects.chain(publish.streams.iter().map(|entry| &entry.allow));
+    let buckets = publish.s3_buckets.iter().chain(&publish.bucket_patterns).map(|entry| &entry.allow);
     let authors = subscribe.nats_subjects.iter().map(|entry| &entry.author);
     let authors = authors.chain(subscribe.s3_buckets.iter().map(|entry| &entry.author));
     // The other members of a shard, a group of subscribers that divide a bucket's keys, are dialled like authors.
@@ -93,13 +97,6 @@ fn record_author_name(status: &EntryStatus, desired: &DesiredEntries, author: Pu
     status.span().record("peer_name", node.and_then(|node| node.name.as_deref()));
 }
 
-/// The peers that may read a publication. Names that do not resolve are ignored.
-fn readers(desired: &DesiredEntries, allow: Option<&[PeerRef]>) -> Readers {
-    let allow: Option<Vec<PublicKey>> =
-        allow.map(|peers| peers.iter().filter_map(|peer| peer.resolve(&desired.nodes)).collect());
-    Readers::of(desired.is_open, &desired.nodes.iter().map(|node| node.public_key).collect(), allow.as_deref())
-}
-
 /// The message subscriptions in their configured order, each with its author and its scope. Subscriptions with the same
 /// author and stream divide overlapping subjects among themselves, and a scope is the part that one of them writes.
 fn with_scopes(desired: &DesiredEntries) -> Vec<(&SubscribeSubject, PublicKey, SubscriptionScope)> {
@@ -128,11 +125,12 @@ fn reconcile_messages(
     // `repaired_streams` belong to collections: document stores that fetch lost messages from their other members.
     let update = |running: &Publication, entry: &PublishSubject| {
         running.set_max_direct(entry.max_direct);
-        running.set_readers(readers(desired, entry.allow.as_deref()));
+        running.set_readers(desired.readers(&desired.nodes, entry.allow.as_deref()));
         running.set_signatures(entry.signatures);
         running.set_consumers(entry.consumers.clone());
         running.status.set_collection(desired.repaired_streams.contains(&entry.stream));
         running.status.set_label(entry.name.clone());
+        running.status.set_pattern(entry.pattern.clone());
     };
     cx.registry.set_publications(reconcile(
         &cx.registry.publications(),
@@ -143,8 +141,12 @@ fn reconcile_messages(
             let filter = entry.subject.clone();
             let stream = entry.stream.clone();
             let stop = tasks.stop.child_token();
-            let publication =
-                Arc::new(Publication::new(filter, stream, readers(desired, entry.allow.as_deref()), stop));
+            let publication = Arc::new(Publication::new(
+                filter,
+                stream,
+                desired.readers(&desired.nodes, entry.allow.as_deref()),
+                stop,
+            ));
             update(&publication, entry);
             let worker = messages::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication));
             let issuer = messages::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
@@ -179,8 +181,9 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
     let subscribed = &desired.subscribe.s3_buckets;
     let update = |running: &BucketPublication, entry: &PublishBucket| {
         running.status.set_label(entry.name.clone());
+        running.status.set_pattern(entry.pattern.clone());
         running.set_max_direct(entry.max_direct);
-        running.set_readers(readers(desired, entry.allow.as_deref()));
+        running.set_readers(desired.readers(&desired.nodes, entry.allow.as_deref()));
     };
     cx.registry.set_publications(reconcile(
         &cx.registry.publications(),
@@ -193,7 +196,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
         update,
         |entry| {
             let bucket = cx.store.bucket_in(&entry.bucket, &entry.filter.prefix)?;
-            let readers = readers(desired, entry.allow.as_deref());
+            let readers = desired.readers(&desired.nodes, entry.allow.as_deref());
             let (mut publication, requests) = BucketPublication::new(bucket, readers, tasks.stop.child_token());
             (publication.filter, publication.commit_markers) = (entry.filter.clone(), entry.commit_markers.clone());
             update(&publication, entry);
@@ -206,6 +209,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
     ));
     let update = |running: &BucketSubscription, entry: &SubscribeBucket| {
         running.status.set_label(entry.name.clone());
+        running.status.set_pattern(entry.pattern.clone());
         running.control.set_paused_by_config(entry.paused);
         record_author_name(&running.status, desired, running.author);
     };
@@ -240,11 +244,13 @@ fn withdraw_receipts(contexts: &Contexts) {
 }
 
 /// Revokes the forwarding grants of publications that were removed.
-async fn revoke_grants(Contexts { replication, messages, objects }: Contexts) {
+async fn revoke_grants(Contexts { replication, messages, objects }: Contexts, expansion: Arc<Expansion>) {
     replication.grants.loaded().await;
     let subjects = messages.registry.publications().into_iter();
     let subjects = subjects.map(|of| Offer::Messages { stream: of.stream.clone(), filter: of.filter.clone() });
     let buckets = objects.registry.publications().into_iter().map(|of| Offer::Bucket(of.bucket.name().to_owned()));
-    let offered: BTreeSet<String> = subjects.chain(buckets).map(|offer| offer.name()).collect();
+    let granted = replication.grants.of(replication.me).into_iter().map(|grant| grant.statement().offer.clone());
+    let expected = granted.filter(|offer| expansion.may_publish_later(offer));
+    let offered: BTreeSet<String> = subjects.chain(buckets).chain(expected).map(|offer| offer.name()).collect();
     grant_issuer::revoke_unpublished(&replication, &offered);
 }

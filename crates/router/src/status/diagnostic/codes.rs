@@ -300,6 +300,9 @@ error_codes! {
         "A relay is unreachable or refused this node, and no other relay is connected.",
         "check that the relay is running, that its TCP port is reachable (set 'network.proxy' if this site needs one), and \
          that its 'nodes' lists this node's public key";
+    PatternRefused: "pattern-refused" =>
+        "A pattern selects a stream, bucket or node that it cannot replicate.",
+        "`rhio status` gives the reason for each; remove the cause, or leave it out with 'exclude' or a narrower pattern";
     SubscriptionOverlaps: "subscription-overlaps" =>
         "Two subscriptions into one stream conflict in subject, start or local_subject, and name the same author once by name and once by key.",
         "remove one of them, or make their subjects disjoint";
@@ -363,6 +366,13 @@ error_codes! {
     BucketMissing: "bucket-missing" =>
         "The bucket does not exist.",
         "create the bucket; rhio resumes automatically";
+    BucketNotCreated: "bucket-not-created" =>
+        "A subscription with `create` cannot create its bucket.",
+        "fix the cause named in the error, or create the bucket yourself; rhio resumes automatically";
+    BucketRoot: "bucket-root" =>
+        "The directory in `s3.endpoint` is missing, inaccessible, or on a drive that is not mounted.",
+        "mount the drive, or create the directory and give rhio's user access; if you replaced it with an empty one, \
+         create any bucket's folder in it";
     S3Credentials: "s3-credentials" =>
         "The S3 server rejected the credentials as unknown, wrong or expired.",
         "correct the access key and secret in 's3.credentials', or renew them at their provider; \

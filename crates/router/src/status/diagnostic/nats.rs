@@ -194,6 +194,12 @@ impl From<&StateError> for ErrorCode {
     }
 }
 
+impl From<&rhio_nats::jetstream::Error> for ErrorCode {
+    fn from(error: &rhio_nats::jetstream::Error) -> Self {
+        of_fault(error.fault(), Self::StreamFailed)
+    }
+}
+
 impl From<&inspector::StreamError> for ErrorCode {
     fn from(error: &inspector::StreamError) -> Self {
         match error {

@@ -1,0 +1,13 @@
+//! Gathers the facts from which the reconciler expands patterns. Without a pattern, it sends no request.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `local` | lists the local streams and buckets, and adds new subjects to copies |
+//! | `records` | stores which sources were accepted |
+//! | `listings` | exchanges with peers what each publishes to the other |
+//! | `show` | formats a peer's listing for `rhio peers show` |
+
+pub mod listings;
+pub mod local;
+pub mod records;
+mod show;
