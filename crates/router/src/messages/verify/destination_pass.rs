@@ -119,6 +119,12 @@ impl Pass<'_> {
     /// Classifies a message that did not come from this source. It is excused unless an application wrote it to a
     /// subject that this node only subscribes to. A subject `is_versioned` if it is a KV key or an object's metadata.
     async fn check_foreign(&mut self, message: &ScannedMessage) -> Result<()> {
+        if let Some(revision) = Revision::of(self.source, message) {
+            // A value from before the source was re-created.
+            let difference = difference(DifferenceKind::Extra, message, None);
+            self.suspects.push(Suspect { position: source_position(message), difference, revision: Some(revision) });
+            return Ok(());
+        }
         let kind = if !is_local_write(self.source.cx, &self.source.subscription.stream, message) {
             None
         } else if let Some(key) = literal_filter(&message.subject).filter(|_| is_versioned(&message.subject)) {

@@ -30,7 +30,7 @@ impl Revision {
     pub fn of(source: &Source<'_>, message: &ScannedMessage) -> Option<Self> {
         let source_key = source.subscription.subjects.to_source(&message.subject)?;
         let is_value = is_kv_key(&source_key) && is_kv_key(&message.subject) && !is_tombstone(&message.headers);
-        if !is_value || !source.is_origin_of(message) {
+        if !is_value || !source.owns_value(message) {
             return None;
         }
         Some(Self {

@@ -192,7 +192,7 @@ async fn has_other_writer(source: &Source<'_>, revision: &Revision) -> Result<bo
     loop {
         let next = source.cx.client.next_stored(&source.subscription.stream, &revision.key, from).await?;
         match next.filter(|message| message.seq < revision.local_seq) {
-            Some(message) if source.is_origin_of(&message) => from = message.seq + 1,
+            Some(message) if source.owns_value(&message) => from = message.seq + 1,
             other => return Ok(other.is_some()),
         }
     }

@@ -16,7 +16,7 @@ use rhio_net::protocol::service::DIGESTS;
 use tokio::time::{Instant, sleep};
 
 use crate::messages::description::DescribedStream;
-use crate::messages::provenance::position_in;
+use crate::messages::provenance::{is_from, position_in};
 use crate::messages::{Context, Subscription, describe};
 use crate::replication::logs::replica::LogReplica;
 use crate::replication::services::{self, PeerRequestError};
@@ -116,6 +116,12 @@ impl Source<'_> {
     pub fn is_origin_of(&self, message: &ScannedMessage) -> bool {
         self.local_filter.matches(&message.subject)
             && position_in(message, &self.author, &self.stream.incarnation).is_some()
+    }
+
+    /// Whether this source decides if a value's key still exists. The copy of a whole stream has no other source at
+    /// this author, so that includes the values from before the stream was re-created.
+    pub fn owns_value(&self, message: &ScannedMessage) -> bool {
+        self.is_origin_of(message) || self.subscription.source_stream.is_some() && is_from(message, &self.author)
     }
 
     /// The replica of the publication's live log: the one that the author still writes, as opposed to closed ones.
