@@ -1,0 +1,1 @@
+"""Modules that the scripts and the Kubernetes tests share."""

@@ -1,0 +1,117 @@
+"""Follows a production guide, and provides what both guides require of a site.
+
+The first line of an `sh` block says where it runs. The first block sets up the shell, so it precedes each of the
+others. A `text` block shows how the output ends, and the `conf` block has the NATS users.
+"""
+
+from __future__ import annotations
+
+import re
+import secrets
+import subprocess
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from lib.pages import Step, normalise, parse
+
+SITES = ("berlin", "hamburg")
+TIMEOUT_SECONDS = 300
+# A block of only these commands changes nothing, and is repeated until it succeeds. Any other runs once.
+READ_ONLY = re.compile(r"#|curl |rhio (check|status|verify|promote .*--dry-run)")
+ORDERS = ["order 1", "order 2", "order 3"]
+INVOICE = b"Invoice 1\n"
+
+
+@dataclass
+class Shell:
+    """A reader's terminal. `launcher` is the command that starts a program there."""
+
+    site: str
+    launcher: Sequence[str]
+    environment: Mapping[str, str]
+
+    def run(self, script: str, retry: bool = False) -> str:
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while True:
+            done = subprocess.run(
+                [*self.launcher, "bash", "-euo", "pipefail", "-c", script],
+                env=self.environment,
+                input="",
+                capture_output=True,
+                text=True,
+                timeout=TIMEOUT_SECONDS,
+            )
+            if done.returncode == 0:
+                return done.stdout
+            if not retry or time.monotonic() > deadline:
+                raise AssertionError(f"{script}\n--- failed in {self.site}:\n{done.stdout}{done.stderr}")
+            time.sleep(2)
+
+    def wait_for_jetstream(self) -> None:
+        self.run("nats stream add probe --subjects probe --replicas 3 --defaults; nats stream rm -f probe", retry=True)
+
+    def check_orders(self) -> None:
+        """Reads the stream without rhio. It must hold each order of the drill once, in order."""
+        count = len(ORDERS)
+        stored = self.run(f"nats sub --stream orders --all --count {count} --raw")
+        assert normalise(stored).splitlines()[-count:] == ORDERS, f"{self.site} has {stored}"
+        info = self.run("nats stream info orders --json")
+        for field in (f'"messages": {count},', '"num_replicas": 3,', '"allow_batched": true'):
+            assert field in info, f"{self.site} lacks {field} in {info}"
+
+
+class Guide:
+    def __init__(self, page: str) -> None:
+        before, users, after = re.split(r"```conf\n(.*?)```", page, flags=re.DOTALL)
+        self.password = f"secret-{secrets.token_hex(8)}"
+        self.users = users.replace("…", self.password)
+        self.preamble, *self.steps = parse(before + after)
+
+    def write_files(self, folder: Path, names: Sequence[str]) -> None:
+        """Writes the files that the reader brings. One certificate covers all `names`."""
+        request = "openssl req -x509 -newkey rsa:2048 -nodes"
+        alternatives = ",".join(f"DNS:{name}" for name in names)
+        for command in (
+            f"{request} -subj /CN=ca -keyout ca.key -out ca.crt",
+            f"{request} -subj /CN=site -keyout tls.key -out tls.crt -CA ca.crt -CAkey ca.key "
+            f"-addext subjectAltName={alternatives} -addext basicConstraints=CA:FALSE",
+        ):
+            subprocess.run(command.split(), cwd=folder, check=True, capture_output=True, timeout=TIMEOUT_SECONDS)
+        for name in ("nats-password", "s3-secret-key"):
+            (folder / name).write_text(f"{self.password}\n")
+
+    def nats_config(self, listen: str, routes: Sequence[str], index: int, store: Path, certificates: Path) -> str:
+        """For the server whose cluster address is `routes[index]`."""
+        return f"""
+            server_name: nats-{index}
+            listen: "{listen}"
+            jetstream {{ store_dir: "{store}/{index}" }}
+            tls {{ cert_file: "{certificates}/tls.crt", key_file: "{certificates}/tls.key", timeout: 60 }}
+            cluster {{ name: site, listen: "{routes[index]}", routes: {[f"nats://{each}" for each in routes]} }}
+            authorization {{ timeout: 60, {self.users} }}
+        """
+
+    def nats_login(self, address: str) -> dict[str, str]:
+        return {"NATS_URL": address, "NATS_USER": "app", "NATS_PASSWORD": self.password, "NATS_TIMEOUT": "30s"}
+
+    def follow(self, places: Mapping[str, Sequence[Shell]]) -> None:
+        for step in self.steps:
+            for shell in places[step.commands.splitlines()[0].removeprefix("# ")]:
+                self.run(step, shell)
+
+    def check_health(self, shell: Shell) -> None:
+        """Both commands also succeed with warnings. The guide must leave none."""
+        for command, summary in {"rhio status": "no problems$", "rhio check": "none failed$"}.items():
+            script = f'report=$({command}) || true; echo "$report"; grep -q \'{summary}\' <<<"$report"'
+            shell.run(self.preamble.commands + script, retry=True)
+
+    def run(self, step: Step, shell: Shell) -> None:
+        preamble = self.preamble.commands
+        if shell.site == "hamburg":
+            preamble = preamble.replace("SITE=berlin PEER=hamburg", "SITE=hamburg PEER=berlin")
+        print(f"--- {shell.site}\n{step.commands}", flush=True)
+        output = shell.run(preamble + step.commands, retry=all(map(READ_ONLY.match, step.commands.splitlines())))
+        print(output, flush=True)
+        assert normalise(output).endswith(normalise(step.shown)), f"the page shows: {step.shown}"
