@@ -120,7 +120,7 @@ async fn an_account_that_requires_max_bytes_gets_a_state_stream_that_fits() {
 
 /// The guide's first code block in this language below the recipe's heading.
 fn recipe(language: &str) -> &'static str {
-    let guide = include_str!("../../../docs/guides/nats.md");
+    let guide = include_str!("../../../docs/reference/nats.md");
     let (_, recipe) = guide.split_once("## Streams of another account").expect("the recipe");
     let (_, code) = recipe.split_once(&format!("```{language}\n")).expect("a block of code");
     code.split_once("```").expect("its end").0

@@ -25,7 +25,7 @@ pub async fn set_up(primary: &mut Cluster, standby: &mut Cluster) {
     // Its publication waits until its subscription has created the stream.
     standby.rhio.allow_event("stream-missing");
     for (site, key) in [primary, standby].into_iter().zip(keys) {
-        let yaml = block("Set up", "yaml").replace("<the other site's key>", &key);
+        let yaml = block("Set up", "yaml").replace("node: \"berlin\"", &format!("public_key: \"{key}\""));
         site.rhio.rewrite_config(|config| config.extra = yaml);
         site.rhio.allow_events(["source-unavailable", "author-publishes-nothing"]);
         crate::expect_departures(site);
