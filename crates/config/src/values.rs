@@ -130,7 +130,9 @@ fn peer(text: &str) -> Result<PeerRef, String> {
     match (text.parse(), check_name(text)) {
         (Ok(key), _) => Ok(PeerRef::Key(key)),
         (_, Ok(())) => Ok(PeerRef::Name(text.to_owned())),
-        _ if is_pattern(text) => Err("is a pattern, which only a subscription's \"node\" may be".into()),
+        _ if is_pattern(text) => {
+            Err("is not a public key or a name (only a subscription's \"node\" may be a pattern)".into())
+        }
         (_, Err(why)) => Err(format!("is not a public key, and as a name it {why}")),
     }
 }
