@@ -20,6 +20,7 @@ mod router;
 mod runtime;
 mod status;
 
+pub use messages::state_owners::StateOwners;
 pub use objects::import::file::FileImport;
 pub use objects::import::put::{PutRequest, Stored};
 pub use objects::index::{INDEX_DIR, IndexDir, MAX_OBJECTS, memory_budget, memory_limit};

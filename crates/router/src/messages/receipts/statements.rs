@@ -76,7 +76,7 @@ struct Log {
 
 impl Log {
     fn subject(replica: &LogReplica) -> StateSubject {
-        StateSubject::Coverage(blake3::hash(replica.subject.as_str().as_bytes()).to_hex()[..32].to_owned())
+        crate::messages::records::coverage(replica.subject.as_str())
     }
 
     /// Moves the coverage to a checkpoint. For a work queue, replays the commits whose deltas were lost.
