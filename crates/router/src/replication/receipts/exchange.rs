@@ -45,6 +45,9 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often rejected receipts are reconsidered.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_REJECTED: usize = 1024;
+/// A pass visits every receipt, so the pause after it grows with their number.
+const PAUSE_PER_RECEIPT: Duration = Duration::from_millis(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// One end of a stream about one author's logs.
 struct Exchange<'a> {
@@ -81,6 +84,12 @@ impl<'a> Exchange<'a> {
         if self.store.get(&key).is_none() {
             self.known.lock().remove(&key);
         }
+    }
+
+    /// Lets the changes of many busy logs share one pass.
+    async fn pause(&self) {
+        let count = u32::try_from(self.known.lock().len()).unwrap_or(u32::MAX);
+        sleep((PAUSE_PER_RECEIPT * count).min(MAX_PAUSE)).await;
     }
 
     /// Sends the receipts of which the peer has an earlier version, and those for which `is_wanted` holds.
@@ -191,6 +200,7 @@ async fn session(
                 next = Instant::now() + METERED_INTERVAL;
             }
             exchange.push(&mut writer, |_| true).await?;
+            exchange.pause().await;
             tokio::select! {
                 _ = receipts.changed() => {}
                 _ = board.changed() => {}
@@ -300,6 +310,7 @@ pub async fn serve_downlink(
         send(&mut writer, RECEIPT, &[]).await?;
         while changes.changed().await.is_ok() {
             exchange.push(&mut writer, |key| key.0 == peer).await?;
+            exchange.pause().await;
         }
         Ok(())
     };
