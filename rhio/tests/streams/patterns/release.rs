@@ -65,6 +65,9 @@ async fn three_hundred_streams_that_come_and_go_are_equal_after_crashes() {
     for number in 0..STREAMS {
         sources.insert(number, Source::create(&nats, number).await);
     }
+    // Two messages for each stream and second.
+    let mut pace = tokio::time::interval(Duration::from_secs(1));
+    pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     for round in 0..ROUNDS {
         for number in round * CHURN..(round + 1) * CHURN {
             let source = sources.remove(&number).unwrap();
@@ -74,6 +77,7 @@ async fn three_hundred_streams_that_come_and_go_are_equal_after_crashes() {
         }
         // The load lasts until the newest stream arrives, so that each crash hits replication in progress.
         eventually!(CATCH_UP, "the newest stream", {
+            pace.tick().await;
             for source in sources.values_mut() {
                 source.write(&nats).await;
             }
@@ -115,5 +119,7 @@ async fn fifty_edges_join_a_hub_whose_configuration_never_changes() {
     hub.rhio.cli_ok(&["verify", "edge-*"]).await;
     assert!(!hub.rhio.has_event("config_reloaded"));
     hub.rhio.finish().await;
-    futures_util::future::join_all(edges.into_iter().map(|edge| edge.rhio.finish())).await;
+    for edge in edges {
+        edge.rhio.finish().await;
+    }
 }

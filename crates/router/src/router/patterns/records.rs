@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use rhio_core::id::PublicKey;
 use rhio_core::patterns::{Record, SourceId, SourceKind};
 use rhio_nats::state::subject::StateSubject;
@@ -15,7 +16,7 @@ use tracing::{info, warn};
 const DROP_DELAY: Duration = Duration::from_secs(3);
 /// How often the state stream is checked for records that it has lost.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The most new or changed records in one sync, so that the listing of streams on which they rest is recent.
+/// The most records that one sync writes, all at once.
 const MAX_WRITES: usize = 64;
 
 pub type Records = BTreeMap<SourceId, Record>;
@@ -48,12 +49,17 @@ impl RecordStore {
         Ok(Self { state, me, stored, obsolete_since: BTreeMap::new(), next_check: Instant::now() })
     }
 
-    /// Moves the stored records towards `wanted`. After an error, `stored` has the writes that succeeded.
+    /// Moves the stored records towards `wanted`. Safe to repeat after an error.
     pub async fn sync(&mut self, wanted: &Records) -> Result<(), StateError> {
         let changed = wanted.iter().filter(|(id, record)| self.stored.get(id) != Some(record));
         let changed: Vec<_> = changed.take(MAX_WRITES).collect();
+        let mut writes = Vec::new();
+        for &(id, record) in &changed {
+            let state = &self.state;
+            writes.push(async move { state.put_record(&subject(id), record).await });
+        }
+        try_join_all(writes).await?;
         for (id, record) in changed {
-            self.state.put_record(&subject(id), record).await?;
             let previous = self.stored.insert(id.clone(), record.clone());
             if record.is_gone && previous.is_some_and(|previous| !previous.is_gone) {
                 info!(
