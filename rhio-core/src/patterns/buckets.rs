@@ -101,9 +101,11 @@ impl Planner<'_> {
 
     fn instantiate(&self, author: Author, bucket: &str) -> SubscribeBucket {
         let template = self.template;
-        let node = author.title();
+        // A variable without its pattern is literal text.
+        let node = if is_pattern(&template.author.to_string()) { author.title() } else { NODE_VARIABLE.to_owned() };
         let remote_bucket = bucket.replace(NODE_VARIABLE, &node);
-        let replace = |text: &String| text.replace(NODE_VARIABLE, &node).replace(BUCKET_VARIABLE, &remote_bucket);
+        let matched = if is_pattern(&template.remote_bucket) { remote_bucket.as_str() } else { BUCKET_VARIABLE };
+        let replace = |text: &String| text.replace(NODE_VARIABLE, &node).replace(BUCKET_VARIABLE, matched);
         SubscribeBucket {
             name: Some(self.report.label(Some(author), bucket)),
             pattern: Some(self.report.name.clone()),
