@@ -1,7 +1,8 @@
 //! The table of patterns: what each has matched, and what it leaves out and why.
 
 use rhio_api::model::folding::{Entry, MAX_LISTED, Severity};
-use rhio_api::model::{ConsumerRole, EntryState, MatchState, NodeStatus, Pattern, Peer};
+use rhio_api::model::{ConsumerRole, EntryState, Kind, MatchState, NodeStatus, Pattern, Peer};
+use rhio_core::settings::patterns::matches;
 
 use super::View;
 use super::numbers::count;
@@ -65,6 +66,14 @@ fn entry_counts(status: &NodeStatus, pattern: &Pattern) -> [String; 2] {
     let name = Some(pattern.name.as_str());
     let published = status.publications.iter().filter(|entry| pattern.node.is_none() && entry.pattern() == name);
     let subscribed = status.subscriptions.iter().filter(|entry| pattern.node.is_some() && entry.pattern() == name);
+    // Patterns without a name can share one, such as `*`.
+    let is_bucket = pattern.section.ends_with("s3_buckets");
+    let node = pattern.node.as_deref().unwrap_or_default();
+    let published = published.filter(|entry| (entry.kind == Kind::Bucket) == is_bucket);
+    let subscribed = subscribed.filter(|entry| {
+        (entry.kind == Kind::Bucket) == is_bucket
+            && (entry.author == node || entry.author_name.as_deref().is_some_and(|name| matches(node, name)))
+    });
     let mut entries: Vec<_> = published.map(|entry| (entry.state, entry.severity())).collect();
     entries.extend(subscribed.clone().map(|entry| (entry.state, entry.severity())));
     let in_state = |wanted| entries.iter().filter(|(state, _)| *state == wanted).count();

@@ -37,10 +37,16 @@ function patternState({ is_current: isCurrent, matches }) {
   return matches.some(({ state }) => state === "matched") ? ["active", "Current"] : ["starting", "No match"];
 }
 
+/** Patterns without a name can share one, such as `*`. */
+function belongsTo(entry, { name, section, node, matches }) {
+  if (entry.pattern !== name || (entry.kind === "bucket") !== section.endsWith("s3_buckets")) return false;
+  return node === null || node === entry.author || matches.some((match) => match.node === entry.author_name);
+}
+
 function showPattern(view, pattern) {
   const { slots } = view;
   const [state, word] = patternState(pattern);
-  const entries = (pattern.node === null ? status.publications : status.subscriptions).filter((entry) => entry.pattern === pattern.name);
+  const entries = (pattern.node === null ? status.publications : status.subscriptions).filter((entry) => belongsTo(entry, pattern));
   attribute(slots.state, "data-state", state);
   text(slots.word, word);
   text(slots.name, pattern.name);
