@@ -92,8 +92,8 @@ async fn resync_restores_missing_objects(kind: Kind) {
     });
     assert_eq!(get(&b, "inbox", "mine").await.as_deref(), Some(&b"an app's own"[..]));
     assert_eq!(get(&b, "inbox", "gone").await, None, "its author has it no more");
-    let (done, text) = resync(&b, "out");
-    assert!(!done && text.contains("no running subscription matches 'out'"), "{text}");
+    let (done, text) = resync(&b, "other");
+    assert!(!done && text.contains("no running subscription matches 'other'"), "{text}");
     // An application requests the resync. "mine" counts as missing while its key is taken.
     let wait_for_reply = async |wanted: &str| {
         eventually!(SOON, format!("a resync to report that {wanted}"), {
