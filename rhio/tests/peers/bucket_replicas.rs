@@ -56,6 +56,9 @@ async fn author_gone_for_good(kind: Kind, deletes: &str) {
     }
     put(&a, "out", "deleted", "by the author").await;
     common::start(&mut a, &mut b).await;
+    // The large object comes first. Without a checkpoint at the kill, it is unavailable until it is checked again.
+    wait_for_keys(&b, "inbox", &["deleted", "empty", "parts", "small", "tree"]).await;
+    wait_for_all(&b).await;
     wait_for_object(&b, "inbox", "deleted", b"by the author").await;
     delete(&a, "out", "deleted").await;
     sync(&a, &b, "deletes").await;
