@@ -18,13 +18,14 @@ from .cluster import Namespace, Object, is_ready
 
 PORT = 4222
 TIMEOUT = 60
-# The rights in docs/reference/permissions.md, for any key, stream and collection.
+# The rights in docs/reference/permissions.md, for any key, stream, collection and pattern.
 PUBLISH = [
     *(f"$JS.API.STREAM.{verb}.*" for verb in ("INFO", "CREATE", "UPDATE", "PURGE", "MSG.GET", "MSG.DELETE")),
     *(f"$JS.API.CONSUMER.{rest}" for rest in ("CREATE.>", "MSG.NEXT.*.*", "INFO.*.*", "DELETE.*.*")),
     *("$JS.API.DIRECT.GET.*", "$JS.ACK.>", "$RHIO.>", "_INBOX.>", "$SYS.REQ.USER.INFO"),
     *("rhio.events.*", "rhio.node.*.*", "rhio.resync", "rhio.status"),
     *("rhio-deltas.>", "rhio-index.>", "$KV.>"),
+    *("$JS.API.STREAM.NAMES", "$JS.API.STREAM.LIST"),
 ]
 SUBSCRIBE = ["_INBOX.>", "rhio.*", "rhio.node.*.*", "rhio.collections.*.*", "$SRV.>"]
 
