@@ -1,6 +1,7 @@
 //! Subjects that move between the authors of one stream, and between the subscribers of one destination.
 
-use common::admin::{api, caught_up, info, restore_in_place, work_off};
+use common::admin::{api, backup, caught_up, info, restore, restore_in_place, work_off};
+use common::ha::{self, Fault};
 use common::{SOON, delete_stream, expect_restarts, publish, records, texts, wait_for_commits, waits_with};
 use rhio_core::codec::Decoder;
 use rhio_core::log::descriptor::LogDescriptor;
@@ -43,9 +44,13 @@ async fn subscribe(node: &mut Rhio, author: &Rhio, subject: &str) {
     if node.is_running() {
         node.terminate().await;
     }
+    configure(node, author, subject);
+    node.start().await;
+}
+
+fn configure(node: &mut Rhio, author: &Rhio, subject: &str) {
     let entry = format!("{{ stream: S, public_key: '{}', subject: {subject} }}", author.public_key());
     node.rewrite_config(|config| config.extra = format!("subscribe:\n  nats_subjects: [{entry}]\n"));
-    node.start().await;
 }
 
 /// Publishes one message on each subject.
@@ -338,8 +343,13 @@ async fn a_node_without_state_skips_no_backlog_at_a_lagging_replica() {
     tokio::join!(recover_from_a_lagging_replica(NORTH), recover_from_a_lagging_replica(ALL));
 }
 
+async fn commit_forwarded(node: &Rhio, hub: &Cluster) {
+    let forwarded = hub.rhio.get("/api/v1/operations/count").await.json()["count"].clone();
+    eventually!(SOON, "the hub's part", node.get("/api/v1/operations/count").await.json()["count"] == forwarded);
+}
+
 /// The new author's log pauses at a replica, before the northern backlog. With `writes`, it has the first of that.
-async fn continue_after_a_pause(writes: bool) {
+async fn continue_after_a_pause(writes: bool, restarts: bool) {
     let (Sites { mut authors, mut second, a, mut b }, mut hub) = sites_with_a_hub(&[ALL, ALL]).await;
     second.rewrite_config(|config| config.nats_lines.push_str("  state: { stream: SECOND }\n"));
     b.rhio.allow_events(["history-unverified", "peer-unavailable"]);
@@ -361,8 +371,11 @@ async fn continue_after_a_pause(writes: bool) {
     authors[0].terminate().await;
     hub.start().await;
     subscribe(&mut b.rhio, &authors[0], "s.>, missing: skip").await;
-    let forwarded = hub.rhio.get("/api/v1/operations/count").await.json()["count"].clone();
-    eventually!(SOON, "the hub's part", b.rhio.get("/api/v1/operations/count").await.json()["count"] == forwarded);
+    commit_forwarded(&b.rhio, &hub).await;
+    if restarts {
+        b.rhio.terminate().await;
+        b.rhio.start().await;
+    }
     authors[0].start().await;
     waits_with(&b, "history-unverified", "'start'").await;
     assert_eq!(info(&b, "S").await["state"]["last_seq"], 3 + u64::from(writes));
@@ -373,7 +386,77 @@ async fn continue_after_a_pause(writes: bool) {
 
 #[tokio::test]
 async fn a_node_without_state_keeps_checking_after_a_log_pauses() {
-    tokio::join!(continue_after_a_pause(false), continue_after_a_pause(true));
+    tokio::join!(continue_after_a_pause(false, false), continue_after_a_pause(true, true));
+}
+
+/// The destination has rounds 2 and 3, from a backup or from another author. The new author is down, and the hub has its
+/// rounds 0 and 1. The subscriber is configured, and has no state.
+async fn pause_before_stored_messages(is_seeded: bool) -> (Sites, Cluster) {
+    let (mut sites, mut hub) = sites_with_a_hub(&[ALL, ALL]).await;
+    let Sites { authors, a, b, .. } = &mut sites;
+    b.rhio.allow_event("peer-unavailable");
+    for round in 0..4 {
+        send(a, round, &[NORTH]).await;
+        if round == 1 {
+            fill_hub(&mut hub, &authors[0], 2).await;
+            authors[0].terminate().await;
+        }
+    }
+    if is_seeded {
+        restore(b, &backup(a, "S").await).await;
+        keep_last(b, 2).await;
+    } else {
+        // The missing rounds fit into the sequences of these.
+        send(b, 0, &["s.local", "s.local"]).await;
+        work_off(b, 2).await;
+        subscribe(&mut b.rhio, &authors[1], "s.>, start: 3").await;
+        delivered(b, &b.rhio, 4).await;
+        b.rhio.terminate().await;
+        delete_stream(b, "RHIO").await;
+    }
+    hub.start().await;
+    configure(&mut b.rhio, &authors[0], "s.>, missing: skip");
+    (sites, hub)
+}
+
+/// The subscriber is killed after it has written the hub's part, and returns with this subject.
+async fn crash_during_a_pause(is_seeded: bool, subject: &str) {
+    let (Sites { mut authors, a, mut b, .. }, mut hub) = pause_before_stored_messages(is_seeded).await;
+    b.rhio.start().await;
+    commit_forwarded(&b.rhio, &hub).await;
+    holds(&b, NORTH, &[2, 3, 0, 1]).await;
+    b.rhio.kill();
+    hub.rhio.terminate().await;
+    authors[0].start().await;
+    subscribe(&mut b.rhio, &authors[0], subject).await;
+    send(&a, 4, &[NORTH]).await;
+    holds(&b, NORTH, &[2, 3, 0, 1, 4]).await;
+    b.rhio.finish().await;
+}
+
+#[tokio::test]
+async fn a_crash_during_a_pause_repeats_no_message_of_another_author() {
+    tokio::join!(crash_during_a_pause(false, ALL), crash_during_a_pause(false, NORTH));
+}
+
+#[tokio::test]
+async fn a_crash_during_a_pause_repeats_no_message_of_a_seed() {
+    crash_during_a_pause(true, ALL).await;
+}
+
+#[tokio::test]
+async fn a_takeover_during_a_pause_repeats_no_message() {
+    let (Sites { mut authors, a, b, .. }, mut hub) = pause_before_stored_messages(false).await;
+    let mut b = ha::site(b, 2, &mut hub).await;
+    authors[0].rewrite_config(|config| b.list_in(config));
+    let leader = b.start().await;
+    commit_forwarded(&b.replicas[leader], &hub).await;
+    holds(&b, NORTH, &[2, 3, 0, 1]).await;
+    b.fail_over(Fault::Terminate).await;
+    authors[0].start().await;
+    send(&a, 4, &[NORTH]).await;
+    holds(&b, NORTH, &[2, 3, 0, 1, 4]).await;
+    b.finish().await;
 }
 
 /// The author signs two northern messages, and then waits for their acknowledgement.
@@ -406,9 +489,12 @@ async fn a_node_without_state_skips_no_backlog_of_a_queue_that_pauses() {
     b.rhio.finish().await;
 }
 
-/// Expects a healthy node to report that it has skipped this many messages, and runs the command that it suggests.
-async fn fetch_presumed(b: &Cluster, count: u64) {
+/// Expects a healthy node to report that it has skipped this many messages, also after a restart. Runs the command that it
+/// suggests, and returns the output.
+async fn resync_presumed(b: &mut Cluster, count: u64) -> String {
     b.rhio.wait_for_event("history_presumed_delivered", SOON).await;
+    caught_up(b).await;
+    b.rhio.restart().await;
     caught_up(b).await;
     let status = b.rhio.get("/api/v1/status").await.json();
     let notice = &status["subscriptions"][0]["notices"][0];
@@ -416,8 +502,12 @@ async fn fetch_presumed(b: &Cluster, count: u64) {
     assert!(!status["health"].to_string().contains("history-presumed"), "{status}");
     let (text, name) = notice["problem"].as_str().unwrap().split_once("rhio resync ").unwrap();
     assert!(text.starts_with(&format!("up to {count} of")), "{text}");
-    b.rhio.cli_ok(&["resync", name.trim_matches('\'')]).await;
+    let output = b.rhio.cli_ok(&["resync", name.trim_matches('\'')]).await;
     eventually!(SOON, "no notice", b.rhio.get("/api/v1/subscriptions").await.json()[0]["notices"] == json!([]));
+    b.rhio.restart().await;
+    caught_up(b).await;
+    assert_eq!(b.rhio.get("/api/v1/subscriptions").await.json()[0]["notices"], json!([]));
+    output
 }
 
 /// The northern message was never delivered, but fits into the sequence of a removed local one.
@@ -431,7 +521,7 @@ async fn report_without_evidence(author: usize) {
     keep_last(&b, 1).await;
     delete_stream(&b, "RHIO").await;
     subscribe(&mut b.rhio, &authors[author], ALL).await;
-    fetch_presumed(&b, 1).await;
+    resync_presumed(&mut b, 1).await;
     holds(&b, NORTH, &[0]).await;
     holds(&b, SOUTH, &[0]).await;
     b.rhio.finish().await;
@@ -440,6 +530,37 @@ async fn report_without_evidence(author: usize) {
 #[tokio::test]
 async fn a_node_without_state_reports_the_messages_that_it_presumes_delivered() {
     tokio::join!(report_without_evidence(0), report_without_evidence(1));
+}
+
+/// One of the two streams is an interest stream, in which an application's consumer keeps the messages.
+async fn clear_presumed_of_a_queue(is_source: bool) {
+    let Sites { mut authors, a, mut b, .. } = sites(&[ALL]).await;
+    authors[0].terminate().await;
+    let queue = if is_source { &a } else { &b };
+    delete_stream(queue, "S").await;
+    queue.create_stream_with("S", &[ALL], json!({ "retention": "interest" })).await;
+    let app = json!({ "stream_name": "S", "config": { "durable_name": "app", "ack_policy": "explicit" } });
+    api(&queue.client().await, "CONSUMER.CREATE.S.app", app).await;
+    send(&a, 0, &[NORTH, SOUTH]).await;
+    authors[0].start().await;
+    subscribe(&mut b.rhio, &authors[0], ALL).await;
+    delivered(&b, &b.rhio, 2).await;
+    b.rhio.terminate().await;
+    keep_last(&b, 1).await;
+    delete_stream(&b, "RHIO").await;
+    b.rhio.start().await;
+    let output = resync_presumed(&mut b, 1).await;
+    assert!(
+        output.contains("without fetching its 1 skipped message") || is_source && output.contains("is running"),
+        "{output}"
+    );
+    assert_eq!(texts(&records(&b, "S").await), ["s.south 0"]);
+    b.rhio.finish().await;
+}
+
+#[tokio::test]
+async fn a_resync_of_a_queue_only_clears_the_notice_of_presumed_messages() {
+    tokio::join!(clear_presumed_of_a_queue(true), clear_presumed_of_a_queue(false));
 }
 
 #[tokio::test]
@@ -463,7 +584,7 @@ async fn a_node_without_state_reports_the_kv_values_that_it_presumes_delivered()
     b.rhio.rewrite_config(|config| config.subscribe.clear());
     b.subscribe("$KV.k.>", "KV_k", &a);
     b.rhio.start().await;
-    fetch_presumed(&b, 2).await;
+    resync_presumed(&mut b, 2).await;
     assert_eq!(texts(&records(&b, "KV_k").await), ["$KV.k.south 2", "$KV.k.north 0"]);
     common::finish(a, b).await;
 }

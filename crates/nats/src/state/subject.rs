@@ -23,6 +23,7 @@
 //! | `intents.<key>` | JSON: the uncommitted writes to an exclusive destination stream |
 //! | `reserve` | padding that is purged when storage is full, so that a source queue can drain |
 //! | `peaks.<key>` | JSON: the positions in an applied log after which the source's clock went back |
+//! | `history.<key>` | JSON: a subscription's unfinished comparisons with its destination, and the messages that it presumes delivered |
 //! | `original.<key>` | JSON: `true` if rhio's predecessor has written an author's messages to a destination stream |
 //! | `control.<key>` | JSON: whether a subscription is paused, and its pending resync |
 //! | `pins.<key>` | JSON: the prefixes that an on-demand subscription replicates |
@@ -97,6 +98,7 @@ pub enum StateSubject {
     Intents(String),
     Reserve,
     Peaks(String),
+    History(String),
     Original(String),
     Control(String),
     Pins(String),
@@ -162,6 +164,7 @@ impl StateSubject {
             Self::Intents(key) => format!("{prefix}.intents.{key}"),
             Self::Reserve => format!("{prefix}.reserve"),
             Self::Peaks(key) => format!("{prefix}.peaks.{key}"),
+            Self::History(key) => format!("{prefix}.history.{key}"),
             Self::Original(key) => format!("{prefix}.original.{key}"),
             Self::Control(key) => format!("{prefix}.control.{key}"),
             Self::Pins(key) => format!("{prefix}.pins.{key}"),
@@ -224,6 +227,7 @@ impl StateSubject {
             ["intents", key] => Self::Intents(key.to_owned()),
             ["reserve"] => Self::Reserve,
             ["peaks", key] => Self::Peaks(key.to_owned()),
+            ["history", key] => Self::History(key.to_owned()),
             ["original", key] => Self::Original(key.to_owned()),
             ["control", key] => Self::Control(key.to_owned()),
             ["pins", key] => Self::Pins(key.to_owned()),
@@ -394,6 +398,7 @@ mod tests {
             (StateSubject::Drained(id()), format!("drained.{}", id())),
             (StateSubject::Early(id()), format!("early.{}", id())),
             (StateSubject::Peaks(id()), format!("peaks.{}", id())),
+            (StateSubject::History(id()), format!("history.{}", id())),
             (StateSubject::Denied(id()), format!("denied.{}", id())),
             (StateSubject::Original(id()), format!("original.{}", id())),
             (StateSubject::Verified(id()), format!("verified.{}", id())),

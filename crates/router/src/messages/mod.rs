@@ -12,6 +12,7 @@ pub mod description;
 pub mod forwarder;
 pub mod future_monitor;
 pub mod future_values;
+pub mod history;
 pub mod intent_log;
 pub mod journal;
 pub mod offers;

@@ -124,6 +124,11 @@ pub(crate) fn peaks(log: LogId, subscription: &str) -> StateSubject {
     StateSubject::Peaks(key(&format!("{log} {subscription}")))
 }
 
+/// What a subscription has found by comparing an author's logs with its destination.
+pub(crate) fn history(author: PublicKey, subscription: &str) -> StateSubject {
+    StateSubject::History(key(&format!("{author} {subscription}")))
+}
+
 /// `true` if the earlier rhio implementation has delivered messages of this author into a destination stream.
 pub(crate) fn original(stream: &str, id: u64, author: PublicKey) -> StateSubject {
     StateSubject::Original(key(&format!("{stream} {id} {author}")))

@@ -104,7 +104,7 @@ impl StateOwners {
         self.add_log(destination.map(|(stream, _)| stream), log, Some(id.to_owned()));
         let Some(((stream, created), filter)) = destination.zip(log.filter()) else { return };
         self.add(Some(stream), [records::peaks(log.id(), id), records::rejected(log, id), records::early(log, id)]);
-        self.add(Some(stream), [records::original(stream, created, log.author)]);
+        self.add(Some(stream), [records::original(stream, created, log.author), records::history(log.author, id)]);
         // These are found if the subscription had the publication's filter, as that of a whole stream has.
         let key = EntryStatus::state_key_of(&subscription::id(filter, stream, log.author));
         self.add(

@@ -25,8 +25,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::error_span;
 use tracing::field::Empty;
 
+use super::history::History;
 use super::journal::Journal;
-use super::presumed::Presumed;
 use super::prune_guard::PruneGuard;
 use super::stream_subjects::StreamSubjects;
 use crate::replication::control::Control;
@@ -42,6 +42,8 @@ use crate::status::{Count, EntryStatus, Lag, LogEnd};
 pub struct ResyncReport {
     /// Whether any log was compared with the destination.
     pub has_compared: bool,
+    /// Messages that were presumed delivered, and whose log cannot be resynced. Their notice is cleared.
+    pub dismissed: u64,
     pub restored: u64,
     /// Skipped, because they would follow a newer message of their subject.
     pub outdated: u64,
@@ -87,8 +89,8 @@ pub struct Subscription {
     pub journal: Arc<Journal>,
     /// Holds back a mass delete of KV keys until an operator confirms it.
     pub prune_guard: Mutex<PruneGuard>,
-    /// The messages that it has skipped without a checkpoint.
-    pub presumed: Mutex<Presumed>,
+    /// Its unfinished comparisons with the destination, and the messages that it has skipped without a checkpoint.
+    pub history: History,
     shared: Mutex<Shared>,
 }
 
@@ -134,7 +136,7 @@ impl Subscription {
             readership: Readership::new(Readers::Listed(BTreeSet::new())),
             journal: Arc::default(),
             prune_guard: Mutex::default(),
-            presumed: Mutex::default(),
+            history: History::default(),
             shared: Mutex::default(),
         };
         subscription.update(entry);

@@ -74,6 +74,12 @@ struct Resync<'a> {
     over_budget: u64,
 }
 
+/// A work-queue or interest source (`consumed`) has deleted what this node has checkpointed. A subscription that
+/// `is_covered` writes nothing, because overlapping ones write all its messages.
+pub fn can_fetch(subscription: &Subscription, log: &LogState) -> bool {
+    !log.consumed && !subscription.scope.is_covered()
+}
+
 /// Returns `report` with this log's counts added.
 pub async fn run(
     cx: &Context,
@@ -83,9 +89,8 @@ pub async fn run(
     report: ResyncReport,
 ) -> Result<ResyncReport, ApplyError> {
     let log = target.log;
-    // A work-queue or interest source (`consumed`) has deleted what this node has checkpointed. A subscription that
-    // `is_covered` writes nothing, because overlapping ones write all its messages. `replica` is its copy of the log.
-    let has_any = !log.consumed && !subscription.scope.is_covered();
+    // `replica` is the subscription's copy of the log.
+    let has_any = can_fetch(subscription, log);
     let Some(replica) = subscription.replicas.find(log.descriptor.id()).filter(|_| has_any) else { return Ok(report) };
     let committed = replica.end().borrow().head;
     let Some(end) = committed.zip(log.head).map(|(committed, listed)| committed.seq.min(listed.seq)) else {
@@ -149,7 +154,7 @@ pub async fn run(
         );
     }
     let through = replica.end().borrow().through;
-    subscription.presumed.lock().on_resync(&log.descriptor, through);
+    subscription.history.on_resync(&cx.state, &log.descriptor, through).await?;
     resync.report.over_limit += resync.over_budget;
     Ok(ResyncReport { has_compared: true, ..resync.report })
 }

@@ -33,6 +33,7 @@ use super::recovery::start;
 use super::session::{self, Assignment};
 use super::{access, create, discards, replica_lag, resync};
 use crate::messages::context::Context;
+use crate::messages::records;
 use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::replication::client::log_watch::LogWatch;
 use crate::replication::client::source_selection::Provider;
@@ -162,6 +163,7 @@ impl LogConsumer for MessageSubscriber<'_> {
         drop(sink);
         // A later change of the filter must find what was replicated under this one.
         cx.state.put_filter(stream, destination.id, &id, &subscription.scope).await?;
+        subscription.history.load(&cx.state, records::history(*author, &id)).await?;
         // The forwarder needs the replicas while the author is unreachable.
         replicas.load(&cx.state, *author, &subscription.selection(), destination.id, &id).await?;
         Ok(destination)
@@ -321,6 +323,9 @@ impl MessageSubscriber<'_> {
                 let retry = worker.retry_state(log);
                 report = Box::pin(resync::run(cx, subscription, target, &mut *retry.lock().await, report)).await?;
             }
+            let fetchable: Vec<_> =
+                logs.iter().filter(|log| resync::can_fetch(subscription, log)).map(|log| &log.descriptor).collect();
+            report.dismissed = subscription.history.dismiss(&cx.state, &fetchable).await?;
             Ok(report)
         };
         let outcome = match restoring.await {

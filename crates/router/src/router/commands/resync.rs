@@ -72,6 +72,19 @@ async fn resync(contexts: &Contexts, target: &Target, storing: &Semaphore) -> Re
     }
 }
 
+async fn is_into_queue(contexts: &Contexts, subscription: &Subscription) -> bool {
+    let inspector = AccountInspector::new(&contexts.messages.client, RESYNC_REPLY_TIMEOUT);
+    inspector.stream(&subscription.stream).await.is_ok_and(|facts| facts.retention != Retention::Limits)
+}
+
+fn describe_dismissed(title: &str, count: u64) -> String {
+    format!(
+        "cleared the notice history-presumed of {title} without fetching its {}: a resync cannot do that for a queue, or \
+         for a publication that has ended",
+        counted(count, "skipped message")
+    )
+}
+
 /// Stores a request to resync a stream, and returns its id. The resync starts after `barrier`.
 pub async fn request_resync(
     contexts: &Contexts,
@@ -79,8 +92,7 @@ pub async fn request_resync(
     barrier: impl Future<Output = ()>,
 ) -> Result<u64, CommandError> {
     let Subscription { stream, control, .. } = subscription;
-    let facts = AccountInspector::new(&contexts.messages.client, RESYNC_REPLY_TIMEOUT).stream(stream).await;
-    if facts.is_ok_and(|facts| facts.retention != Retention::Limits) {
+    if is_into_queue(contexts, subscription).await {
         let reason = format!(
             "cannot resync stream '{stream}': it deletes consumed messages, so they would be delivered again; to replay \
              the source into it, delete and re-create it"
@@ -107,6 +119,10 @@ async fn resync_stream(
     title: &str,
     storing: &Semaphore,
 ) -> Result<String, CommandError> {
+    if subscription.history.notice(title).is_some() && Box::pin(is_into_queue(contexts, subscription)).await {
+        let count = subscription.history.dismiss(&contexts.replication.state, &[]).await.map_err(store_error)?;
+        return Ok(describe_dismissed(title, count));
+    }
     // A subscription with `create` waits after its stream was deleted, until a resync lets it create another.
     let is_recreating = subscription.create().is_some()
         && matches!(subscription.status.report().state, State::Waiting(why) if why.error_code() == ErrorCode::StreamDeleted);
@@ -129,15 +145,19 @@ async fn resync_stream(
             "resync of {title} is queued; it waits for a direct connection to the author, because a replica cannot serve it"
         )),
         None => Ok(format!("resync of {title} is running; the log event stream_resynced reports its end")),
+        Some(Ok(ResyncReport { has_compared: false, dismissed: count @ 1.., .. })) => {
+            Ok(describe_dismissed(title, count))
+        }
         Some(Ok(ResyncReport { has_compared: false, .. })) => Ok(format!(
             "resync of {title} compared nothing: the source is a queue, or this subscription has not written anything"
         )),
-        Some(Ok(ResyncReport { restored: 0, outdated: 0, over_limit: 0, .. })) => {
+        Some(Ok(ResyncReport { restored: 0, outdated: 0, over_limit: 0, dismissed: 0, .. })) => {
             Ok(format!("{title} is up to date; no messages are missing"))
         }
         Some(Ok(report)) => {
             let mut lines = vec![format!("restored {} of {title}", counted(report.restored, "missing message"))];
             lines.extend(describe_unrestored(report));
+            lines.extend((report.dismissed > 0).then(|| describe_dismissed(title, report.dismissed)));
             Ok(lines.join("\n"))
         }
         Some(Err(failure)) => Err(CommandError::unavailable(format!("resync of {title} failed: {failure}"))),

@@ -314,7 +314,8 @@ error_codes! {
         "set the subscription's 'start' as the message says (docs/guides/scaling-out.md)";
     HistoryPresumed: "history-presumed" =>
         "A subscription without a checkpoint has skipped messages that the destination lacks, because it holds later ones.",
-        "no action needed if one subscriber wrote all of these subjects; if several did, fetch the messages as described";
+        "no action needed if one subscriber wrote all of these subjects; if several did, fetch the messages as described; \
+         the notice lasts until a resync";
     NotPublished: "not-published-for-us" =>
         "The author does not publish this data, or denies this node access to it.",
         "on the author, add it to 'publish', and add this node's public key to 'nodes' or the publication's 'allow'; \

@@ -50,14 +50,39 @@ pub struct DedupGuard {
     compared: OpSeq,
     /// The latest source timestamp that a twin can have.
     horizon: Option<u64>,
-    /// The same among those that no checkpoint explains, if the log ended before it. Later sessions have to compare too.
-    pub uncompared_until: Option<u64>,
+    /// The source timestamp up to which later sessions have to scan the whole destination, because twins of records after
+    /// their checkpoint may precede this session's writes.
+    uncompared_until: Option<u64>,
     /// The timestamp up to which the subscriber had the log's messages, if the destination was scanned only from there.
     scanned_from: Option<u64>,
     /// The checkpoints of earlier authors that are probably in the same source stream, and that no twin confirms or refutes.
     unverified: Vec<Floor>,
     /// The session's watermarks, if there are such checkpoints.
     floors: Vec<Floor>,
+}
+
+/// How far the subscription is before a comparison.
+struct Progress {
+    /// The checkpoint, and the watermarks that cover all subjects.
+    covered: Vec<Position>,
+    /// Their latest source timestamp.
+    reached: u64,
+    /// The later one up to which an earlier comparison is unfinished.
+    uncompared_until: Option<u64>,
+}
+
+impl Progress {
+    fn new(recovery: &Recovery<'_>, point: &ResumePoint) -> Self {
+        let Recovery { subscription, descriptor, .. } = *recovery;
+        let is_whole = |floor: &&Floor| {
+            floor.filter.covers(&subscription.filter) || descriptor.filter().is_some_and(|all| floor.filter.covers(all))
+        };
+        let covered: Vec<Position> =
+            point.floors.iter().filter(is_whole).map(|floor| floor.through).chain([point.cursor.through]).collect();
+        let reached = covered.iter().map(|through| through.time).max().unwrap_or_default();
+        let uncompared_until = subscription.history.uncompared_until(descriptor).filter(|until| *until > reached);
+        Self { covered, reached, uncompared_until }
+    }
 }
 
 /// When a log began, in nanoseconds since the Unix epoch.
@@ -76,26 +101,42 @@ pub async fn compare(
     logs: &watch::Receiver<Vec<LogState>>,
     recheck: Recheck,
 ) -> Result<Option<DedupGuard>, ApplyError> {
+    let Recovery { cx, subscription, descriptor, .. } = *recovery;
+    if subscription.scope.is_covered() {
+        // Other subscriptions write all of this one's subjects.
+        return Ok(None);
+    }
+    let progress = Progress::new(recovery, point);
+    let guard = find_watermarks(recovery, point, &progress, skipped, provider, logs, recheck).await?;
+    let until = guard.as_ref().and_then(|guard| guard.uncompared_until).filter(|until| *until > progress.reached);
+    if until != progress.uncompared_until {
+        subscription.history.set_uncompared_until(&cx.state, descriptor, until).await?;
+    }
+    Ok(guard)
+}
+
+async fn find_watermarks(
+    recovery: &Recovery<'_>,
+    point: &mut ResumePoint,
+    progress: &Progress,
+    skipped: Option<Position>,
+    provider: &Provider,
+    logs: &watch::Receiver<Vec<LogState>>,
+    recheck: Recheck,
+) -> Result<Option<DedupGuard>, ApplyError> {
     let descriptor = recovery.descriptor;
     let ResumePoint { cursor, floors, found, .. } = point;
     let connection = &provider.connection;
     let wanted = &recovery.subscription.filter;
-    let is_whole =
-        |floor: &&Floor| floor.filter.covers(wanted) || descriptor.filter().is_some_and(|all| floor.filter.covers(all));
-    let covered: Vec<Position> =
-        floors.iter().filter(is_whole).map(|floor| floor.through).chain([cursor.through]).collect();
-    let reached = covered.iter().map(|through| through.time).max().unwrap_or_default();
+    let reached = progress.reached;
     let rivals = rivals(recovery.cx, recovery.subscription);
     // Copied messages predate the start of a log, or the time when the destination was recognised as restored
     // (`since`). So there is nothing to compare once this log has written past those times (`local` is 0 until its
-    // first write). The same holds if other subscriptions write all of this one's subjects (`is_covered`).
+    // first write).
     let rival_logs =
         rivals.iter().flat_map(|rival| rival.replicas.all()).map(|replica| start_time(&replica.descriptor));
     let last_copy = rival_logs.chain([start_time(descriptor), recovery.destination.since]).max().unwrap_or_default();
     let has_passed = cursor.local > LocalSeq(0) && reached >= last_copy && recheck.seen.is_none();
-    if recovery.subscription.scope.is_covered() {
-        return Ok(None);
-    }
     // Later copies exist only if another author delivered the subjects before they moved back to this one.
     let ahead = Box::pin(delivered_ahead(recovery, reached, cursor, connection, logs)).await?;
     // With a checkpoint from another node, this one has never looked at the stream.
@@ -112,7 +153,7 @@ pub async fn compare(
         floors: Vec::new(),
     };
     // The twins that the log has yet to reach precede whatever was written since the last comparison.
-    let is_unfinished = recovery.retry.uncompared_until > Some(reached);
+    let is_unfinished = progress.uncompared_until.is_some();
     if has_passed && !is_inherited && !is_unfinished {
         // Nothing is scanned until a message arrives that is older than that author's checkpoint.
         return Ok(ahead.map(|_| guard));
@@ -159,7 +200,7 @@ pub async fn compare(
         };
         let Some(operation) = manifests.next(grace).await? else { break };
         for record in operation.records() {
-            if !covered.iter().any(|through| precedes(record.position, *through)) {
+            if !progress.covered.iter().any(|through| precedes(record.position, *through)) {
                 twins.compare(record, &mut prefix).await?;
             }
         }
@@ -175,10 +216,13 @@ pub async fn compare(
     if refuse_refuted(start, refuted, floors)? {
         return Ok(Some(guard));
     }
-    guard.uncompared_until = guard.horizon.and(twins.newest_unattributed_twin);
     let Watermarks { mut verified, unverified, unrecorded } = twins.watermarks(prefix).await?;
     refuse_unrecorded(start, unrecorded, &mut verified)?;
     guard.unverified = apply_start(start, unverified, &mut verified);
+    let awaited = guard.awaited_until(&logs.borrow(), provider, cursor, progress);
+    // Watermarks are not stored, so a session that ends before it has passed them leaves them to the next.
+    let unpassed = verified.iter().map(|floor| floor.through.time).max();
+    guard.uncompared_until = guard.horizon.and(twins.newest_unattributed_twin).max(awaited).max(unpassed);
     for floor in verified {
         info!(
             parent: recovery.subscription.status.span(),
@@ -245,6 +289,26 @@ fn refuse_refuted(start: Start, refuted: Option<Floor>, floors: &mut Vec<Floor>)
 }
 
 impl DedupGuard {
+    /// The source timestamp up to which history that the provider does not have yet may have twins, as in a seed.
+    fn awaited_until(
+        &self,
+        logs: &[LogState],
+        provider: &Provider,
+        cursor: &Cursor,
+        progress: &Progress,
+    ) -> Option<u64> {
+        let at_author =
+            logs.iter().find(|log| log.descriptor == self.descriptor && !log.closed && !provider.is_replica());
+        if at_author.is_some_and(|log| log.pending == Some(0) && log.head.is_none_or(|head| head.seq < self.compared)) {
+            None
+        } else if cursor.local == LocalSeq(0) && !at_author.is_some_and(|log| log.consumed) {
+            self.horizon
+        } else {
+            // Unrelated messages must not prolong the comparison, nor stall a queue at each window of acknowledgements.
+            self.horizon.min(progress.uncompared_until)
+        }
+    }
+
     /// Sets the watermarks below which the session writes nothing.
     pub fn with_floors(self, floors: &[Floor]) -> Self {
         if self.unverified.is_empty() { self } else { Self { floors: floors.to_vec(), ..self } }

@@ -97,8 +97,6 @@ pub struct RetryState {
     pub delivered: OriginalDeliveries,
     /// The checkpoint is past those of the subscriptions that had these subjects before, so they are not read again.
     pub has_passed_predecessors: bool,
-    /// The source timestamp of another origin's last stored message, if the log ended before it and no checkpoint explains it.
-    pub uncompared_until: Option<u64>,
 }
 
 fn server_id(sink: &Sink) -> String {

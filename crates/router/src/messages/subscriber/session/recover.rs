@@ -17,6 +17,7 @@ use super::fence::Fenced;
 use super::tracker::ReceiptTracker;
 use super::{Assignment, Opening};
 use crate::messages::context::Context;
+use crate::messages::records;
 use crate::messages::subscriber::error::{ApplyError, Recheck};
 use crate::messages::subscriber::recovery::checkpoint::{self, Recovery};
 use crate::messages::subscriber::recovery::dedup::{self, DedupGuard};
@@ -68,6 +69,9 @@ pub(super) async fn recover(
         true => Vec::new(),
         false => Box::pin(other_logs::predecessors(cx, subscription, scopes, descriptor, sink)).await?,
     };
+    for (id, _) in scopes.earlier.iter().rev() {
+        subscription.history.inherit(&cx.state, records::history(subscription.author, id)).await?;
+    }
     let recovery = Recovery {
         cx,
         subscription,
@@ -88,7 +92,6 @@ pub(super) async fn recover(
     let ResumePoint { cursor: checkpoint, state_seq, found, mut floors, .. } = point;
     // Recovery has now rewound to before any committed message of this log that a restore had replaced.
     retry.overwritten.take_if(|(of, _)| *of == log);
-    retry.uncompared_until = guard.as_ref().and_then(|guard| guard.uncompared_until);
     retry.has_passed_predecessors = predecessors.iter().all(|other| precedes(other.through, checkpoint.through));
 
     // The previous session's writes that NATS acknowledged and that no checkpoint covers.

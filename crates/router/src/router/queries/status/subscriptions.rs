@@ -138,10 +138,11 @@ fn clear_lag(report: &mut Report) {
 
 fn stream_notices(subscription: &Subscription, consumers: &ConsumerState) -> Vec<Obstacle> {
     let last_progress = || subscription.status.report().last_progress.unwrap_or_else(SystemTime::now);
+    let presumed = subscription.history.notice(&subscription.display_name());
     let notices = [
         subscription.discards().map(|discards| api::obstacle("stream", &discards.diagnostic, discards.since)),
         subscription.unmatched().map(|(diagnostic, since)| api::obstacle("subject", &diagnostic, since)),
-        subscription.presumed.lock().notice().map(|(diagnostic, since)| api::obstacle("history", &diagnostic, since)),
+        presumed.map(|(diagnostic, since)| api::obstacle("history", &diagnostic, since)),
         subscription.unbatched().map(|(diagnostic, since)| api::obstacle("allow_batched", &diagnostic, since)),
         consumers.notice(subscription.status.id()).map(|notice| api::obstacle("consumers", &notice, last_progress())),
     ];

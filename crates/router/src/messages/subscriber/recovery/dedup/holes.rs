@@ -27,7 +27,7 @@ use tracing::info;
 
 use super::continuation::{Continuation, Next};
 use super::twins::{Twin, Twins};
-use crate::messages::presumed::{self, Skipped};
+use crate::messages::presumed::{Remedy, Skipped};
 use crate::messages::provenance::{find_by_position, source_header, source_position};
 use crate::messages::subscriber::error::ApplyError;
 use crate::messages::subscriber::manifests::ManifestReader;
@@ -179,7 +179,7 @@ impl HoleSearch<'_> {
                 return Ok(Some(floor(last)));
             }
         }
-        self.report(findings.presumed);
+        self.report(findings.presumed).await?;
         Ok(None)
     }
 
@@ -207,23 +207,27 @@ impl HoleSearch<'_> {
         Ok(held)
     }
 
-    fn report(&self, skipped: Skipped) {
+    async fn report(&self, skipped: Skipped) -> Result<(), ApplyError> {
         if skipped.at_most == 0 {
-            return;
+            return Ok(());
         }
-        let Recovery { subscription, descriptor, sink, .. } = *self.recovery;
+        let Recovery { cx, subscription, descriptor, sink, .. } = *self.recovery;
         let is_from_queue = self.logs.borrow().iter().any(|log| log.consumed && log.descriptor.same_origin(descriptor));
-        let remedy = presumed::remedy(&subscription.display_name(), is_from_queue, sink.capabilities().is_queue);
+        let remedy = match (is_from_queue, sink.capabilities().is_queue) {
+            (true, _) => Remedy::Republish,
+            (false, true) => Remedy::Subscribe,
+            (false, false) => Remedy::Resync,
+        };
         info!(
             parent: subscription.status.span(),
             code = "history_presumed_delivered",
             at_most = skipped.at_most,
             through = skipped.through.seq.0,
-            %remedy,
+            remedy = %remedy.describe(&subscription.display_name()),
             "skipping messages that the destination stream lacks, because it holds later ones and no checkpoint is left; \
              if several subscribers wrote these subjects, some may never have been delivered"
         );
-        subscription.presumed.lock().add(descriptor, skipped, remedy);
+        Ok(subscription.history.presume(&cx.state, descriptor, skipped, remedy).await?)
     }
 
     /// Counts the records of a gap that ends at the stored message `next`, if they can be wanted and may be skipped.
@@ -272,7 +276,7 @@ impl HoleSearch<'_> {
         let counts_history =
             stream.first <= sink.configured_first_seq() || descriptor.filter().is_some_and(|all| filter.covers(all));
         let mut findings = Findings::default();
-        let counted = subscription.presumed.lock().counted_through(descriptor);
+        let counted = subscription.history.presumed_through(descriptor);
         let after = held.passed.map(|(_, local)| local).unwrap_or_default();
         let mut gap = Gap { after, from: self.cursor.through, ..Gap::default() };
         let mut log = descriptor.clone();
