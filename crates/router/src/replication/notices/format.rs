@@ -14,8 +14,7 @@ use rhio_core::wire::CloseCode;
 use rhio_net::protocol::notices::{MAX_LEN, NOTICES, REQUEST};
 use rhio_net::rpc::{Message, Request};
 use rhio_net::stream::StreamError;
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
@@ -26,7 +25,7 @@ const MAX_NAMED: usize = 3;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
-    Subject(#[serde(deserialize_with = "filter")] Filter),
+    Subject(Filter),
     Bucket {
         name: String,
         prefix: String,
@@ -34,17 +33,8 @@ pub enum Scope {
     /// A whole stream. Only a peer with the capability `source-stream` can decode it.
     Stream {
         name: String,
-        #[serde(deserialize_with = "filters")]
         subjects: Vec<Filter>,
     },
-}
-
-fn filters<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Filter>, D::Error> {
-    Vec::<String>::deserialize(deserializer)?.iter().map(|text| Filter::parse(text).map_err(D::Error::custom)).collect()
-}
-
-fn filter<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Filter, D::Error> {
-    Filter::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
 impl Scope {
