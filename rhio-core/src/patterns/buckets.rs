@@ -48,7 +48,15 @@ impl Planner<'_> {
     fn expand_listed(&mut self, expansion: &mut Expansion) {
         let Self { cx, template, .. } = *self;
         self.report.missing.extend(cx.missing_listings(&template.author, SourceKind::Bucket));
-        expansion.authors.extend(cx.authors(&template.author).iter().map(|author| author.key));
+        for author in cx.authors(&template.author) {
+            expansion.authors.insert(author.key);
+            self.report.listings.push((author.key, SourceKind::Bucket));
+            let pattern = template.remote_bucket.replace(NODE_VARIABLE, &author.title());
+            self.report.missing.extend(cx.missing_access(author, SourceKind::Bucket, &pattern));
+            for omission in cx.omissions(author, SourceKind::Bucket).iter().filter(|it| matches(&pattern, &it.name)) {
+                self.report.add(Some(author), &omission.name, Outcome::Skipped(Reason::Omitted(omission.cause)));
+            }
+        }
         // Only a node that publishes by pattern lists its buckets. It must know which of them it creates as copies.
         let unlisted = expansion.unlisted.get(&Input::Buckets).cloned();
         self.report.missing.extend(unlisted.clone());

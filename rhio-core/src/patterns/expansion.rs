@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::{Input, Record, SourceId};
-use super::listing::{ListedSubject, Listing, Source};
+use super::listing::{
+    Cause, ListedSubject, Listing, MAX_NAME_LEN, MAX_SOURCES, Omission, ReadablePatterns, Source, SourceKind,
+};
 use super::report::Report;
 use crate::id::PublicKey;
 use crate::peers::grant::Offer;
 use crate::settings::patterns::matches;
 use crate::settings::router::{DesiredEntries, Node, PeerRef, Publish, SubscribeBucket, SubscribeSubject};
 use crate::subject::Filter;
+use crate::text::plain;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Expansion {
@@ -29,6 +32,8 @@ pub struct Expansion {
     pub(super) whole_streams: BTreeMap<String, Source>,
     /// The origin of each local bucket that is a copy.
     pub(super) bucket_origins: BTreeMap<String, PublicKey>,
+    /// The sources with data of their own that a pattern selects but does not publish.
+    pub(super) omitted: BTreeMap<(SourceKind, String), Cause>,
     /// What the publishing patterns lack.
     pub(super) unlisted: BTreeSet<Input>,
 }
@@ -71,6 +76,28 @@ impl Expansion {
             let copy_of = self.bucket_origins.get(&entry.bucket).copied();
             listing.buckets.push(Source { name: entry.bucket.clone(), copy_of, ..Source::default() });
         }
-        listing
+        let streams: Vec<_> = publish.streams.iter().filter(|it| admits(&it.allow)).map(|it| &it.selector).collect();
+        let buckets: Vec<_> =
+            publish.bucket_patterns.iter().filter(|it| admits(&it.allow)).map(|it| it.bucket.clone()).collect();
+        self.add_omissions(&mut listing, |kind, name| match kind {
+            SourceKind::Stream => streams.iter().any(|selector| selector.selects(name)),
+            SourceKind::Bucket => buckets.iter().any(|pattern| matches(pattern, name)),
+        });
+        let streams = streams.iter().map(|selector| selector.pattern.clone()).collect();
+        Listing { patterns: Some(ReadablePatterns { streams, buckets }), ..listing }
+    }
+
+    fn add_omissions(&self, listing: &mut Listing, is_readable: impl Fn(SourceKind, &str) -> bool) {
+        for (&(kind, ref name), &cause) in &self.omitted {
+            if !is_readable(kind, name) || listing.sources(kind).iter().any(|source| source.name == *name) {
+                continue;
+            }
+            if listing.omitted.len() < MAX_SOURCES {
+                listing.omitted.push(Omission { kind, name: plain(name).chars().take(MAX_NAME_LEN).collect(), cause });
+            } else {
+                listing.has_all_streams &= kind != SourceKind::Stream;
+                listing.has_all_buckets &= kind != SourceKind::Bucket;
+            }
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::listing::{Listing, Source, SourceKind};
+use super::listing::{Listing, Omission, Source, SourceKind};
 use crate::id::PublicKey;
 use crate::settings::patterns::{is_pattern, matches};
 use crate::settings::router::{DesiredEntries, Node, PeerRef};
@@ -40,6 +40,8 @@ pub enum Input {
     Listing(PublicKey),
     /// The key of a peer that has not joined.
     Node(String),
+    /// Permission from the author with this name to read anything that the pattern selects.
+    Access(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -139,6 +141,17 @@ impl<'a> Context<'a> {
                 && !self.facts.stale.contains(&Input::Listing(*key))
         };
         authors.iter().map(|author| author.key).filter(|key| !is_current(key)).map(Input::Listing).collect()
+    }
+
+    pub fn missing_access(&self, author: Author, kind: SourceKind, pattern: &str) -> Option<Input> {
+        let is_current = !self.facts.stale.contains(&Input::Listing(author.key));
+        let is_denied = self.facts.listings.get(&author.key)?.denies(kind, pattern);
+        (is_current && is_denied).then(|| Input::Access(author.title()))
+    }
+
+    pub fn omissions(&self, author: Author, kind: SourceKind) -> Vec<&'a Omission> {
+        let all = self.facts.listings.get(&author.key).into_iter().flat_map(|listing| &listing.omitted);
+        all.filter(|omission| omission.kind == kind).collect()
     }
 
     /// The selected sources of these peers, from their listings and the records. Those with a record come first, so

@@ -3,16 +3,19 @@
 use serde::{Deserialize, Serialize};
 
 use crate::id::PublicKey;
-use crate::settings::patterns::is_bucket_name;
+use crate::settings::patterns::{is_bucket_name, overlap};
 use crate::settings::streams::is_jetstream_name;
 use crate::subject::Filter;
+use crate::text::plain;
 
-/// The most whole streams in a listing, and the most buckets.
+/// The most whole streams in a listing, and the most buckets and omissions.
 pub const MAX_SOURCES: usize = 4096;
 /// The most subjects of all its whole streams. It bounds the work of finding overlaps.
 pub const MAX_SUBJECTS: usize = 8192;
 /// The most bytes in the subjects of one stream, so that its record fits into a message.
 pub const MAX_SUBJECT_BYTES: usize = 32 * 1024;
+/// The most characters in the name of an omission.
+pub const MAX_NAME_LEN: usize = 255;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Listing {
@@ -22,6 +25,35 @@ pub struct Listing {
     /// `false` while the author cannot list its streams, so that a missing one may still exist.
     pub has_all_streams: bool,
     pub has_all_buckets: bool,
+    #[serde(default)]
+    pub omitted: Vec<Omission>,
+    /// `None` from an older release.
+    pub patterns: Option<ReadablePatterns>,
+}
+
+/// The author's patterns that the peer may read, whether or not they match anything.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ReadablePatterns {
+    pub streams: Vec<String>,
+    pub buckets: Vec<String>,
+}
+
+/// A source with data of its own that one of those patterns selects, but does not publish.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Omission {
+    pub kind: SourceKind,
+    /// Only for display and matching. It may be invalid as the name of a stream or bucket.
+    pub name: String,
+    pub cause: Cause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Cause {
+    Queue,
+    Derived,
+    #[serde(other)]
+    Other,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -42,7 +74,7 @@ pub struct Source {
     pub is_queue: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SourceKind {
     Stream,
@@ -59,7 +91,8 @@ impl Listing {
         let is_stream = |stream: &Source| {
             is_jetstream_name(&stream.name) && (1..=MAX_SUBJECT_BYTES).contains(&subject_bytes(&stream.subjects))
         };
-        self.streams.len().max(self.buckets.len()) <= MAX_SOURCES
+        self.streams.len().max(self.buckets.len()).max(self.omitted.len()) <= MAX_SOURCES
+            && self.omitted.iter().all(|it| it.name.chars().count() <= MAX_NAME_LEN && plain(&it.name) == it.name)
             && self.streams.iter().map(|stream| stream.subjects.len()).sum::<usize>() <= MAX_SUBJECTS
             && self.streams.iter().all(is_stream)
             && self.subjects.iter().all(|entry| is_jetstream_name(&entry.stream))
@@ -71,6 +104,19 @@ impl Listing {
             SourceKind::Stream => &self.streams,
             SourceKind::Bucket => &self.buckets,
         }
+    }
+
+    pub fn readable_patterns(&self, kind: SourceKind) -> Option<&[String]> {
+        self.patterns.as_ref().map(|patterns| match kind {
+            SourceKind::Stream => patterns.streams.as_slice(),
+            SourceKind::Bucket => patterns.buckets.as_slice(),
+        })
+    }
+
+    /// Whether the peer may read nothing that matches a pattern, not even a source that is created later.
+    pub fn denies(&self, kind: SourceKind, pattern: &str) -> bool {
+        let names = self.sources(kind).iter().map(|source| &source.name);
+        self.readable_patterns(kind).is_some_and(|all| !all.iter().chain(names).any(|it| overlap(it, pattern)))
     }
 
     pub fn has_all(&self, kind: SourceKind) -> bool {

@@ -16,7 +16,7 @@ mod tests;
 
 pub use expansion::Expansion;
 pub use facts::{Facts, Input, LocalStream, Record, SourceId, StreamKind};
-pub use listing::{ListedSubject, Listing, Source, SourceKind};
+pub use listing::{ListedSubject, Listing, MAX_SOURCES, Source, SourceKind};
 pub use report::{Match, Outcome, Reason, Report};
 
 use crate::id::PublicKey;
@@ -31,5 +31,6 @@ pub fn expand(configured: &DesiredEntries, nodes: &[Node], me: PublicKey, facts:
     nodes::expand(&cx, &mut expansion);
     streams::expand(&cx, &mut expansion);
     buckets::expand(&cx, &mut expansion);
+    publish::omissions(&cx, &mut expansion);
     expansion
 }

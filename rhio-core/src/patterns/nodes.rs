@@ -14,6 +14,7 @@ pub fn expand(cx: &Context, expansion: &mut Expansion) {
         let subject = template.subject.as_str();
         let mut report =
             Report::new("subscribe.nats_subjects", template.name.as_deref(), subject, Some(&template.author));
+        report.consumers = template.consumers.clone();
         for author in cx.authors(&template.author) {
             let all = &mut expansion.entries.subscribe.nats_subjects;
             let added = instantiate(template, &report, author).map_err(Outcome::Refused).and_then(|entry| {

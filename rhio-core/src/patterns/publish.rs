@@ -2,7 +2,7 @@
 
 use super::expansion::Expansion;
 use super::facts::{Context, Input, LocalStream, Record, StreamKind};
-use super::listing::{MAX_SOURCES, MAX_SUBJECT_BYTES, MAX_SUBJECTS, Source, SourceKind, subject_bytes};
+use super::listing::{Cause, MAX_SOURCES, MAX_SUBJECT_BYTES, MAX_SUBJECTS, Source, SourceKind, subject_bytes};
 use super::report::{Outcome, Reason, Report};
 use crate::settings::patterns::{is_bucket_name, matches};
 use crate::settings::router::{PeerRef, PublishBucket, PublishStreams, PublishSubject};
@@ -10,11 +10,14 @@ use crate::settings::streams::is_jetstream_name;
 use crate::sources::fan_out::DEFAULT_MAX_DIRECT;
 use crate::subject::Filter;
 
+const STREAMS: &str = "publish.streams";
+const BUCKETS: &str = "publish.s3_buckets";
+
 pub fn streams(cx: &Context, expansion: &mut Expansion) {
     let copies = cx.facts.copies();
     for entry in &cx.configured.publish.streams {
         let selector = &entry.selector;
-        let mut report = Report::new("publish.streams", entry.name.as_deref(), &selector.pattern, None);
+        let mut report = Report::new(STREAMS, entry.name.as_deref(), &selector.pattern, None);
         report.missing.extend(cx.facts.missing(SourceKind::Stream));
         expansion.unlisted.extend(report.missing.clone());
         for (name, stream) in cx.facts.streams.iter().flatten().filter(|(name, _)| selector.selects(name)) {
@@ -115,7 +118,7 @@ fn union(cx: &Context, one: Option<&[PeerRef]>, other: Option<&[PeerRef]>) -> Op
 /// A bucket has one catalog, so the first entry that selects it decides its keys and readers.
 pub fn buckets(cx: &Context, expansion: &mut Expansion) {
     for entry in &cx.configured.publish.bucket_patterns {
-        let mut report = Report::new("publish.s3_buckets", entry.name.as_deref(), &entry.bucket, None);
+        let mut report = Report::new(BUCKETS, entry.name.as_deref(), &entry.bucket, None);
         report.missing.extend(cx.facts.missing(SourceKind::Bucket));
         expansion.unlisted.extend(report.missing.clone());
         let all = &mut expansion.entries.publish.s3_buckets;
@@ -139,4 +142,44 @@ pub fn buckets(cx: &Context, expansion: &mut Expansion) {
         }
         expansion.reports.push(report);
     }
+}
+
+/// Finds the data that the publishing patterns leave out. The subscriptions must be expanded, to recognise copies.
+pub fn omissions(cx: &Context, expansion: &mut Expansion) {
+    let copies = cx.facts.copies();
+    for report in &expansion.reports {
+        let kind = match report.section {
+            STREAMS => SourceKind::Stream,
+            BUCKETS => SourceKind::Bucket,
+            _ => continue,
+        };
+        for found in &report.matches {
+            let (Outcome::Skipped(reason) | Outcome::Refused(reason)) = &found.outcome else { continue };
+            let cause = match reason {
+                Reason::Queue => Cause::Queue,
+                Reason::Derived => Cause::Derived,
+                Reason::BucketName | Reason::Invalid(_) | Reason::Limit(..) => Cause::Other,
+                _ => continue,
+            };
+            let name = &found.source;
+            let has_own_data = match kind {
+                SourceKind::Stream => !copies.contains_key(name) && has_own_subjects(cx, expansion, name),
+                SourceKind::Bucket => !expansion.bucket_origins.contains_key(name),
+            };
+            if has_own_data {
+                expansion.omitted.insert((kind, name.clone()), cause);
+            }
+        }
+    }
+}
+
+/// Whether a stream captures a subject that no subscription fills. One that only has sources captures none.
+fn has_own_subjects(cx: &Context, expansion: &Expansion, name: &str) -> bool {
+    let mut received = Vec::new();
+    for entry in expansion.entries.subscribe.nats_subjects.iter().filter(|entry| entry.stream == name) {
+        received.push(entry.local_subject());
+        received.extend(entry.create.iter().filter_map(|create| create.shared_filter.clone()));
+    }
+    let mut subjects = cx.facts.stream(name).into_iter().flat_map(|stream| &stream.subjects);
+    subjects.any(|subject| !received.iter().any(|filter| filter.covers(subject)))
 }

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use thiserror::Error;
 
 use super::facts::{Author, Input};
+use super::listing::{Cause, SourceKind};
+use crate::id::PublicKey;
 use crate::settings::patterns::is_pattern;
-use crate::settings::router::PeerRef;
+use crate::settings::router::{ConsumerPatterns, PeerRef};
 use crate::subject::Filter;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +23,10 @@ pub struct Report {
     pub matches: Vec<Match>,
     /// Without these, `matches` may be incomplete or outdated.
     pub missing: BTreeSet<Input>,
+    /// The authors' listings that `matches` is derived from.
+    pub listings: Vec<(PublicKey, SourceKind)>,
+    /// The consumers that its subscriptions follow.
+    pub consumers: ConsumerPatterns,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +56,9 @@ pub enum Reason {
     Derived,
     #[error("replication removes messages from a work queue or interest stream, so only its exact name selects it")]
     Queue,
+    /// The subscriber lacks data that the author has.
+    #[error("{}", advice(*.0))]
+    Omitted(Cause),
     #[error("a bucket's name may have only ASCII letters, digits, '.', '-' and '_'; rename it")]
     BucketName,
     #[error("the local stream is offline")]
@@ -80,6 +89,29 @@ pub enum Reason {
     Limit(usize, &'static str),
 }
 
+fn advice(cause: Cause) -> &'static str {
+    match cause {
+        Cause::Queue => {
+            "it is a work queue or interest stream; add an entry with its exact name to 'streams' at both sites, or add \
+             it to 'exclude'"
+        }
+        Cause::Derived => {
+            "it has sources or a subject transform; list its subjects under 'nats_subjects' at both sites, or add it to \
+             'exclude'"
+        }
+        Cause::Other => {
+            "the author cannot publish it; remove the cause that `rhio status` gives there, or leave it out of the pattern"
+        }
+    }
+}
+
+impl Match {
+    /// Whether it is skipped although it has data of its own, so that the pattern's copies are not the whole.
+    pub fn is_omitted(&self) -> bool {
+        matches!(self.outcome, Outcome::Skipped(Reason::Omitted(_)))
+    }
+}
+
 impl Report {
     pub(super) fn new(section: &'static str, name: Option<&str>, selects: &str, node: Option<&PeerRef>) -> Self {
         let node = node.map(PeerRef::to_string);
@@ -92,6 +124,8 @@ impl Report {
             node,
             matches: Vec::new(),
             missing: BTreeSet::new(),
+            listings: Vec::new(),
+            consumers: ConsumerPatterns::default(),
         }
     }
 

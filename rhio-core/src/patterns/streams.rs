@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::expansion::Expansion;
 use super::facts::{Author, Context, Input, Record, StreamKind};
-use super::listing::{MAX_SUBJECT_BYTES, SourceKind, subject_bytes};
+use super::listing::{Cause, MAX_SUBJECT_BYTES, SourceKind, subject_bytes};
 use super::report::{Outcome, Reason, Report};
+use crate::id::PublicKey;
 use crate::messages::capture::{self, SubjectsError};
 use crate::settings::router::{CreateStream, PeerRef, SubscribeStreams, SubscribeSubject};
 use crate::subject::Filter;
@@ -49,6 +50,7 @@ impl Planner<'_> {
         let cx = self.cx;
         let SubscribeStreams { name, selector, author: peer, .. } = entry;
         let mut report = Report::new("subscribe.streams", name.as_deref(), &selector.pattern, Some(peer));
+        report.consumers = entry.consumers.clone();
         report.missing.extend(cx.missing_listings(peer, SourceKind::Stream));
         report.missing.extend(cx.facts.missing(SourceKind::Stream));
         // The local streams that count towards `max_streams`. A copy counts whatever has become of its source.
@@ -99,6 +101,7 @@ impl Planner<'_> {
         }
         for author in cx.authors(peer) {
             self.expansion.authors.insert(author.key);
+            report.listings.push((author.key, SourceKind::Stream));
             self.report_unlisted(entry, author, &mut report);
         }
         self.expansion.reports.push(report);
@@ -124,10 +127,30 @@ impl Planner<'_> {
             }
             return;
         }
-        let partial: BTreeSet<&str> = listing.subjects.iter().map(|listed| listed.stream.as_str()).collect();
-        for name in partial.difference(&whole).filter(|name| entry.selector.selects(name)) {
+        report.missing.extend(self.cx.missing_access(author, SourceKind::Stream, &entry.selector.pattern));
+        let mut partial = BTreeMap::<&str, Vec<Filter>>::new();
+        for listed in listing.subjects.iter().filter(|listed| !whole.contains(listed.stream.as_str())) {
+            partial.entry(&listed.stream).or_default().push(listed.subject.clone());
+        }
+        for omission in self.cx.omissions(author, SourceKind::Stream) {
+            let subjects = partial.remove(omission.name.as_str()).unwrap_or_default();
+            if entry.selector.selects(&omission.name) {
+                report.add(Some(author), &omission.name, self.omit(author.key, &subjects, omission.cause));
+            }
+        }
+        for name in partial.into_keys().filter(|name| entry.selector.selects(name)) {
             report.add(Some(author), name, Outcome::Skipped(Reason::BySubject));
         }
+    }
+
+    /// The outcome for a stream that a wildcard cannot replicate, given the subjects of it that the author publishes.
+    fn omit(&self, author: PublicKey, published: &[Filter], cause: Cause) -> Outcome {
+        let is_subscribed = self.expansion.entries.subscribe.nats_subjects.iter().any(|entry| {
+            entry.source_stream.is_none()
+                && published.iter().any(|subject| subject.overlaps(&entry.subject))
+                && entry.author.resolve(self.cx.nodes) == Some(author)
+        });
+        Outcome::Skipped(if is_subscribed { Reason::OtherEntry } else { Reason::Omitted(cause) })
     }
 
     /// Checks a subscription against the others into its stream.
@@ -154,7 +177,10 @@ impl Planner<'_> {
             return Err(Outcome::Refused(Reason::Internal));
         }
         if record.source.is_queue && !is_exact {
-            return Err(Outcome::Skipped(Reason::Queue));
+            return Err(match record.source.copy_of {
+                Some(_) => Outcome::Skipped(Reason::Queue),
+                None => self.omit(record.author, &record.source.subjects, Cause::Queue),
+            });
         }
         if !exists && self.has_better_source(&record) {
             return Err(Outcome::Skipped(Reason::Copy));

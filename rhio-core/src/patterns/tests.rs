@@ -1,5 +1,6 @@
 use std::collections::BTreeMap;
 
+use super::listing::Cause;
 use super::*;
 use crate::settings::router::{PeerRef, PublishStreams, Selector, SubscribeStreams};
 use crate::subject::Filter;
@@ -130,6 +131,20 @@ fn a_peer_is_listed_only_the_streams_that_it_may_read() {
         .with("OTHER_STATE", "$RHIO.k.>", StreamKind::Plain);
     let names = |peer| site.listing_for(key(peer)).streams.into_iter().map(|it| it.name).collect::<Vec<_>>().join(" ");
     assert_eq!([2, 3, 4].map(names), ["S T", "S", ""]);
+    let omitted = |peer| site.listing_for(key(peer)).omitted.into_iter().map(|it| it.name).collect::<String>();
+    assert_eq!([2, 3, 4].map(omitted), ["JOBS", "", ""]);
+    assert_eq!([2, 3, 4].map(|peer| site.listing_for(key(peer)).denies(SourceKind::Stream, "X*")), [false, true, true]);
+}
+
+#[test]
+fn listings_of_other_releases_are_understood() {
+    let decode = |more: &str| {
+        let fields = r#""streams":[],"subjects":[],"buckets":[],"has_all_streams":true,"has_all_buckets":true"#;
+        serde_json::from_str::<Listing>(&format!("{{{fields}{more}}}")).unwrap()
+    };
+    assert!(!decode("").denies(SourceKind::Stream, "*"));
+    assert_eq!(decode(r#","omitted":[{"kind":"stream","name":"S","cause":"later"}]"#).omitted[0].cause, Cause::Other);
+    assert!(!decode(r#","omitted":[{"kind":"stream","name":"S\n","cause":"queue"}]"#).is_valid());
 }
 
 #[test]
@@ -204,7 +219,7 @@ fn a_copy_follows_its_author_to_a_new_key() {
 fn only_an_exact_name_selects_a_queue_or_an_existing_stream() {
     let author = author().publishing("JOBS", None).with("JOBS", "j", StreamKind::Queue);
     let outcomes = |pattern| Site::new(2).subscribing("n1", pattern).with("S", "s.>", StreamKind::Plain).fetch(&author);
-    assert_eq!(outcomes("*"), [Outcome::Skipped(Reason::Queue), Outcome::Refused(Reason::Exists)]);
+    assert_eq!(outcomes("*"), [Outcome::Skipped(Reason::Omitted(Cause::Queue)), Outcome::Refused(Reason::Exists)]);
     assert_eq!(["S", "JOBS"].map(outcomes), [[Outcome::Matched], [Outcome::Matched]]);
     assert_eq!(outcomes("TYPO"), [Outcome::Refused(Reason::NotPublished)]);
 }

@@ -41,9 +41,40 @@ pub fn matches(pattern: &str, name: &str) -> bool {
     parts.try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)).is_some_and(|rest| rest.ends_with(last))
 }
 
+/// Whether some name matches both patterns.
+pub fn overlap(one: &str, other: &str) -> bool {
+    if !is_pattern(one) || !is_pattern(other) {
+        return matches(one, other) || matches(other, one);
+    }
+    // Each wildcard absorbs the other's middle, so only the text before the first and after the last can differ.
+    let is_literal = |pair: &(char, char)| pair.0 != '*' && pair.1 != '*';
+    let starts = one.chars().zip(other.chars()).take_while(is_literal);
+    let ends = one.chars().rev().zip(other.chars().rev()).take_while(is_literal);
+    starts.chain(ends).all(|pair| pair.0 == pair.1)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn patterns_overlap_if_a_name_matches_both() {
+        let words = |letters: &str, max_len| {
+            let longer = |all: Vec<String>, _| {
+                let grown = all.iter().flat_map(|word| letters.chars().map(move |letter| format!("{word}{letter}")));
+                grown.chain([String::new()]).collect()
+            };
+            (0..max_len).fold(vec![String::new()], longer)
+        };
+        let names = words("ab", 6);
+        let patterns = words("ab*", 4);
+        for one in &patterns {
+            for other in &patterns {
+                let expected = names.iter().any(|name| matches(one, name) && matches(other, name));
+                assert_eq!(overlap(one, other), expected, "{one} {other}");
+            }
+        }
+    }
 
     #[test]
     fn a_pattern_matches_whole_names() {

@@ -69,6 +69,30 @@ async fn a_new_bucket_arrives_with_the_documented_policies() {
 }
 
 #[tokio::test]
+async fn verify_covers_a_new_bucket_and_fails_for_one_that_is_left_out() {
+    let (mut a, mut b) = pair(Kind::Folder, Kind::Folder).await;
+    add(&a, "cam-1").await;
+    start(&mut a, &mut b).await;
+    wait_for_keys(&b, "cam-1", &["k"]).await;
+    add(&a, "cam-2").await;
+    // The author may still be scanning it, which fails the command.
+    let verified = b.rhio.cli(&["verify", "cam-*"]).await;
+    assert!(String::from_utf8_lossy(&verified.stdout).contains("a:cam-2"), "{verified:?}");
+    assert!(!verified.status.success() || keys(&b, "cam-2").await == ["k"], "{verified:?}");
+
+    put(&a, "cam-3 old", "k", "k").await;
+    let verified = b.rhio.cli(&["verify", "cam-*"]).await;
+    let is_named = String::from_utf8_lossy(&verified.stderr).contains("incomplete without 'cam-3 old'");
+    assert!(is_named && !verified.status.success(), "{verified:?}");
+
+    b.rhio.allow_event("not-published-for-us");
+    configure(&mut a, &[&b], &json!({ "publish": { "s3_buckets": ["other-*"] } }));
+    a.rhio.reload();
+    wait_for_pattern(&b, SUBSCRIBE, |pattern| pattern["code"] == "not-published-for-us").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_denied_listing_is_reported_and_other_entries_continue() {
     let (mut a, mut b) = pair(Kind::S3, Kind::Folder).await;
     configure(&mut a, &[&b], &json!({ "publish": { "s3_buckets": ["cam-1", "cam-*"] } }));

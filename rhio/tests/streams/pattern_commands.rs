@@ -8,6 +8,8 @@ use futures_util::StreamExt;
 use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, eventually};
 
+mod coverage;
+
 const TOKEN: &str = "api: { token: sesame-0123456789 }\n";
 const CONSUMERS: &str = "consumers: ['*']";
 /// Enough for folded status, summarized replies, and more than one batch of a move.
@@ -173,7 +175,8 @@ async fn a_planned_move_needs_the_streams_without_consumers_and_no_refusal() {
 async fn a_forced_promotion_moves_a_site_whose_primary_is_frozen() {
     let (mut a, b) = failover_sites(MANY).await;
     a.rhio.pause();
-    expect(&b, "promote --all --force", 0, "promoted 12 consumers").await;
+    let (code, text) = run(&b, "promote --all --force").await;
+    assert!(code == Some(0) && text.contains("promoted 12 consumers") && text.contains("may be incomplete"), "{text}");
     consume(&b, MANY, "2").await;
     a.rhio.kill();
     b.rhio.finish().await;

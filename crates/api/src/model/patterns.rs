@@ -22,6 +22,9 @@ pub struct Pattern {
     pub code: Option<String>,
     /// Everything that it selects, whether or not that is replicated.
     pub matches: Vec<PatternMatch>,
+    /// What needs attention but does not degrade health, such as a name in `consumers` that matches nothing.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 impl Pattern {

@@ -185,8 +185,7 @@ impl ConsumerState {
     pub fn is_ready(&self, subscription_id: &str) -> Option<bool> {
         let follower = self.followers.lock().get(subscription_id).cloned()?;
         let view = follower.view.lock();
-        if (view.rows.is_empty() && !view.may_be_empty)
-            || !view.unmatched.is_empty()
+        if (!view.may_be_empty && (view.rows.is_empty() || !view.unmatched.is_empty()))
             || (view.problem.is_some() && !view.is_promoted())
         {
             return Some(false);
@@ -198,8 +197,15 @@ impl ConsumerState {
     pub fn notice(&self, subscription_id: &str) -> Option<Diagnostic> {
         let follower = self.followers.lock().get(subscription_id).cloned()?;
         let view = follower.view.lock();
-        let message = (!view.unmatched.is_empty() && view.problem.is_none()).then(|| unmatched(&view.unmatched))?;
-        Some(Diagnostic::new(ErrorCode::ConsumersUnmatched, message))
+        let is_shown = !view.may_be_empty && !view.unmatched.is_empty() && view.problem.is_none();
+        is_shown.then(|| Diagnostic::new(ErrorCode::ConsumersUnmatched, unmatched(&view.unmatched)))
+    }
+
+    /// Whether a round has found no consumer for one of the `consumers` patterns in a subscription's stream.
+    pub fn is_unmatched(&self, subscription_id: &str, pattern: &str) -> bool {
+        let Some(follower) = self.followers.lock().get(subscription_id).cloned() else { return false };
+        let view = follower.view.lock();
+        view.problem.is_none() && view.unmatched.iter().any(|it| it == pattern)
     }
 
     /// The most urgent problem that degrades health.

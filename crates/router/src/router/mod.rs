@@ -112,6 +112,7 @@ pub struct Router {
     readahead: Readahead,
     waits: Waits,
     jobs: Jobs,
+    listings: Arc<Listings>,
     peer_requests: PeerRequests,
 }
 
@@ -194,8 +195,10 @@ impl Router {
         let membership =
             Arc::new(Membership::new(Arc::clone(&contexts.replication), Arc::clone(&reconciler), &settings));
         contexts.replication.links.set_inviter(Arc::<Membership>::downgrade(&membership));
+        let peer_requests = PeerRequests::new(contexts.clone());
         let router = Self {
-            peer_requests: PeerRequests::new(contexts.clone()),
+            listings: Listings::serve(Arc::clone(&contexts.replication), Arc::clone(&reconciler), &peer_requests),
+            peer_requests,
             contexts,
             settings,
             tasks,
@@ -220,7 +223,7 @@ impl Router {
         let contexts = self.contexts.clone();
         let reconciler = Arc::clone(&self.reconciler);
         let membership = Arc::clone(&self.membership);
-        let listings = Listings::serve(Arc::clone(&contexts.replication), Arc::clone(&reconciler), &self.peer_requests);
+        let listings = Arc::clone(&self.listings);
         self.tasks.spawn_cancellable(async move {
             let streams = StreamPoller::start(contexts.clone(), Arc::clone(&reconciler)).await;
             tasks.spawn_cancellable(async move { membership.store.run().await });

@@ -40,9 +40,10 @@ fn row(status: &NodeStatus, pattern: &Pattern, view: &View<'_>) -> Row {
     let mut notes = vec![(Tone::Dim, facts.join("; "))];
     if !pattern.is_current {
         notes.push((Tone::Warning, format!("not current: {}", pattern.error.as_deref().unwrap_or("no listing yet"))));
-    } else if pattern.matches.is_empty() {
-        notes.push((Tone::Warning, "matches nothing".to_owned()));
+    } else if pattern.in_state(MatchState::Matched).next().is_none() && !status.is_truncated {
+        notes.push((Tone::Warning, "matches nothing that it can replicate".to_owned()));
     }
+    notes.extend(pattern.warnings.iter().map(|warning| (Tone::Warning, warning.clone())));
     let limit = if view.all { usize::MAX } else { MAX_LISTED };
     let mut cells = vec![Cell::new(&pattern.name), Cell::new(&pattern.section)];
     for state in MatchState::ALL {

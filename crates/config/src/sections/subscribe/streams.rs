@@ -1,5 +1,6 @@
 //! The entries of `subscribe.streams`.
 
+use rhio_core::patterns::MAX_SOURCES;
 use rhio_core::settings::router::{ConsumerPatterns, SubscribeStreams};
 
 use super::{author, create, with_author, write_options};
@@ -67,4 +68,4 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeStreams)> 
 }
 
 const ENTRIES: Raw = Raw { expected: "a list of streams", schema: |entry| array_of(with_author(entry)) };
-const STREAM_COUNT: Integer = Integer("a number of streams", 1, 4096);
+const STREAM_COUNT: Integer = Integer("a number of streams", 1, MAX_SOURCES as u64);

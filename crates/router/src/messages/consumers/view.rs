@@ -36,7 +36,7 @@ pub fn show(
     }
     view.replicated = cache.replicated;
     view.may_be_empty = cache.snapshot.is_some() && destination.subscription.status.pattern().is_some();
-    view.unmatched = if cache.snapshot.is_some() { unmatched(destination, outcomes) } else { Vec::new() };
+    view.unmatched = if cache.snapshot.is_some() { unmatched_in_stream(destination, outcomes) } else { Vec::new() };
 }
 
 /// Shows a command's result until the next round has compared it with the source.
@@ -53,9 +53,10 @@ pub fn show_moved(destination: &Destination<'_>, name: &str, role: ConsumerRole)
 
 /// The subscription's patterns that select nothing. One of a pattern's many streams need not have any consumer.
 pub fn unmatched(destination: &Destination<'_>, outcomes: &[Outcome]) -> Vec<String> {
-    if destination.subscription.status.pattern().is_some() {
-        return Vec::new();
-    }
+    if destination.subscription.status.has_pattern() { Vec::new() } else { unmatched_in_stream(destination, outcomes) }
+}
+
+fn unmatched_in_stream(destination: &Destination<'_>, outcomes: &[Outcome]) -> Vec<String> {
     let names = || outcomes.iter().map(|outcome| &outcome.name).chain(destination.consumers.keys());
     let mut patterns = destination.subscription.consumers().0;
     patterns.retain(|pattern| {

@@ -105,8 +105,7 @@ impl Router {
             Command::Resume(name) => with_timeout(subscriptions::resume(self, &name)).await.map(Reply::Text),
             Command::Resync(name) => with_timeout(resync::run(self, &name)).await.map(Reply::Text),
             Command::StartJob { name, kind, wait } => {
-                let id = runner::start(self, &name, kind)?;
-                jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job)))
+                Box::pin(runner::start(self, &name, kind, wait)).await.map(|job| Reply::Job(Box::new(job)))
             }
             Command::PollJob { id, wait } => jobs.poll(&id, wait).await.map(|job| Reply::Job(Box::new(job))),
             Command::ConfirmDeletes(name) => deletes::confirm(contexts, &name).map(Reply::Text),

@@ -36,6 +36,13 @@ impl Target {
         }
     }
 
+    pub fn is_stopped(&self) -> bool {
+        match self {
+            Self::Stream(entry) => entry.stop.is_cancelled(),
+            Self::Bucket(entry) => entry.stop.is_cancelled(),
+        }
+    }
+
     pub fn author(&self) -> PublicKey {
         match self {
             Self::Stream(entry) => entry.author,
@@ -101,7 +108,7 @@ impl Selection {
     pub fn add_retired(&mut self, reconciled: &Reconciled) {
         let stopped = CancellationToken::new();
         stopped.cancel();
-        for (entry, author) in &reconciled.retired {
+        for (entry, author) in &reconciled.expansion.retired_streams {
             let scope = overlap::scopes(&[entry.overlap_entry()]).pop();
             let subscription = scope.map(|scope| Subscription::new(entry, scope, *author, stopped.clone()));
             self.targets.extend(subscription.map(Arc::new).map(Target::Stream));

@@ -1,22 +1,25 @@
 //! Both ends of the `publications` service, which lists what the asking peer may read.
 //!
 //! A subscriber fetches the listing when it connects, and again when the author notifies it of a change. So an idle
-//! link carries nothing, and a peer learns nothing from changes that it may not see.
+//! link carries nothing, and a peer learns nothing from changes that it may not see. A job asks the author to list its
+//! streams or buckets again first, because the author otherwise only polls them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
-use rhio_core::patterns::{Input, Listing};
+use rhio_core::patterns::{Input, Listing, SourceKind};
 use rhio_net::Connection;
 use rhio_net::protocol::service::{PUBLICATIONS, PUBLICATIONS_CHANGED};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::replication::context::Context;
@@ -30,18 +33,42 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 pub(super) const GRACE: Duration = Duration::from_secs(5);
 /// The minimum time between two fetches from one author.
 const MIN_FETCH_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a request waits for NATS or S3 to be listed again.
+const RELIST_TIMEOUT: Duration = Duration::from_secs(10);
+/// An older release ignores `relist`. Its poll normally finds a new stream or bucket within these times.
+const OLD_STREAM_POLL: Duration = Duration::from_secs(3);
+const OLD_BUCKET_POLL: Duration = Duration::from_secs(6);
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(super) struct Request {
     /// Asks for one notification, when the listing next changes.
-    pub watch: bool,
+    watch: bool,
+    /// What the author lists again before it responds.
+    #[serde(default)]
+    relist: BTreeSet<SourceKind>,
 }
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Freshness {
+    Confirmed,
+    /// The author runs an older release, and has had the time for a poll.
+    Presumed,
+}
+
+#[derive(Default)]
+struct Author {
+    /// Signals that its listing has changed.
+    changed: Notify,
+    /// Held from a request until its response is in effect, so that an older listing cannot replace a newer one.
+    fetching: tokio::sync::Mutex<()>,
+}
+
+type Respond = for<'a> fn(&'a Listings, PublicKey, Bytes) -> BoxFuture<'a, Option<Bytes>>;
 
 pub struct Listings {
     cx: Arc<Context>,
     reconciler: Arc<Reconciler>,
-    /// For each author, the signal that its listing has changed.
-    changed: Mutex<BTreeMap<PublicKey, Arc<Notify>>>,
+    authors: Mutex<BTreeMap<PublicKey, Arc<Author>>>,
     /// For each subscriber, the task that notifies it.
     notifiers: Mutex<BTreeMap<PublicKey, AbortOnDropHandle<()>>>,
 }
@@ -49,21 +76,35 @@ pub struct Listings {
 impl Listings {
     /// Registers the services. They are served for as long as the result lives.
     pub fn serve(cx: Arc<Context>, reconciler: Arc<Reconciler>, requests: &PeerRequests) -> Arc<Self> {
-        let listings = Arc::new(Self { cx, reconciler, changed: Mutex::default(), notifiers: Mutex::default() });
-        let handler = |respond: fn(&Self, PublicKey, &[u8]) -> Option<Bytes>| -> PeerHandler {
+        let listings = Arc::new(Self { cx, reconciler, authors: Mutex::default(), notifiers: Mutex::default() });
+        let handler = |respond: Respond| -> PeerHandler {
             let listings = Arc::downgrade(&listings);
             Arc::new(move |peer, body| {
-                Box::pin(std::future::ready(listings.upgrade().and_then(|listings| respond(&listings, peer, &body))))
+                let listings = listings.upgrade();
+                Box::pin(async move { respond(&*listings?, peer, body).await })
             })
         };
-        requests.register(PUBLICATIONS, handler(Self::respond));
-        requests.register(PUBLICATIONS_CHANGED, handler(Self::on_change));
+        requests.register(PUBLICATIONS, handler(|listings, peer, body| Box::pin(listings.respond(peer, body))));
+        requests.register(PUBLICATIONS_CHANGED, handler(|listings, peer, _| Box::pin(ready(listings.on_change(peer)))));
         listings
     }
 
-    fn respond(&self, peer: PublicKey, body: &[u8]) -> Option<Bytes> {
-        let request: Request = serde_json::from_slice(body).ok()?;
-        let listing = self.reconciler.listing(&peer)?;
+    async fn respond(&self, peer: PublicKey, body: Bytes) -> Option<Bytes> {
+        let mut request: Request = serde_json::from_slice(&body).ok()?;
+        let mut listing = self.reconciler.listing(&peer)?;
+        // Only a pattern's readers can cause requests to NATS or S3.
+        request.relist.retain(|kind| listing.readable_patterns(*kind).is_some_and(|all| !all.is_empty()));
+        if !request.relist.is_empty() {
+            let mut relists = Vec::new();
+            for kind in request.relist {
+                relists.push(match kind {
+                    SourceKind::Stream => self.reconciler.relist_streams.request(),
+                    SourceKind::Bucket => self.reconciler.relist_buckets.request(),
+                });
+            }
+            timeout(RELIST_TIMEOUT, join_all(relists)).await.ok()?;
+            listing = self.reconciler.listing(&peer)?;
+        }
         if request.watch {
             let hasher = RandomState::new();
             let sent = hasher.hash_one(&listing);
@@ -76,11 +117,59 @@ impl Listings {
         serde_json::to_vec(&listing).ok().map(Bytes::from)
     }
 
-    fn on_change(&self, peer: PublicKey, _body: &[u8]) -> Option<Bytes> {
-        if let Some(changed) = self.changed.lock().get(&peer) {
-            changed.notify_one();
+    fn on_change(&self, peer: PublicKey) -> Option<Bytes> {
+        if let Some(author) = self.authors.lock().get(&peer) {
+            author.changed.notify_one();
         }
         Some(Bytes::new())
+    }
+
+    fn author(&self, key: PublicKey) -> Arc<Author> {
+        Arc::clone(self.authors.lock().entry(key).or_default())
+    }
+
+    /// Puts into effect a listing with every source of these kinds that the author had when the call began.
+    pub async fn refresh(
+        &self,
+        author: PublicKey,
+        kinds: BTreeSet<SourceKind>,
+        deadline: Instant,
+    ) -> Result<Freshness, Diagnostic> {
+        let poll = if kinds.contains(&SourceKind::Bucket) { OLD_BUCKET_POLL } else { OLD_STREAM_POLL };
+        let request = Request { watch: false, relist: kinds };
+        let refreshing = async {
+            if self.relist(author, &request).await? == Freshness::Confirmed {
+                return Ok(Freshness::Confirmed);
+            }
+            sleep(poll).await;
+            self.relist(author, &request).await
+        };
+        timeout_at(deadline, refreshing).await.unwrap_or_else(|_| {
+            let message = format!("timed out waiting for a current list from peer {}", self.cx.short_name(&author));
+            Err(Diagnostic::new(ErrorCode::SourceUnavailable, message))
+        })
+    }
+
+    async fn relist(&self, author: PublicKey, request: &Request) -> Result<Freshness, Diagnostic> {
+        let links = &self.cx.links;
+        let connection =
+            links.get(&author).ok_or_else(|| self.cx.unreachable(&author, links.is_refused_by(&author)))?;
+        let followed = self.author(author);
+        let _fetching = followed.fetching.lock().await;
+        let listing = fetch(&self.cx, author, &connection, request).await?;
+        let is_complete = request.relist.iter().all(|kind| listing.has_all(*kind));
+        let freshness = if listing.patterns.is_some() { Freshness::Confirmed } else { Freshness::Presumed };
+        if self.reconciler.set_listing(author, Some(listing)) {
+            // The author's notification refers to the listing that this one has replaced.
+            followed.changed.notify_one();
+        }
+        if is_complete { Ok(freshness) } else { Err(self.incomplete(&author)) }
+    }
+
+    fn incomplete(&self, author: &PublicKey) -> Diagnostic {
+        let name = self.cx.short_name(author);
+        let message = format!("peer {name} cannot list all of its streams or buckets; see `rhio status` there");
+        Diagnostic::new(ErrorCode::SourceUnavailable, message)
     }
 
     /// Follows the listing of each author that a pattern needs.
@@ -91,8 +180,8 @@ impl Listings {
             let authors = changes.borrow_and_update().authors.clone();
             for (author, task) in tasks.extract_if(.., |author, _| !authors.contains(author)) {
                 drop(task);
-                self.changed.lock().remove(&author);
-                self.reconciler.update_facts(|facts| drop(facts.listings.remove(&author)));
+                self.authors.lock().remove(&author);
+                self.reconciler.set_listing(author, None);
                 self.reconciler.set_input(Input::Listing(author), Ok(()));
             }
             for author in authors {
@@ -105,7 +194,7 @@ impl Listings {
 
     async fn follow(self: Arc<Self>, author: PublicKey) {
         let input = || Input::Listing(author);
-        let changed = Arc::clone(self.changed.lock().entry(author).or_default());
+        let followed = self.author(author);
         let links = &self.cx.links;
         let mut retries = backoff();
         let mut failing_for = Duration::ZERO;
@@ -114,12 +203,12 @@ impl Listings {
                 self.reconciler.set_input(input(), Err(self.cx.unreachable(&author, links.is_refused_by(&author))));
                 continue;
             };
-            match fetch(&self.cx, author, &connection, &Request { watch: true }).await {
-                Ok(listing) => {
+            match self.watch(author, &followed, &connection).await {
+                Ok(is_complete) => {
                     retries.reset();
                     failing_for = Duration::ZERO;
                     tokio::select! {
-                        () = self.hold(author, listing, &changed) => {}
+                        () = self.hold(author, is_complete, &followed.changed) => {}
                         _ = connection.closed() => self.reconciler.set_stale(input()),
                     }
                 }
@@ -137,20 +226,24 @@ impl Listings {
         }
     }
 
-    /// Puts a listing into effect, and returns when the author has another.
-    async fn hold(&self, author: PublicKey, listing: Listing, changed: &Notify) {
+    /// Puts the author's listing into effect, and returns whether it is complete.
+    async fn watch(&self, author: PublicKey, followed: &Author, connection: &Connection) -> Result<bool, Diagnostic> {
+        let _fetching = followed.fetching.lock().await;
+        let listing = fetch(&self.cx, author, connection, &Request { watch: true, ..Request::default() }).await?;
         let is_complete = listing.has_all_streams && listing.has_all_buckets;
-        self.reconciler.update_facts(|facts| drop(facts.listings.insert(author, listing)));
+        self.reconciler.set_listing(author, Some(listing));
         self.reconciler.set_input(Input::Listing(author), Ok(()));
+        Ok(is_complete)
+    }
+
+    /// Returns when the author has another listing.
+    async fn hold(&self, author: PublicKey, is_complete: bool, changed: &Notify) {
         sleep(MIN_FETCH_INTERVAL).await;
         if !is_complete {
             if timeout(GRACE, changed.notified()).await.is_ok() {
                 return;
             }
-            let name = self.cx.short_name(&author);
-            let message = format!("peer {name} cannot list all of its streams or buckets; see `rhio status` there");
-            self.reconciler
-                .explain(Input::Listing(author), Some(Diagnostic::new(ErrorCode::SourceUnavailable, message)));
+            self.reconciler.explain(Input::Listing(author), Some(self.incomplete(&author)));
         }
         changed.notified().await;
     }

@@ -51,18 +51,26 @@ impl StreamPoller {
     pub async fn run(mut self) {
         let mut changes = self.reconciler.expansion.subscribe();
         loop {
+            let requests = self.reconciler.relist_streams.begin();
+            if requests.is_some() {
+                self.next_details = Instant::now();
+            }
             let mut outcome = self.refresh().await;
+            self.reconciler.relist_streams.finish(requests);
             let expansion = Arc::clone(&changes.borrow_and_update());
             if let Some(records) = &mut self.records {
                 outcome = records.sync(&expansion.records).await;
-                self.reconciler.update_facts(|facts| facts.records.clone_from(&records.stored));
+                self.reconciler.set_fact(|facts| &mut facts.records, &records.stored);
             }
             self.reconciler.set_input(Input::Records, outcome.as_ref().map_err(Diagnostic::from).copied());
             if outcome.is_err() {
                 self.ensure_state().await;
             }
             self.add_subjects(&expansion).await;
-            let _ = timeout(NAMES_INTERVAL, changes.changed()).await;
+            tokio::select! {
+                _ = timeout(NAMES_INTERVAL, changes.changed()) => {}
+                () = self.reconciler.relist_streams.due() => {}
+            }
             sleep(DEBOUNCE).await;
         }
     }
@@ -76,11 +84,11 @@ impl StreamPoller {
         if self.records.is_none() && self.reconciler.with_configured(DesiredEntries::has_source_patterns) {
             let cx = &self.contexts.replication;
             let records = self.records.insert(RecordStore::load(Arc::clone(&cx.state), cx.me).await?);
-            self.reconciler.update_facts(|facts| facts.records.clone_from(&records.stored));
+            self.reconciler.set_fact(|facts| &mut facts.records, &records.stored);
         }
         if !self.reconciler.with_configured(DesiredEntries::has_stream_patterns) {
             self.next_details = Instant::now();
-            self.reconciler.update_facts(|facts| facts.streams = None);
+            self.reconciler.set_fact(|facts| &mut facts.streams, &None);
             return Ok(());
         }
         let listed = self.list().await.map_err(|error| diagnose("failed to list the streams", &error));
@@ -110,7 +118,7 @@ impl StreamPoller {
             self.next_details += DETAILS_INTERVAL;
         }
         self.streams = streams;
-        self.reconciler.update_facts(|facts| facts.streams = Some(self.streams.clone()));
+        self.reconciler.set_fact(|facts| &mut facts.streams, &Some(self.streams.clone()));
         Ok(())
     }
 
@@ -143,13 +151,15 @@ pub async fn poll_buckets(contexts: Contexts, reconciler: Arc<Reconciler>) {
     let mut changes = reconciler.expansion.subscribe();
     loop {
         if changes.borrow_and_update().entries.publish.bucket_patterns.is_empty() {
-            reconciler.update_facts(|facts| facts.buckets = None);
+            reconciler.set_fact(|facts| &mut facts.buckets, &None);
             let _ = changes.changed().await;
             continue;
         }
+        let requests = reconciler.relist_buckets.begin();
         let listed = folder_root::bucket_names(&contexts.objects).await;
-        let listed = listed.map(|names| reconciler.update_facts(|facts| facts.buckets = Some(names)));
+        let listed = listed.map(|names| reconciler.set_fact(|facts| &mut facts.buckets, &Some(names)));
         reconciler.set_input(Input::Buckets, listed);
-        sleep(BUCKETS_INTERVAL).await;
+        reconciler.relist_buckets.finish(requests);
+        let _ = timeout(BUCKETS_INTERVAL, reconciler.relist_buckets.due()).await;
     }
 }

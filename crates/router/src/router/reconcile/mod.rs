@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rhio_api::model::Pattern;
 use rhio_core::id::PublicKey;
 use rhio_core::patterns::{self, Expansion, Facts, Input, Listing};
-use rhio_core::settings::router::{DesiredEntries, Node, Settings, SubscribeSubject};
+use rhio_core::settings::router::{DesiredEntries, Node, Settings};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -22,12 +22,14 @@ use crate::status::diagnostic::Diagnostic;
 pub mod gate;
 pub mod names;
 pub mod placeholder;
-mod reports;
+mod relist;
+pub mod reports;
 mod workers;
 
 use gate::{RosterGate, RosterLoad};
 use names::Resolved;
 use placeholder::Placeholder;
+use relist::Relist;
 
 pub struct Reconciler {
     contexts: Contexts,
@@ -41,6 +43,8 @@ pub struct Reconciler {
     pub nodes: watch::Sender<Vec<Node>>,
     /// Sent after every reconciliation.
     pub expansion: watch::Sender<Arc<Expansion>>,
+    pub relist_streams: Relist,
+    pub relist_buckets: Relist,
 }
 
 #[derive(Default)]
@@ -60,9 +64,9 @@ pub struct Reconciled {
     pub placeholders: Vec<Placeholder>,
     /// Errors that degrade health, each with the name of what it affects.
     pub conditions: Vec<(String, Diagnostic)>,
+    /// One for each of the expansion's reports, in their order.
     pub patterns: Vec<Pattern>,
-    /// The former entries of the streams that their author no longer publishes.
-    pub retired: Vec<(SubscribeSubject, PublicKey)>,
+    pub expansion: Arc<Expansion>,
 }
 
 impl Reconciler {
@@ -73,7 +77,17 @@ impl Reconciler {
             ..Facts::default()
         };
         let state = Mutex::new(State { facts, ..State::default() });
-        Self { contexts, settings, tasks, gate, state, nodes: Default::default(), expansion: Default::default() }
+        Self {
+            contexts,
+            settings,
+            tasks,
+            gate,
+            state,
+            nodes: Default::default(),
+            expansion: Default::default(),
+            relist_streams: Relist::default(),
+            relist_buckets: Relist::default(),
+        }
     }
 
     pub fn with_configured<T>(&self, read: impl FnOnce(&DesiredEntries) -> T) -> T {
@@ -119,13 +133,27 @@ impl Reconciler {
         (self.gate.load() == RosterLoad::Done).then(|| self.expansion.borrow().listing(&self.nodes.borrow(), peer))
     }
 
-    pub fn update_facts(&self, change: impl FnOnce(&mut Facts)) {
+    /// Sets one of the facts. It is copied only if it has changed.
+    pub fn set_fact<T: Clone + PartialEq>(&self, field: impl FnOnce(&mut Facts) -> &mut T, value: &T) {
         let mut state = self.state.lock();
-        let before = state.facts.clone();
-        change(&mut state.facts);
-        if state.facts != before {
+        let current = field(&mut state.facts);
+        if current != value {
+            current.clone_from(value);
             self.apply(&mut state, &self.gate.load());
         }
+    }
+
+    /// Sets an author's listing, unless no pattern needs it any more. Returns whether it has changed.
+    pub fn set_listing(&self, author: PublicKey, listing: Option<Listing>) -> bool {
+        let mut state = self.state.lock();
+        let listing = listing.filter(|_| state.reconciled.expansion.authors.contains(&author));
+        let is_change = state.facts.listings.get(&author) != listing.as_ref();
+        if is_change {
+            state.facts.listings.remove(&author);
+            state.facts.listings.extend(listing.map(|listing| (author, listing)));
+            self.apply(&mut state, &self.gate.load());
+        }
+        is_change
     }
 
     /// Records the outcome of refreshing one of the facts.
@@ -189,8 +217,7 @@ impl Reconciler {
         let placeholders = blocked.into_iter().map(placeholder).collect();
         let joined = desired.nodes.iter().skip(state.configured.nodes.len()).map(|node| node.public_key).collect();
         let patterns = expansion.reports.iter().map(|report| reports::describe(report, &state.failures)).collect();
-        let retired = expansion.retired_streams.clone();
-        state.reconciled = Reconciled { joined, placeholders, conditions, patterns, retired };
+        state.reconciled = Reconciled { joined, placeholders, conditions, patterns, expansion: Arc::clone(&expansion) };
         self.expansion.send_replace(expansion);
     }
 }

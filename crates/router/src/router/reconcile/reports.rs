@@ -20,7 +20,7 @@ pub fn describe(report: &Report, failures: &Failures) -> Pattern {
         Input::Buckets => "listing the local buckets",
         Input::Records => "storing new matches",
         Input::Subjects => "adding subjects to a copy",
-        Input::Listing(_) | Input::Node(_) => "waiting for the author's list of publications",
+        Input::Listing(_) | Input::Node(_) | Input::Access(_) => "waiting for the author's list of publications",
     });
     Pattern {
         name: report.name.clone(),
@@ -31,7 +31,18 @@ pub fn describe(report: &Report, failures: &Failures) -> Pattern {
         error: failure.as_ref().map(Diagnostic::to_string).or(waiting.map(str::to_owned)),
         code: failure.map(|failure| failure.code().to_owned()),
         matches: report.matches.iter().map(describe_match).collect(),
+        warnings: Vec::from_iter(omissions(report, |it| format!("'{}', so `verify` and `promote` fail", it.source))),
     }
+}
+
+/// Describes the first source whose data a pattern lacks, and counts the others.
+pub fn omissions(report: &Report, text: fn(&PatternMatch) -> String) -> Option<String> {
+    let mut omitted = report.matches.iter().filter(|found| found.is_omitted());
+    let first = format!("incomplete without {}", text(&describe_match(omitted.next()?)));
+    Some(match omitted.count() {
+        0 => first,
+        more => format!("{first} (and {more} more; see `rhio status --all`)"),
+    })
 }
 
 fn describe_match(Match { source, node, outcome }: &Match) -> PatternMatch {
@@ -60,6 +71,11 @@ pub fn conditions(report: &Report, failures: &Failures) -> Vec<(String, Diagnost
 fn failures_of(report: &Report, failures: &Failures) -> Vec<Diagnostic> {
     let explain = |input: &Input| match input {
         Input::Node(name) => Some(names::not_joined(&PeerRef::Name(name.clone()))),
+        Input::Access(name) => {
+            let section = report.section.replace("subscribe", "publish");
+            let message = format!("no entry in {section} of peer {name} lets this node read '{}'", report.selects);
+            Some(Diagnostic::new(ErrorCode::NotPublished, message))
+        }
         Input::Listing(_) => failures.get(input).map(|failure| {
             failure.clone().with_message(format!("cannot expand without a list from the author itself: {failure}"))
         }),

@@ -54,6 +54,7 @@ function showPattern(view, pattern) {
   text(slots.matches, tally(pattern.matches.map((match) => match.state)) || "none");
   text(slots.entries, tally(entries.map((entry) => entry.state)));
   const notes = pattern.error && !isListed(pattern.error) ? [{ id: "error", level: "warn", lead: "Not current", text: withNames(pattern.error) }] : [];
+  for (const warning of pattern.warnings ?? []) notes.push({ id: warning, level: "warn", lead: "Warning", text: warning });
   let hidden = 0;
   for (const [state, lead] of Object.entries(LEFT_OUT)) {
     const matches = pattern.matches.filter((match) => match.state === state);

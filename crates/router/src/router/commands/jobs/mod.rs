@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::replies::MAX_LISTED;
 use crate::runtime::progress::Progress;
 
+mod refresh;
 mod report;
 pub mod runner;
 mod scope;
@@ -29,6 +30,7 @@ const RESULT_TTL: Duration = Duration::from_secs(600);
 const MAX_WAIT: Duration = Duration::from_secs(15);
 /// A verification is cancelled if it is not polled for this long.
 const POLL_TIMEOUT: Duration = Duration::from_secs(60);
+const SUPERSEDED: &str = "cancelled by a later demote";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobKind {
@@ -61,6 +63,10 @@ impl JobKind {
         matches!(self, Self::Verify { .. } | Self::Prune)
     }
 
+    fn needs_source(&self) -> bool {
+        !matches!(self, Self::Promote { force: true, .. } | Self::Demote { .. })
+    }
+
     fn consumer(&self) -> Option<&str> {
         match self {
             Self::Promote { consumer, .. } | Self::Demote { consumer } => consumer.as_deref(),
@@ -91,6 +97,8 @@ pub struct JobEntry {
     pub parts: Vec<JobPart>,
     /// What the selected patterns lack. A command with other gaps has another result, so it cannot join this job.
     gaps: Vec<String>,
+    /// When the latest of the commands that share it arrived.
+    requested: Mutex<Instant>,
     polled: Mutex<Instant>,
     superseded: CancellationToken,
     finished: CancellationToken,
@@ -107,7 +115,7 @@ impl JobEntry {
     pub async fn cancelled(&self) -> &'static str {
         if !matches!(self.kind, JobKind::Verify { .. }) {
             self.superseded.cancelled().await;
-            return "cancelled by a later demote";
+            return SUPERSEDED;
         }
         while Instant::now() < self.poll_deadline() {
             sleep_until(self.poll_deadline()).await;
@@ -163,13 +171,25 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    pub fn admit(&self, kind: JobKind, parts: Vec<JobPart>, gaps: Vec<String>) -> Result<Admission, CommandError> {
+    /// `requested` is when the command arrived. Others may have overtaken it while it waited for listings.
+    pub fn admit(
+        &self,
+        kind: JobKind,
+        parts: Vec<JobPart>,
+        gaps: Vec<String>,
+        requested: Instant,
+    ) -> Result<Admission, CommandError> {
         let mut entries = self.entries.lock();
         expire(&mut entries);
+        let mut later = entries.iter().filter(|entry| *entry.requested.lock() > requested);
+        if later.any(|entry| entry.kind.supersedes(&kind) && parts.iter().any(|part| entry.includes(part))) {
+            return Err(CommandError::conflict(SUPERSEDED));
+        }
         let mut unfinished = 0;
         for entry in entries.iter().filter(|entry| entry.is_running()) {
             let shared = parts.iter().filter(|part| entry.includes(part)).count();
             if entry.kind == kind && entry.gaps == gaps && shared == parts.len() && shared == entry.parts.len() {
+                *entry.requested.lock() = requested;
                 return Ok(Admission::Joined(entry.id.clone()));
             }
             if kind.supersedes(&entry.kind) && shared > 0 {
@@ -188,6 +208,7 @@ impl Jobs {
             kind,
             parts,
             gaps,
+            requested: Mutex::new(requested),
             polled: Mutex::new(Instant::now()),
             superseded: CancellationToken::new(),
             finished: CancellationToken::new(),
@@ -242,12 +263,12 @@ mod tests {
         JobKind::Demote { consumer: consumer.map(str::to_owned) }
     }
 
+    fn parts(id: usize) -> Vec<JobPart> {
+        vec![JobPart { id: id.to_string(), title: id.to_string(), progress: Progress::default() }]
+    }
+
     fn admit(jobs: &Jobs, kind: JobKind, id: usize) -> Result<Admission, CommandError> {
-        jobs.admit(
-            kind,
-            vec![JobPart { id: id.to_string(), title: id.to_string(), progress: Progress::default() }],
-            Vec::new(),
-        )
+        jobs.admit(kind, parts(id), Vec::new(), Instant::now())
     }
 
     fn start(jobs: &Jobs, kind: JobKind, id: usize) -> Arc<JobEntry> {
@@ -273,6 +294,14 @@ mod tests {
         assert!(same.cancelled().now_or_never().is_some());
         assert!(other.cancelled().now_or_never().is_none());
         assert_ne!(start(&jobs, promote(None), 0).id, same.id);
+    }
+
+    #[test]
+    fn a_demotion_cancels_a_promotion_that_it_has_overtaken() {
+        let jobs = Jobs::default();
+        let earlier = Instant::now() - Duration::from_secs(1);
+        start(&jobs, demote(None), 0).finish(Job::default());
+        assert_eq!([0, 1].map(|id| jobs.admit(promote(None), parts(id), Vec::new(), earlier).is_ok()), [false, true]);
     }
 
     #[test]

@@ -12,12 +12,13 @@ use futures_util::future::{BoxFuture, join_all};
 use rhio_api::CommandError;
 use rhio_api::model::{Job, Move, Pruned, Verification};
 use tokio::sync::{Mutex, MutexGuard};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::refresh::{self, FORCED_TIMEOUT};
 use super::report::conclude;
-use super::scope::{Scope, inapplicable};
-use super::{Admission, JobEntry, JobKind, JobPart};
+use super::scope::{Refreshed, Scope, inapplicable};
+use super::{Admission, JobEntry, JobKind, JobPart, MAX_WAIT};
 use crate::messages::consumers::{self, Batch, PromoteOptions};
 use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::router::Router;
@@ -25,6 +26,7 @@ use crate::router::commands::resync::{describe_unrestored, request_resync, resyn
 use crate::router::commands::selection::Target;
 use crate::router::contexts::Contexts;
 use crate::router::notices::{annotate, bucket_scope, stream_scope};
+use crate::router::patterns::listings::Listings;
 use crate::router::reconcile::Reconciler;
 use crate::router::reply::counted;
 use crate::runtime::progress::Progress;
@@ -35,20 +37,30 @@ use crate::{messages, objects};
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How long the subscription may be blocked meanwhile.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a job waits for a pattern's new entry to start.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STOPPING: &str = "the node is stopping or failing over; repeat the command";
 
-/// Starts a job, or joins an equal one that is running, and returns its id.
-pub fn start(router: &Router, name: &str, kind: JobKind) -> Result<String, CommandError> {
-    let Router { contexts, reconciler, tasks, jobs, .. } = router;
-    let scope = Scope::of(contexts, reconciler, name, &kind)?;
-    let entry = match jobs.admit(kind, scope.parts(contexts), scope.gaps.clone())? {
+/// Starts a job, or joins an equal one that is running. Returns it once it has ended, or after `wait`.
+pub async fn start(router: &Router, name: &str, kind: JobKind, wait: Duration) -> Result<Job, CommandError> {
+    let Router { contexts, reconciler, listings, tasks, jobs, .. } = router;
+    let requested = Instant::now();
+    let refreshed = tasks.stop.run_until_cancelled(refresh::run(listings, reconciler, name, &kind)).await;
+    let refreshed = refreshed.ok_or_else(|| CommandError::unavailable(STOPPING))?;
+    let scope = Scope::of(contexts, reconciler, name, &kind, &refreshed)?;
+    let wait = wait.min(MAX_WAIT).saturating_sub(requested.elapsed());
+    let entry = match jobs.admit(kind, scope.parts(contexts), scope.gaps.clone(), requested)? {
         Admission::New(entry) => entry,
-        Admission::Joined(id) => return Ok(id),
+        Admission::Joined(id) => return jobs.poll(&id, wait).await,
     };
     let id = entry.id.clone();
     tasks.spawn(|stop| {
         let runner = Runner {
             contexts: contexts.clone(),
             reconciler: Arc::clone(reconciler),
+            listings: Arc::clone(listings),
+            refreshed,
             scan_lock: Arc::clone(&jobs.scan_lock),
             batch: Batch::default(),
             entry,
@@ -56,7 +68,7 @@ pub fn start(router: &Router, name: &str, kind: JobKind) -> Result<String, Comma
         };
         runner.run(name.to_owned(), scope)
     });
-    Ok(id)
+    jobs.poll(&id, wait).await
 }
 
 enum Output {
@@ -68,6 +80,9 @@ enum Output {
 struct Runner {
     contexts: Contexts,
     reconciler: Arc<Reconciler>,
+    listings: Arc<Listings>,
+    /// From the start of the job.
+    refreshed: Refreshed,
     scan_lock: Arc<Mutex<()>>,
     batch: Batch,
     entry: Arc<JobEntry>,
@@ -90,15 +105,50 @@ impl Runner {
             }
         }
         let kind = &self.entry.kind;
-        if matches!(kind, JobKind::Promote { force: false, dry_run: false, .. })
-            && let Ok(later) = Scope::of(&self.contexts, &self.reconciler, &name, kind)
-        {
-            scope.add_later_gaps(later);
+        if job.errors.is_empty() && self.needs_recheck(&scope) {
+            let refreshing = Box::pin(refresh::run(&self.listings, &self.reconciler, &name, kind));
+            match self.stop.run_until_cancelled(refreshing).await {
+                Some(refreshed) => {
+                    scope.add_later_gaps(Scope::of(&self.contexts, &self.reconciler, &name, kind, &refreshed))
+                }
+                None => scope.gaps.push(STOPPING.to_owned()),
+            }
+        }
+        if !kind.needs_source() {
+            scope.notes.append(&mut scope.gaps);
         }
         job.errors.extend(scope.nothing_moved(kind, &job));
         job.errors.splice(..0, scope.gaps);
         self.forget_stopped();
         self.entry.finish(conclude(kind, job, &self.entry.parts, &scope.notes));
+    }
+
+    /// Whether the scope is determined again at the end. An author that has failed is reported, and not awaited twice.
+    fn needs_recheck(&self, scope: &Scope) -> bool {
+        let is_needed = match self.entry.kind {
+            JobKind::Demote { .. } => false,
+            JobKind::Promote { .. } => true,
+            JobKind::Verify { .. } | JobKind::Prune => scope.has_whole_pattern,
+        };
+        is_needed && self.refreshed.values().all(Result::is_ok)
+    }
+
+    /// Waits while a pattern's entry is starting. After a timeout, the work itself reports what the entry lacks.
+    async fn await_start(&self, target: &Target, progress: &Progress) {
+        let status = target.status();
+        if !status.has_pattern() || !self.refreshed.get(&target.author()).is_some_and(Result::is_ok) {
+            return;
+        }
+        let timeout = match self.entry.kind {
+            JobKind::Promote { force: true, .. } => FORCED_TIMEOUT,
+            JobKind::Promote { timeout, .. } => timeout.min(START_TIMEOUT),
+            _ => START_TIMEOUT,
+        };
+        let started = Instant::now();
+        while status.report().state == State::Starting && !target.is_stopped() && started.elapsed() < timeout {
+            progress.phase("waiting for the subscription to start", None);
+            sleep(START_POLL_INTERVAL).await;
+        }
     }
 
     /// Drops the consumer state of targets that have no worker to do so.
@@ -114,7 +164,7 @@ impl Runner {
     async fn run_part(&self, target: &Target, part: &JobPart) -> Result<Output, String> {
         let result = tokio::select! {
             biased;
-            () = self.stop.cancelled() => Err("the node is stopping or failing over; repeat the command".to_owned()),
+            () = self.stop.cancelled() => Err(STOPPING.to_owned()),
             reason = self.entry.cancelled() => Err(reason.to_owned()),
             result = self.execute(target, &part.progress) => result.map_err(|error| error.reason),
         };
@@ -124,6 +174,7 @@ impl Runner {
 
     /// Runs the job on one subscription. `annotate` adds warnings about items that the author does not publish.
     async fn execute(&self, target: &Target, progress: &Progress) -> Result<Output, CommandError> {
+        self.await_start(target, progress).await;
         let cx = &*self.contexts.messages;
         match (&self.entry.kind, target) {
             (&JobKind::Promote { ref consumer, dry_run, force, timeout }, Target::Stream(entry)) => {

@@ -3,43 +3,57 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rhio_api::CommandError;
-use rhio_api::model::{self, ConsumerRole, Job, MatchState, MovedConsumer, Pattern};
+use rhio_api::model::{self, ConsumerRole, Job, MatchState, MovedConsumer, Pattern, PatternMatch};
+use rhio_core::id::PublicKey;
+use rhio_core::patterns::{Match, Report};
 use rhio_core::settings::patterns::matches;
-use rhio_core::settings::router::Subscribe;
 
 use super::{JobKind, JobPart};
 use crate::messages::consumer_state;
 use crate::router::commands::selection::{Selection, Target};
 use crate::router::contexts::Contexts;
-use crate::router::reconcile::{Reconciled, Reconciler};
+use crate::router::patterns::listings::Freshness;
+use crate::router::reconcile::{Reconciled, Reconciler, reports};
 use crate::runtime::progress::Progress;
+use crate::status::Diagnostic;
+
+/// The outcome of requesting a current listing from each author.
+pub type Refreshed = BTreeMap<PublicKey, Result<Freshness, Diagnostic>>;
 
 pub struct Scope {
     pub targets: Vec<Target>,
-    /// Why the targets do not cover the selected patterns. Each fails the job, which still runs on the targets.
+    /// Why the targets do not cover the selected patterns. Each fails a job that needs the source, which still runs on
+    /// the targets.
     pub gaps: Vec<String>,
     /// What the selected patterns leave out without failing the job.
     pub notes: Vec<String>,
-    has_whole_pattern: bool,
+    pub has_whole_pattern: bool,
 }
 
 impl Scope {
     /// The subscriptions that `name` selects and to which the job applies. For `promote` and `demote`, `*` selects all.
-    pub fn of(contexts: &Contexts, reconciler: &Reconciler, name: &str, kind: &JobKind) -> Result<Self, CommandError> {
-        let needs_source = !matches!(kind, JobKind::Promote { force: true, .. } | JobKind::Demote { .. });
-        let configured = reconciler.with_configured(|configured| configured.subscribe.clone());
+    pub fn of(
+        contexts: &Contexts,
+        reconciler: &Reconciler,
+        name: &str,
+        kind: &JobKind,
+        refreshed: &Refreshed,
+    ) -> Result<Self, CommandError> {
         let mut scope = reconciler.with_reconciled(|reconciled| {
             let mut all = Selection::all(contexts, reconciled);
-            if !needs_source {
+            if !kind.needs_source() {
                 all.add_retired(reconciled);
             }
-            let Selection { targets, mut patterns } =
-                if name == "*" && !kind.is_scan() { all } else { all.named(name)? };
-            patterns.retain(|pattern| kind.is_scan() || has_consumers(pattern, &configured));
-            let gaps = patterns.iter().flat_map(|pattern| gaps(pattern, reconciled)).collect();
-            let left_out = |pattern| [MatchState::Skipped, MatchState::Gone].map(|state| summarize(pattern, state));
-            let notes = patterns.iter().flat_map(left_out).flatten().collect();
-            Ok::<_, CommandError>(Self { targets, gaps, notes, has_whole_pattern: !patterns.is_empty() })
+            let Selection { targets, .. } = if selects_all(name, kind) { all } else { all.named(name)? };
+            let mut scope = Self { targets, gaps: Vec::new(), notes: Vec::new(), has_whole_pattern: false };
+            for (pattern, report) in reconciled.patterns.iter().zip(&reconciled.expansion.reports) {
+                if selects(name, kind, report) {
+                    scope.has_whole_pattern = true;
+                    scope.gaps.extend(gaps(pattern, report, reconciled, refreshed));
+                    scope.notes.extend(notes(pattern, report, refreshed));
+                }
+            }
+            Ok::<_, CommandError>(scope)
         })?;
         scope.targets.retain(|target| match (kind, target) {
             (JobKind::Verify { .. }, _) => true,
@@ -50,9 +64,6 @@ impl Scope {
         if scope.targets.is_empty() {
             let gaps = scope.gaps.join("; ");
             return Err(if gaps.is_empty() { inapplicable(kind) } else { CommandError::conflict(gaps) });
-        }
-        if !needs_source {
-            scope.notes.append(&mut scope.gaps);
         }
         let Some(consumer) = kind.consumer() else { return Ok(scope) };
         scope.targets.retain(|target| matches!(target, Target::Stream(entry) if entry.consumers().matches(consumer)));
@@ -82,7 +93,11 @@ impl Scope {
     }
 
     /// Adds the gaps that have opened while the job ran, given the scope at its end.
-    pub fn add_later_gaps(&mut self, mut later: Self) {
+    pub fn add_later_gaps(&mut self, later: Result<Self, CommandError>) {
+        let mut later = match later {
+            Ok(later) => later,
+            Err(error) => return self.gaps.push(format!("the selection has changed meanwhile: {}", error.reason)),
+        };
         let ids: BTreeSet<&str> = self.targets.iter().map(|target| target.status().id()).collect();
         let added = later.targets.iter().find(|target| !ids.contains(target.status().id()));
         later.gaps.retain(|gap| !self.gaps.contains(gap));
@@ -139,21 +154,39 @@ pub fn inapplicable(kind: &JobKind) -> CommandError {
     }
 }
 
-fn has_consumers(pattern: &Pattern, configured: &Subscribe) -> bool {
-    let streams = configured.streams.iter().map(|it| (it.selector.pattern.as_str(), &it.author, &it.consumers));
-    let subjects = configured.subject_patterns.iter().map(|it| (it.subject.as_str(), &it.author, &it.consumers));
-    pattern.section != "subscribe.s3_buckets"
-        && streams.chain(subjects).any(|(selects, author, consumers)| {
-            !consumers.is_empty() && pattern.selects == selects && pattern.node == Some(author.to_string())
-        })
+fn selects_all(name: &str, kind: &JobKind) -> bool {
+    name == "*" && !kind.is_scan()
 }
 
-fn gaps(pattern: &Pattern, reconciled: &Reconciled) -> Vec<String> {
+/// Whether a job covers a pattern as a whole.
+pub fn selects(name: &str, kind: &JobKind, report: &Report) -> bool {
+    report.node.is_some()
+        && (report.name == name || selects_all(name, kind))
+        && (kind.is_scan() || !report.consumers.is_empty())
+}
+
+fn notes(pattern: &Pattern, report: &Report, refreshed: &Refreshed) -> Vec<String> {
+    // The gap of an omission already refers to the skipped sources.
+    let skipped = summarize(pattern, MatchState::Skipped).filter(|_| !report.matches.iter().any(Match::is_omitted));
+    let is_presumed = report.listings.iter().any(|it| matches!(refreshed.get(&it.0), Some(Ok(Freshness::Presumed))));
+    let presumed = is_presumed.then(|| {
+        format!(
+            "pattern '{}': an author runs an older release, which does not report what it leaves out; see `rhio status` \
+             there",
+            pattern.name
+        )
+    });
+    [skipped, summarize(pattern, MatchState::Gone), presumed].into_iter().flatten().collect()
+}
+
+fn gaps(pattern: &Pattern, report: &Report, reconciled: &Reconciled, refreshed: &Refreshed) -> Vec<String> {
     let name = &pattern.name;
     let mut gaps = Vec::from_iter(summarize(pattern, MatchState::Refused));
-    if !pattern.is_current {
-        let reason = pattern.error.as_deref().unwrap_or("it has no listing yet");
-        gaps.push(format!("pattern '{name}' is not current: {reason}"));
+    let omissions = reports::omissions(report, PatternMatch::summary);
+    gaps.extend(omissions.map(|omissions| format!("pattern '{name}' is {omissions}")));
+    let failure = report.listings.iter().find_map(|it| refreshed.get(&it.0)?.as_ref().err());
+    if let Some(reason) = failure.map(Diagnostic::to_string).or_else(|| pattern.error.clone()) {
+        gaps.push(format!("pattern '{name}' is not current, so its list may be incomplete: {reason}"));
     } else if gaps.is_empty() && pattern.in_state(MatchState::Matched).next().is_none() {
         gaps.push(format!("pattern '{name}' matches nothing"));
     }

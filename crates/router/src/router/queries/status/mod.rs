@@ -23,6 +23,7 @@ use crate::router::reconcile::Reconciled;
 use crate::runtime::clock::now_millis;
 use crate::status::{Diagnostic, EntryStatus, api, summarize};
 
+mod patterns;
 mod peers;
 mod publications;
 mod subscriptions;
@@ -98,7 +99,7 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
     let Contexts { replication, messages, objects } = contexts;
     let status = Status {
         peers: if detail == Detail::Full { peers::list(replication, &reconciled.joined) } else { Vec::new() },
-        patterns: if detail == Detail::Full { reconciled.patterns.clone() } else { Vec::new() },
+        patterns: if detail == Detail::Full { patterns::list(messages, reconciled) } else { Vec::new() },
         conditions: reconciled.conditions.clone(),
         transfers: objects.store.transfers.list().into_iter().map(|one| transfer(contexts, one)).collect(),
         forks: replication.forks.list(),
