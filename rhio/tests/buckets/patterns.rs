@@ -218,6 +218,34 @@ async fn a_deleted_source_leaves_its_copy_and_nothing_else() {
 }
 
 #[tokio::test]
+async fn content_that_an_emptied_bucket_had_is_served_from_another() {
+    let (mut a, mut b) = pair(Kind::Folder, Kind::Folder).await;
+    // A pattern's entry would report the empty bucket only after a grace period.
+    configure(&mut a, &[&b], &json!({ "publish": { "s3_buckets": ["cam-1", "cam-2"] } }));
+    a.create_bucket("cam-2").await;
+    a.rhio.allow_event("bucket-lists-empty");
+    let names: Vec<_> = (0..20).map(|number| format!("k{number}")).collect();
+    for name in &names {
+        put(&a, "cam-1", name, "same").await;
+    }
+    start(&mut a, &mut b).await;
+    for name in &names {
+        wait_for_object(&b, "cam-1", name, b"same").await;
+    }
+    b.rhio.terminate().await;
+    put(&a, "cam-2", "k", "same").await;
+    eventually!(SOON, "both catalogs", counted(&a, "rhio_bucket_objects").await == 21.0);
+    // The restart also drops the cached content.
+    a.rhio.terminate().await;
+    names.iter().for_each(|name| fs::remove_file(a.folder().join("cam-1").join(name)).unwrap());
+    a.start().await;
+    common::waits_with(&a, "bucket-lists-empty", "").await;
+    b.start().await;
+    wait_for_object(&b, "cam-2", "k", b"same").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn an_unmounted_root_is_an_error_and_no_empty_list() {
     let (mut a, mut b) = pair(Kind::Folder, Kind::Folder).await;
     let root = a.folder().join("root");

@@ -296,10 +296,14 @@ impl BucketPublication {
         self.view.send_if_modified(|view| view.take().is_some());
     }
 
+    /// Whether it waits for a complete listing, so that its catalog may be outdated.
+    pub fn is_stalled(&self) -> bool {
+        self.status.is_waiting() || self.status.has_outage()
+    }
+
     /// Publishes the catalog's end. While the publication waits for a complete listing, its backlog is unknown.
     pub fn set_view(&self, now: &CatalogEnd) {
-        let is_stalled = self.status.is_waiting() || self.status.has_outage();
-        let unknown = is_stalled.then(|| CatalogEnd { pending: None, ..now.clone() });
+        let unknown = self.is_stalled().then(|| CatalogEnd { pending: None, ..now.clone() });
         let now = unknown.as_ref().unwrap_or(now);
         self.view.send_if_modified(|view| {
             let same = view.as_ref() == Some(now);

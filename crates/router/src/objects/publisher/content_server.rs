@@ -314,7 +314,8 @@ async fn find(
     Ok((Some(publication), location))
 }
 
-/// A published object with this content, preferably one without a recent read failure.
+/// A published object with this content, preferably one without a recent read failure, and then one whose catalog is
+/// current. A bucket that lists as empty, or cannot be listed, keeps its catalog indefinitely.
 async fn locate(
     publications: &[Arc<BucketPublication>],
     hash: &BlobHash,
@@ -324,7 +325,9 @@ async fn locate(
         let location = publication.locate(hash).await;
         found.extend(location.map(|location| (Arc::clone(publication), location)));
     }
-    found.into_iter().min_by_key(|(publication, location)| publication.read_failures.has(location.key.as_str()))
+    found.into_iter().min_by_key(|(publication, location)| {
+        (publication.read_failures.has(location.key.as_str()), publication.is_stalled())
+    })
 }
 
 /// Handles a failure to read an object: schedules a rehash or a listing if it has changed, and reports it if it is
@@ -372,9 +375,14 @@ pub async fn handle_read_error(
         // The peer is gone.
         _ => return error,
     };
+    // Until the catalog has the change, other objects with this content are preferred.
+    let gone = || {
+        publication.read_failures.restart(location.key.as_str(), Instant::now());
+        BlobError::Gone
+    };
     let Some(cause) = cause else {
         publication.request_rehash(&location.key);
-        return if version_exists(location).await == Some(false) { BlobError::Gone } else { error };
+        return if version_exists(location).await == Some(false) { gone() } else { error };
     };
     match version_exists(location).await {
         Some(true) => {
@@ -389,7 +397,7 @@ pub async fn handle_read_error(
             } else {
                 publication.request_listing();
             }
-            BlobError::Gone
+            gone()
         }
         None => {
             // The whole bucket is unavailable. Other objects with this content are preferred from now on.
