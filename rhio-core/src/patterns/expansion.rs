@@ -25,6 +25,8 @@ pub struct Expansion {
     pub records: BTreeMap<SourceId, Record>,
     /// The created streams that lack a subject of their source, each with all that it should capture.
     pub new_subjects: BTreeMap<String, Vec<Filter>>,
+    /// The copies with a subject that has moved to another source, each with what it should capture once it has caught up.
+    pub releases: BTreeMap<String, Vec<Filter>>,
     /// The former entries of the streams that are gone, each with its author.
     pub retired_streams: Vec<(SubscribeSubject, PublicKey)>,
     pub retired_buckets: Vec<SubscribeBucket>,

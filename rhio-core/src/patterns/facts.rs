@@ -35,7 +35,7 @@ pub enum Input {
     Streams,
     Buckets,
     Records,
-    /// The update that adds a source's new subjects to its copy.
+    /// The update of a copy's subjects.
     Subjects,
     Listing(PublicKey),
     /// The key of a peer that has not joined.
@@ -86,6 +86,9 @@ pub struct Record {
     pub created_at: Option<String>,
     /// The author no longer lists it.
     pub is_gone: bool,
+    /// The subjects that the source no longer has, and that its copy still captures.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dropped: Vec<Filter>,
 }
 
 impl Record {
@@ -180,6 +183,7 @@ impl<'a> Context<'a> {
                     is_created: by_name.get(&source.name).is_some_and(|stored| stored.is_created),
                     created_at: by_name.get(&source.name).and_then(|stored| stored.created_at.clone()),
                     is_gone: false,
+                    dropped: Vec::new(),
                 };
                 by_name.insert(&source.name, record);
             }

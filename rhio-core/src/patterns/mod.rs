@@ -4,6 +4,7 @@
 //! [`Listing`], and the stored [`Record`] of each source that was accepted before.
 
 mod buckets;
+mod dropped;
 mod expansion;
 mod facts;
 mod listing;

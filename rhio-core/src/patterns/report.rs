@@ -79,6 +79,8 @@ pub enum Reason {
     Reserved(Filter),
     #[error("its subject '{subject}' overlaps the local stream '{stream}'")]
     Overlaps { subject: Filter, stream: String },
+    #[error("its subject '{subject}' is moving from the copy '{stream}', which must first catch up with its source")]
+    Moving { subject: Filter, stream: String },
     #[error("it conflicts with another subscription into '{0}'")]
     Conflict(String),
     #[error("it gives the invalid name or subject '{0}'")]

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::dropped;
 use super::expansion::Expansion;
-use super::facts::{Author, Context, Input, Record, StreamKind};
+use super::facts::{Author, Context, Input, Record, SourceId, StreamKind};
 use super::listing::{Cause, MAX_SUBJECT_BYTES, SourceKind, subject_bytes};
 use super::report::{Outcome, Reason, Report};
 use crate::id::PublicKey;
@@ -82,6 +83,8 @@ impl Planner<'_> {
             let record = match admitted {
                 Ok(record) => record,
                 Err(outcome) => {
+                    let is_moving = matches!(outcome, Outcome::Refused(Reason::Moving { .. }));
+                    report.missing.extend(is_moving.then_some(Input::Subjects));
                     report.add(Some(author), &id.name, outcome);
                     continue;
                 }
@@ -90,7 +93,9 @@ impl Planner<'_> {
             report.missing.extend(self.expansion.new_subjects.contains_key(&id.name).then_some(Input::Subjects));
             let subjects = record.source.subjects.clone();
             subscription.create = record.is_created.then(|| CreateStream { subjects, ..entry.create.clone() });
-            if stored.is_some_and(|stored| stored.is_created == record.is_created && !stored.is_gone) {
+            // A release restarts the subscription, whose open connection could otherwise write into the other copy.
+            let has_released = stored.is_some_and(|stored| stored.dropped.len() > record.dropped.len());
+            if stored.is_some_and(|stored| stored.is_created == record.is_created && !stored.is_gone) && !has_released {
                 self.expansion.entries.subscribe.nats_subjects.push(subscription);
                 report.add(Some(author), &id.name, Outcome::Matched);
             } else {
@@ -192,7 +197,10 @@ impl Planner<'_> {
             |copy: &Record| copy.author == record.author || copy.node.is_some() && copy.node == record.node;
         record.is_created = !exists || self.copies.get(&name).is_some_and(is_same_node);
         if record.is_created {
-            record.source.subjects = self.capture(&name, &record.source.subjects).map_err(Outcome::Refused)?;
+            record.source.subjects = self.capture(&record).map_err(Outcome::Refused)?;
+            if let Some(stored) = self.copies.get(&name) {
+                record.dropped = dropped::subjects(self.cx, stored, &record.source.subjects);
+            }
             let local = self.cx.facts.stream(&name);
             record.created_at = local.and_then(|local| local.created_at.clone().or(record.created_at.take()));
             if let Some(previous) = self.copies.insert(name, record.clone()) {
@@ -236,10 +244,10 @@ impl Planner<'_> {
         self.permitted(name, &local.subjects).map(drop).map_err(Outcome::Refused)
     }
 
-    /// Reserves a source's subjects for its copy, and returns them. A copy keeps the subjects that its source drops,
-    /// because the source may still hold their messages.
-    fn capture(&mut self, name: &str, listed: &[Filter]) -> Result<Vec<Filter>, Reason> {
-        let wanted = self.permitted(name, listed)?;
+    /// Reserves a source's subjects for its copy, and returns them.
+    fn capture(&mut self, record: &Record) -> Result<Vec<Filter>, Reason> {
+        let name = record.source.name.as_str();
+        let wanted = self.permitted(name, &record.source.subjects)?;
         let local = self.cx.facts.stream(name);
         let current = local.map_or(&[][..], |stream| &stream.subjects);
         let is_offline = local.is_some_and(|stream| stream.kind == StreamKind::Offline);
@@ -250,16 +258,30 @@ impl Planner<'_> {
         if subject_bytes(&all) > MAX_SUBJECT_BYTES {
             return Err(Reason::Limit(MAX_SUBJECT_BYTES, "bytes of subjects"));
         }
-        for (stream, taken) in self.captured.iter().filter(|(stream, _)| *stream != name) {
-            if let Some(subject) = all.iter().find(|subject| taken.iter().any(|it| it.overlaps(subject))) {
-                return Err(Reason::Overlaps { subject: subject.clone(), stream: stream.clone() });
-            }
-        }
+        self.check_overlaps(record, &all)?;
         if local.is_some() {
             self.expansion.new_subjects.insert(name.to_owned(), all.clone());
         }
         self.captured.insert(name.to_owned(), all);
         Ok(wanted)
+    }
+
+    /// If only subjects that the author's other sources have dropped are in the way, requests their release.
+    fn check_overlaps(&mut self, record: &Record, subjects: &[Filter]) -> Result<(), Reason> {
+        let overlap = |taken: &[Filter]| subjects.iter().find(|subject| taken.iter().any(|it| it.overlaps(subject)));
+        let mut releases = Vec::new();
+        let mut outcome = Ok(());
+        for (stream, taken) in self.captured.iter().filter(|(stream, _)| **stream != record.source.name) {
+            let Some(subject) = overlap(taken).cloned() else { continue };
+            let stream = stream.clone();
+            match dropped::kept(self.cx, &SourceId { name: stream.clone(), ..record.id() }) {
+                Some(kept) if overlap(&kept).is_none() => releases.push((stream.clone(), kept)),
+                _ => return Err(Reason::Overlaps { subject, stream }),
+            }
+            outcome = Err(Reason::Moving { subject, stream });
+        }
+        self.expansion.releases.extend(releases);
+        outcome
     }
 
     fn permitted(&self, name: &str, subjects: &[Filter]) -> Result<Vec<Filter>, Reason> {

@@ -100,7 +100,7 @@ impl Site {
                     self.streams().entry(entry.stream.clone()).or_insert(created);
                 }
             }
-            for (name, subjects) in &expansion.new_subjects {
+            for (name, subjects) in expansion.releases.iter().chain(&expansion.new_subjects) {
                 self.streams().get_mut(name).unwrap().subjects.clone_from(subjects);
             }
             if self.facts == before {
@@ -202,6 +202,31 @@ fn a_stream_that_replaces_a_copy_is_refused_unless_it_may_be_a_restore() {
     assert_eq!(outcomes("s.>", false), [Outcome::Matched]);
     assert_eq!(outcomes("s.>", true), [Outcome::Refused(Reason::Exists)]);
     assert_eq!(outcomes("mine", false), [Outcome::Refused(Reason::Exists)]);
+}
+
+#[test]
+fn a_copy_releases_only_what_its_source_has_dropped_and_a_sibling_needs() {
+    let source = |subjects| two_way(1).with("S", subjects, StreamKind::Plain);
+    for (before, after, sibling, expected) in [
+        ("a b", "a", "b", "a mine"),
+        ("a b", "a", "c", "a b mine"),
+        ("a b", "a", "b mine", "a b mine"),
+        ("a", "b", "a", "b mine"),
+        ("a.>", "a.x", "a.y", "a.x mine"),
+        ("a.x.*", "a.*.y", "a.x.z", "a.*.y mine"),
+    ] {
+        let mut site = two_way(2);
+        site.fetch(&source(before));
+        site.streams().get_mut("S").unwrap().subjects.extend(filters("mine"));
+        site.fetch(&source(after).with("T", sibling, StreamKind::Plain));
+        assert_eq!(site.streams()["S"].subjects, filters(expected), "{before} -> {after}");
+        assert_eq!(site.streams().contains_key("T"), !sibling.contains("mine"));
+    }
+    let mut site = two_way(2);
+    site.fetch(&source("a b"));
+    site.fetch(&source("a"));
+    site.fetch(&two_way(3).with("T", "b", StreamKind::Plain));
+    assert_eq!(site.streams()["S"].subjects, filters("a b"), "another author");
 }
 
 #[test]

@@ -72,6 +72,13 @@ impl DesiredEntries {
         !self.publish.streams.is_empty() || !self.subscribe.streams.is_empty()
     }
 
+    /// Whether an entry under `nats_subjects` uses this local stream.
+    pub fn lists_stream(&self, stream: &str) -> bool {
+        let mut subscribed = self.subscribe.nats_subjects.iter().chain(&self.subscribe.subject_patterns);
+        subscribed.any(|entry| entry.stream == stream)
+            || self.publish.nats_subjects.iter().any(|it| it.stream == stream)
+    }
+
     pub fn has_bucket_patterns(&self) -> bool {
         !self.publish.bucket_patterns.is_empty() || !self.subscribe.bucket_patterns.is_empty()
     }

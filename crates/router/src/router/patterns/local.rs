@@ -1,4 +1,4 @@
-//! Polls the local streams and buckets, and applies what the expansion asks of NATS: records and new subjects.
+//! Polls the local streams and buckets, and applies what the expansion asks of NATS: records and copies' subjects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use rhio_nats::{jetstream, listing, provision};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
+use super::drains::Drains;
 use super::records::RecordStore;
 use crate::objects::folder_root;
 use crate::router::contexts::Contexts;
@@ -32,13 +33,20 @@ pub struct StreamPoller {
     records: Option<RecordStore>,
     streams: BTreeMap<String, LocalStream>,
     next_details: Instant,
+    drains: Drains,
 }
 
 impl StreamPoller {
     /// Returns once the records are loaded and a listing was tried, so that the earlier entries exist again.
     pub async fn start(contexts: Contexts, reconciler: Arc<Reconciler>) -> Self {
-        let mut poller =
-            Self { contexts, reconciler, records: None, streams: BTreeMap::new(), next_details: Instant::now() };
+        let mut poller = Self {
+            contexts,
+            reconciler,
+            records: None,
+            streams: BTreeMap::new(),
+            next_details: Instant::now(),
+            drains: Drains::default(),
+        };
         let mut retries = backoff();
         while let Err(error) = poller.refresh().await {
             poller.reconciler.set_load_failure(Diagnostic::from(&error));
@@ -66,7 +74,7 @@ impl StreamPoller {
             if outcome.is_err() {
                 self.ensure_state().await;
             }
-            self.add_subjects(&expansion).await;
+            self.update_subjects(&expansion).await;
             tokio::select! {
                 _ = timeout(NAMES_INTERVAL, changes.changed()) => {}
                 () = self.reconciler.relist_streams.due() => {}
@@ -122,22 +130,28 @@ impl StreamPoller {
         Ok(())
     }
 
-    async fn add_subjects(&mut self, expansion: &Expansion) {
+    async fn update_subjects(&mut self, expansion: &Expansion) {
         let mut outcome = Ok(());
-        for (stream, subjects) in &expansion.new_subjects {
+        let mut updates = BTreeMap::from_iter(self.drains.poll(&self.contexts.messages, &expansion.releases));
+        updates.extend(expansion.new_subjects.clone());
+        for (stream, subjects) in &updates {
             let Some(known) = self.streams.get(stream) else { continue };
             match provision::replace_subjects(&self.contexts.messages.client, stream, &known.subjects, subjects).await {
-                Ok(is_replaced) => {
-                    self.next_details = Instant::now();
-                    if is_replaced {
-                        info!(
-                            code = "destination_subjects_added",
-                            stream, "added the source's new subjects to its copy"
-                        );
-                    }
+                Ok(true) if expansion.new_subjects.contains_key(stream) => {
+                    info!(code = "destination_subjects_added", stream, "added the source's new subjects to its copy");
                 }
-                Err(error) => outcome = Err(diagnose(&format!("failed to add subjects to stream '{stream}'"), &error)),
+                Ok(true) => info!(
+                    code = "destination_subjects_released",
+                    stream,
+                    "removed from a copy the subjects that its source has dropped, because another copy needs one"
+                ),
+                Ok(false) => {}
+                Err(error) => {
+                    outcome = Err(diagnose(&format!("failed to update the subjects of stream '{stream}'"), &error));
+                    continue;
+                }
             }
+            self.next_details = Instant::now();
         }
         self.reconciler.set_input(Input::Subjects, outcome);
     }

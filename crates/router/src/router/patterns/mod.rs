@@ -7,6 +7,7 @@
 //! | `listings` | exchanges with peers what each publishes to the other |
 //! | `show` | formats a peer's listing for `rhio peers show` |
 
+mod drains;
 pub mod listings;
 pub mod local;
 pub mod records;
