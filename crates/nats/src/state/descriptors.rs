@@ -143,6 +143,9 @@ impl StateStore {
         };
         let mut subjects = vec![subject.0.clone()];
         subjects.extend(progress.map(|record| record.subject.clone()));
+        if author == self.node && descriptor.kind() == Kind::Messages {
+            subjects.push(StateSubject::Retired(log).of(self.node));
+        }
         if self.copies(author, log).await?.iter().all(|copy| copy == subject) {
             let shared = [StateSubject::Server(log), StateSubject::LossCheckpoint(log), descriptor_subject];
             subjects.extend(shared.map(|subject| subject.of(self.node)));

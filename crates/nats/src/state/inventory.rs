@@ -19,6 +19,7 @@ use super::{StateError, StateStore};
 
 /// Maximum number of log subjects that are listed. A node has a few for each publication and subscription.
 const MAX_LOGS: usize = 4096;
+const MAX_PRUNABLE_LOGS: usize = 100_000;
 /// Maximum number of subjects that match a pattern and are returned.
 const MAX_SUBJECTS: usize = 1024;
 const MAX_CONCURRENT_REQUESTS: usize = 16;
@@ -43,6 +44,13 @@ impl StateStore {
         logs.sort_unstable();
         logs.dedup();
         Ok(logs)
+    }
+
+    /// The subjects of the own logs and copies that have more than their last commit.
+    pub async fn prunable_logs(&self) -> Result<Vec<StateSubject>, StateError> {
+        let subjects =
+            self.stream.repeated_subjects(&StatePattern::Operations.of(self.node), MAX_PRUNABLE_LOGS).await?;
+        Ok(subjects.iter().filter_map(|subject| StateSubject::parse(self.node, subject)).collect())
     }
 
     /// The subjects of this node's copies of an author's log, one per subscription.

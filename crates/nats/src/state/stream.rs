@@ -166,6 +166,12 @@ impl StateStream {
         subjects.try_collect().await.map_err(|error| self.failed(error))
     }
 
+    /// Up to `limit` of the subjects under a filter that have several messages.
+    pub async fn repeated_subjects(&self, filter: &str, limit: usize) -> Result<Vec<String>, StateError> {
+        let repeated = self.subject_counts(filter).await?.try_filter(|(_, count)| std::future::ready(*count > 1));
+        repeated.take(limit).map_ok(|(subject, _)| subject).try_collect().await.map_err(|error| self.failed(error))
+    }
+
     pub async fn count(&self, subject: &str) -> Result<u64, StateError> {
         let first = self.subject_counts(subject).await?.try_next().await.map_err(|error| self.failed(error))?;
         Ok(first.map_or(0, |(_, count)| count))

@@ -43,6 +43,7 @@
 //! | `peers` | JSON: the joined peers and the hashes of invites |
 //! | `lease` | JSON: which of the node's processes is the leader; only the last message counts |
 //! | `server.<log>` | the id of the NATS server that acknowledged the end of an own log |
+//! | `retired.<log>` | JSON: `true` if an own log may be pruned to its last operation, because its stream was deleted |
 //! | `seen.<log>` | how far an own log's source stream was checked for lost messages; only the last message counts |
 //! | `landed.<log>.<subscription>` | which entries of a bucket's log are applied; only the last message counts |
 //! | `charter.<author>.<offer>` | the newest forwarding grant of a publication; only the last message counts |
@@ -118,6 +119,7 @@ pub enum StateSubject {
     Peers,
     Lease,
     Server(LogId),
+    Retired(LogId),
     /// Stored as `seen`.
     LossCheckpoint(LogId),
     /// Stored as `landed`.
@@ -184,6 +186,7 @@ impl StateSubject {
             Self::Peers => format!("{prefix}.peers"),
             Self::Lease => format!("{prefix}.lease"),
             Self::Server(log) => format!("{prefix}.server.{log}"),
+            Self::Retired(log) => format!("{prefix}.retired.{log}"),
             Self::LossCheckpoint(log) => format!("{prefix}.seen.{log}"),
             Self::CatalogProgress { log, subscription } => format!("{prefix}.landed.{log}.{subscription}"),
             Self::Grant { author, offer } => format!("{prefix}.charter.{author}.{offer}"),
@@ -247,6 +250,7 @@ impl StateSubject {
             ["peers"] => Self::Peers,
             ["lease"] => Self::Lease,
             ["server", log] => Self::Server(log.parse().ok()?),
+            ["retired", log] => Self::Retired(log.parse().ok()?),
             ["seen", log] => Self::LossCheckpoint(log.parse().ok()?),
             ["landed", log, id] => Self::CatalogProgress { log: log.parse().ok()?, subscription: id.to_owned() },
             ["charter", author, offer] => Self::Grant { author: author.parse().ok()?, offer: offer.to_owned() },
@@ -405,6 +409,7 @@ mod tests {
             (StateSubject::InFlight(id()), format!("inflight.{}", id())),
             (StateSubject::Suspects(id()), format!("suspects.{}", id())),
             (StateSubject::Server(log), format!("server.{log}")),
+            (StateSubject::Retired(log), format!("retired.{log}")),
             (StateSubject::LossCheckpoint(log), format!("seen.{log}")),
             (StateSubject::CatalogProgress { log, subscription: id() }, format!("landed.{log}.{}", id())),
             (StateSubject::Grant { author, offer: id() }, format!("charter.{author}.{}", id())),

@@ -86,7 +86,7 @@ impl StateOwners {
         let commits = StateSubject::Operations { author, log, subscription };
         self.add(stream, [records::coverage(&commits.of(self.me)), commits]);
         self.add(stream, [StateSubject::Descriptor { author, log }, StateSubject::Grant { author, offer }]);
-        self.add(stream, [StateSubject::Server(log), StateSubject::LossCheckpoint(log)]);
+        self.add(stream, [StateSubject::Server(log), StateSubject::LossCheckpoint(log), StateSubject::Retired(log)]);
     }
 
     fn add_own(&mut self, log: &LogDescriptor) {

@@ -227,6 +227,7 @@ impl Router {
         self.tasks.spawn_cancellable(async move {
             let streams = StreamPoller::start(contexts.clone(), Arc::clone(&reconciler)).await;
             tasks.spawn_cancellable(async move { membership.store.run().await });
+            tasks.spawn_cancellable(patterns::retention::run(Arc::clone(&contexts.messages), Arc::clone(&reconciler)));
             tasks.spawn_cancellable(local::poll_buckets(contexts, reconciler));
             gate.loaded(None).await;
             tasks.spawn_cancellable(listings.run());

@@ -44,6 +44,11 @@ impl Returned {
 }
 
 impl Lineage {
+    /// Whether the present stream may hold messages that a log lists.
+    pub fn has_messages_of(&self, log: &LogDescriptor) -> bool {
+        log.source().is_some_and(|source| source.created == self.id) || self.returned_in(log).is_some()
+    }
+
     /// The returned messages that a log may list.
     pub fn returned_in(&self, log: &LogDescriptor) -> Option<&Returned> {
         self.returned.iter().find(|returned| returned.is_in(log))

@@ -2,14 +2,44 @@
 //! and is dropped once those have left the source stream. It runs periodically, and at the start if the state stream is full.
 
 use rhio_core::id::{OpSeq, SourceSeq};
+use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::messages::publisher::signer::Tail;
+use rhio_core::subject::Filter;
 use rhio_nats::source::SourceStream;
-use rhio_nats::state::{LogSubject, StateStore};
+use rhio_nats::state::subject::StateSubject;
+use rhio_nats::state::{LogSubject, StateError, StateStore};
 
 use super::error::PublishError;
+use super::identity::KnownLog;
 use super::recovery::own_end;
+use crate::messages::publication::lineage::Lineage;
 use crate::messages::records::Alias;
 use crate::messages::{Context, Publication, records};
+
+/// Records that the log of a deleted whole stream may be pruned. If its messages return, they are signed again.
+pub async fn retire(state: &StateStore, log: &LogDescriptor) -> Result<(), StateError> {
+    state.put_record(&StateSubject::Retired(log.id()), &true).await
+}
+
+pub async fn is_retired(state: &StateStore, log: &LogDescriptor) -> Result<bool, StateError> {
+    Ok(state.record::<bool>(&StateSubject::Retired(log.id())).await?.1.is_some())
+}
+
+/// Whether a restore or a failback has brought back the messages of one of the publication's retired logs.
+pub(super) async fn has_retired_messages(
+    cx: &Context,
+    publication: &Publication,
+    lineage: &Lineage,
+    logs: &[KnownLog],
+) -> Result<bool, StateError> {
+    for KnownLog { descriptor: log, .. } in logs {
+        let is_whole = publication.filter == Filter::all() && log.filter() == Some(&publication.filter);
+        if is_whole && lineage.has_messages_of(log) && is_retired(&cx.state, log).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
 
 /// Purges the reserve, which is padding in the state stream, and prunes the publication's logs before anything is
 /// written. A full state stream rejects writes, so the session that prunes periodically could never start.

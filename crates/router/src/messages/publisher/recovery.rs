@@ -30,18 +30,21 @@ pub use rhio_core::messages::publisher::signer::Writable as Recovered;
 /// The timeout for connecting to a subscriber. If one is unreachable, the log is closed instead of continued.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// With `is_retired`, the logs may no longer list all messages of the stream, so a new one replaces them.
 pub async fn find_log(
     cx: &Context,
     publication: &Publication,
     source: &SourceStream,
     reason: RecoveryCause,
+    is_retired: bool,
 ) -> Result<Recovered, PublishError> {
     let about = Source { stream: publication.stream.clone(), created: source.id(), filter: publication.filter.clone() };
-    let is_rolled_back = has_replaced_values_again(cx, source, &about).await?;
+    let replaces = !source.is_queue() && source.info().replaces;
+    let is_rolled_back = (replaces || is_retired) && is_rolled_back(cx, source, &about).await?;
     // `doubt` is set if a subscriber's copy is ahead of the log or differs from it. `max_closed` is how many finished
     // logs are kept. With 0, a new log replaces all others, which is called compaction.
     let doubt = reason.mismatch();
-    let max_closed = if is_rolled_back { 0 } else { reason.max_closed() };
+    let max_closed = if is_rolled_back || is_retired { 0 } else { reason.max_closed() };
     let wanted = signer::WantedLog { author: cx.me, about, doubt, now: now_micros() / 1000, max_closed };
     let logs = StoredLogs { cx, publication, server: cx.state_host_id(), is_queue: source.is_queue() };
     let found = signer::find_log(&logs, &SourceStreamEnd(source), &wanted).await?;
@@ -71,6 +74,11 @@ pub async fn find_log(
             "NATS restarted and not every subscriber could confirm its position; starting a new log; no action \
              needed"
         ),
+        Origin::Begun(RolloverReason::Outgrown) if is_retired => info!(
+            parent: status.span(),
+            code = "deleted_stream_returned",
+            "a deleted source stream is back; signing it again in a new log; no action needed"
+        ),
         Origin::Begun(RolloverReason::Outgrown) => info!(
             parent: status.span(),
             code = "log_compacted",
@@ -81,15 +89,12 @@ pub async fn find_log(
     Ok(found)
 }
 
-/// Whether a source with per-subject limits or rollups was restored to before its log's end. It may then hold old values
+/// Whether a source was restored to before its log's end. With per-subject limits or rollups, it may then hold old values
 /// that no log lists any more, so the logs are compacted: subscribers that are past those values skip them, and new ones
 /// get them.
 ///
 /// The `Created` time is no evidence: up to NATS 2.12 a restore keeps it.
-async fn has_replaced_values_again(cx: &Context, source: &SourceStream, about: &Source) -> Result<bool, PublishError> {
-    if source.is_queue() || !source.info().replaces {
-        return Ok(false);
-    }
+async fn is_rolled_back(cx: &Context, source: &SourceStream, about: &Source) -> Result<bool, PublishError> {
     for log in cx.state.stream_logs(cx.me, &about.stream).await?.into_iter().rev() {
         if log.source() == Some(about)
             && let Some((tail, _)) = own_end(cx, &log).await?

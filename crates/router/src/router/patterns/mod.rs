@@ -2,7 +2,9 @@
 //!
 //! | module | job |
 //! | --- | --- |
-//! | `local` | lists the local streams and buckets, and adds new subjects to copies |
+//! | `local` | lists the local streams and buckets, and updates the subjects of copies |
+//! | `drains` | finds out when a copy can release a subject that has moved |
+//! | `retention` | prunes the logs of deleted streams |
 //! | `records` | stores which sources were accepted |
 //! | `listings` | exchanges with peers what each publishes to the other |
 //! | `show` | formats a peer's listing for `rhio peers show` |
@@ -11,4 +13,5 @@ mod drains;
 pub mod listings;
 pub mod local;
 pub mod records;
+pub mod retention;
 mod show;

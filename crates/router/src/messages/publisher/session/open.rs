@@ -55,8 +55,9 @@ impl Session {
         // `Some` while a work queue is handed over to local workers, and still holds messages that are signed.
         let release = Box::pin(Handover::begin(cx, publication, &stream, &logs)).await?;
         let lineage = Arc::new(Box::pin(failback::prepare(cx, publication, &stream, &logs)).await?);
+        let is_retired = Box::pin(pruning::has_retired_messages(cx, publication, &lineage, &logs)).await?;
         let Recovered { descriptor, tail, after, state_seq, closed, .. } =
-            find_log(cx, publication, &stream, reason).await?;
+            find_log(cx, publication, &stream, reason, is_retired).await?;
         // `find_log` has started over, and dropped the returned messages' logs. The next attempt signs them again.
         if closed.is_empty() && tail.head.is_none() && !lineage.returned.is_empty() {
             return Err(RecoveryCause::FailbackDropped.into());
