@@ -8,6 +8,7 @@ use testkit::checker::read_stream;
 use testkit::{Cluster, eventually};
 use tokio::io::AsyncReadExt;
 
+mod lifecycle;
 mod release;
 
 const PUBLISH_ALL: &str = "publish: { streams: [{ match: '*' }] }\n";
