@@ -1,4 +1,4 @@
-//! Durations as commands and API requests take them.
+//! Durations as API requests take them.
 
 use std::time::Duration;
 

@@ -33,6 +33,9 @@ pub mod lease;
 pub mod lines;
 pub mod log;
 pub mod messages;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+pub mod notation;
 pub mod object;
 pub mod objects;
 #[cfg(feature = "unstable")]

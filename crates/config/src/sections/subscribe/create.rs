@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rhio_core::notation::nanoseconds;
 use rhio_core::settings::streams::{CreateStream, StreamSetting};
 use rhio_core::subject::Filter;
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ use crate::key::{Key, key, keys, raw};
 use crate::key_info::KeyInfo;
 use crate::reader::{Item, Table};
 use crate::types::{Choice, Integer, List, Raw, Text, extended};
-use crate::units::{boolean, integer, nanoseconds, size_within};
+use crate::units::{boolean, integer, size_within};
 use crate::values;
 
 keys! {
