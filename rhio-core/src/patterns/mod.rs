@@ -14,11 +14,13 @@ mod report;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod unsubscribed;
 
 pub use expansion::Expansion;
 pub use facts::{Facts, Input, LocalStream, Record, SourceId, StreamKind};
 pub use listing::{ListedSubject, Listing, MAX_SOURCES, Source, SourceKind};
 pub use report::{Match, Outcome, Reason, Report};
+pub use unsubscribed::unsubscribed;
 
 use crate::id::PublicKey;
 use crate::settings::router::{DesiredEntries, Node};

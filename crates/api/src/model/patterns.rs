@@ -102,6 +102,8 @@ pub struct PeerPublications {
     pub is_complete: bool,
     /// A `subscribe` section that replicates all of it, in YAML; empty if nothing is published.
     pub subscribe: String,
+    /// The same, with only the entries that this node's configuration lacks.
+    pub subscribe_missing: Option<String>,
 }
 
 impl PeerPublications {
@@ -124,12 +126,20 @@ impl PeerPublications {
         if !self.is_complete {
             lines.push(format!("the list may be incomplete; see `rhio status` at {node}"));
         }
-        if self.subscribe.lines().count() > 2 * MAX_LISTED {
-            lines.push(
-                "to replicate it, use a pattern (docs/guides/patterns.md), or 'subscribe' from --json".to_owned(),
-            );
+        let missing = self.subscribe_missing.as_ref().unwrap_or(&self.subscribe);
+        let (what, field) = if *missing == self.subscribe {
+            ("it", "subscribe")
+        } else {
+            ("what has no subscription yet", "subscribe_missing")
+        };
+        if missing.lines().count() > 2 * MAX_LISTED {
+            lines.push(format!(
+                "to replicate {what}, use a pattern (docs/guides/patterns.md), or '{field}' from --json"
+            ));
+        } else if !missing.is_empty() {
+            lines.push(format!("\nto replicate {what}, add to the configuration:\n\n{}", missing.trim_end()));
         } else if !self.subscribe.is_empty() {
-            lines.push(format!("\nto replicate it, add to the configuration:\n\n{}", self.subscribe.trim_end()));
+            lines.push("\nthis node already subscribes to each of these; `rhio status` shows the progress".to_owned());
         }
         lines.join("\n")
     }

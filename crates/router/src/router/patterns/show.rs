@@ -2,7 +2,7 @@
 
 use rhio_api::CommandError;
 use rhio_api::model::{PeerPublications, PublishedSubject};
-use rhio_core::patterns::{ListedSubject, Listing, Source};
+use rhio_core::patterns::{ListedSubject, Listing, Source, unsubscribed};
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -25,7 +25,11 @@ impl Router {
         let names = |sources: &[Source]| sources.iter().map(|source| source.name.clone()).collect();
         let subject =
             |it: &ListedSubject| PublishedSubject { subject: it.subject.to_string(), stream: it.stream.clone() };
+        let name = cx.links.name(&peer);
+        let missing =
+            self.reconciler.with_configured(|it| unsubscribed(&listing, &it.subscribe, peer, name.as_deref()));
         Ok(PeerPublications {
+            subscribe_missing: Some(subscribe_section(&node, &missing)),
             subscribe: subscribe_section(&node, &listing),
             node,
             public_key: peer.to_string(),
