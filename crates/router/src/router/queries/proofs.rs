@@ -32,7 +32,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub struct ProofRequest {
-    /// `BUCKET/KEY` or `STREAM/SEQUENCE`, as the author names them.
+    /// `BUCKET/KEY` or `STREAM/SEQUENCE`, as the author names them, optionally after the author's `NODE/`.
     pub item: String,
     /// The author. By default this node if it publishes the name, else the only peer that it has the name from.
     pub node: Option<String>,
@@ -59,12 +59,19 @@ impl Router {
     }
 
     async fn prove(&self, ProofRequest { item, node, kind }: ProofRequest) -> Result<Proof, CommandError> {
-        let Some((name, rest)) = item.split_once('/').filter(|(name, rest)| !name.is_empty() && !rest.is_empty())
+        let node = node.map(|node| self.resolve_node(&node)).transpose()?;
+        let (node, path) = match self.split_author(&item) {
+            Some((author, _)) if node.is_some_and(|node| node != author) => {
+                return Err(CommandError::invalid(format!("'{item}' and --node name different authors")));
+            }
+            Some((author, path)) => (Some(author), path),
+            None => (node, item.as_str()),
+        };
+        let Some((name, rest)) = path.split_once('/').filter(|(name, rest)| !name.is_empty() && !rest.is_empty())
         else {
             return Err(CommandError::invalid(format!("'{item}' is not BUCKET/KEY or STREAM/SEQUENCE")));
         };
         let me = self.contexts.replication.me;
-        let node = node.map(|node| self.resolve_node(&node)).transpose()?;
         let sequence = decimal(rest.as_bytes()).map(SourceSeq);
         let mut origins = self.origins(name);
         origins.retain(|(author, of)| node.is_none_or(|node| node == *author) && kind.is_none_or(|kind| kind == *of));
@@ -92,6 +99,13 @@ impl Router {
         }
         let invalid = || CommandError::invalid(format!("'{rest}' is not a sequence number of stream '{name}'"));
         self.prove_message(author, name, sequence.filter(|sequence| sequence.0 > 0).ok_or_else(invalid)?).await
+    }
+
+    /// Splits off a leading `NODE/`. A bucket or stream with that name takes precedence.
+    fn split_author<'a>(&self, item: &'a str) -> Option<(PublicKey, &'a str)> {
+        let (first, rest) = item.split_once('/')?;
+        let is_node = rest.contains('/') && self.origins(first).is_empty();
+        Some((self.resolve_node(first).ok().filter(|_| is_node)?, rest))
     }
 
     /// The authors that have a bucket or stream with this name.

@@ -42,7 +42,7 @@ const MAX_AUDIT_AGE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug)]
 pub struct WaitRequest {
-    /// `BUCKET`, `BUCKET/PREFIX` or `STREAM`.
+    /// `BUCKET`, `BUCKET/PREFIX` or `STREAM`, optionally after this node's `NODE/`.
     pub target: String,
     /// The nodes that have to sign.
     pub nodes: Vec<String>,
@@ -201,11 +201,19 @@ impl Router {
         Ok(state)
     }
 
+    /// Removes a leading `NODE/` that names this node. A published bucket with that name takes precedence.
+    fn without_own_node<'a>(&self, address: &'a str) -> &'a str {
+        let Some((first, rest)) = address.split_once('/') else { return address };
+        let is_own_node = self.resolve_node(first).is_ok_and(|node| node == self.contexts.replication.me);
+        if is_own_node && self.contexts.objects.registry.publication(first).is_none() { rest } else { address }
+    }
+
     fn wait_target(&self, request: &WaitRequest) -> Result<Target, CommandError> {
         let Contexts { replication, messages, objects } = &self.contexts;
-        let (name, prefix) = request.target.split_once('/').unwrap_or((&request.target, ""));
+        let target = self.without_own_node(&request.target);
+        let (name, prefix) = target.split_once('/').unwrap_or((target, ""));
         let mut streams = messages.registry.publications();
-        streams.retain(|publication| publication.stream == request.target);
+        streams.retain(|publication| publication.stream == target);
         let bucket = objects.registry.publication(name);
         if streams.is_empty() && bucket.is_none() {
             return Err(CommandError::not_found(format!("this node publishes no bucket or stream '{name:.200}'")));
@@ -255,7 +263,7 @@ impl Router {
         if copies < nodes.len() && !streams.is_empty() {
             return Err(CommandError::invalid("copies applies only to buckets"));
         }
-        let stream = (!streams.is_empty()).then(|| request.target.clone());
+        let stream = (!streams.is_empty()).then(|| target.to_owned());
         Ok(Target { stream, bucket: bucket.map(|_| (name.to_owned(), prefix.to_owned())), nodes, copies })
     }
 }
