@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 use thiserror::Error;
 
+const SUBJECT: &str = "rhio.import";
 /// The interval between two polls of an import's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of one poll.
@@ -49,14 +50,35 @@ pub async fn import(
     key: Option<&str>,
     within: Duration,
 ) -> Result<BlobHash, ImportError> {
+    import_with_token(settings, None, path, bucket, key, within).await
+}
+
+/// Like [`import`], for a node that may have `api.require_token`. The API token is sent only if the node refuses the
+/// request without it, because every NATS user that may subscribe to `rhio.import` can read it.
+///
+/// # Errors
+/// As [`import`].
+pub async fn import_with_token(
+    settings: Nats,
+    token: Option<&str>,
+    path: &Path,
+    bucket: Option<&str>,
+    key: Option<&str>,
+    within: Duration,
+) -> Result<BlobHash, ImportError> {
     let path = path.to_str().ok_or(ImportError::Path)?;
-    let request = json!({ "path": path, "bucket": bucket, "key": key }).to_string();
+    let request = Bytes::from(json!({ "path": path, "bucket": bucket, "key": key }).to_string());
     let mut sender = Sender::connect(settings).await?;
-    let response = sender.request("rhio.import", request.into(), within).await.map_err(|error| match error {
-        RequestError::NoResponders => ImportError::Nobody,
-        RequestError::Refused(reason) if reason.contains("missing API token") => {
-            ImportError::Refused("the node requires its API token, which import does not send; use put".to_owned())
+    let mut response = sender.request(SUBJECT, &[], &request, within).await;
+    if let (Err(RequestError::Unauthorized(_)), Some(token)) = (&response, token) {
+        if token.contains(char::is_control) {
+            return Err(ImportError::Refused("the API token has a character that a header does not allow".to_owned()));
         }
+        let block = format!("NATS/1.0\r\nAuthorization: Bearer {token}\r\n\r\n");
+        response = sender.request(SUBJECT, &[block.as_bytes()], &request, within).await;
+    }
+    let response = response.map_err(|error| match error {
+        RequestError::NoResponders => ImportError::Nobody,
         error => ImportError::Refused(error.to_string()),
     })?;
     std::str::from_utf8(&response).ok().and_then(|hash| hash.trim().parse().ok()).ok_or(ImportError::Unreadable)
@@ -92,7 +114,7 @@ pub async fn watch_import(settings: Nats, path: &Path, key: Option<&str>, mut on
     let mut ticker = tokio::time::interval(POLL_INTERVAL);
     loop {
         ticker.tick().await;
-        let Ok(response) = sender.request("rhio.status", Bytes::new(), STATUS_TIMEOUT).await else { continue };
+        let Ok(response) = sender.request("rhio.status", &[], &Bytes::new(), STATUS_TIMEOUT).await else { continue };
         let Ok(status) = serde_json::from_slice::<Status>(&response) else { continue };
         // By default, the key is the end of the path.
         let is_ours = |transfer: &Transfer| {

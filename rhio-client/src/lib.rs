@@ -45,7 +45,7 @@ mod subscription;
 
 use std::path::Path;
 
-pub use import::{ImportError, Progress, import, watch_import};
+pub use import::{ImportError, Progress, import, import_with_token, watch_import};
 pub use inspection::{InspectError, Inspection};
 pub use message::{BLOB, Message, Unsendable};
 pub use publisher::{PublishError, Publisher, Receipt};

@@ -81,7 +81,11 @@ pub(super) fn overlay_options(root: &mut Node, overrides: &Overrides) {
         ("private_key_path", "--private-key-path", path(&overrides.private_key_path)),
         ("blobs_dir", "--blobs-dir", path(&overrides.blobs_dir)),
         ("log_level", "--log-level", overrides.log_level.clone()),
+        ("api.token_file", "--token-file", path(&overrides.token_file)),
     ];
+    if overrides.token_file.is_some() {
+        remove(root, "api.token");
+    }
     for (key, flag, text) in options {
         if let Some(text) = text {
             let origin = Origin::Flag(flag);

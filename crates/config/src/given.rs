@@ -19,6 +19,11 @@ pub struct Overrides {
     pub blobs_dir: Option<PathBuf>,
     /// `--log-level`
     pub log_level: Option<String>,
+    /// `--token-file`
+    pub token_file: Option<PathBuf>,
+    /// Set if the file belongs to a service: that service's working and home directory. Relative paths in the file and the
+    /// default paths then refer to it.
+    pub service_dir: Option<PathBuf>,
 }
 
 /// The variable in which the original rhio takes its key.

@@ -8,6 +8,7 @@
 
 #![warn(missing_docs)]
 
+mod effective;
 mod env;
 mod error;
 mod given;
@@ -19,6 +20,7 @@ mod names;
 mod original;
 mod proxy;
 mod reader;
+mod salvage;
 mod schedule;
 mod secrets;
 mod sections;
@@ -28,6 +30,7 @@ mod types;
 mod units;
 mod values;
 
+pub use effective::{Setting, SettingSource, effective};
 pub use error::{ConfigError, Problem};
 pub use given::{Environment, Files, Overrides, PRIVATE_KEY, environment};
 pub use key_info::{KeyInfo, KeyKind, Role, Syntax};
@@ -48,6 +51,7 @@ pub use rhio_core::settings::router::{
 };
 pub use rhio_core::settings::traces::Sample;
 pub use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
+pub use salvage::{Salvaged, salvage};
 pub use schedule::{RateInEffect, RateSchedule};
 pub use sections::api::read_api_token;
 pub use sections::collections::{Collection, MAX_MEMBERS, Validation};
@@ -57,6 +61,6 @@ pub use sections::root::{Access, Config, DEFAULT_BLOBS_DIR, DEFAULT_NETWORK_ID, 
 pub use sections::s3_gateway::{GatewayBucket, S3Gateway};
 pub use sections::tracing::Tracing;
 pub use sections::{CHAPTERS, TlsFiles, keys};
-pub use source::{FILE_NAME, Loaded, load, load_detached, load_from, load_text, read_file, validate};
+pub use source::{FILE_NAME, Loaded, find, load, load_detached, load_from, load_text, read_file, validate};
 pub use units::parse_rate;
 pub use values::parse_node_endpoint;

@@ -30,21 +30,27 @@ pub(super) struct Notes {
     /// The default for `s3.region`, from the environment.
     pub aws_region: Option<String>,
     /// The default for `private_key_path`, which depends on the files that exist.
-    pub default_key_file: Option<PathBuf>,
+    pub default_key_file: Option<&'static str>,
     /// The working directory.
     pub folder: PathBuf,
+    /// See [`crate::Overrides::service_dir`].
+    pub service_dir: Option<PathBuf>,
     /// If set, secrets are read from here instead of the file system.
     pub files: Option<Files>,
     /// The files that secrets were read from.
     pub secret_files: RefCell<BTreeSet<PathBuf>>,
     pub problems: RefCell<Problems>,
     pub warnings: RefCell<Problems>,
-    /// The path of every key that the decoder asked for.
-    #[cfg(test)]
-    pub asked: RefCell<Vec<String>>,
+    /// If set, it collects the path of every key that the decoder asks for.
+    pub asked: Option<RefCell<BTreeSet<String>>>,
 }
 
 impl Notes {
+    /// The path of a file or folder that has this name by default.
+    pub fn default_path(&self, name: &str) -> PathBuf {
+        self.service_dir.clone().unwrap_or_default().join(name)
+    }
+
     pub fn problem(&self, origin: &Origin, key: &str, message: String) {
         self.problems.borrow_mut().push(Problem::new(self.file.as_ref(), origin, key, message));
     }
@@ -127,8 +133,9 @@ impl<'a> Table<'a> {
         if !self.asked.borrow().contains(&key) {
             self.asked.borrow_mut().push(key);
         }
-        #[cfg(test)]
-        self.notes.asked.borrow_mut().push(self.path(key));
+        if let Some(asked) = &self.notes.asked {
+            asked.borrow_mut().insert(self.path(key));
+        }
         let (_, node) = self.entries.iter().find(|(entry, _)| entry.name == key)?;
         if matches!(node.value, Value::Null) {
             return None;
@@ -318,9 +325,11 @@ impl<'a> Item<'a> {
         {
             return self.reject(format!("the value {why}, expected {expected}"));
         }
-        self.parse(expected, |text| match text.trim().is_empty() {
-            true => Err("is empty"),
-            false => expand_with(text.into(), self.notes.home.as_deref()),
+        let service_dir = self.notes.service_dir.as_deref().filter(|_| matches!(self.at.origin, Origin::File(_)));
+        self.parse(expected, |text| match service_dir {
+            _ if text.trim().is_empty() => Err("is empty"),
+            Some(dir) => expand_with(text.into(), Some(dir)).map(|path| dir.join(path)),
+            None => expand_with(text.into(), self.notes.home.as_deref()),
         })
     }
 

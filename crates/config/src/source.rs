@@ -44,18 +44,23 @@ pub fn load(overrides: &Overrides, environment: &Environment) -> Result<Loaded, 
 
 /// Like [`load`], with another folder in place of the working directory.
 pub fn load_from(overrides: &Overrides, environment: &Environment, folder: &Path) -> Result<Loaded, ConfigError> {
-    let file = match &overrides.config {
+    let file = find(overrides, environment, folder);
+    let (text, digest) = read_optional(file.as_deref())?;
+    Ok(Loaded { digest, ..load_text(&text, file, overrides, environment, folder)? })
+}
+
+/// The file that [`load_from`] reads.
+pub fn find(overrides: &Overrides, environment: &Environment, folder: &Path) -> Option<PathBuf> {
+    match &overrides.config {
         Some(path) => Some(folder.join(path)),
         None => places(environment, folder).find(|path| path.exists()),
-    };
-    let (text, digest) = match &file {
-        Some(path) => {
-            let (text, digest) = read(path).map_err(|problem| ConfigError::new(vec![problem]))?;
-            (text, Some(digest))
-        }
-        None => (String::new(), None),
-    };
-    Ok(Loaded { digest, ..load_text(&text, file, overrides, environment, folder)? })
+    }
+}
+
+/// The text and its hash. Without a file, the text is empty.
+pub(super) fn read_optional(file: Option<&Path>) -> Result<(String, Option<blake3::Hash>), ConfigError> {
+    let (text, digest) = file.map(read).transpose().map_err(|problem| ConfigError::new(vec![problem]))?.unzip();
+    Ok((text.unwrap_or_default(), digest))
 }
 
 /// Validates a configuration's text on its own, without options or environment variables.
@@ -81,32 +86,62 @@ pub fn load_text(
     environment: &Environment,
     folder: &Path,
 ) -> Result<Loaded, ConfigError> {
-    let home = environment.get("HOME").map(PathBuf::from);
-    let regions = ["AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().filter_map(|name| environment.get(name));
-    let aws_region = regions.map(|region| region.trim().to_owned()).find(|region| !region.is_empty());
-    let notes = Notes {
-        keys: sections::keys().collect(),
-        default_key_file: Some(original::default_key_file(folder, environment).into()),
-        file: file.clone(),
-        home,
-        aws_region,
-        folder: folder.to_owned(),
-        ..Notes::default()
-    };
     let mut root = parse(file.as_ref(), text)?;
-    overlay_environment(&notes, &mut root, environment);
-    overlay_options(&mut root, overrides);
-    let mut config = Table::root(&notes, &root).map(sections::root::decode).unwrap_or_default();
+    let notes = notes(file, overrides, environment, folder);
+    let config = decode(&notes, &mut root, overrides, environment);
+    finish(config, notes, text, environment)
+}
+
+pub(super) fn notes(file: Option<PathBuf>, overrides: &Overrides, environment: &Environment, folder: &Path) -> Notes {
+    Notes {
+        keys: sections::keys().collect(),
+        default_key_file: Some(original::default_key_file(
+            overrides.service_dir.as_deref().unwrap_or(folder),
+            environment,
+        )),
+        file,
+        home: environment.get("HOME").map(PathBuf::from),
+        aws_region: aws_region(environment).map(|(_, region)| region.to_owned()),
+        folder: folder.to_owned(),
+        service_dir: overrides.service_dir.clone(),
+        ..Notes::default()
+    }
+}
+
+/// The variable that sets the default of `s3.region`, and its value.
+pub(super) fn aws_region(environment: &Environment) -> Option<(&'static str, &str)> {
+    let variable = |name: &'static str| Some((name, environment.get(name)?.trim()));
+    ["AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().filter_map(variable).find(|(_, region)| !region.is_empty())
+}
+
+/// Lays the variables and options over `root`, and decodes it. Errors go to `notes`.
+pub(super) fn decode(notes: &Notes, root: &mut tree::Node, overrides: &Overrides, environment: &Environment) -> Config {
+    overlay_environment(notes, root, environment);
+    overlay_options(root, overrides);
+    let folder = &notes.folder;
+    let mut config = Table::root(notes, root).map(sections::root::decode).unwrap_or_default();
     config.key_variable = original::key_variable(&folder.join(&config.private_key_path), overrides, environment);
-    config.key_beside_config = file.as_deref().and_then(|file| key_beside(file, &config.private_key_path, folder));
-    original::warn_of_ignored(&notes, overrides, environment);
+    config.key_beside_config =
+        notes.file.as_deref().and_then(|file| key_beside(file, &config.private_key_path, folder));
+    original::warn_of_ignored(notes, overrides, environment);
+    config
+}
+
+/// Returns the configuration unless `notes` has an error.
+pub(super) fn finish(
+    config: Config,
+    notes: Notes,
+    text: &str,
+    environment: &Environment,
+) -> Result<Loaded, ConfigError> {
+    let file = notes.file;
     let problems = notes.problems.into_inner().into_vec();
     if !problems.is_empty() {
         return Err(explain(file.as_ref(), text, problems));
     }
     let mut warnings = notes.warnings.into_inner().into_vec();
     if file.is_none() {
-        warnings.extend(misnamed(environment, folder));
+        warnings.extend(misnamed(environment, &notes.folder));
     }
     let warnings = warnings.iter().map(ToString::to_string).collect();
     let secret_files = notes.secret_files.into_inner().into_iter().collect();
@@ -124,7 +159,7 @@ fn key_beside(file: &Path, key: &Path, folder: &Path) -> Option<PathBuf> {
     (beside.canonicalize().ok() != folder.join(name).canonicalize().ok()).then_some(beside)
 }
 
-fn parse(file: Option<&PathBuf>, text: &str) -> Result<tree::Node, ConfigError> {
+pub(super) fn parse(file: Option<&PathBuf>, text: &str) -> Result<tree::Node, ConfigError> {
     tree::parse(text, Origin::File)
         .map_err(|error| explain(file, text, vec![Problem::new(file, &Origin::File(error.line), "", error.message)]))
 }
@@ -174,7 +209,11 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 /// The file's text, and the hash of its bytes.
 fn read(path: &Path) -> Result<(String, blake3::Hash), Problem> {
     let bytes = read_file(path).map_err(|error| {
-        Problem::about_file(path, format!("cannot be read: {error}; check the path (--config) and its permissions"))
+        let remedy = match error.kind() {
+            io::ErrorKind::PermissionDenied => "check its permissions, or run the command with sudo",
+            _ => "check the path (--config) and its permissions",
+        };
+        Problem::about_file(path, format!("cannot be read: {error}; {remedy}"))
     })?;
     if bytes.len() as u64 > MAX_FILE {
         let message = format!("is larger than {MAX_FILE} bytes, expected a YAML configuration");

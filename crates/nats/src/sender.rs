@@ -63,6 +63,9 @@ pub enum RequestError {
     /// The service responded with this error.
     #[error("{0}")]
     Refused(String),
+    /// The same, with the code 401.
+    #[error("{0}")]
+    Unauthorized(String),
 }
 
 /// What a publisher needs to know about the stream that captures its subject.
@@ -201,13 +204,26 @@ impl Sender {
         confirm(exchange).await
     }
 
-    pub async fn request(&mut self, subject: &str, payload: Bytes, timeout: Duration) -> Result<Bytes, RequestError> {
-        let response = self.exchange().await?.request(subject, payload, timeout).await?;
+    /// `block` is the header block, from `NATS/1.0` to its empty line, in any number of pieces.
+    pub async fn request(
+        &mut self,
+        subject: &str,
+        block: &[&[u8]],
+        payload: &Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, RequestError> {
+        let request = Publish { headers: block, ..Publish::new(subject, payload) };
+        let mut responses = self.exchange().await?.request_each(std::iter::once(request), timeout).await?;
+        let response = responses.pop().ok_or(AskError::TimedOut(timeout))?;
         if is_no_responders(&response) {
             return Err(RequestError::NoResponders);
         }
         if headers::get(response.headers(), "Nats-Service-Error").is_some() {
-            return Err(RequestError::Refused(String::from_utf8_lossy(response.payload()).into_owned()));
+            let reason = String::from_utf8_lossy(response.payload()).into_owned();
+            return Err(match headers::get(response.headers(), "Nats-Service-Error-Code") {
+                Some(b"401") => RequestError::Unauthorized(reason),
+                _ => RequestError::Refused(reason),
+            });
         }
         Ok(response.shared_payload())
     }

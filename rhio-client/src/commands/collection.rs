@@ -3,7 +3,7 @@
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 use rhio_core::text::{visible, visible_json};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -29,15 +29,17 @@ Examples:
   rhio collection patch users ada --remove tags=math
   rhio collection put users ada --if-match VERSION < ada.json";
 
+/// The options of `ls` that need a collection.
+const ENTITY_OPTIONS: [&str; 8] = ["prefix", "author", "at", "limit", "cursor", "view", "lossless", "expand"];
+
 /// The subcommands of `collection`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Collection {
-    /// List this node's collections
-    List,
+    /// List this node's collections, or the entities of one with their properties
+    #[command(visible_alias = "list")]
+    Ls(Entities),
     /// Print the id of each entity
     Ids(Ids),
-    /// Print the id and the properties of each entity
-    Ls(Entities),
     /// Print an entity and its version as JSON
     Get(Get),
     /// Create an entity and print its id; fails if it exists
@@ -113,6 +115,13 @@ pub struct Ids {
     /// The collection's name
     collection: String,
 
+    #[command(flatten)]
+    selection: Selection,
+}
+
+#[derive(Clone, Debug, Args)]
+#[group(skip)]
+struct Selection {
     /// List only the ids that start with this
     #[arg(long)]
     prefix: Option<String>,
@@ -126,9 +135,13 @@ pub struct Ids {
 
 #[derive(Clone, Debug, Args)]
 #[group(skip)]
+#[command(group = ArgGroup::new("entities").args(ENTITY_OPTIONS).multiple(true).requires("collection"))]
 pub struct Entities {
+    /// The collection whose entities to list
+    collection: Option<String>,
+
     #[command(flatten)]
-    ids: Ids,
+    selection: Selection,
 
     #[command(flatten)]
     view: View,
@@ -238,9 +251,9 @@ impl Paging {
     }
 }
 
-impl Ids {
-    fn query(self) -> (String, Query) {
-        (self.collection, self.paging.apply(Query { prefix: self.prefix, ..self.filter.query() }))
+impl Selection {
+    fn query(self) -> Query {
+        self.paging.apply(Query { prefix: self.prefix, ..self.filter.query() })
     }
 }
 
@@ -261,7 +274,7 @@ impl Collection {
     async fn execute(self, client: &Client, console: &mut Console) -> Result<(), Failure> {
         let open = |name: &str| client.collection::<Properties>(name);
         let text = match self {
-            Self::List => {
+            Self::Ls(Entities { collection: None, .. }) => {
                 let collections = client.collections().await?;
                 if console.json {
                     to_json(&json!({ "collections": collections }))
@@ -272,13 +285,12 @@ impl Collection {
                     collections.iter().map(collection_line).collect::<Vec<_>>().join("\n")
                 }
             }
-            Self::Ids(ids) => {
-                let (name, query) = ids.query();
+            Self::Ids(Ids { collection: name, selection }) => {
+                let query = selection.query();
                 return list(console, "ids", open(&name).ids(query), |id| visible(id.as_bytes())).await;
             }
-            Self::Ls(Entities { ids, view }) => {
-                let (name, query) = ids.query();
-                let query = Query { expand: view.expand, ..query };
+            Self::Ls(Entities { collection: Some(name), selection, view }) => {
+                let query = Query { expand: view.expand, ..selection.query() };
                 return match view.is_lossless() {
                     true => list(console, "entities", open(&name).list_lossless(query), entity_line).await,
                     false => list(console, "entities", open(&name).list(query), entity_line).await,

@@ -13,6 +13,7 @@ use rhio_key::redact;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::arguments::{POSITIVE_DURATION, duration};
 use crate::collections;
 use crate::datasets::{Client, Error, Event, Summary};
 use crate::import::Progress;
@@ -23,14 +24,14 @@ const COUNTER: &str = "{bytes}, {bytes_per_sec}";
 // The option that `get` and `put` share.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct Timeout {
-    /// Fail when no data moves for this long [default: 60; 1800 for the first byte of a download]
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=604_800))]
-    timeout: Option<u64>,
+    /// Fail when no data moves for this long [default: 1m; 30m for the first byte of a download]
+    #[arg(long, value_name = "DURATION", value_parser = duration(POSITIVE_DURATION))]
+    timeout: Option<Duration>,
 }
 
 impl Timeout {
     pub fn apply(self, client: &Client) -> Client {
-        self.timeout.map_or_else(|| client.clone(), |seconds| client.clone().with_timeout(Duration::from_secs(seconds)))
+        self.timeout.map_or_else(|| client.clone(), |timeout| client.clone().with_timeout(timeout))
     }
 }
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 use rhio_core::backoff::Backoff;
-use rhio_core::duration;
 use rhio_core::text::visible;
 use serde::Serialize;
 
+use super::arguments::{ANY_DURATION, duration};
 use super::console::{Console, Failure, to_json};
 use super::entity::{Address, Conditions};
 use super::health::Health;
@@ -36,7 +36,7 @@ pub struct Erase {
     status: bool,
 
     /// How long to wait for pending members once the node has responded
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration(ANY_DURATION))]
     timeout: Duration,
 
     #[command(flatten)]

@@ -15,10 +15,10 @@ use crate::datasets::{Client, Downloaded, Error, Event, Reader, Stat, place};
 use crate::import::Progress;
 
 const HELP: &str = "\
-The node fetches what it does not store from any provider, and verifies each byte. A file is
-replaced only when it is complete. Run the command again to resume; files that have the right
-hash are skipped. A prefix is a folder: NODE/BUCKET/a/ writes the key a/b/c to PATH/b/c. A key
-that would leave the folder fails alone, with exit status 1.
+The node fetches what it does not store from the author or a replica, and verifies each byte. A
+file is replaced only when it is complete. Run the command again to resume; files that have the
+right hash are skipped. A prefix is a folder: NODE/BUCKET/a/ writes the key a/b/c to PATH/b/c. A
+key that would leave the folder fails alone, with exit status 1.
 
 Prints the path of each file; with --json, one object per line.";
 

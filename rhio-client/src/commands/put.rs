@@ -7,14 +7,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use clap::Args;
 
 use super::console::{Console, Failure, Timeout, complete};
-use crate::datasets::{Client, Event};
+use crate::datasets::{Client, Error, Event};
 
 const HELP: &str = "\
 Streams from this machine into a bucket that the node publishes, and returns once the object is
 stored and in the catalog. For one object it prints the hash alone, after checking it against
 its own. For a folder it prints the hash and BUCKET/KEY of each file, and skips symbolic links.
 Files of a folder that the bucket already has are printed but not uploaded again.
-With --json it prints one object per line.";
+With --json it prints one object per line.
+
+NODE can only be the node that receives the upload: self, its name or its public key.";
 
 /// The arguments of `put`.
 #[derive(Clone, Debug, Args)]
@@ -24,8 +26,8 @@ pub struct Put {
     /// A file, a folder, or - for standard input
     path: PathBuf,
 
-    /// The destination; a prefix for a folder, or if it ends with / [default: the node's import.bucket and the name of PATH]
-    #[arg(value_name = "BUCKET/KEY")]
+    /// Where to store it; a prefix for a folder, or if it ends with / [default: the node's import.bucket and the name of PATH]
+    #[arg(value_name = "[NODE/]BUCKET/KEY")]
     destination: Option<String>,
 
     #[command(flatten)]
@@ -46,7 +48,11 @@ impl Put {
     }
 
     async fn put(&self, client: &Client, console: &Console) -> Result<(), Failure> {
-        let (bucket, key) = match self.destination.as_deref().map(|text| text.split_once('/').unwrap_or((text, ""))) {
+        let destination = match &self.destination {
+            Some(address) => Some(without_own_node(client, address).await?),
+            None => None,
+        };
+        let (bucket, key) = match destination.map(|text| text.split_once('/').unwrap_or((text, ""))) {
             Some(("", _)) => return Err(Failure::usage("the destination has no bucket; expected BUCKET/KEY")),
             Some((bucket, key)) => (Some(bucket), key),
             None => (None, ""),
@@ -100,4 +106,21 @@ impl Put {
         let name = self.path.file_name().or(resolved.file_name()).and_then(|name| name.to_str());
         name.map(str::to_owned).ok_or_else(|| Failure::usage("the path has no name in UTF-8; give BUCKET/KEY"))
     }
+}
+
+/// Removes a leading `NODE/` that names the node itself. A published bucket with that name takes precedence.
+async fn without_own_node<'a>(client: &Client, address: &'a str) -> Result<&'a str, Error> {
+    let Some((first, rest)) = address.split_once('/').filter(|(first, _)| !first.is_empty()) else {
+        return Ok(address);
+    };
+    let own = match client.catalogs_of("self").await {
+        Ok(own) => own,
+        Err(error) if first == "self" => return Err(error),
+        // An upload may succeed where a listing fails, and otherwise reports the cause itself.
+        Err(_) => return Ok(address),
+    };
+    let is_bucket = own.iter().any(|catalog| catalog.bucket == first);
+    let is_own_node =
+        !is_bucket && (first == "self" || client.catalogs_of(first).await.is_ok_and(|named| named == own));
+    Ok(if is_own_node { rest } else { address })
 }

@@ -31,8 +31,8 @@ enum Choice {
 #[command(after_help = VOTE_HELP)]
 #[group(skip)]
 pub struct Vote {
-    /// A content hash, or an object that has it
-    #[arg(value_name = "HASH|NODE/BUCKET/KEY")]
+    /// An object, or its content hash
+    #[arg(value_name = "NODE/BUCKET/KEY|HASH")]
     address: String,
 
     /// This node's vote
@@ -59,8 +59,8 @@ impl Vote {
 #[command(after_help = VOTES_HELP)]
 #[group(skip)]
 pub struct Votes {
-    /// A content hash, or an object that has it
-    #[arg(value_name = "HASH|NODE/BUCKET/KEY")]
+    /// An object, or its content hash
+    #[arg(value_name = "NODE/BUCKET/KEY|HASH")]
     address: String,
 }
 

@@ -53,9 +53,10 @@ struct Listing {
     catalogs: Vec<Catalog>,
 }
 
-#[derive(Deserialize)]
-struct Catalog {
-    bucket: String,
+#[derive(Deserialize, PartialEq)]
+pub(crate) struct Catalog {
+    author: Option<String>,
+    pub bucket: String,
 }
 
 impl Client {
@@ -133,9 +134,16 @@ impl Client {
         if stored.hash == expected { Ok(stored) } else { Err(Error::Mismatch { expected, actual: stored.hash }) }
     }
 
+    /// The catalogs that the node has of this author.
+    pub(crate) async fn catalogs_of(&self, node: &str) -> Result<Vec<Catalog>, Error> {
+        let Listing { catalogs } =
+            self.get_json(&format!("/api/v1/catalog?node={}&limit=1", address::encode(node))).await?;
+        Ok(catalogs)
+    }
+
     /// The bucket that the node publishes, if it publishes exactly one.
     pub(super) async fn only_bucket(&self) -> Option<String> {
-        let Listing { mut catalogs } = self.get_json("/api/v1/catalog?node=self&limit=1").await.ok()?;
+        let mut catalogs = self.catalogs_of("self").await.ok()?;
         let last = catalogs.pop()?;
         catalogs.is_empty().then_some(last.bucket)
     }

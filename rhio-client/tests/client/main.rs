@@ -4,7 +4,9 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by a panic")]
 
+mod arguments;
 mod faults;
+mod import;
 mod library;
 mod output;
 mod program;

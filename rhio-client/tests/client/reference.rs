@@ -15,12 +15,8 @@ fn help(command: Option<&str>) -> String {
 #[test]
 fn the_reference_matches_the_help() {
     let main = help(None);
-    let listed = main.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
-    let commands = listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
-    let commands: Vec<_> = commands.filter(|name| !["", "help"].contains(name)).collect();
-    assert!(commands.contains(&"verify"), "{main}");
     let mut page = format!("# rhio-client command line\n\n```text\n{main}\n```\n");
-    for command in commands {
+    for command in crate::arguments::args::definition().get_subcommands().map(clap::Command::get_name) {
         page.push_str(&format!("\n## rhio-client {command}\n\n```text\n{}\n```\n", help(Some(command))));
     }
     generated::check("docs/reference/client-cli.md", &page);

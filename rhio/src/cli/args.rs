@@ -1,12 +1,13 @@
 //! The arguments of subcommands, and the parsers of their values.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::Args;
 use rhio_api::model::{InviteRequest, Ttl};
 use rhio_api::operations::Verb;
+use rhio_client::commands::{ANY_DURATION, POSITIVE_DURATION, duration};
 use rhio_config::NodeEndpoint;
-use rhio_core::duration;
 use rhio_core::settings::router::check_name;
 use serde_json::{Value, json};
 
@@ -15,10 +16,12 @@ use super::jobs;
 use crate::server::options::parse_consumer;
 use crate::server::request::{Request, parse_endpoint};
 
+const REFRESH_INTERVALS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(86_400);
+
 /// What the commands on a subscription take.
 #[derive(Clone, Debug, Args)]
 pub struct SubscriptionArgs {
-    /// A NAME from `rhio status`, a subscription's id or BUCKET/PREFIX, or a local stream or bucket for all subscriptions into it
+    /// A NAME from `rhio status`, a subscription's id or BUCKET/PREFIX, or a destination stream or bucket for all subscriptions into it
     name: String,
 
     #[command(flatten)]
@@ -42,7 +45,7 @@ impl SubscriptionArgs {
 /// What both `rhio promote` and `rhio demote` take.
 #[derive(Clone, Debug, Args)]
 pub struct MoveArgs {
-    /// A NAME from `rhio status`, a subscription's id, or a local stream for all subscriptions into it
+    /// A NAME from `rhio status`, a subscription's id, or a destination stream for all subscriptions into it
     #[arg(required_unless_present = "all")]
     name: Option<String>,
 
@@ -60,7 +63,10 @@ pub struct MoveArgs {
 
 impl MoveArgs {
     pub fn promote(self, dry_run: bool, force: bool, timeout: Duration) -> (Target, Request) {
-        self.request(Verb::Promote, json!({ "dry_run": dry_run, "force": force, "timeout": timeout.as_secs() }))
+        self.request(
+            Verb::Promote,
+            json!({ "dry_run": dry_run, "force": force, "timeout": seconds_rounded_up(timeout) }),
+        )
     }
 
     pub fn demote(self) -> (Target, Request) {
@@ -82,7 +88,7 @@ impl MoveArgs {
 #[derive(Clone, Debug, Args)]
 pub struct PinArgs {
     /// The author, its bucket, and what the keys start with; without a prefix, the whole bucket
-    #[arg(value_name = "NODE/BUCKET/PREFIX")]
+    #[arg(value_name = "NODE/BUCKET[/PREFIX]")]
     path: String,
 
     #[command(flatten)]
@@ -98,8 +104,8 @@ impl PinArgs {
 /// What `rhio wait` takes.
 #[derive(Clone, Debug, Args)]
 pub struct WaitArgs {
-    /// What this node publishes: BUCKET, BUCKET/PREFIX or STREAM
-    #[arg(value_name = "TARGET")]
+    /// What this node publishes: a bucket, a prefix of it, or a stream; NODE can only be this node, as in self/scans
+    #[arg(value_name = "[NODE/]BUCKET[/PREFIX]|STREAM")]
     pub name: String,
 
     /// A subscriber's name or public key; repeat it to wait for several
@@ -115,7 +121,7 @@ pub struct WaitArgs {
     pub strict: bool,
 
     /// When to give up, such as 90s or 1h30m
-    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_timeout)]
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration(ANY_DURATION))]
     pub timeout: Duration,
 
     #[command(flatten)]
@@ -129,8 +135,8 @@ pub struct InviteArgs {
     #[arg(long, value_parser = name)]
     name: String,
 
-    /// How long the token is valid, such as 90s or 1h30m [default: 15m]
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse_positive)]
+    /// How long the invite token is valid, such as 90s or 1h30m [default: 15m]
+    #[arg(long, value_name = "DURATION", value_parser = duration(POSITIVE_DURATION))]
     ttl: Option<Duration>,
 
     /// Where the other node reaches this one; repeatable [default: network.addresses, else this host's addresses]
@@ -143,7 +149,7 @@ pub struct InviteArgs {
 
 impl InviteArgs {
     pub fn request(self) -> (Target, Request) {
-        let ttl = self.ttl.map(|ttl| Ttl::Seconds(ttl.as_secs()));
+        let ttl = self.ttl.map(|ttl| Ttl::Seconds(seconds_rounded_up(ttl)));
         let endpoints = self.endpoint.iter().map(ToString::to_string);
         let body = InviteRequest { name: self.name, ttl, endpoints: endpoints.collect() };
         (self.target, Request::json(Verb::Invite, &body))
@@ -169,8 +175,8 @@ pub struct StatusArgs {
     #[arg(short, long)]
     pub watch: bool,
 
-    /// Refresh interval in seconds, 0.1 to 86400
-    #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = seconds, requires = "watch")]
+    /// How often to refresh, from 100ms to 1d
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration(REFRESH_INTERVALS), requires = "watch")]
     pub interval: Duration,
 }
 
@@ -184,18 +190,7 @@ pub fn kubernetes_name(text: &str) -> Result<String, &'static str> {
     is_valid.then(|| text.to_owned()).ok_or("expected up to 253 letters, digits, '-', '.' and '_'")
 }
 
-fn seconds(text: &str) -> Result<Duration, String> {
-    match text.parse::<f64>() {
-        Ok(seconds) if (0.1..=86_400.0).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
-        _ => Err("expected a number of seconds from 0.1 to 86400".to_owned()),
-    }
-}
-
-/// Reads `--timeout`: a duration, milliseconds, or zero for a single check.
-fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
-    match text.strip_suffix("ms").and_then(|millis| millis.parse::<u32>().ok()) {
-        Some(millis) => Ok(Duration::from_millis(millis.into())),
-        None if matches!(text, "0" | "0s") => Ok(Duration::ZERO),
-        None => duration::parse_positive(text),
-    }
+/// The API takes whole seconds.
+fn seconds_rounded_up(duration: Duration) -> u64 {
+    duration.as_secs() + u64::from(duration.subsec_nanos() > 0)
 }

@@ -7,13 +7,15 @@ use std::time::Duration;
 use clap::Subcommand;
 use clap_complete::Shell;
 use rhio_api::operations::Verb;
-use rhio_client::commands::{Collection, Get, Ls, Put, Vote, Votes, path};
-use rhio_core::duration;
+use rhio_client::commands::{Collection, Get, Ls, POSITIVE_DURATION, Put, Vote, Votes, duration, path};
 
 use super::args::{InviteArgs, MoveArgs, PinArgs, StatusArgs, SubscriptionArgs, WaitArgs, kubernetes_name, name};
 use super::client::Target;
 use super::invocation::Invocation;
-use super::{check, control, daemon, generate, help, init, jobs, key, kubernetes, proof, receipts, status};
+use super::{
+    check, config, control, daemon, generate, help, init, jobs, key, kubernetes, proof, receipts, status,
+    status_fallback,
+};
 use crate::node_key;
 use crate::server::request::Request;
 
@@ -43,20 +45,23 @@ pub enum Command {
     },
     /// Print the public key of the configured private key
     Id,
-    /// Check the configuration, NATS, streams, buckets and peers, and suggest fixes
+    /// Check the configuration, NATS, S3 and peers, and suggest fixes
     #[command(after_help = help::CHECK_HELP)]
     Check {
         /// Validate the configuration alone, without any connection
         #[arg(long)]
         offline: bool,
     },
+    /// Print the effective configuration and where each value is set
+    #[command(after_help = help::CONFIG_HELP)]
+    Config,
     /// Run a relay for nodes that cannot connect directly
     #[command(after_help = help::RELAY_HELP)]
     Relay,
     /// Show the status of the running daemon
     #[command(after_help = help::STATUS_HELP)]
     Status(StatusArgs),
-    /// List the objects of published and subscribed buckets
+    /// List published and subscribed objects
     #[command(visible_alias = "query")]
     Ls {
         /// The arguments.
@@ -66,7 +71,7 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// Download an object, a byte range or a prefix, from any provider
+    /// Download an object, a byte range or a prefix
     Get {
         /// The arguments.
         #[command(flatten)]
@@ -75,7 +80,7 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// Upload a file, a folder or standard input into a published bucket
+    /// Upload files into a published bucket
     #[command(visible_alias = "post")]
     Put {
         /// The arguments.
@@ -85,7 +90,7 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// Read and write collections: records that every member site can change
+    /// Read and write entities that every member site can change
     Collection {
         /// What to do.
         #[command(subcommand)]
@@ -94,7 +99,7 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// Cast or change this node's vote on whether some content is valid
+    /// Vote on whether some content is valid
     Vote {
         /// The arguments.
         #[command(flatten)]
@@ -112,9 +117,9 @@ pub enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// Show which readers have signed for everything that is published
+    /// Show which subscribers have signed for each publication
     Receipts(Target),
-    /// Wait until nodes have signed for a bucket, prefix or stream
+    /// Wait until subscribers sign for a bucket, prefix or stream
     #[command(after_help = help::WAIT_HELP)]
     Wait(WaitArgs),
     /// Export or verify a proof of publication and delivery
@@ -152,32 +157,32 @@ pub enum Command {
         #[arg(long)]
         deep: bool,
     },
-    /// Hand the following consumers to this site's applications
+    /// Activate this site's consumers for its applications
     #[command(after_help = help::PROMOTE_HELP)]
     Promote {
         /// The subscriptions.
         #[command(flatten)]
         args: MoveArgs,
-        /// Change nothing; without --force, exits with 1 unless the standby is ready
+        /// Change nothing; without --force, exits with 1 unless this site could take over
         #[arg(long)]
         dry_run: bool,
-        /// Do not wait for the source; messages may be skipped or replayed
+        /// Do not wait for the other site; messages may be skipped or replayed
         #[arg(long)]
         force: bool,
-        /// How long the source may take to drain, such as 90s or 5m
-        #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration::parse_positive)]
+        /// How long the other site may take to drain, such as 90s or 5m
+        #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration(POSITIVE_DURATION))]
         timeout: Duration,
     },
-    /// Pause this site's consumers, and let them follow the source
+    /// Pause this site's consumers, so that another site can take over
     #[command(after_help = help::DEMOTE_HELP)]
     Demote(MoveArgs),
     /// Confirm a mass delete that is held
     #[command(after_help = help::CONFIRM_DELETES_HELP)]
     ConfirmDeletes(SubscriptionArgs),
-    /// Print a single-use token with which another node joins this one
+    /// Print an invite token with which another node joins this one
     #[command(after_help = help::INVITE_HELP)]
     Invite(InviteArgs),
-    /// Join the node that issued a token
+    /// Join the node that issued an invite token
     #[command(after_help = help::JOIN_HELP, visible_alias = "connect")]
     Join {
         /// The output of `rhio invite`; - reads it from standard input
@@ -232,6 +237,7 @@ pub enum ProofAction {
 #[derive(Clone, Debug, Subcommand)]
 pub enum PeersAction {
     /// List peers and open invites (the default)
+    #[command(visible_alias = "ls")]
     List,
     /// Show what a peer publishes to this node, and the 'subscribe' section for it
     Show {
@@ -265,8 +271,9 @@ impl Command {
                 cli.block_on(kubernetes::keygen(name, kubernetes_secret_key, json))
             }
             Self::Keygen { .. } => cli.with_config(|loaded| key::print(node_key::generate(&loaded.config), json)),
-            Self::Id => cli.with_config(|loaded| key::print(node_key::load(&loaded.config), json)),
-            Self::Check { offline } => match cli.load_or(check::print_invalid) {
+            Self::Config => config::run(&cli.or_service()),
+            Self::Id => cli.or_service().with_config(|loaded| key::print(node_key::load(&loaded.config), json)),
+            Self::Check { offline } => match cli.or_service().load_or(check::print_invalid) {
                 Ok(loaded) if offline => check::run_offline(loaded, json),
                 Ok(loaded) => cli.block_on(check::run(loaded, json)),
                 Err(code) => code,
@@ -275,11 +282,16 @@ impl Command {
             Self::Man { dir } => generate::man_pages(definition(), &dir, json),
             Self::Relay => daemon::run_relay(cli),
             // With an address, the local configuration is optional.
-            Self::Status(args) if args.url.is_some() => {
-                cli.block_on(status::run(cli.optional_config(), false, args, json))
-            }
+            Self::Status(args) if args.url.is_some() => match cli.optional_config() {
+                Ok(config) => cli.block_on(status::run(config, false, args, json)),
+                Err(code) => code,
+            },
             Self::Status(args) => {
-                cli.with_config(|loaded| cli.block_on(status::run(loaded.config, loaded.file.is_some(), args, json)))
+                let cli = cli.or_readable_service();
+                match rhio_config::load(&cli.overrides, &rhio_config::environment()) {
+                    Ok(loaded) => cli.block_on(status::run(loaded.config, loaded.file.is_some(), args, json)),
+                    Err(error) => cli.block_on(status_fallback::run(&cli, &error, args)),
+                }
             }
             Self::Ls { args, target } => cli.with_api(target, json, async |api| args.run(&api, json).await),
             Self::Get { args, target } => {

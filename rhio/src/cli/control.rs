@@ -34,7 +34,7 @@ pub async fn run(node: NodeClient, request: Request, json: bool) -> CommandResul
         if config.is_some_and(|config| config.ha_enabled && config.network.addresses.is_empty()) && !has_endpoints {
             terminal::report(
                 "warning",
-                "the token names only the current leader's addresses; to name every replica or a load balancer, repeat \
+                "the token names only the current leader's addresses; to name every instance or a load balancer, repeat \
                  the command with --endpoint, or set network.addresses",
             );
         }

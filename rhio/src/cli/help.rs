@@ -1,6 +1,18 @@
 //! The longer texts of `--help`.
 
-pub const ABOUT: &str = "Replicate NATS JetStream subjects and S3 buckets between clusters, peer to peer and verified";
+use rhio_client::commands::Groups;
+
+pub const GROUPS: Groups = &[
+    ("Set up and inspect a node", &["init", "check", "status", "config"]),
+    ("Link sites", &["invite", "join", "peers"]),
+    ("Manage subscriptions", &["verify", "pause", "resume", "resync", "confirm-deletes"]),
+    ("Fail over to another site", &["demote", "promote"]),
+    ("Read and write data", &["ls", "get", "put", "pin", "unpin", "collection"]),
+    ("Confirm delivery and validity", &["wait", "receipts", "proof", "vote", "votes"]),
+    ("Other commands", &["id", "keygen", "relay", "completions", "man"]),
+];
+
+pub const ABOUT: &str = "Replicate NATS JetStream subjects and S3 buckets between sites, peer to peer and verified";
 
 pub const AFTER_HELP: &str = "\
 Without a command, rhio runs as a daemon.
@@ -13,31 +25,30 @@ Signals:
 Configuration:
   rhio reads the file given with --config, else ./config.yaml, else
   $XDG_CONFIG_HOME/rhio/config.yaml (~/.config/rhio/config.yaml), else rhio/config.yaml in
-  $XDG_CONFIG_DIRS (/etc in the image), else uses the defaults.
+  $XDG_CONFIG_DIRS (/etc in the image). Without any of these, commands that inspect or control a
+  node read the service's /etc/rhio/config.yaml, and the daemon uses the defaults.
   Options override environment variables, which override the file.
   Variables are named RHIO_<KEY>, with __ between levels; lists and sections are YAML or JSON:
   RHIO_BIND_PORT=9103, RHIO_NATS__ENDPOINT=nats.example.org:4222,
   RHIO_NODES='[{public_key: …, endpoints: [\"host:9102\"]}]'.
   config.example.yaml explains every key.
 
+Values:
+  DURATION           500ms, 90s, 15m, 1h30m or 7d; a number alone is seconds
+  NODE/BUCKET/KEY    an object; NODE is its author's name or public key, or self
+  URL                http://host:port, https://host:port or host:port
+
 Examples:
   rhio init --secure --name berlin          write a config.yaml, a private key and an API token
-  rhio keygen /etc/rhio/private-key.txt     generate a private key and print its public key
-  rhio -k /etc/rhio/private-key.txt id      print the public key, for the peers' configuration
-  rhio -c /etc/rhio/config.yaml check       check the configuration and its dependencies
-  rhio -c /etc/rhio/config.yaml             run the daemon
-  rhio -c /etc/rhio/config.yaml status      show daemon status; also --watch, --json
-  rhio invite --name hamburg                print a token for `rhio join` on another node
-  rhio ls berlin/scans/2026/                list objects of the peer berlin
-  rhio get berlin/scans/2026/ -o scans      download them into a folder
-  rhio put report.pdf out/2026/             upload a file and print its hash
-  rhio collection get users ada             print an entity of the collection users
-  rhio pause meters                         pause the subscription named meters
-  rhio resync b                             re-fetch what local bucket or stream b lacks
-  rhio verify meters                        compare the local copy with its source
-  rhio status --url http://10.0.0.7:3000    show the status of a remote daemon
-  rhio -l DEBUG                             enable debug logging
-  rhio -l rhio=INFO,async_nats=DEBUG        enable debug logging for the NATS client only
+  rhio check                                check the configuration and its dependencies
+  rhio                                      run the daemon
+  rhio status --watch                       show the daemon's status until Ctrl-C
+  rhio invite --name hamburg                print an invite token for `rhio join` on another node
+  rhio put report.pdf self/out/2026/        upload a file and print its hash
+  rhio get berlin/scans/2026/ -o scans      download objects of the peer berlin into a folder
+  rhio verify meters                        compare a subscription's destination with its source
+  rhio -l rhio=INFO,async_nats=DEBUG        run with debug logging for the NATS client only
+  rhio status --url 10.0.0.7:3000 --token-file api-token.txt
 
 Exit status:
   0 success; 1 failure; 2 invalid command line or configuration; 101 panic (a bug)";
@@ -84,11 +95,28 @@ Checks, by their name in --json:
   daemon                 each other health problem of the running daemon
 
 Examples:
-  rhio -c /etc/rhio/config.yaml check
+  rhio check
   rhio check --json | jq '.[] | select(.result == \"fail\")'
 
 Exit status:
   0 no check failed (warnings are allowed); 1 a check failed; 2 invalid configuration";
+
+pub const CONFIG_HELP: &str = "\
+Prints one line per value, and whether a default, the file, the environment or a flag sets it.
+Passwords, tokens, keys, headers and credentials in URLs are redacted.
+
+It does not contact the daemon, which may run with other variables and flags. `rhio status` reports
+a file that the daemon has not applied.
+
+With --json it prints {\"file\": PATH or null, \"settings\": [...]}. Each setting has key, value,
+source (default, file, environment or flag) and origin (FILE:LINE, the variable or the flag). A
+default that is not a fixed value has the value null and a description.
+
+Example:
+  rhio config | grep -v '# default$'
+
+Exit status:
+  0 success; 2 invalid configuration";
 
 pub const RELAY_HELP: &str = "\
 A relay forwards encrypted packets between nodes that cannot connect directly; it cannot read them.
@@ -124,8 +152,8 @@ macro_rules! command_help {
             "
 
 The command goes over NATS to the daemon with the configured key. If NATS does not deliver it and
-api.token is set, it goes to the local HTTP port. --url takes the token from api.token,
-RHIO_API__TOKEN or RHIO_API__TOKEN_FILE, and a private CA from SSL_CERT_FILE.
+api.token is set, it goes to the local HTTP port. --url takes the API token from --token-file,
+RHIO_API__TOKEN or api.token, and a private CA from SSL_CERT_FILE.
 
 Exit status:
   0 success; 1 the daemon is unreachable or the command failed; 2 invalid command line or
@@ -163,12 +191,12 @@ Exit status:
 
 pub const PROMOTE_HELP: &str = command_help!(
     "\
-Run it against the standby, after `rhio demote` at the source. It compares the backlog with the
-source, and refuses if a message would be skipped or replayed. If the source is lost, use --force,
-which reports what it knows to be skipped or replayed.
+Run it at the standby site, after `rhio demote` at the other site. It compares the two sites'
+backlogs, and refuses if a message would be skipped or replayed. If the other site is lost, use
+--force, which reports what it knows to be skipped or replayed.
 
 --dry-run is the readiness check for a cron job. It exits with 0 only if every selected consumer
-could move and the standby holds its backlog. Producers and applications may keep running.
+could move and this site holds its backlog. Producers and applications may keep running.
 
 Promotion survives restarts. Ctrl-C does not cancel one that is waiting; `rhio demote` does.
 See docs/operations/site-failover.md."
@@ -194,12 +222,12 @@ Needs a subscription with 'fetch: on_demand' and a 'local_bucket'. The command r
 is stored; the objects follow. Pins survive restarts, and `rhio status` lists them."
 );
 
-pub const UNPIN_HELP: &str = command_help!("The objects that are already stored stay in the local bucket.");
+pub const UNPIN_HELP: &str = command_help!("The objects that are already stored stay in the destination bucket.");
 
 pub const INVITE_HELP: &str = command_help!(
     "\
-Prints the token alone on standard output. Whoever redeems it first becomes a known peer, so send
-it over a private channel.
+Prints the invite token alone on standard output. Whoever redeems it first becomes a peer, so
+send it over a private channel.
 
 Example:
   rhio invite --name hamburg --endpoint berlin.example.org:9102"
@@ -208,10 +236,11 @@ Example:
 pub const JOIN_HELP: &str = command_help!(
     "\
 Afterwards each node counts as listed in the other's 'nodes', without a restart.
-It ends with what the inviter publishes to this node, as `rhio peers show` does.
+It ends with what the inviter publishes to this node and any 'subscribe' entries that are missing
+for it, as `rhio peers show` does.
 
 Example:
-  rhio join - --name berlin < token.txt"
+  rhio join - --name berlin < invite.txt"
 );
 
 pub const WAIT_HELP: &str = "\
@@ -246,14 +275,17 @@ shows another with a note. Colour is used only on a terminal, and not when NO_CO
 
 Of a pattern with more than 10 entries, it lists at most 10 that need attention; --all lists all.
 
-With --url, a required token comes from --config, RHIO_API__TOKEN or RHIO_API__TOKEN_FILE, and a
+With --url, a required API token comes from --token-file, RHIO_API__TOKEN or --config, and a
 private CA from SSL_CERT_FILE.
+
+If the configuration file is invalid, it prints the errors and still shows the running daemon. The
+exit status is then 2, and --json adds the field error.
 
 With --json it prints the daemon's JSON, one object per line with --watch.
 
 Examples:
-  rhio -c /etc/rhio/config.yaml status
-  rhio status --watch --interval 5
+  rhio status
+  rhio status --watch --interval 5s
   rhio status --json | jq .subscriptions
 
 Exit status:

@@ -98,6 +98,12 @@ fn create(
     if let Some(Err(why)) = name.map(check_name) {
         return Err(invalid(format!("--name: the name {why}")));
     }
+    if overrides.token_file.is_some() && !secure {
+        return Err(invalid("--token-file needs --secure".into()));
+    }
+    let token_path = overrides.token_file.clone().unwrap_or_else(|| file.with_file_name(TOKEN_FILE));
+    // The loader would read the token, which may not exist yet.
+    let overrides = &Overrides { token_file: None, ..overrides.clone() };
     if file.symlink_metadata().is_ok() {
         return Err(exists(file));
     }
@@ -111,9 +117,10 @@ fn create(
     if key == absolute(file)? {
         return Err(invalid("the private key and the configuration need different paths".into()));
     }
-    let token_file = secure.then(|| absolute(&file.with_file_name(TOKEN_FILE))).transpose()?;
-    if token_file.as_ref().is_some_and(|path| *path == key || file.ends_with(TOKEN_FILE)) {
-        return Err(invalid(format!("--secure writes {TOKEN_FILE}; the key and the configuration need other paths")));
+    let token_file = secure.then(|| absolute(&token_path)).transpose()?;
+    if token_file.as_ref().is_some_and(|path| *path == key || absolute(file).is_ok_and(|file| file == *path)) {
+        let name = token_path.file_name().unwrap_or_default().display();
+        return Err(invalid(format!("--secure writes {name}; the key and the configuration need other paths")));
     }
     let config = Config { private_key_path: key.clone(), ..loaded.config };
     let identity = node_key::load_or_generate(&config).map_err(|error| Failure::File(error.to_string()))?;
@@ -167,7 +174,16 @@ fn text(name: Option<&str>, key: &Path, token_file: Option<&Path>, overrides: &O
         Value::Null => format!("\n# {comment}\n#{key}: {example}\n"),
         value => format!("\n# {comment}\n{key}: {value}\n"),
     };
-    let Overrides { config: _, private_key_path: _, bind_port, http_bind_port, blobs_dir, log_level } = overrides;
+    let Overrides {
+        config: _,
+        private_key_path: _,
+        bind_port,
+        http_bind_port,
+        blobs_dir,
+        log_level,
+        token_file: _,
+        service_dir: _,
+    } = overrides;
     let key = key.to_string_lossy();
     let blobs_dir = blobs_dir.as_deref().map(Path::to_string_lossy);
     [

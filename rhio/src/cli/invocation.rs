@@ -9,18 +9,49 @@ use rhio_config::{Config, ConfigError, Loaded, Overrides};
 
 use super::client::{NodeClient, Target};
 use super::output::{CommandResult, failed, print_error};
+use super::service::Service;
 use crate::terminal;
 
 /// The exit code for an invalid configuration. clap uses the same for an invalid command line.
 const INVALID_CONFIGURATION: u8 = 2;
 
 /// The global options of one run of the program.
+#[derive(Clone)]
 pub struct Invocation {
     pub overrides: Overrides,
     pub json: bool,
 }
 
 impl Invocation {
+    /// The same options, with the packaged service's configuration unless something selects another node.
+    pub fn or_service(&self) -> Self {
+        self.service().map_or_else(|| self.clone(), |service| self.of(service))
+    }
+
+    /// Like [`Self::or_service`], but uses the defaults if this user cannot read the file. They reach an unsecured node.
+    pub fn or_readable_service(&self) -> Self {
+        let Some(service) = self.service() else { return self.clone() };
+        if service.is_readable {
+            return self.of(service);
+        }
+        let file = service.file.display();
+        terminal::report(
+            "warning",
+            format_args!("no permission to read {file}, so the defaults apply; run the command with sudo"),
+        );
+        self.clone()
+    }
+
+    fn service(&self) -> Option<Service> {
+        Service::find(&self.overrides, &rhio_config::environment(), Path::new("."))
+    }
+
+    fn of(&self, service: Service) -> Self {
+        let overrides =
+            Overrides { config: Some(service.file), service_dir: Some(service.dir), ..self.overrides.clone() };
+        Self { overrides, json: self.json }
+    }
+
     /// Loads the configuration and runs `command`, or reports why the configuration is invalid.
     pub fn with_config(&self, command: impl FnOnce(Loaded) -> ExitCode) -> ExitCode {
         self.load().map_or_else(|code| code, command)
@@ -33,29 +64,37 @@ impl Invocation {
 
     /// Like [`Self::load`], for a command with its own JSON for an invalid configuration.
     pub fn load_or(&self, print_json: fn(&ConfigError)) -> Result<Loaded, ExitCode> {
-        rhio_config::load(&self.overrides, &rhio_config::environment()).map_err(|error| {
-            error.problems().iter().for_each(|problem| terminal::report("error", problem));
-            if self.json {
-                print_json(&error);
-            }
-            ExitCode::from(INVALID_CONFIGURATION)
-        })
+        rhio_config::load(&self.overrides, &rhio_config::environment())
+            .map_err(|error| self.report_invalid(&error, print_json))
+    }
+
+    /// Prints the errors of a configuration, and returns the exit code.
+    pub fn report_invalid(&self, error: &ConfigError, print_json: impl FnOnce(&ConfigError)) -> ExitCode {
+        error.problems().iter().for_each(|problem| terminal::report("error", problem));
+        if self.json {
+            print_json(error);
+        }
+        ExitCode::from(INVALID_CONFIGURATION)
     }
 
     /// The configuration for `status --url`. The URL may be a peer's, so a file's token is used only if `--config` names
     /// the file. An invalid file is ignored.
-    pub fn optional_config(&self) -> Config {
+    pub fn optional_config(&self) -> Result<Config, ExitCode> {
         let environment = rhio_config::environment();
         let named = self.overrides.config.as_ref().and_then(|_| rhio_config::load(&self.overrides, &environment).ok());
-        named
-            .or_else(|| rhio_config::load_text("{}", None, &self.overrides, &environment, Path::new("")).ok())
-            .map(|loaded| loaded.config)
-            .unwrap_or_default()
+        match named.map_or_else(|| rhio_config::load_text("{}", None, &self.overrides, &environment, Path::new("")), Ok)
+        {
+            Ok(loaded) => Ok(loaded.config),
+            Err(_) if self.overrides.token_file.is_none() => Ok(Config::default()),
+            Err(error) => Err(self.report_invalid(&error, |error| print_error(error, true))),
+        }
     }
 
     /// Runs `command` with a client of the configured node, and reports its error.
     pub fn with_node(&self, target: Target, command: impl AsyncFnOnce(NodeClient) -> CommandResult) -> ExitCode {
-        self.with_config(|loaded| {
+        // A URL may be a peer's, which must not receive the service's API token.
+        let cli = if target.url.is_some() { self.clone() } else { self.or_readable_service() };
+        cli.with_config(|loaded| {
             let running = command(NodeClient::new(loaded.config, target));
             self.block_on(async { running.await.unwrap_or_else(|reason| failed(&reason, self.json)) })
         })

@@ -7,6 +7,7 @@ mod args;
 mod check;
 pub mod client;
 mod commands;
+mod config;
 mod control;
 mod daemon;
 mod generate;
@@ -20,15 +21,17 @@ mod output;
 mod proof;
 mod receipts;
 pub mod render;
+mod service;
 mod status;
+mod status_fallback;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{Args, CommandFactory, Parser};
-use rhio_client::commands::{path, redact_error};
+use clap::{Args, CommandFactory, FromArgMatches, Parser};
+use rhio_client::commands::{grouped, path, redact_error};
 use rhio_config::Overrides;
 use rhio_process::signals;
 
@@ -56,7 +59,7 @@ impl Cli {
             signals::unblock();
         }
         match self.command {
-            Some(command) => command.run(&cli, Self::command),
+            Some(command) => command.run(&cli, definition),
             None => daemon::run(&cli),
         }
     }
@@ -77,13 +80,17 @@ pub struct Options {
     #[arg(short = 'k', long, visible_alias = "private-key", value_name = "PATH", global = true, value_parser = path())]
     pub private_key_path: Option<PathBuf>,
 
-    /// Local working directory for object transfers [default: blobs]
+    /// Folder for the buckets' indexes and hash trees [default: blobs]
     #[arg(short = 'b', long, value_name = "PATH", global = true, value_parser = path())]
     pub blobs_dir: Option<PathBuf>,
 
     /// HTTP port; 0 disables HTTP [default: 3000]
     #[arg(long, value_name = "PORT", global = true)]
     pub http_bind_port: Option<u16>,
+
+    /// File with the node's API token [default: api.token or api.token_file]
+    #[arg(long, value_name = "PATH", global = true, value_parser = path())]
+    pub token_file: Option<PathBuf>,
 
     /// ERROR, WARN, INFO, DEBUG or TRACE for rhio; =LEVEL to include libraries; or target=LEVEL,… [default: INFO]
     #[arg(short, long, value_name = "LEVEL", global = true)]
@@ -94,9 +101,16 @@ pub struct Options {
     pub json: bool,
 }
 
+/// The command line, with its commands in groups.
+pub fn definition() -> clap::Command {
+    grouped(Cli::command(), help::GROUPS)
+}
+
 /// Reads the command line, or exits with an error that quotes neither a secret nor a control character.
 pub fn parse() -> Cli {
-    without_program(std::env::args_os().collect()).and_then(Cli::try_parse_from).unwrap_or_else(|error| {
+    let arguments = without_program(std::env::args_os().collect());
+    let matches = arguments.and_then(|arguments| definition().try_get_matches_from(arguments));
+    matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {
         signals::unblock();
         let error = redact_error(error);
         if error.use_stderr() {
@@ -126,8 +140,18 @@ fn without_program(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, clap::
 impl Options {
     /// The options that override keys of the configuration.
     pub fn overrides(&self) -> Overrides {
-        let Self { config, bind_port, private_key_path, blobs_dir, http_bind_port, log_level, json: _ } = self.clone();
-        Overrides { config, bind_port, http_bind_port, private_key_path, blobs_dir, log_level }
+        let Self { config, bind_port, private_key_path, blobs_dir, http_bind_port, token_file, log_level, json: _ } =
+            self.clone();
+        Overrides {
+            config,
+            bind_port,
+            http_bind_port,
+            private_key_path,
+            blobs_dir,
+            log_level,
+            token_file,
+            service_dir: None,
+        }
     }
 }
 
@@ -200,6 +224,7 @@ mod tests {
             private_key_path: Some("k".into()),
             blobs_dir: Some("b".into()),
             log_level: Some("=TRACE".into()),
+            ..Overrides::default()
         };
         assert_eq!(Cli::parse_from(line).options.overrides(), expected);
     }

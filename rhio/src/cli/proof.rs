@@ -28,15 +28,15 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// What `rhio proof export` takes.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ExportArgs {
-    /// The object or message, in the author's names
-    #[arg(value_name = "BUCKET/KEY|STREAM/SEQ")]
+    /// The object or message, in the author's names; NODE is needed if several authors have this bucket or stream
+    #[arg(value_name = "[NODE/]BUCKET/KEY|[NODE/]STREAM/SEQ")]
     item: String,
 
     /// Where to write the proof
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
 
-    /// The author's name or public key, if several authors have this bucket or stream
+    /// The author's name or public key, in place of NODE/
     #[arg(long)]
     node: Option<String>,
 

@@ -35,7 +35,7 @@ pub async fn list(node: NodeClient, json: bool) -> CommandResult {
     if json {
         print_json(&receipts);
     } else if receipts.is_empty() {
-        print("no publication has a reader");
+        print("no publication has a subscriber");
     } else {
         let columns =
             [Column::name("PUBLICATION"), Column::name("NODE"), Column::text("STATE"), Column::text("SIGNED")];

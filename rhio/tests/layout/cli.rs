@@ -1,13 +1,14 @@
 //! The command-line reference is rendered from the clap definitions.
 
-use clap::{Command, CommandFactory};
-use rhio::cli::Cli;
+use clap::Command;
+use rhio::cli::definition;
 
 const INTRODUCTION: &str = "\
 # Command line
 
-The options of `rhio` may precede or follow any command. All but `--config` override the
-[configuration key](configuration.md) of the same name. `rhio-client` has [its own page](client-cli.md).
+The options of `rhio` may precede or follow any command. Most override the
+[configuration key](configuration.md) of the same name, and `--token-file` overrides `api.token` and `api.token_file`.
+`rhio-client` has [its own page](client-cli.md).
 ";
 
 fn section(title: &str, command: Command) -> String {
@@ -17,11 +18,16 @@ fn section(title: &str, command: Command) -> String {
 }
 
 #[test]
+fn every_command_follows_the_conventions() {
+    crate::conventions::check(definition());
+}
+
+#[test]
 fn the_reference_matches_the_help() {
     let mut page = INTRODUCTION.to_owned();
-    page.push_str(&section("rhio", Cli::command()));
+    page.push_str(&section("rhio", definition()));
     // Taken before clap propagates the global options, so that the page lists those once.
-    for command in Cli::command().get_subcommands() {
+    for command in definition().get_subcommands() {
         let name = format!("rhio {}", command.get_name());
         page.push_str(&section(&name, command.clone().bin_name(&name)));
         for nested in command.get_subcommands() {

@@ -9,6 +9,7 @@
 )]
 
 mod cli;
+mod conventions;
 mod cycles;
 mod error_codes;
 mod generated;

@@ -12,6 +12,7 @@ pub fn rhio(folder: &Path, arguments: &[&str]) -> Output {
 pub fn command(folder: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rhio"));
     command.args(arguments).current_dir(folder).env_clear().env("AWS_EC2_METADATA_DISABLED", "true");
+    command.env("RHIO_TEST_ROOT", folder);
     command
 }
 

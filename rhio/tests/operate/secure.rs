@@ -113,7 +113,7 @@ async fn every_operation_is_refused_without_the_token() {
     let loaded =
         rhio_config::load_text(&yaml, None, &Default::default(), &Default::default(), a.rhio.folder()).unwrap();
     let refusal = rhio_client::import(loaded.config.nats, "/a".as_ref(), None, None, SOON).await.unwrap_err();
-    assert!(refusal.to_string().ends_with("use put"), "{refusal}");
+    assert!(refusal.to_string().starts_with("missing API token"), "{refusal}");
     a.rhio.finish().await;
 }
 

@@ -50,7 +50,7 @@ async fn an_unreachable_daemon() {
     cluster.nats.stop().await;
     let away = status(&cluster, &["--nats"]).await;
     assert!(text(&away.stderr).contains("cannot connect to NATS"), "{away:?}");
-    cluster.rhio.write_config_text("bind_prt: 1\n");
+    cluster.rhio.rewrite_config(|config| config.extra.push_str("bind_prt: 1\n"));
     assert_eq!(status(&cluster, &[]).await.status.code(), Some(2));
 }
 

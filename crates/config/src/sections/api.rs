@@ -28,7 +28,6 @@ keys! {
     TLS_KEY: Key<PathBuf> = key("api.tls.key", &values::PATH).required();
 }
 
-#[derive(Default)]
 pub struct Api {
     pub token: Option<Secret>,
     pub token_file: Option<PathBuf>,
@@ -37,7 +36,7 @@ pub struct Api {
 }
 
 pub fn decode(root: &Table) -> Api {
-    let Some(table) = SECTION.section(root) else { return Api::default() };
+    let table = SECTION.section_or_empty(root);
     let token = secrets::either(&table, &TOKEN, &TOKEN_FILE);
     let require_token = REQUIRE_TOKEN.value(&table);
     if require_token && token.is_none() {

@@ -102,7 +102,7 @@ mod tests {
     /// Opens every declared key as a section and as a list of sections, so the decoder asks for all that is below it.
     #[test]
     fn the_decoder_reads_exactly_the_keys_that_are_declared() {
-        let notes = Notes::default();
+        let notes = Notes { asked: Some(Default::default()), ..Notes::default() };
         for key in keys() {
             for leaf in ["{}", "[{}]"] {
                 let text = key.path.rsplit('.').fold(leaf.to_owned(), |inner, name| match name.strip_suffix("[]") {
@@ -116,7 +116,7 @@ mod tests {
         // Both lists share the overrides of `create`.
         let declared_as =
             |path: &String| path.replace("[0]", "[]").replace("streams[].create.", "nats_subjects[].create.");
-        let read: BTreeSet<String> = notes.asked.take().iter().map(declared_as).collect();
+        let read: BTreeSet<String> = notes.asked.unwrap().take().iter().map(declared_as).collect();
         let declared: BTreeSet<String> = keys().map(|key| key.path.to_owned()).collect();
         let different: Vec<_> = read.symmetric_difference(&declared).collect();
         assert!(different.is_empty(), "declared but not read, or read in the wrong section: {different:?}");

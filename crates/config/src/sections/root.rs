@@ -151,7 +151,7 @@ pub fn decode(table: Table) -> Config {
         log_format: LOG_FORMAT.value(&table),
         access: ACCESS.value(&table),
         forwarding: forwarding::decode(&table),
-        blobs_dir: BLOBS_DIR.value(&table),
+        blobs_dir: BLOBS_DIR.configured(&table).unwrap_or_else(|| table.notes().default_path(DEFAULT_BLOBS_DIR)),
         blobs_max_size,
         index_max_size: INDEX_MAX_SIZE.get(&table).or(is_small_disk.then_some(blobs_max_size / 4)),
         network: network::decode(&table),
@@ -203,8 +203,8 @@ fn ha_enabled(table: Table) -> bool {
 }
 
 fn private_key_path(table: &Table) -> PathBuf {
-    let path = PRIVATE_KEY_PATH.configured(table).or_else(|| table.notes().default_key_file.clone());
-    path.unwrap_or_else(|| DEFAULT_PRIVATE_KEY_PATH.into())
+    let name = table.notes().default_key_file.unwrap_or(DEFAULT_PRIVATE_KEY_PATH);
+    PRIVATE_KEY_PATH.configured(table).unwrap_or_else(|| table.notes().default_path(name))
 }
 
 impl Default for Config {

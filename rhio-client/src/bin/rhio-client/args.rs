@@ -1,16 +1,23 @@
 //! The command-line arguments of `rhio-client`, and the connection settings that they and the environment give.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
-use rhio_client::commands::{Collection, path, redact_error};
+use rhio_client::commands::{Collection, Groups, POSITIVE_DURATION, duration, grouped, path, redact_error};
 use rhio_client::datasets::Client;
 use rhio_client::{ClientCert, Credentials, Nats, SubjectMapping, Tls};
 use rhio_core::id::PublicKey;
 use rhio_core::secret::Secret;
 
-use crate::objects;
+use super::objects;
+
+const GROUPS: Groups = &[
+    ("Signed messages", &["pub", "sub", "verify"]),
+    ("Objects and collections", &["ls", "get", "put", "import", "collection"]),
+    ("Setup", &["keygen", "id", "completions", "man"]),
+];
 
 // Lines stay within 80 columns, or clap would wrap them.
 const AFTER_HELP: &str = "\
@@ -33,9 +40,11 @@ the URL (nats://user:password@host). To keep secrets out of the process list,
 set RHIO_NATS__CREDENTIALS__USERNAME and __PASSWORD, __TOKEN or __NKEY instead.
 RHIO_NATS__ENDPOINT sets the default for --endpoint.
 
-With --url, the interactive client also takes ls, get and put. The API token
-comes from --token-file, RHIO_API__TOKEN or RHIO_API__TOKEN_FILE. For an
-https:// URL, SSL_CERT_FILE names a private CA.
+ls, get, put and collection need --url. With it, the interactive client also
+takes ls, get and put. The API token comes from --token-file, RHIO_API__TOKEN or
+RHIO_API__TOKEN_FILE. For an https:// URL, SSL_CERT_FILE names a private CA.
+
+A DURATION is written as 500ms, 90s, 15m or 1h30m. A number alone is seconds.
 
 Exit status:
   0 success; 1 failure, or `verify` found a problem; 2 usage error";
@@ -114,7 +123,7 @@ pub struct Options {
     #[arg(long, value_name = "URL", global = true)]
     pub url: Option<String>,
 
-    /// File with that node's API token
+    /// File with the node's API token
     #[arg(long, value_name = "PATH", global = true, value_parser = path())]
     pub token_file: Option<PathBuf>,
 
@@ -143,12 +152,14 @@ pub enum Command {
         #[arg(short = 'H', long, value_name = "HEADER", requires = "message")]
         header: Vec<String>,
     },
-    /// Subscribe and print each message with `verified`, `unsigned` or `INVALID: <reason>` and the signer's key
+    /// Subscribe, and verify each message
+    ///
+    /// Prints it with `verified`, `unsigned` or `INVALID: <reason>` and the signer's key.
     Sub {
         #[command(flatten)]
         mappings: Mappings,
     },
-    /// Verify a stream: check signatures and order, and detect gaps, duplicates and forks
+    /// Check a stream's signatures and order, and find gaps, duplicates and forks
     Verify {
         /// JetStream stream name
         #[arg(long, value_name = "NAME")]
@@ -161,23 +172,26 @@ pub enum Command {
     },
     /// Ask rhio to import a file into a published bucket, and print its hash
     ///
-    /// It sends no token over NATS. For a node with `api.require_token`, use `put`.
+    /// If the node requires its API token, the token is sent over NATS. `put` sends it over HTTP instead.
     Import {
         /// File path on the rhio node, under one of its `import.dirs`
         path: PathBuf,
-        /// Destination bucket [default: rhio's `import.bucket`]
+        /// Where to store it, in place of --bucket and --key; a prefix if it ends with /
+        #[arg(value_name = "[self/]BUCKET/KEY", conflicts_with_all = ["bucket", "key"])]
+        address: Option<String>,
+        /// The published bucket [default: rhio's `import.bucket`]
         #[arg(long)]
         bucket: Option<String>,
         /// Object key [default: the file name]
         #[arg(long)]
         key: Option<String>,
-        /// Import timeout in seconds
-        #[arg(long, value_name = "SECONDS", default_value = "3600", value_parser = clap::value_parser!(u64).range(1..=604_800))]
-        timeout: u64,
+        /// How long the import may take
+        #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration(POSITIVE_DURATION))]
+        timeout: Duration,
     },
     #[command(flatten)]
     Objects(objects::Command),
-    /// Read and write a node's collections; needs --url and the token
+    /// Read and write a node's collections
     Collection {
         /// What to do.
         #[command(subcommand)]
@@ -240,6 +254,11 @@ impl Options {
     /// The client of the node's API, if its address is given.
     pub fn api(&self) -> Result<Option<Client>, String> {
         let Some(url) = &self.url else { return Ok(None) };
+        Client::http(url, self.token()?.as_ref().map(Secret::expose)).map(Some).map_err(|error| error.to_string())
+    }
+
+    /// The node's API token, if it is given.
+    pub fn token(&self) -> Result<Option<Secret>, String> {
         // The path is not quoted: it may be the token.
         let read =
             |path| std::fs::read_to_string(path).map_err(|error| format!("failed to read the token file: {error}"));
@@ -247,7 +266,7 @@ impl Options {
             (None, Some(token)) => Some(token),
             (path, _) => path.or_else(|| variable("RHIO_API__TOKEN_FILE").map(PathBuf::from)).map(read).transpose()?,
         };
-        Client::http(url, token.as_deref().map(str::trim)).map(Some).map_err(|error| error.to_string())
+        Ok(token.map(|token| Secret::new(token.trim())))
     }
 
     fn credentials(&self) -> Result<Option<Credentials>, String> {
@@ -268,9 +287,15 @@ impl Options {
     }
 }
 
+/// The command line, with its commands in groups.
+pub fn definition() -> clap::Command {
+    grouped(Cli::command(), GROUPS)
+}
+
 /// Reads the command line, or exits with an error that quotes neither a secret nor a control character.
 pub fn parse() -> Cli {
-    Cli::try_parse().unwrap_or_else(|error| redact_error(error).exit())
+    let parsed = definition().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches));
+    parsed.unwrap_or_else(|error| redact_error(error).exit())
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -280,29 +305,4 @@ fn variable(name: &str) -> Option<String> {
 fn config_home() -> Option<PathBuf> {
     let home = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     home("XDG_CONFIG_HOME").or_else(|| Some(home("HOME")?.join(".config")))
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::CommandFactory;
-
-    use super::*;
-
-    #[test]
-    fn the_clap_definition_is_valid() {
-        Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn the_help_fits_into_a_terminal() {
-        assert!(AFTER_HELP.lines().all(|line| line.len() <= 80));
-    }
-
-    #[test]
-    fn options_are_accepted_before_and_after_the_command() {
-        let before = Cli::parse_from(["rhio-client", "--subject", "a", "-k", "b", "sub"]);
-        let after = Cli::parse_from(["rhio-client", "sub", "-s", "a", "--private-key", "b"]);
-        assert_eq!(before.options.subject, after.options.subject);
-        assert_eq!((after.options.key_path(), after.options.state_path()), ("b".into(), "b.state".into()));
-    }
 }

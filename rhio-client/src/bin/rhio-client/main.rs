@@ -9,13 +9,14 @@ mod show;
 mod signers;
 
 use std::io::{self, IsTerminal};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::CommandFactory;
 use rhio_client::datasets::Client;
 use rhio_client::{Event, Identity, IdentityError, Inspection, Message, Publisher, SubjectMapping, Subscription};
 use rhio_core::id::PublicKey;
+use rhio_core::secret::Secret;
 use rhio_core::text::visible;
 use serde_json::json;
 
@@ -58,17 +59,9 @@ async fn run(Cli { options, command }: Cli) -> Outcome {
         Some(Command::Pub { message: Some(text), header }) => publish_one(&options, text, header).await,
         Some(Command::Sub { mappings }) => listen(&options, &mappings.map).await,
         Some(Command::Verify { stream, signer, mappings }) => verify(&options, &stream, signer, &mappings.map).await,
-        Some(Command::Import { path, bucket, key, timeout }) => {
-            let path = std::path::absolute(path)?;
-            let bucket = bucket.as_deref();
-            let key = key.as_deref();
-            let within = Duration::from_secs(timeout);
-            let importing = rhio_client::import(nats(&options)?, &path, bucket, key, within);
-            let hash = match io::stderr().is_terminal() {
-                true => show::import_progress(importing, nats(&options)?, &path, key).await?,
-                false => importing.await?,
-            };
-            done(&if options.json { json!({ "hash": hash.to_string() }).to_string() } else { hash.to_string() })
+        Some(Command::Import { path, address, bucket, key, timeout }) => {
+            let (bucket, key) = address.map_or((bucket, key), |address| bucket_and_key(&address, &path));
+            import(&options, &std::path::absolute(path)?, bucket.as_deref(), key.as_deref(), timeout).await
         }
         Some(Command::Objects(command)) => Ok(command.run(&required_api(&options)?, options.json).await),
         Some(Command::Collection { action }) => Ok(action.run(&required_api(&options)?.into(), options.json).await),
@@ -88,13 +81,13 @@ async fn run(Cli { options, command }: Cli) -> Outcome {
         }
         Some(Command::Man { dir }) => {
             std::fs::create_dir_all(&dir)
-                .and_then(|()| clap_mangen::generate_to(Cli::command(), &dir))
+                .and_then(|()| clap_mangen::generate_to(args::definition(), &dir))
                 .map_err(|error| format!("cannot write man pages to {}: {error}", dir.display()))?;
             Ok(ExitCode::SUCCESS)
         }
         Some(Command::Completions { shell }) => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "rhio-client", &mut script);
+            clap_complete::generate(shell, &mut args::definition(), "rhio-client", &mut script);
             show::unescaped(String::from_utf8_lossy(&script).trim_end())?;
             Ok(ExitCode::SUCCESS)
         }
@@ -126,6 +119,25 @@ fn warn(key: &Identity) {
     if let Some(warning) = &key.warning {
         show::note(&format!("warning: {warning}"));
     }
+}
+
+/// Splits `[self/]BUCKET/KEY`. As in `put`, the file's name completes a key that is empty or ends with a slash.
+fn bucket_and_key(address: &str, file: &Path) -> (Option<String>, Option<String>) {
+    let address = address.strip_prefix("self/").unwrap_or(address);
+    let (bucket, key) = address.split_once('/').unwrap_or((address, ""));
+    let name = file.file_name().filter(|_| key.is_empty() || key.ends_with('/')).unwrap_or_default();
+    (Some(bucket.to_owned()), Some(format!("{key}{}", name.to_string_lossy())))
+}
+
+async fn import(options: &Options, path: &Path, bucket: Option<&str>, key: Option<&str>, timeout: Duration) -> Outcome {
+    let token = options.token().map_err(|reason| Failure(reason, 2))?;
+    let token = token.as_ref().map(Secret::expose);
+    let importing = rhio_client::import_with_token(nats(options)?, token, path, bucket, key, timeout);
+    let hash = match io::stderr().is_terminal() {
+        true => show::import_progress(importing, nats(options)?, path, key).await?,
+        false => importing.await?,
+    };
+    done(&if options.json { json!({ "hash": hash.to_string() }).to_string() } else { hash.to_string() })
 }
 
 async fn publisher(options: &Options) -> Result<Publisher, Failure> {

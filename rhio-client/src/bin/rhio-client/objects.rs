@@ -9,18 +9,18 @@ use rhio_client::datasets::Client;
 /// The extra text of `/help` if a node's URL is given.
 pub const HELP: &str = "  ls [NODE/BUCKET[/PREFIX]]     list objects; --help shows the options
   get NODE/BUCKET/KEY|HASH      download an object or a prefix
-  put PATH [BUCKET/KEY]         upload a file or a folder
+  put PATH [[NODE/]BUCKET/KEY]  upload a file or a folder
   /pub <text>                   publish a message that starts with one of these words";
 
 /// The commands that use a node's HTTP API.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
-    /// List the objects that a node publishes or subscribes to; needs --url
+    /// List the objects that a node publishes or subscribes to
     #[command(visible_alias = "query")]
     Ls(Ls),
-    /// Download an object, a byte range or a prefix through a node; needs --url and the token
+    /// Download an object, a byte range or a prefix through a node
     Get(Get),
-    /// Upload a file, a folder or standard input into a published bucket; needs --url and the token
+    /// Upload a file, a folder or standard input into a published bucket
     #[command(visible_alias = "post")]
     Put(Put),
 }

@@ -4,7 +4,9 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use rhio_api::model::NodeStatus;
 use rhio_config::Config;
+use rhio_key::IdentityError;
 use rhio_net::endpoint::{NetworkError, check_port};
 use rhio_net::udp::{RECOMMENDED_BUFFER_SIZE, granted_buffer_sizes};
 
@@ -13,6 +15,7 @@ use super::{CheckResult, Item, Plan};
 use crate::certificate;
 use crate::cli::client::reply::StatusError;
 use crate::cli::render::numbers::bytes;
+use crate::node_key::KeyError;
 use crate::server::http::{BindError, bind};
 
 pub(super) fn plan(plan: &mut Plan, env: &Environment) {
@@ -39,17 +42,41 @@ async fn udp(env: &Environment) -> CheckResult {
     if reason.kind() != io::ErrorKind::AddrInUse {
         return CheckResult::fail(format!("cannot bind port {port}: {reason}"), "change bind_port");
     }
-    let ours = env.daemon().await.is_some_and(|status| {
-        let port_of = |socket: &String| socket.rsplit(':').next().and_then(|port| port.parse::<u16>().ok());
-        status.listens.iter().any(|socket| port_of(socket) == Some(port))
-    });
-    if ours {
+    let has_port = |status: &NodeStatus| status.listens.iter().any(|socket| socket.ends_with(&format!(":{port}")));
+    if env.daemon().await.is_some_and(has_port) {
         return CheckResult::ok(format!("{port} is in use by this node's daemon"));
+    }
+    if let Ok(reply) = env.http().await
+        && has_port(&reply.status)
+    {
+        return used_by_node(env, port, &reply.status, "change bind_port");
+    }
+    if is_key_unreadable(env) {
+        return CheckResult::skipped(&format!("{port} is in use, and identifying the daemon needs the private key"));
     }
     CheckResult::fail(
         format!("{port} is in use, and not by a reachable rhio daemon with this private key"),
-        format!("find the process (ss -ulpn 'sport = :{port}') and stop it, or change bind_port"),
+        format!(
+            "find the process (ss -ulpn 'sport = :{port}'); if it is this node, pass its --config, else change bind_port"
+        ),
     )
+}
+
+/// The result for a port of a rhio node that is not known to have this node's key.
+fn used_by_node(env: &Environment, port: u16, status: &NodeStatus, change: &str) -> CheckResult {
+    let node = &status.public_key;
+    if is_key_unreadable(env) {
+        let detail = format!("{port} is in use by rhio node {node}, which may be this one");
+        return CheckResult::warn(detail, "run the command with sudo, so that it can read the private key");
+    }
+    CheckResult::fail(
+        format!("{port} is in use by another rhio node, {node}"),
+        format!("to check that node, pass its --config; to run a second node, {change}"),
+    )
+}
+
+fn is_key_unreadable(env: &Environment) -> bool {
+    matches!(env.identity, Err(KeyError::File(IdentityError::Read { .. })))
 }
 
 /// Checks the UDP buffer sizes. Small buffers reduce throughput over long distances, and break nothing.
@@ -84,10 +111,7 @@ async fn http(env: &Environment) -> CheckResult {
         Ok(reply) if env.me().is_some_and(|me| reply.is_of(me)) => {
             CheckResult::ok(format!("{port} is in use by this node's daemon"))
         }
-        Ok(reply) => CheckResult::fail(
-            format!("{port} is in use by another rhio node, {}", reply.status.public_key),
-            format!("{other}; each node on a host needs its own port"),
-        ),
+        Ok(reply) => used_by_node(env, port, &reply.status, other),
         Err(StatusError::Unauthorized(_)) => CheckResult::fail(
             format!("{port} is in use by a server that requires another API token"),
             format!("use the running daemon's token, or {other}"),

@@ -25,7 +25,7 @@ use self::transports::Tunnel;
 use crate::node_key;
 use crate::server::request::Request;
 
-const TOKEN_REQUIRED: &str = "--url needs the node's API token; set RHIO_API__TOKEN or RHIO_API__TOKEN_FILE";
+const TOKEN_REQUIRED: &str = "--url needs the node's API token; pass --token-file, or set RHIO_API__TOKEN";
 
 /// Reaches the node that a configuration or an address identifies.
 pub struct NodeClient {

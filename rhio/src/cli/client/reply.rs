@@ -16,8 +16,7 @@ pub(super) const COMMAND_TIMEOUT: Duration = command::TIMEOUT.saturating_add(Dur
 pub(super) const RETRY: Duration = Duration::from_millis(100);
 pub(super) const MAX_RESPONSE_LEN: usize = 64 << 20;
 
-pub(super) const TOKEN_REMEDY: &str =
-    "pass that node's --config, or set RHIO_API__TOKEN_FILE to a readable file with its token";
+pub(super) const TOKEN_REMEDY: &str = "pass that node's --config, or its API token with --token-file";
 pub(super) const NO_LEADER: &str = "no leader is reachable; see `rhio status` and try again";
 
 /// Why a request has no result.

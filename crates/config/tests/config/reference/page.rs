@@ -10,8 +10,10 @@ const INTRODUCTION: &str = r#"<!-- Generated from the source by `make docs`. -->
 
 rhio reads one YAML file: `--config`, else `./config.yaml`, else `$XDG_CONFIG_HOME/rhio/config.yaml`
 (`~/.config/rhio/config.yaml`), else `rhio/config.yaml` in a folder of `$XDG_CONFIG_DIRS`, which the image sets to `/etc`.
-Without one it uses the defaults. [`config.example.yaml`](../../config.example.yaml) shows every
-key. Paths may start with `~/`. Relative paths refer to the working directory, not to the file's folder. Anchors and merge keys
+Without one, the daemon uses the defaults, and commands look for [the packaged service](#the-packaged-service).
+
+[`config.example.yaml`](../../config.example.yaml) shows every key, and [`rhio config`](cli.md#rhio-config) prints the effective
+values. Paths may start with `~/`. Relative paths refer to the working directory, not to the file's folder. Anchors and merge keys
 (`<<`) are supported.
 
 Precedence is option, environment variable, file, default. An invalid configuration exits with status 2 and lists each error with
@@ -20,6 +22,19 @@ its file, line and key.
 A variable is `RHIO_` plus the key in capitals, with `__` between levels: `RHIO_NATS__CREDENTIALS__PASSWORD=secret`. Lists and
 sections are YAML or JSON: `RHIO_NODES='[{public_key: "…"}]'`. An empty variable is unset. A variable that sets a NATS login
 method replaces the file's method. The original rhio's variables without the prefix, such as `BIND_PORT`, are ignored with a warning.
+
+## The packaged service
+
+A command that finds no other file reads `/etc/rhio/config.yaml`. It then resolves the file's relative paths, `~/` and the default
+paths in `/var/lib/rhio`, as [the service](../guides/install.md#run-as-a-service) does. It does not see variables that a systemd drop-in
+sets, so keep settings in the file, and secrets in [their own files](#secret-files).
+
+| Case | Result |
+| --- | --- |
+| The daemon, `relay`, `init` and `keygen` | They do not look for the file, so a second process never starts with the service's key. |
+| `--url` | The file is not read, so the service's API token goes to no other node. Pass `--token-file`. |
+| An option or variable sets the private key, `bind_port` or `http_bind_port`; or the working directory has another key file | The command is for another node, and the file is not read. |
+| The user may not read the file | `check`, `config` and `id` exit with 2. Other commands print a warning and use the defaults. |
 
 ## Editor support
 
