@@ -51,6 +51,9 @@ pub enum Command {
         /// Validate the configuration alone, without any connection
         #[arg(long)]
         offline: bool,
+        /// Also show the details of checks that pass, and optional advice
+        #[arg(short, long)]
+        verbose: bool,
     },
     /// Print the effective configuration and where each value is set
     #[command(after_help = help::CONFIG_HELP)]
@@ -273,9 +276,9 @@ impl Command {
             Self::Keygen { .. } => cli.with_config(|loaded| key::print(node_key::generate(&loaded.config), json)),
             Self::Config => config::run(&cli.or_service()),
             Self::Id => cli.or_service().with_config(|loaded| key::print(node_key::load(&loaded.config), json)),
-            Self::Check { offline } => match cli.or_service().load_or(check::print_invalid) {
+            Self::Check { offline, verbose } => match cli.or_service().load_or(check::print_invalid) {
                 Ok(loaded) if offline => check::run_offline(loaded, json),
-                Ok(loaded) => cli.block_on(check::run(loaded, json)),
+                Ok(loaded) => cli.block_on(check::run(loaded, verbose, json)),
                 Err(code) => code,
             },
             Self::Completions { shell } => generate::completions(definition(), shell, json),

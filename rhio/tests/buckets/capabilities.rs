@@ -7,7 +7,7 @@ use testkit::{Cluster, eventually};
 
 /// The output without its line wrapping.
 async fn check(cluster: &Cluster) -> String {
-    let output = cluster.rhio.cli(&["check"]).await;
+    let output = cluster.rhio.cli(&["check", "--verbose"]).await;
     String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

@@ -95,7 +95,7 @@ pub(super) fn plan(plan: &mut Plan, env: &Environment) {
     let entries: Vec<_> = published.chain(subscribed).collect();
     for entry in config.subscribe.s3_buckets.iter().filter(|entry| entry.local_bucket.is_none()) {
         let item = Item::named("subscribe_catalog", "catalog", &entry.remote_bucket);
-        plan.known(item, CheckResult::ok("followed on demand; it needs no local bucket"));
+        plan.known(item, CheckResult::ok("fetched on demand; it needs no local bucket"));
     }
     // One server, with the connections that its buckets share.
     let server = config.s3.as_ref().and_then(|s3| match &s3.endpoint {
@@ -185,7 +185,8 @@ async fn with_writes(
         let writes = detected.and_then(|entry| entry.write_strategy.clone());
         let writes =
             writes.unwrap_or_else(|| format!("{}; {unprobed}", unprobed.strategy(WriteObservations::default())));
-        result.detail = format!("{}; write not tested (writes: {writes})", result.detail);
+        let writes = format!(" (writes: {writes})");
+        result = result.and(CheckResult::ok(format!("write not tested{writes}")).aside(writes));
     }
     result
 }

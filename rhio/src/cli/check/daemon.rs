@@ -18,9 +18,9 @@ pub(super) fn plan_role(plan: &mut Plan, env: &Environment) {
 
 async fn role(env: &Environment) -> CheckResult {
     let Some(status) = env.daemon().await else {
-        // Replicas on other hosts respond only over NATS.
+        // Instances on other hosts respond only over NATS.
         return match env.nats().await {
-            Ok(_) => CheckResult::ok("no replica is running"),
+            Ok(_) => CheckResult::ok("no instance is running"),
             Err(_) => CheckResult::skipped(NO_NATS),
         };
     };
@@ -28,7 +28,7 @@ async fn role(env: &Environment) -> CheckResult {
         (Some(summary), false) => CheckResult::ok(summary),
         (Some(summary), true) => CheckResult::fail(summary, ErrorCode::NoLeader.remedy()),
         (None, _) => CheckResult::warn(
-            "the running daemon has no lease; new replicas stay standby until it stops",
+            "the running daemon has no lease; new instances stay standby until it stops",
             "restart it with ha.enabled",
         ),
     }

@@ -51,11 +51,20 @@ pub struct CheckResult {
     pub estimate: Option<Value>,
     /// The subjects of the state stream that can be purged.
     pub subjects: Vec<String>,
+    /// The parts of `detail` and `remedy` that only `--verbose` and `--json` show.
+    pub asides: Vec<String>,
 }
 
 impl CheckResult {
     pub fn ok(detail: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Ok, detail: detail.into(), remedy: None, estimate: None, subjects: Vec::new() }
+        Self {
+            outcome: Outcome::Ok,
+            detail: detail.into(),
+            remedy: None,
+            estimate: None,
+            subjects: Vec::new(),
+            asides: Vec::new(),
+        }
     }
 
     /// It passes, and can be improved.
@@ -80,12 +89,42 @@ impl CheckResult {
         Self::fail(format!("failed to run the check: {error}"), "this is a bug; please report it")
     }
 
+    /// Leaves this part of the text out of the short line.
+    pub fn aside(mut self, part: impl Into<String>) -> Self {
+        self.asides.push(part.into());
+        self
+    }
+
+    /// If it passes, leaves its advice out of the short line.
+    pub fn advice_aside(mut self) -> Self {
+        self.asides.extend(self.remedy.clone().filter(|_| self.outcome == Outcome::Ok));
+        self
+    }
+
+    /// If it passes, leaves all of it out of the short line of the result that it is combined with.
+    pub fn all_aside(mut self) -> Self {
+        self.asides.extend((self.outcome == Outcome::Ok).then(|| self.detail.clone()));
+        self.advice_aside()
+    }
+
+    /// Drops the asides. If no advice remains, it says where to find it.
+    pub fn shortened(self) -> Self {
+        let shorten = |text: &str| {
+            let rest = self.asides.iter().fold(text.to_owned(), |text, aside| text.replacen(aside, "", 1));
+            rest.split("; ").filter(|clause| !clause.is_empty()).collect::<Vec<_>>().join("; ")
+        };
+        let remedy = self.remedy.as_deref().map(shorten);
+        let remedy = remedy.map(|rest| if rest.is_empty() { "see --verbose".to_owned() } else { rest });
+        Self { detail: shorten(&self.detail), remedy, ..self }
+    }
+
     /// Combines two results for one item. The more severe one decides the outcome, and its remedy comes first.
     pub fn and(self, other: Self) -> Self {
         let detail = format!("{}; {}", self.detail, other.detail);
         let (worse, better) = if other.outcome > self.outcome { (other, self) } else { (self, other) };
         let remedy = worse.remedy.into_iter().chain(better.remedy).reduce(|first, second| format!("{first}; {second}"));
-        Self { detail, remedy, estimate: worse.estimate.or(better.estimate), ..worse }
+        let asides = [worse.asides, better.asides].concat();
+        Self { detail, remedy, asides, estimate: worse.estimate.or(better.estimate), ..worse }
     }
 }
 
@@ -166,6 +205,15 @@ mod tests {
     fn a_stream_name_is_neither_shell_syntax_nor_a_flag() {
         assert_eq!(stream_edit("a';$b", "--ack", Some("hub")), r"nats stream edit 'a'\'';$b' --ack --js-domain 'hub'");
         assert_eq!(stream_edit("-f", "--ack", None), "nats stream edit --ack -- '-f'");
+    }
+
+    #[test]
+    fn a_short_line_keeps_every_warning() {
+        let passed = || CheckResult::ok("a (b)").aside(" (b)").and(CheckResult::advice("c; d", "e").all_aside());
+        let short = passed().shortened();
+        assert_eq!((short.detail.as_str(), short.remedy.as_deref()), ("a", Some("see --verbose")));
+        let short = passed().and(CheckResult::warn("f", "g").all_aside()).shortened();
+        assert_eq!((short.detail.as_str(), short.remedy.as_deref()), ("a; f", Some("g")));
     }
 
     #[test]

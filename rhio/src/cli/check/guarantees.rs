@@ -27,7 +27,8 @@ impl Destination<'_> {
                 "replace `exclusive` with `deduplicate: true`, or subscribe into a separate stream",
             )
         });
-        conflict.into_iter().chain(self.rejected_ids()).fold(self.order().and(self.duplicates()), CheckResult::and)
+        let guarantees = self.order().advice_aside().and(self.duplicates().all_aside());
+        conflict.into_iter().chain(self.rejected_ids()).fold(guarantees, CheckResult::and)
     }
 
     /// rhio checks the capacity before it writes, but another writer can use it up in between.
@@ -64,8 +65,8 @@ impl Destination<'_> {
         };
         let remedy = format!("to enforce order, {enable}, or set {exclusive}`strict_order: true` (slower)");
         if !stream.deny_delete && !writes.deduplicate {
-            let detail = "order: not enforced (if NATS drops a write, rhio deletes and rewrites the later messages)";
-            return CheckResult::advice(detail, remedy);
+            let repair = " (if NATS drops a write, rhio deletes and rewrites the later messages)";
+            return CheckResult::advice(format!("order: not enforced{repair}"), remedy).aside(repair);
         }
         let detail = "order: not enforced (if NATS drops a write, that message is stored out of order)";
         // Leader elections drop writes. A KV bucket always denies deletes, and needs order only per key.

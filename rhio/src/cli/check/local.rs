@@ -46,7 +46,9 @@ pub(super) fn configuration(config: &Config, file: Option<&Path>, warnings: &[St
             let subscribed = number(subscribed, "subscription");
             let name = config.name.as_ref().map(|name| format!("node '{name}' with ")).unwrap_or_default();
             let collections = (!config.collections.is_empty()).then(|| number(config.collections.len(), "collection"));
-            let parts = [Some(published), Some(subscribed), collections, Some(number(config.nodes.len(), "node"))];
+            // Joined peers are not in the file.
+            let peers = (!config.nodes.is_empty()).then(|| number(config.nodes.len(), "listed peer"));
+            let parts = [Some(published), Some(subscribed), collections, peers];
             CheckResult::ok(format!("{shown}: {name}{}", parts.into_iter().flatten().collect::<Vec<_>>().join(", ")))
         }
     };

@@ -64,7 +64,7 @@ impl Plan {
 }
 
 /// Runs all checks and prints their results. Exits with failure if any check fails.
-pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
+pub async fn run(loaded: Loaded, verbose: bool, json: bool) -> ExitCode {
     let deadline = Instant::now() + TIMEOUT;
     let Loaded { config, file, warnings, .. } = loaded;
     let env = &Arc::new(Environment::new(config));
@@ -99,8 +99,8 @@ pub async fn run(loaded: Loaded, json: bool) -> ExitCode {
     });
     let mut findings = Vec::new();
     let mut is_stdout_open = true;
-    let mut report = |item, result| {
-        let finding = Finding::new(item, result);
+    let mut report = |item, result: CheckResult| {
+        let finding = Finding::new(item, if verbose || json { result } else { result.shortened() });
         if !json && is_stdout_open {
             is_stdout_open = print(&finding.line(column, output::colour())).is_ok();
         }

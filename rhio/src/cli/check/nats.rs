@@ -155,7 +155,7 @@ fn redundancy(env: &Environment, client: &Client, replicas: u64, result: CheckRe
     }
     let edit = stream_edit(&env.config.nats.state.stream, "--replicas 3", env.config.nats.domain.as_deref());
     CheckResult::warn(
-        format!("{}; it holds the lease, so no replica can lead while that one NATS server is down", result.detail),
+        format!("{}; it holds the lease, so no instance can lead while that one NATS server is down", result.detail),
         format!("set nats.state.replicas to 3; for an existing stream, also run {edit}"),
     )
 }

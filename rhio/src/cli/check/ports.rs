@@ -92,7 +92,7 @@ fn buffers() -> CheckResult {
     let remedy = "for high throughput at high RTT: sysctl -w net.core.rmem_max=7340032 net.core.wmem_max=7340032 on the \
                   host, and restart rhio";
     let is_small = receive.min(send) < RECOMMENDED_BUFFER_SIZE;
-    CheckResult { remedy: is_small.then(|| remedy.to_owned()), ..CheckResult::ok(detail) }
+    CheckResult { remedy: is_small.then(|| remedy.to_owned()), ..CheckResult::ok(detail) }.advice_aside()
 }
 
 async fn http(env: &Environment) -> CheckResult {
@@ -158,12 +158,13 @@ fn exposure(config: &Config) -> CheckResult {
     }
     let nats = "any NATS user that may publish to rhio.> can add peers and run commands";
     let who = if is_loopback(config) { "any local user" } else { "anyone who reaches it" };
-    let detail = match config.http_bind_port {
-        0 => format!("without a token, {nats}"),
-        port => format!("without a token, HTTP port {port} exposes status and object keys to {who}, and {nats}"),
+    let exposed = match config.http_bind_port {
+        0 => format!(", so {nats}"),
+        port => format!(", so HTTP port {port} exposes status and object keys to {who}, and {nats}"),
     };
     let token = if config.api_token.is_some() { "" } else { "api.token_file and " };
-    CheckResult::advice(detail, format!("set {token}api.require_token, as `rhio init --secure` does"))
+    let remedy = format!("set {token}api.require_token, as `rhio init --secure` does");
+    CheckResult::advice(format!("open without a token{exposed}"), remedy).aside(exposed).advice_aside()
 }
 
 fn encryption(config: &Config) -> CheckResult {
@@ -171,6 +172,8 @@ fn encryption(config: &Config) -> CheckResult {
         Some(Ok(_)) => CheckResult::ok("the TLS certificate matches its key"),
         Some(Err(error)) => CheckResult::fail(format!("{error:#}"), "correct api.tls; rhio does not start with it"),
         None if is_loopback(config) => CheckResult::ok("HTTP listens only on loopback"),
-        None => CheckResult::advice("HTTP is not encrypted", "set api.tls, or http_bind_address: 127.0.0.1"),
+        None => {
+            CheckResult::advice("HTTP is not encrypted", "set api.tls, or http_bind_address: 127.0.0.1").advice_aside()
+        }
     }
 }

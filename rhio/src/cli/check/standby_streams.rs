@@ -30,7 +30,8 @@ async fn check(env: &Environment, name: &str) -> CheckResult {
         Err(StreamError::Missing) => CheckResult::advice(
             "does not exist yet, and 'create' would give it other settings than the source's",
             "if the application declares the stream, create it from that declaration before rhio starts here",
-        ),
+        )
+        .advice_aside(),
         Err(error) => CheckResult::skipped(&error.to_string()),
     }
 }
@@ -49,7 +50,7 @@ fn capacity(stream: &StreamFacts) -> CheckResult {
         bytes(max_bytes)
     );
     if stream.max_age.is_some() && stream.max_messages.is_none() && stream.bytes < max_bytes / 2 {
-        CheckResult::advice(detail, SIZING)
+        CheckResult::advice(detail, SIZING).advice_aside()
     } else {
         CheckResult::warn(detail, SIZING)
     }

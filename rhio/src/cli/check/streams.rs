@@ -112,9 +112,10 @@ async fn to_be_created(about: &str, inspector: &AccountInspector, stream: &str) 
         Some(error) => {
             CheckResult::fail(format!("{about}: cannot be created: {error}"), ErrorCode::from(&error).remedy())
         }
-        None => CheckResult::ok(format!(
-            "{about}: will be created from the source (after `rhio resync`, if it was deleted)"
-        )),
+        None => {
+            let condition = " (after `rhio resync`, if it was deleted)";
+            CheckResult::ok(format!("{about}: will be created from the source{condition}")).aside(condition)
+        }
     }
 }
 
@@ -129,7 +130,7 @@ fn evictions(stream: &StreamFacts) -> Option<CheckResult> {
     // An age limit on a queue usually repeats its source's.
     let only_expires = matches!(evictions.as_slice(), [limits::Eviction::Age(_)]);
     Some(if stream.retention == Retention::Limits || only_expires {
-        CheckResult::advice(format!("discards by {limits}"), format!("if the source is a queue, {remedy}"))
+        CheckResult::advice(format!("discards by {limits}"), format!("if the source is a queue, {remedy}")).all_aside()
     } else {
         CheckResult::warn(format!("discards unprocessed messages by {limits}"), remedy)
     })
@@ -169,29 +170,31 @@ fn source_remarks(about: &str, config: &StreamFacts) -> CheckResult {
         return CheckResult::warn(format!("{about}: {diagnostic}"), diagnostic.remedy());
     }
     let held = format!("{about}: captured, {}", counted(config.messages, "message"));
-    match config.retention {
-        Retention::Limits => CheckResult::ok(format!("{held}; {}", limits(config))),
-        Retention::WorkQueue => CheckResult::ok(format!(
-            "{held}; a work queue: messages are removed once a subscriber has them, and no other consumer may filter \
-             the same subjects"
-        )),
-        Retention::Interest => CheckResult::ok(format!(
-            "{held}; an interest stream: messages published after rhio's first start are kept until a subscriber has them"
-        )),
-    }
+    let (kind, consequence) = match (config.retention, limits(config)) {
+        (Retention::Limits, None) => ("no retention limits".to_owned(), ""),
+        (Retention::Limits, Some(limits)) => {
+            (limits, ": messages discarded before replication are lost to subscribers")
+        }
+        (Retention::WorkQueue, _) => (
+            "a work queue".to_owned(),
+            ": messages are removed once a subscriber has them, and no other consumer may filter the same subjects",
+        ),
+        (Retention::Interest, _) => (
+            "an interest stream".to_owned(),
+            ": messages published after rhio's first start are kept until a subscriber has them",
+        ),
+    };
+    CheckResult::ok(format!("{held}; {kind}{consequence}")).aside(consequence).aside("captured, ")
 }
 
 /// Describes the limits at which a stream discards messages.
-fn limits(config: &StreamFacts) -> String {
+fn limits(config: &StreamFacts) -> Option<String> {
     let mut limits: Vec<String> = Vec::new();
     limits.extend(config.max_messages.map(|n| counted(n, "message")));
     limits.extend(config.max_bytes.map(bytes));
     limits.extend(config.max_messages_per_subject.map(|n| format!("{} per subject", counted(n, "message"))));
     limits.extend(config.max_age.map(|age| duration(age.as_secs_f64())));
-    if limits.is_empty() {
-        return "no retention limits".to_owned();
-    }
-    format!("keeps at most {}: messages discarded before replication are lost to subscribers", limits.join(", "))
+    (!limits.is_empty()).then(|| format!("keeps at most {}", limits.join(", ")))
 }
 
 pub(super) async fn subscribed(env: &Environment, entry: &SubscribeSubject) -> CheckResult {
@@ -220,8 +223,9 @@ pub(super) async fn subscribed(env: &Environment, entry: &SubscribeSubject) -> C
                 return CheckResult::fail(detail, "turn off no_ack on the stream");
             }
             let strategy = capabilities.strategy_with(entry.writes, sink.allows_batches(), Contention::default());
-            let about = format!("{about} (writes: {strategy}; {capabilities})");
-            let remarks = sink_remarks(&about, entry, &stream, overlapping).and(destination.guarantees());
+            let writes = format!(" (writes: {strategy}; {capabilities})");
+            let remarks = sink_remarks(&format!("{about}{writes}"), entry, &stream, overlapping).aside(writes);
+            let remarks = remarks.and(destination.guarantees());
             evictions(&stream).into_iter().chain(consumer_problem(entry, &stream)).fold(remarks, CheckResult::and)
         }
         Ok(Err(SinkError::Missing(_))) if is_created(env, &entry.stream) => {
@@ -282,7 +286,7 @@ fn sink_remarks(
         );
     }
     if queue {
-        return CheckResult::ok(format!("{about}: captured, queue retention"));
+        return CheckResult::ok(format!("{about}: captured, queue retention")).aside("captured, ");
     }
     if let Some(most) = config.max_message_size {
         return CheckResult::warn(
@@ -307,7 +311,7 @@ fn sink_remarks(
     let partly = if covered { "" } else { " by several subjects" };
     let memory = if config.in_memory { ", in memory" } else { "" };
     let messages = counted(config.messages, "message");
-    CheckResult::ok(format!("{about}: captured{partly}, {messages}{memory} (write not tested)"))
+    CheckResult::ok(format!("{about}: captured{partly}, {messages}{memory} (write not tested)")).aside("captured, ")
 }
 
 #[cfg(test)]

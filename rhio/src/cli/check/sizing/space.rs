@@ -162,7 +162,9 @@ pub(super) fn assess_state(
         let remedy = format!("raise the account's storage limit to at least {}", bytes(needed));
         result = result.and(CheckResult::warn(format!("the account's limit of {} is too small", bytes(max)), remedy));
     } else if state.max_bytes.is_none() {
-        result.detail.push_str(" (the server's limit is not checked)");
+        let caveat = " (the server's limit is not checked)";
+        result.detail.push_str(caveat);
+        result = result.aside(caveat);
     }
     result
 }
