@@ -365,6 +365,11 @@ impl Links {
         self.inner.network.sockets()
     }
 
+    /// When the peer's last closed connection was last alive.
+    pub fn last_seen(&self, peer: &PublicKey) -> Option<SystemTime> {
+        self.inner.stats.lock().get(peer).last_seen
+    }
+
     /// Whether the peer has refused this node within [`LOG_INTERVAL`].
     pub fn is_refused_by(&self, peer: &PublicKey) -> bool {
         let refusals = self.inner.refusals.lock();
@@ -412,6 +417,7 @@ impl Links {
     fn record_closed(&self, peer: PublicKey, connection: &Connection, reason: Option<CloseReason>) {
         self.inner.stats.lock().update(peer, |record| {
             record.add_traffic(connection);
+            record.record_end(connection, reason.as_ref());
             record.last_error = reason.map(ConnectionFailure::Closed).or(record.last_error.take());
         });
     }

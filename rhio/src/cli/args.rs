@@ -167,9 +167,13 @@ pub struct StatusArgs {
     #[arg(long)]
     pub nats: bool,
 
-    /// List every entry and match of large patterns
+    /// List every subscriber and peer, and every entry and match of large patterns
     #[arg(long)]
     pub all: bool,
+
+    /// Also show internals, such as forwarding grants and bandwidth estimates
+    #[arg(short, long)]
+    pub verbose: bool,
 
     /// Refresh continuously and show rates, until Ctrl-C
     #[arg(short, long)]

@@ -81,7 +81,7 @@ struct JoinResult {
 
 pub async fn list_peers(node: NodeClient, json: bool) -> CommandResult {
     let status = node.status().await?;
-    let view = View { width: output::size().0, colour: output::colour(), before: None, all: false };
+    let view = View { width: output::size().0, colour: output::colour(), before: None, all: false, verbose: false };
     print_result(&status.peers, &render::peers(&status, &view), json);
     Ok(ExitCode::SUCCESS)
 }

@@ -202,7 +202,14 @@ mod tests {
             Ok(Cli { command: Some(Command::Status(args)), options }) => Some((args, options.json)),
             _ => None,
         };
-        let plain = StatusArgs { url: None, nats: false, all: false, watch: false, interval: Duration::from_secs(1) };
+        let plain = StatusArgs {
+            url: None,
+            nats: false,
+            all: false,
+            verbose: false,
+            watch: false,
+            interval: Duration::from_secs(1),
+        };
         assert_eq!(parsed(&["rhio", "status"]), Some((plain.clone(), false)));
         let half = Duration::from_millis(500);
         let watched = StatusArgs { url: Some("h:1".into()), watch: true, interval: half, ..plain };

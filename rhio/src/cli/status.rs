@@ -46,12 +46,13 @@ pub async fn run(config: Config, has_file: bool, options: StatusArgs, json: bool
         Ok(poller) => poller,
         Err(reason) => return failed(&reason, json),
     };
+    let view = View { width: size().0, colour: colour(), before: None, all: options.all, verbose: options.verbose };
     if options.watch {
-        return watch(&mut poller, expected, options.interval, options.all, json).await;
+        return watch(&mut poller, expected, options.interval, view, json).await;
     }
     match poller.poll(expected.key()).await {
         Ok(reply) => {
-            let shown = show(&reply, expected, options.all, json);
+            let shown = show(&reply, expected, view, json);
             let meant = other_node_note(&reply, expected).is_none();
             if shown.is_ok() && meant && reply.status.health.ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
@@ -79,7 +80,7 @@ fn other_node_note(reply: &StatusReply, expected: ExpectedNode<'_>) -> Option<St
     }
 }
 
-fn show(reply: &StatusReply, expected: ExpectedNode<'_>, all: bool, json: bool) -> io::Result<()> {
+fn show(reply: &StatusReply, expected: ExpectedNode<'_>, view: View<'_>, json: bool) -> io::Result<()> {
     if let Some(note) = other_node_note(reply, expected) {
         terminal::report("note", note);
     }
@@ -87,8 +88,7 @@ fn show(reply: &StatusReply, expected: ExpectedNode<'_>, all: bool, json: bool) 
     if json {
         return writeln!(out, "{}", terminal::json(reply.text.trim_end()));
     }
-    let (width, _) = size();
-    out.write_all(render(&reply.status, &View { width, colour: colour(), before: None, all }).as_bytes())
+    out.write_all(render(&reply.status, &view).as_bytes())
 }
 
 /// Refreshes the status until a signal arrives.
@@ -96,7 +96,7 @@ async fn watch(
     poller: &mut StatusPoller<'_>,
     expected: ExpectedNode<'_>,
     interval: Duration,
-    all: bool,
+    view: View<'_>,
     json: bool,
 ) -> ExitCode {
     let mut signals = match Signals::new() {
@@ -116,10 +116,10 @@ async fn watch(
             polled = async { ticks.tick().await; poller.poll(expected.key()).await } => polled,
         };
         let shown = match &polled {
-            Ok(reply) if json => show(reply, expected, all, json),
+            Ok(reply) if json => show(reply, expected, view, json),
             Ok(reply) => {
                 let before = before.as_ref().map(|reply| &reply.status);
-                let text = render(&reply.status, &View { width: size().0, colour: colour(), before, all });
+                let text = render(&reply.status, &View { width: size().0, before, ..view });
                 let note = other_node_note(reply, expected).map(|note| format!("note: {note}\n\n")).unwrap_or_default();
                 screen.show(&format!("{note}{text}"))
             }

@@ -287,14 +287,19 @@ impl Overview {
     /// The response of `/api/v1/status`.
     pub async fn status(&self) -> model::NodeStatus {
         let configured = self.configured();
-        let (operations, under_replicated) =
-            tokio::join!(self.operation_count(), configured.redundancy.status(self.nats()));
+        let subscribers = async { Some(self.leading()?.router.subscribers().await) };
+        let (operations, under_replicated, report) =
+            tokio::join!(self.operation_count(), configured.redundancy.status(self.nats()), subscribers);
+        let report = report.unwrap_or_default();
         let revision = self.reload.revision().filter(|_| self.is_serving());
         let status = self.snapshot();
         // The lists are empty if the router has stopped in between.
         let config_revision = revision.filter(|_| self.is_serving());
         let health = self.health_of(&status);
-        let Status { peers, invites, patterns, publications, subscriptions, buckets, transfers, .. } = status;
+        let Status { peers, invites, patterns, mut publications, subscriptions, buckets, transfers, .. } = status;
+        for publication in &mut publications {
+            publication.delivery = report.deliveries.get(&publication.id).copied();
+        }
         let blobs = model::BlobTotals {
             count: buckets.values().map(|bucket| bucket.objects.messages).sum(),
             bytes: buckets.values().map(|bucket| bucket.objects.bytes).sum(),
@@ -325,6 +330,7 @@ impl Overview {
             patterns,
             is_truncated: false,
             publications,
+            subscribers: report.subscribers,
             subscriptions,
             collections: self.collections(),
             validation: self.validation(),

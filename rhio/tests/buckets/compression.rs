@@ -64,7 +64,7 @@ async fn the_senders_setting_decides_and_only_compressible_content_shrinks() {
     let line = format!("rhio_peer_saved_bytes_total{{method=\"compression\",peer=\"{}\"}} {saved}", &peer[..10]);
     let metrics = b.rhio.get("/metrics").await.body;
     assert!(metrics.contains(&line), "{line} in {metrics}");
-    let status = String::from_utf8(b.rhio.cli(&["status"]).await.stdout).unwrap();
+    let status = String::from_utf8(b.rhio.cli(&["status", "--verbose"]).await.stdout).unwrap();
     assert!(status.contains("MiB (compression)"), "{status}");
     common::finish(a, b).await;
 }

@@ -39,4 +39,5 @@ mod secure;
 mod service;
 mod spellings;
 mod status;
+mod subscribers;
 mod tracing;

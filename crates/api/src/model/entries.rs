@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::consumers::FollowedConsumer;
+use super::subscribers::Delivery;
 
 /// Kind of publication or subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -210,6 +211,9 @@ pub struct Publication {
     pub losses: Losses,
     /// Connected subscribers.
     pub readers: Vec<Reader>,
+    /// How far its subscribers are. Only the node's status has it; `null` in the list of publications.
+    #[serde(default)]
+    pub delivery: Option<Delivery>,
     /// Expiry of the forwarding grant unless it is renewed; `null` without a grant.
     pub forwardable_until: Option<String>,
     /// Findings about the publication as a whole, each named after the setting that it concerns.

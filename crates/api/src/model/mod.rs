@@ -17,6 +17,7 @@ pub mod original;
 mod patterns;
 mod peers;
 mod receipts;
+mod subscribers;
 mod verification;
 mod votes;
 
@@ -34,6 +35,7 @@ pub use peers::{HeldLog, LearntAddress, OpenInvite, Origin, Peer, PeerCount, Sav
 pub use receipts::{
     Audit, AuditState, Missing, MissingReason, MissingUnit, ReaderReceipt, ReceiptState, Wait, WaitState,
 };
+pub use subscribers::{Bound, Delivery, LaggingPublication, Subscriber, SubscriberLag, SubscriberState};
 pub use verification::{Comparison, Difference, DifferenceKind, Pruned, Verification};
 pub use votes::{ContentVerdict, ValidationStatus, Vote, VoteRequest, VoteVerdict, Votes};
 
@@ -248,6 +250,9 @@ pub struct NodeStatus {
     pub is_truncated: bool,
     /// Publications.
     pub publications: Vec<Publication>,
+    /// The nodes that replicate the publications or are listed as allowed to, worst first. They do not affect `health`.
+    #[serde(default)]
+    pub subscribers: Vec<Subscriber>,
     /// Subscriptions.
     pub subscriptions: Vec<Subscription>,
     /// Collections.
@@ -260,7 +265,7 @@ pub struct NodeStatus {
     pub transfers: Vec<Transfer>,
     /// Stored operations.
     pub operations: OperationCount,
-    /// Known objects.
+    /// Objects that it publishes, or has stored for its subscriptions.
     pub blobs: BlobTotals,
 }
 

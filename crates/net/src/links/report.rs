@@ -9,6 +9,7 @@ use rhio_core::wire::CloseCode;
 use thiserror::Error;
 
 use super::discovered::Origin;
+use crate::congestion::keep_alive::{IDLE_TIMEOUT, METERED_IDLE_TIMEOUT};
 use crate::connection::{CloseReason, Connection};
 use crate::protocol::{Capabilities, Version};
 use crate::savings::Saved;
@@ -26,9 +27,21 @@ pub struct PeerStats {
     pub saved: Saved,
     /// Why the last attempt failed, or the last connection ended.
     pub last_error: Option<ConnectionFailure>,
+    /// When the last packet of a closed connection arrived, approximately.
+    pub last_seen: Option<SystemTime>,
 }
 
 impl PeerStats {
+    /// Records the end of a connection. One that has timed out was silent for its idle timeout.
+    pub(super) fn record_end(&mut self, connection: &Connection, reason: Option<&CloseReason>) {
+        let silence = match reason {
+            Some(CloseReason::TimedOut) if connection.is_metered() => METERED_IDLE_TIMEOUT,
+            Some(CloseReason::TimedOut) => IDLE_TIMEOUT,
+            _ => Duration::ZERO,
+        };
+        self.last_seen = self.last_seen.max(SystemTime::now().checked_sub(silence));
+    }
+
     pub(super) fn add_traffic(&mut self, connection: &Connection) {
         let (received, sent) = traffic(connection);
         self.received += received;

@@ -62,6 +62,8 @@ struct Inner {
     /// The keys whose version in the state stream is outdated.
     dirty: BTreeSet<ReceiptKey>,
     evictions: u64,
+    /// The peer that has delivered each signer's latest receipt. Not persisted: peers send them again after a restart.
+    senders: BTreeMap<PublicKey, PublicKey>,
 }
 
 impl Inner {
@@ -115,6 +117,24 @@ impl Receipts {
     /// The receipts for a log. At a subscriber, that includes its own.
     pub fn of(&self, log: LogId) -> Vec<Receipt> {
         self.select(|of| of.receipt.claim().log == log).into_iter().map(|of| of.receipt).collect()
+    }
+
+    pub fn of_author(&self, author: PublicKey) -> Vec<Receipt> {
+        self.select(|of| of.receipt.claim().author == author).into_iter().map(|of| of.receipt).collect()
+    }
+
+    /// The peer through which a signer's receipts for this node's logs arrive, unless it sends them itself.
+    pub fn forwarder_of(&self, signer: &PublicKey) -> Option<PublicKey> {
+        self.inner.lock().senders.get(signer).copied().filter(|sender| sender != signer)
+    }
+
+    /// Records who has delivered a receipt, if it is for one of this node's logs and is the stored version.
+    pub(super) fn record_sender(&self, receipt: &Receipt, sender: PublicKey) {
+        let inner = &mut *self.inner.lock();
+        let is_stored = inner.receipts.get(&receipt.key()).is_some_and(|of| of.rank.0 == receipt.claim().version);
+        if is_stored && receipt.claim().author == self.me {
+            inner.senders.insert(receipt.signer(), sender);
+        }
     }
 
     pub(super) fn signed_by(&self, signer: PublicKey, author: PublicKey) -> Vec<Receipt> {
@@ -205,6 +225,7 @@ impl Receipts {
             inner.remove(key);
             inner.evictions += 1;
         }
+        inner.senders.retain(|signer, _| inner.usage.contains_key(signer));
     }
 
     /// Returns whether everything is stored.

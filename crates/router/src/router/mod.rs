@@ -71,6 +71,7 @@ pub use queries::objects::{ObjectPage, is_object_cursor};
 pub use queries::proofs::ProofRequest;
 use queries::readahead::Readahead;
 pub use queries::status::{BucketStats, Status};
+use queries::subscribers::Offsets;
 pub use queries::validation::CandidateCursor;
 pub use queries::waits::WaitRequest;
 use queries::waits::Waits;
@@ -109,6 +110,7 @@ pub struct Router {
     reconciler: Arc<Reconciler>,
     membership: Arc<Membership>,
     reads: objects::reader::Reads,
+    offsets: tokio::sync::Mutex<Offsets>,
     readahead: Readahead,
     waits: Waits,
     jobs: Jobs,
@@ -206,6 +208,7 @@ impl Router {
             membership,
             reads: Default::default(),
             readahead: Default::default(),
+            offsets: Default::default(),
             waits: Default::default(),
             jobs: Default::default(),
         };

@@ -38,6 +38,7 @@ pub fn publication(status: &EntryStatus, kind: Kind, name: String) -> model::Pub
         gone: losses.gone(),
         losses,
         readers: Vec::new(),
+        delivery: None,
         forwardable_until: None,
         notices: Vec::new(),
         replayed_entries: report.replayed,

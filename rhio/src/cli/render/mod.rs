@@ -5,12 +5,13 @@ mod consumers;
 pub mod numbers;
 mod patterns;
 mod sections;
+mod subscribers;
 pub mod table;
 pub mod text;
 
 use rhio_api::model::{Check, CheckState, Health, NodeStatus, Problem, RateLimit, Verdict};
 
-use numbers::{bytes, count, counted, duration};
+use numbers::{bytes, counted, duration};
 use text::{Tone, paint, plain, wrapped};
 
 #[derive(Clone, Copy, Debug)]
@@ -19,8 +20,10 @@ pub struct View<'a> {
     pub colour: bool,
     /// The node's previous status. Counters that have grown since then are shown as rates.
     pub before: Option<&'a NodeStatus>,
-    /// Large patterns are not folded.
+    /// Long tables are not folded.
     pub all: bool,
+    /// Internals are shown too.
+    pub verbose: bool,
 }
 
 /// Renders the whole status, problems first, with a final newline. It has no control sequences except the view's
@@ -37,6 +40,7 @@ pub fn render(status: &NodeStatus, view: &View<'_>) -> String {
         sections::subscriptions(status, view),
         consumers::consumers(status, view),
         sections::publications(status, view),
+        subscribers::subscribers(status, view),
         collections::collections(status, view),
         sections::transfers(status, view),
         sections::peers(status, view, false),
@@ -66,18 +70,20 @@ fn verdict(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         && status.subscriptions.is_empty()
         && status.collections.is_empty()
         && !status.is_truncated;
+    let problems = (!health.problems.is_empty()).then(|| counted(health.problems.len() as u64, "problem"));
+    let findings: Vec<_> = problems.into_iter().chain(subscribers::summary(status)).collect();
     let (word, tone) = match (health.status, health.ready) {
-        (Verdict::Running, true) => ("Running", Tone::Good),
-        (Verdict::Running, false) => ("Running", Tone::Warning),
+        (Verdict::Running, true) if findings.is_empty() => ("Running", Tone::Good),
+        (Verdict::Running, _) => ("Running", Tone::Warning),
         (Verdict::Degraded, _) => ("Degraded", Tone::Warning),
         (Verdict::Error, _) => ("Error", Tone::Bad),
     };
     let ready = if health.ready { "ready" } else { "not ready" };
-    let how = match health.problems.len() {
+    let how = match findings.len() {
         0 if health.status == Verdict::Running && is_idle => "no problems, and nothing to replicate".to_owned(),
         0 if health.status == Verdict::Running => "no problems".to_owned(),
         0 => "no details available".to_owned(),
-        n => counted(n as u64, "problem"),
+        _ => findings.join(", "),
     };
     let mut lines = vec![format!("{}, {ready}: {how}", paint(view.colour, tone, word))];
     lines.extend(health.problems.iter().flat_map(|problem| problem_lines(problem, view)));
@@ -98,8 +104,9 @@ fn problem_lines(problem: &Problem, view: &View<'_>) -> Vec<String> {
 /// The node's identity, checks and totals.
 fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     let listens = if status.listens.is_empty() { "nothing".to_owned() } else { status.listens.join(", ") };
-    let operations = status.operations.count.map_or_else(|| "unknown".to_owned(), count);
-    let objects = counted(status.blobs.count, "object");
+    let operations = status.operations.count.filter(|_| view.verbose);
+    let objects = (status.blobs.count > 0).then_some(&status.blobs);
+    let objects = objects.map(|all| format!("{} ({}) stored here", counted(all.count, "object"), bytes(all.bytes)));
     let facts = [
         ("name", status.name.clone().unwrap_or_default()),
         ("node", status.public_key.clone()),
@@ -108,7 +115,8 @@ fn facts(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         ("sending", status.rate_limit.map(rate_limit).unwrap_or_default()),
         ("rhio", format!("{}, up {}", status.version, duration(status.uptime_seconds))),
         ("checks", checks_summary(&status.health)),
-        ("state", format!("{operations} signed operations; {objects} ({})", bytes(status.blobs.bytes))),
+        ("buckets", objects.unwrap_or_default()),
+        ("state", operations.map(|number| counted(number, "signed operation")).unwrap_or_default()),
         ("votes", status.validation.as_ref().map(collections::validation).unwrap_or_default()),
         ("commands", denied(&status.denied_subjects)),
     ];
@@ -160,12 +168,12 @@ fn checks_summary(health: &Health) -> String {
         let parts = [("ok", CheckState::Ok), ("FAILING", CheckState::Failing), ("unknown", CheckState::Unknown)];
         let parts = parts.map(|(word, state)| (number(state), word));
         let parts = parts.iter().filter(|(number, _)| *number > 0);
-        let parts: Vec<_> = parts.map(|(number, word)| format!("{} {word}", count(*number))).collect();
-        (!parts.is_empty()).then(|| format!("{name} {}", parts.join(", ")))
+        let parts: Vec<_> = parts.map(|(number, word)| format!("{} {word}", counted(*number, name))).collect();
+        (!parts.is_empty()).then(|| parts.join(", "))
     };
     let single = [("NATS", &health.nats), ("state stream", &health.state), ("UDP port", &health.network)];
     let single = single.map(|(name, check)| Some(format!("{name} {}", word(check))));
-    let all = single.into_iter().chain([many("streams", &health.streams), many("buckets", &health.buckets)]);
+    let all = single.into_iter().chain([many("stream", &health.streams), many("bucket", &health.buckets)]);
     all.flatten().collect::<Vec<_>>().join("; ")
 }
 

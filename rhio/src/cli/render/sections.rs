@@ -1,9 +1,11 @@
 //! The tables of `rhio status`: subscriptions, publications, transfers, peers and invites.
 
-use rhio_api::model::folding::{Entry, fold};
+use std::collections::BTreeMap;
+
+use rhio_api::model::folding::{Entry, MAX_LISTED, fold};
 use rhio_api::model::{
     Blocker, CheckState, Direction, EntryErrors, EntryState, Kind, Lag, Losses, NodeStatus, Obstacle, OpenInvite, Peer,
-    Publication, Side, Subscription, Totals, Transfer, Way, title,
+    Publication, Side, Subscriber, Subscription, Totals, Transfer, Way, title,
 };
 
 use super::View;
@@ -20,17 +22,32 @@ const MAX_FAILED_OBJECTS: usize = 5;
 const BAR: usize = 12;
 /// An error that is older, in seconds, is not shown below an entry that works.
 const OLD_ERROR: f64 = 600.0;
+/// A smaller fraction of lost packets is shown only on request.
+const NOTABLE_LOSS: f64 = 0.01;
 
 pub(super) fn section(heading: &str, columns: &[Column], rows: &[Row], view: &View<'_>) -> Vec<String> {
     partial_section(heading, columns, rows, rows.len(), view)
 }
 
-/// A section with some of its `total` rows.
+/// A section with some of its `total` rows. The others are entries of patterns.
 pub(super) fn partial_section(
     heading: &str,
     columns: &[Column],
     rows: &[Row],
     total: usize,
+    view: &View<'_>,
+) -> Vec<String> {
+    let hidden = format!("{} from patterns", count(total.saturating_sub(rows.len()) as u64));
+    abridged_section(heading, columns, rows, total, &hidden, view)
+}
+
+/// A section with some of its `total` rows. `hidden` describes the others.
+pub(super) fn abridged_section(
+    heading: &str,
+    columns: &[Column],
+    rows: &[Row],
+    total: usize,
+    hidden: &str,
     view: &View<'_>,
 ) -> Vec<String> {
     if total == 0 {
@@ -41,10 +58,18 @@ pub(super) fn partial_section(
         lines.extend(table(columns, rows, view.width, view.colour));
     }
     if total > rows.len() {
-        let note = format!("  {} from patterns not shown; --all lists them", count((total - rows.len()) as u64));
+        let note = format!("  {hidden} not shown; --all lists them");
         lines.push(paint(view.colour, Tone::Dim, &note));
     }
     lines
+}
+
+/// Counts rows by their state: `5 more (3 connected, 2 offline)`.
+pub(super) fn tally(states: impl Iterator<Item = &'static str>) -> String {
+    let mut numbers = BTreeMap::<_, u64>::new();
+    states.for_each(|state| *numbers.entry(state).or_default() += 1);
+    let parts: Vec<_> = numbers.iter().map(|(state, number)| format!("{} {state}", count(*number))).collect();
+    format!("{} more ({})", count(numbers.values().sum()), parts.join(", "))
 }
 
 /// The entries that get a row.
@@ -166,9 +191,10 @@ fn speed(view: &View<'_>, uptime: f64, kind: Kind, before: Option<Totals>, now: 
     Some((Tone::Dim, format!("now {} {}s/s, {}/s", rate(number), noun(kind), bytes(volume))))
 }
 
-/// The time until a forwarding grant expires; `None` without a grant.
-fn time_left(status: &NodeStatus, until: Option<&str>) -> Option<String> {
-    seconds_between(&status.time, until?).map(duration)
+/// When a forwarding grant expires; `None` without a grant.
+fn grant(status: &NodeStatus, until: Option<&str>) -> Option<(Tone, String)> {
+    let left = duration(seconds_between(&status.time, until?)?);
+    Some((Tone::Dim, format!("forwarding grant expires in {left}")))
 }
 
 /// The range of lost messages, if their exact number is unknown.
@@ -181,14 +207,10 @@ fn possible_losses(losses: Losses, whose: &str) -> Option<(Tone, String)> {
     })
 }
 
-/// The replica that serves a subscription in place of its author, and the expiry of the forwarding grant.
-fn forwarding(status: &NodeStatus, entry: &Subscription) -> Option<(Tone, String)> {
-    let replica = entry.provider.as_ref().filter(|provider| **provider != entry.author);
-    let from = replica.map(|replica| format!("served by replica {}", title(entry.provider_name.as_deref(), replica)));
-    let to = time_left(status, entry.forwardable_until.as_deref());
-    let to = to.map(|left| format!("forwarding grant expires in {left}"));
-    let parts: Vec<String> = from.into_iter().chain(to).collect();
-    (!parts.is_empty()).then(|| (Tone::Dim, parts.join("; ")))
+/// The replica that serves a subscription in place of its author.
+fn forwarding(entry: &Subscription) -> Option<(Tone, String)> {
+    let replica = entry.provider.as_ref().filter(|provider| **provider != entry.author)?;
+    Some((Tone::Dim, format!("replicates through {}", title(entry.provider_name.as_deref(), replica))))
 }
 
 /// What a subscription replicates, where its row does not show that.
@@ -201,7 +223,8 @@ fn source(entry: &Subscription) -> Option<(Tone, String)> {
 /// Which objects a partial replica stores.
 fn selection(entry: &Subscription) -> Option<(Tone, String)> {
     let pins: Vec<_> = entry.pins.iter().map(|pin| format!("'{pin}'")).collect();
-    let text = match entry.fetch.as_deref().filter(|_| entry.bucket.is_some())? {
+    let text = match entry.fetch.as_deref()? {
+        _ if entry.bucket.is_none() => "lists the objects, and fetches them on demand".to_owned(),
         "on_demand" if pins.is_empty() => "fetches on demand; nothing is pinned".to_owned(),
         "on_demand" => format!("fetches on demand; pinned: {}", pins.join(", ")),
         "shard" => "stores its share of a shard group".to_owned(),
@@ -229,7 +252,7 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
     let row = |entry: &Subscription| {
         let into = match (entry.bucket_path(), &entry.stream) {
             (Some(bucket), _) => format!("bucket {bucket}"),
-            (None, _) if entry.fetch.is_some() => "catalog only".to_owned(),
+            (None, _) if entry.fetch.is_some() => "no bucket".to_owned(),
             (None, stream) => format!("stream {}", stream.as_deref().unwrap_or("?")),
         };
         let local = entry.stream.as_ref().or(entry.bucket.as_ref());
@@ -261,7 +284,7 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
             (known(entry.losses.gone_before_fetching), "lost at the source before replication"),
             (known(entry.unreplicable), "not replicable"),
             (entry.refused, "rejected by verification"),
-            (entry.restarts, "restarts after a stall"),
+            (entry.restarts, if entry.restarts == 1 { "restart after a stall" } else { "restarts after a stall" }),
         ];
         let anomalies: Vec<_> =
             anomalies.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{} {what}", count(*n))).collect();
@@ -269,7 +292,8 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
         if !anomalies.is_empty() {
             notes.push((Tone::Dim, anomalies.join("; ")));
         }
-        notes.extend(forwarding(status, entry));
+        notes.extend(forwarding(entry));
+        notes.extend(grant(status, entry.forwardable_until.as_deref()).filter(|_| view.verbose));
         let before = view.before.and_then(|before| before.subscriptions.iter().find(|other| other.id == entry.id));
         notes.extend(speed(view, status.uptime_seconds, entry.kind, before.map(|b| b.applied), entry.applied));
         let cells = vec![
@@ -290,8 +314,8 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
         Column::name("NAME"),
         Column::name("FROM"),
         Column::text("STATE"),
-        Column::text("SIGNED SINCE START"),
-        Column::number("READERS"),
+        Column::text("PUBLISHED SINCE START"),
+        Column::number("SUBSCRIBERS"),
     ];
     let row = |entry: &Publication| {
         let from = match (&entry.stream, entry.kind) {
@@ -308,7 +332,9 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
         let label = entry.label.as_ref().filter(|_| entry.pattern.is_none());
         notes.extend(label.map(|_| (Tone::Dim, format!("publishes {}", entry.name))));
         let readers: Vec<_> = entry.readers.iter().filter_map(|reader| reader.name.as_deref()).collect();
-        notes.extend((!readers.is_empty()).then(|| (Tone::Dim, format!("read by {}", readers.join(", ")))));
+        notes.extend(
+            (view.verbose && !readers.is_empty()).then(|| (Tone::Dim, format!("sending to {}", readers.join(", ")))),
+        );
         if let Some(unreplicable) = entry.unreplicable.filter(|count| *count > 0) {
             let what = counted(unreplicable, noun(entry.kind));
             notes.push((Tone::Warning, format!("{what} cannot be replicated; see the log")));
@@ -321,8 +347,7 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
         failed_objects(status, &entry.errors, &mut notes);
         notices(&entry.notices, &mut notes);
         notes.extend(entry.replayed_entries.map(loading));
-        let left = time_left(status, entry.forwardable_until.as_deref());
-        notes.extend(left.map(|left| (Tone::Dim, format!("forwarding grant expires in {left}"))));
+        notes.extend(grant(status, entry.forwardable_until.as_deref()).filter(|_| view.verbose));
         let before = view.before.and_then(|before| before.publications.iter().find(|other| other.id == entry.id));
         notes.extend(speed(view, status.uptime_seconds, entry.kind, before.map(|b| b.sealed), entry.sealed));
         let cells = vec![
@@ -330,7 +355,7 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
             Cell::new(from),
             state(entry.state),
             Cell::new(done(entry.kind, &entry.sealed)),
-            Cell::new(count(entry.readers.len() as u64)),
+            Cell::new(count(entry.delivery.map_or(entry.readers.len() as u64, |delivery| delivery.subscribers))),
         ];
         Row { cells, notes }
     };
@@ -380,7 +405,18 @@ pub(super) fn transfers(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     lines
 }
 
-/// `alone` is for a table without the problems above it.
+fn link(status: &NodeStatus, peer: &Peer) -> (&'static str, Tone) {
+    let is_missed = |one: &Subscriber| one.public_key == peer.public_key && one.publications > 0 && one.via.is_none();
+    match (peer.connected, peer.wanted) {
+        (true, _) => ("connected", Tone::Good),
+        (false, true) => ("offline", Tone::Bad),
+        (false, false) if peer.dialling => ("dialling", Tone::Warning),
+        (false, false) if status.subscribers.iter().any(is_missed) => ("offline", Tone::Warning),
+        (false, false) => ("idle", Tone::Dim),
+    }
+}
+
+/// `alone` is for a table without the problems above it, which lists every peer in detail.
 pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<String> {
     let columns = [
         Column::text("NODE"),
@@ -390,13 +426,9 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<St
         Column::number("RECEIVED"),
         Column::number("SENT"),
     ];
+    let is_detailed = alone || view.verbose;
     let row = |peer: &Peer| {
-        let (state, tone) = match (peer.connected, peer.wanted) {
-            (true, _) => ("connected", Tone::Good),
-            (false, true) => ("offline", Tone::Bad),
-            (false, false) if peer.dialling => ("dialling", Tone::Warning),
-            (false, false) => ("idle", Tone::Dim),
-        };
+        let (state, tone) = link(status, peer);
         let address = match (&peer.remote_address, peer.direction) {
             (Some(relay), _) if peer.path == Some(Way::Relayed) => {
                 // The scheme is omitted to save width; every relay uses HTTP.
@@ -410,8 +442,10 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<St
         };
         let is_missed = !peer.connected && (peer.wanted || peer.dialling);
         let error = peer.last_error.as_ref().filter(|_| is_missed && (alone || !is_listed(status, peer)));
-        let loss = peer.loss.map(|loss| format!("packet loss {:.1} %", loss * 100.0));
-        let rate = peer.path_bytes_per_second.map(|rate| format!("estimated bandwidth {}/s", bytes(rate)));
+        let loss = peer.loss.filter(|loss| is_detailed || *loss >= NOTABLE_LOSS);
+        let loss = loss.map(|loss| format!("packet loss {:.1} %", loss * 100.0));
+        let rate = peer.path_bytes_per_second.filter(|_| is_detailed);
+        let rate = rate.map(|rate| format!("estimated bandwidth {}/s", bytes(rate)));
         let metered = (peer.metered == Some(true)).then(|| "metered".to_owned());
         let path: Vec<_> = metered.into_iter().chain(loss).chain(rate).collect();
         let cells = vec![
@@ -425,14 +459,20 @@ pub(super) fn peers(status: &NodeStatus, view: &View<'_>, alone: bool) -> Vec<St
         let path = (!path.is_empty()).then(|| (Tone::Dim, path.join(", ")));
         let key =
             alone.then(|| (Tone::Dim, format!("{}{}", peer.public_key, if peer.joined { " (joined)" } else { "" })));
-        let saved = peer.saved_bytes.by_method().into_iter().filter(|(_, saved)| *saved > 0);
+        let saved = peer.saved_bytes.by_method().into_iter().filter(|(_, saved)| is_detailed && *saved > 0);
         let saved: Vec<_> = saved.map(|(method, saved)| format!("{} ({method})", bytes(saved))).collect();
         let saved = (!saved.is_empty()).then(|| (Tone::Dim, format!("saved {}", saved.join(", "))));
         let error = error.map(|error| (Tone::Warning, error.clone()));
         Row { cells, notes: [key, error, path, saved].into_iter().flatten().collect() }
     };
-    let rows: Vec<_> = status.peers.iter().map(row).collect();
-    section("Peers", &columns, &rows, view)
+    let max = if alone || view.all { usize::MAX } else { MAX_LISTED };
+    let mut peers: Vec<_> = status.peers.iter().collect();
+    if peers.len() > max {
+        peers.sort_by_key(|peer| (peer.connected, !peer.wanted, !peer.dialling));
+    }
+    let rows: Vec<_> = peers.iter().copied().take(max).map(row).collect();
+    let hidden = tally(peers.iter().skip(max).map(|peer| link(status, peer).0));
+    abridged_section("Peers", &columns, &rows, peers.len(), &hidden, view)
 }
 
 pub(super) fn invites(status: &NodeStatus, view: &View<'_>) -> Vec<String> {

@@ -83,6 +83,7 @@ fn publication(id: &str, kind: Kind, name: &str) -> Publication {
         gone: Some(0),
         losses: Losses::default(),
         readers: vec![Reader { public_key: AUTHOR.into(), name: None, since: String::new(), applied_operation: None }],
+        delivery: None,
         forwardable_until: None,
         last_progress: None,
         errors: EntryErrors::default(),
@@ -156,6 +157,7 @@ fn idle() -> NodeStatus {
         },
         peers: Vec::new(),
         publications: Vec::new(),
+        subscribers: Vec::new(),
         subscriptions: Vec::new(),
         collections: Vec::new(),
         validation: None,
@@ -247,7 +249,7 @@ fn busy() -> NodeStatus {
 }
 
 fn shown(status: &NodeStatus, width: usize) -> String {
-    render(status, &View { width, colour: false, all: false, before: None })
+    render(status, &View { width, colour: false, all: false, verbose: false, before: None })
 }
 
 fn assert_fits(text: &str, max: usize) {
@@ -300,8 +302,18 @@ fn names_replace_keys_and_an_offline_peer_is_one_fault() {
     }
     assert!(!text.contains(&AUTHOR[..10]), "{text}");
     assert_eq!((text.matches("not connected").count(), text.matches("does not answer").count()), (1, 1), "{text}");
-    let alone = peers(&status, &View { width: 80, colour: false, all: false, before: None });
+    let alone = peers(&status, &View { width: 80, colour: false, all: false, verbose: false, before: None });
     assert!(alone.contains(AUTHOR) && alone.contains("does not answer"), "{alone}");
+}
+
+#[test]
+fn internals_are_shown_only_on_request() {
+    let mut status = busy();
+    status.operations.count = Some(1);
+    let verbose = render(&status, &View { width: 80, colour: false, all: false, verbose: true, before: None });
+    for internal in ["1 signed operation\n", "forwarding grant expires in 7 d", "estimated bandwidth"] {
+        assert!(verbose.contains(internal) && !shown(&status, 80).contains(internal), "{internal} in {verbose}");
+    }
 }
 
 #[test]
@@ -357,19 +369,22 @@ fn watching_shows_rates_and_only_of_the_same_process() {
     after.uptime_seconds += 2.0;
     after.subscriptions[0].applied = Totals { messages: 1024, bytes: 3 << 20 };
     after.publications[0].sealed.messages += 5000;
-    let text = render(&after, &View { width: 80, colour: false, all: false, before: Some(&before) });
+    let text = render(&after, &View { width: 80, colour: false, all: false, verbose: false, before: Some(&before) });
     assert!(text.contains("    now 12 messages/s, 1.0 MiB/s\n"), "{text}");
     assert!(text.contains("    now 2,500 messages/s, 0 B/s\n"), "{text}");
     assert_eq!(text.matches("now 0 objects/s, 0 B/s").count(), 2, "{text}");
     assert_fits(&text, 80);
     after.started = "2026-01-02T00:00:00Z".into();
-    assert!(!render(&after, &View { width: 80, colour: false, all: false, before: Some(&before) }).contains("now "));
+    assert!(
+        !render(&after, &View { width: 80, colour: false, all: false, verbose: false, before: Some(&before) })
+            .contains("now ")
+    );
 }
 
 #[test]
 fn colours_change_no_column() {
     let colourless = shown(&busy(), 80);
-    let coloured = render(&busy(), &View { width: 80, colour: true, all: false, before: None });
+    let coloured = render(&busy(), &View { width: 80, colour: true, all: false, verbose: false, before: None });
     let mut stripped = String::new();
     for (i, part) in coloured.split('\x1b').enumerate() {
         stripped.push_str(if i == 0 { part } else { part.split_once('m').expect("a whole code").1 });

@@ -19,6 +19,7 @@ const SCRIPT: &str = concat!(
     include_str!("dashboard/faults.js"),
     include_str!("dashboard/commands.js"),
     include_str!("dashboard/patterns.js"),
+    include_str!("dashboard/subscribers.js"),
     include_str!("dashboard/entries.js"),
     include_str!("dashboard/objects.js"),
     include_str!("dashboard/collections.js"),

@@ -18,6 +18,7 @@ fn fold_entries(status: &mut NodeStatus) {
     status.is_truncated = true;
     status.publications = fold(&status.publications).into_iter().cloned().collect();
     status.subscriptions = fold(&status.subscriptions).into_iter().cloned().collect();
+    status.subscribers.iter_mut().for_each(|subscriber| subscriber.lagging.truncate(1));
     status.peers.iter_mut().for_each(|peer| peer.holds.truncate(MAX_LISTED));
 }
 

@@ -77,8 +77,8 @@ async fn both_ends_render_on_desktop_and_phone_in_both_themes() {
 
     let of_a = Dashboard::open(&a, Look::DESK).await;
     of_a.wait_for("#verdict", "2 of 2 publications active").await;
-    of_a.wait_for("#publications", "messages of stream S, read by 1 node").await;
-    of_a.wait_for("#publications", "objects of this bucket, read by 1 node").await;
+    of_a.wait_for("#publications", "messages of stream S, 1 subscriber").await;
+    of_a.wait_for("#publications", "objects of this bucket, 1 subscriber").await;
     of_a.wait_for("#publications", "25 messages").await;
     of_a.wait_for("#peers", subscriber).await;
     of_a.picture("author-desk").await;

@@ -94,8 +94,8 @@ pub(super) fn diagnose_stranded(stall: QueueStall<'_>) -> Diagnostic {
     let QueueStall { count, oldest, subject } = stall;
     let subject = String::from_utf8_lossy(subject);
     let message = format!(
-        "{count} messages stay queued because subscribers have passed them and none is known to have stored them; the \
-         oldest is message {oldest} ('{subject}'); later messages are replicated"
+        "messages stay queued ({count} in all) because subscribers have passed them and none is known to have stored \
+         them; the oldest is message {oldest} ('{subject}'); later messages are replicated"
     );
     Diagnostic::new(ErrorCode::QueueStranded, message)
 }

@@ -359,8 +359,9 @@ impl Scanner {
         if let ListingOutcome::Empty { known } = ended {
             let prefix = &self.publication.filter.prefix;
             let under = if prefix.is_empty() { String::new() } else { format!(" under prefix '{prefix}'") };
+            let noun = if known == 1 { "object" } else { "objects" };
             let message = format!(
-                "the bucket listing{under} is empty, but it had {known} objects before; no deletes are published until \
+                "the bucket listing{under} is empty, but it had {known} {noun} before; no deletes are published until \
                  the listing{under} has an object again"
             );
             return status.set_waiting(Diagnostic::new(ErrorCode::BucketEmpty, message));

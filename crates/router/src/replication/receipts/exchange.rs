@@ -297,7 +297,8 @@ pub async fn serve_downlink(
             let of = (receipt.signer(), receipt.claim().log);
             // An update of a known receipt counts even while its publication is suspended between two attempts.
             if is_admitted(&of) || store.get(&receipt.key()).is_some() {
-                exchange.accept(receipt);
+                exchange.accept(receipt.clone());
+                store.record_sender(&receipt, peer);
             } else if rejected().len() < MAX_REJECTED {
                 rejected().insert(of);
             }

@@ -10,5 +10,6 @@ mod read;
 pub mod readahead;
 pub mod receipts;
 pub mod status;
+pub mod subscribers;
 pub mod validation;
 pub mod waits;

@@ -10,7 +10,7 @@ const done = (entry) => entry.applied ?? entry.sealed;
 
 /** Whether the entry needs an operator's attention. */
 const troubled = (entry) => entry.state === "waiting" || entry.held_deletes || entry.obstacle_count > 0 || isRecent(entry) ||
-  entry.standby_ready === false || (entry.consumers ?? []).some(needsAttention);
+  isLagging(entry.delivery?.state) || entry.standby_ready === false || (entry.consumers ?? []).some(needsAttention);
 
 /** Whether its last error is shown in the overview. Older ones are in the details. */
 const isRecent = (entry) => entry.last_error !== null && !(now() - seconds(entry.last_error_at) > RECENT);
@@ -166,10 +166,11 @@ class Entries {
     text(slots.source, entry.label && !(entry.pattern && entry.name === ">") ? `${entry.name}: ` : "");
     for (const cell of view.root.querySelectorAll("[colspan]")) attribute(cell, "colspan", entry.applied && status.commands_enabled ? "7" : "6");
     if (entry.applied) {
-      text(slots.lead, bucket ? "objects into bucket " : "messages into stream ");
-      text(slots.local, ((bucket ? bucketPath(entry) ?? "catalog only" : entry.stream) ?? "?") + (entry.local_subject ? ` as ${entry.local_subject}` : ""));
+      const isOnDemand = bucket && entry.bucket === null;
+      text(slots.lead, isOnDemand ? "objects fetched on demand" : bucket ? "objects into bucket " : "messages into stream ");
+      text(slots.local, isOnDemand ? "" : ((bucket ? bucketPath(entry) : entry.stream) ?? "?") + (entry.local_subject ? ` as ${entry.local_subject}` : ""));
       const isForwarded = entry.provider !== null && entry.provider !== entry.author;
-      text(slots.middle, isForwarded ? `, of ${entry.author_name ?? key10(entry.author)} from ` : ", from ");
+      text(slots.middle, isForwarded ? `, from ${entry.author_name ?? key10(entry.author)} through ` : ", from ");
       if (isForwarded) showName(slots.who, entry.provider_name, entry.provider);
       else showName(slots.who, entry.author_name, entry.author);
       this.progress(view, entry);
@@ -178,10 +179,13 @@ class Entries {
     } else {
       text(slots.lead, bucket ? "objects of this bucket" : "messages of stream ");
       text(slots.local, bucket ? "" : entry.stream ?? "?");
-      text(slots.middle, entry.readers.length ? `, read by ${many(entry.readers.length, "node", "nodes")}` : ", no subscribers");
+      const subscribers = entry.delivery?.subscribers ?? entry.readers.length;
+      text(slots.middle, subscribers ? `, ${many(subscribers, "subscriber", "subscribers")}` : isLagging(entry.delivery?.state) ? "" : ", no subscribers");
     }
-    this.measure(view, entry, bucket ? ["change", "changes"] : unit);
-    text(slots.total, many(done(entry).messages, ...unit) + (entry.applied ? " stored" : ""));
+    this.measure(view, entry);
+    if (entry.applied) this.lag(view, entry, bucket ? ["change", "changes"] : unit);
+    else this.delivery(view, entry);
+    text(slots.total, bucket && entry.bucket === null ? "no local copies" : many(done(entry).messages, ...unit) + (entry.applied ? " stored" : ""));
     attribute(slots.total, "title", `since the node started: ${bytes(done(entry).bytes)}`);
     if (entry.last_progress) when(slots.progress, entry.last_progress);
     else { when(slots.progress, null); text(slots.progress, "none since start"); }
@@ -197,13 +201,14 @@ class Entries {
     attribute(slots.bar, "value", String(share ?? 0));
   }
 
-  measure(view, entry, unit) {
-    const { slots } = view;
-    const past = track(entry.id);
-    const rate = past.rate("messages"), speed = past.rate("bytes");
-    text(slots.rate, rate === null ? "unknown" : `${perSecond(rate)}/s`);
-    slots.rate.classList.toggle("unknown", rate === null);
-    text(slots["rate-under"], speed === null ? "" : `${bytes(speed)}/s`);
+  delivery({ slots }, entry) {
+    text(slots.lag, deliveryWords(entry.delivery));
+    slots.lag.classList.toggle("unknown", isLagging(entry.delivery?.state ?? "unknown"));
+    text(slots["lag-under"], lagCount(entry) > 0 ? `${count(lagCount(entry))} not yet published` : "");
+    show(slots["lag-plot"], false);
+  }
+
+  lag({ slots }, entry, unit) {
     const behind = lagCount(entry), { bytes: missing, seconds: old } = entry.lag;
     text(slots.lag, behind === null ? "unknown" : behind === 0 ? "up to date" : `${count(behind)} ${behind === 1 ? unit[0] : unit[1]}`);
     slots.lag.classList.toggle("unknown", behind === null);
@@ -212,11 +217,20 @@ class Entries {
     if (behind !== 0 && missing !== null) parts.push(bytes(missing));
     text(slots["lag-under"], parts.join(" · "));
     attribute(slots["lag-under"], "title", parts.length && old !== null ? `The oldest pending item is at most ${duration(old)} old` : null);
+  }
+
+  measure(view, entry) {
+    const { slots } = view;
+    const past = track(entry.id);
+    const rate = past.rate("messages"), speed = past.rate("bytes");
+    text(slots.rate, rate === null ? "unknown" : `${perSecond(rate)}/s`);
+    slots.rate.classList.toggle("unknown", rate === null);
+    text(slots["rate-under"], speed === null ? "" : `${bytes(speed)}/s`);
     const begin = plotBegin();
     if (view.drawn !== begin || view.loaded !== historyLoads) {
       Object.assign(view, { drawn: begin, loaded: historyLoads });
       view.ratePlot.draw(past.rates("messages", begin), begin);
-      view.lagPlot.draw(past.levels("lag", begin), begin);
+      if (entry.applied) view.lagPlot.draw(past.levels("lag", begin), begin);
     }
     attribute(slots["rate-under"], "title", view.ratePlot.peak === null ? null : `at most ${perSecond(view.ratePlot.peak)}/s in the last 5 minutes`);
   }

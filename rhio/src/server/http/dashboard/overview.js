@@ -38,6 +38,7 @@ function verdictWords(status, found) {
   switch (health.status) {
     case "Running":
       if (isIdle(status)) return "Running, with nothing to replicate";
+      if (subscriberSummary(status)) return `Running, with ${subscriberSummary(status)}`;
       return isReplicating(status) ? "Everything works" : "Running, but not everything replicates";
     case "Degraded":
       return found > 1 ? `${count(found)} problems need attention` : "One problem needs attention";
@@ -62,6 +63,7 @@ function verdictMore(status) {
     if (status.publications.length) parts.push(`${active(status.publications)} of ${many(status.publications.length, "publication", "publications")} active`);
     const { collections = [] } = status, ready = collections.filter(({ state }) => state === "ready").length;
     if (collections.length) parts.push(`${ready} of ${many(collections.length, "collection", "collections")} ready`);
+    if (status.health.status !== "Running" && subscriberSummary(status)) parts.push(subscriberSummary(status));
     if (!status.health.ready) parts.push("readiness check fails");
   }
   return parts.join(" · ");
@@ -70,7 +72,9 @@ function verdictMore(status) {
 function showVerdict(status) {
   const { health } = status;
   const box = byId("verdict"), found = faults();
-  attribute(box, "data-verdict", health.status);
+  // A lagging subscriber does not degrade this node's health, but the page must not look green.
+  const hasLag = health.status === "Running" && subscriberSummary(status) !== "";
+  attribute(box, "data-verdict", hasLag ? "Degraded" : health.status);
   text(byId("verdict-text"), verdictWords(status, found.length));
   text(byId("verdict-more"), verdictMore(status));
   show(byId("retry"), false);
@@ -88,7 +92,8 @@ function showVerdict(status) {
   show(byId("problems"), found.length > 0);
   show(byId("problems-more"), found.length > MOST_PROBLEMS);
   text(byId("problems-more"), allProblems ? "Show fewer" : `Show all ${count(found.length)}`);
-  mark(health.status, { Running: "works", Degraded: "degraded", Error: "error" }[health.status] ?? health.status);
+  if (hasLag) mark("Degraded", subscriberSummary(status));
+  else mark(health.status, { Running: "works", Degraded: "degraded", Error: "error" }[health.status] ?? health.status);
 }
 
 /** The tab shows the verdict too. */
@@ -130,8 +135,7 @@ function showNode(status) {
     ["Started", { time: status.started }],
     ["Listens on UDP", status.listens.join(", ") || "nothing"],
     ["Send rate limit", rateLimit(status.rate_limit)],
-    ["Operations held", status.operations.count === null ? null : count(status.operations.count)],
-    ["Objects known", `${many(status.blobs.count, "object", "objects")}, ${bytes(status.blobs.bytes)}`],
+    ...(status.blobs.count ? [["Stored in buckets", `${many(status.blobs.count, "object", "objects")}, ${bytes(status.blobs.bytes)}`]] : []),
   ]);
 }
 
@@ -150,7 +154,7 @@ class Tile {
 const tiles = {
   in: new Tile("in", "Replicated in", (value) => `${bytes(value)}/s`),
   out: new Tile("out", "Published", (value) => `${bytes(value)}/s`),
-  behind: new Tile("behind", "Maximum lag", (value) => (value === 0 ? "up to date" : `${duration(value)} behind`)),
+  behind: new Tile("behind", "Lag of subscriptions", (value) => (value === 0 ? "up to date" : `${duration(value)} behind`)),
   peers: new Tile("peers"),
 };
 
@@ -200,7 +204,7 @@ function showTiles(status) {
   show(tiles.peers.root, status.peers.length > 0);
   tiles.peers.set(`${count(connected)} of ${count(status.peers.length)}`,
     missed ? `${count(missed)} unreachable`
-      : !trips.length ? "no connection needed" : fastest === slowest ? `round trip ${slowest}` : `round trip ${fastest} to ${slowest}`);
+      : !trips.length ? "" : fastest === slowest ? `round trip ${slowest}` : `round trip ${fastest} to ${slowest}`);
   dots.show(status.peers.slice(0, MOST_DOTS), (peer) => peer.public_key, ({ root }, peer) => {
     attribute(root, "data-state", peerState(peer));
     attribute(root, "title", `${peerName(peer)}: ${PEER_STATES[peerState(peer)].toLowerCase()}`);
@@ -220,6 +224,7 @@ function render() {
   showTiles(status);
   showPatterns(status.patterns ?? []);
   subscriptions.show(status.subscriptions);
+  showSubscribers(status.subscribers ?? []);
   publications.show(status.publications);
   show(byId("objects"), [...status.subscriptions, ...status.publications].some((entry) => entry.kind === "bucket"));
   showCollections(status.collections ?? []);

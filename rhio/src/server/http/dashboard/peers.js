@@ -1,7 +1,8 @@
 // ---- Peers.
 
 const PEER_STATES = { connected: "Connected", apart: "Not connected", dialling: "Dialling", idle: "Idle" };
-const peerState = (peer) => (peer.connected ? "connected" : peer.wanted ? "apart" : peer.dialling ? "dialling" : "idle");
+const isDirectSubscriber = (peer) => status.subscribers?.some((one) => one.public_key === peer.public_key && one.publications > 0 && !one.via);
+const peerState = (peer) => (peer.connected ? "connected" : peer.wanted || isDirectSubscriber(peer) ? "apart" : peer.dialling ? "dialling" : "idle");
 const addressesOf = (peer) => [...new Set([...peer.addresses, ...peer.learnt_addresses.map(({ address }) => address)])];
 
 function clockSkew(skew) {
@@ -20,7 +21,7 @@ function showPeer(view, peer) {
   text(slots["toggle-name"], `Details of ${peerName(peer)}`);
   text(slots.how, peer.connected
     ? { in: "inbound, ", out: "outbound, " }[peer.direction] ?? "since "
-    : peer.wanted ? "needed by a subscription; retrying" : peer.dialling ? "not connected; retrying" : "no subscription needs this peer");
+    : peer.wanted ? "needed by a subscription; retrying" : peer.dialling ? "not connected; retrying" : "this node does not dial it");
   when(slots.since, peer.connected ? peer.connected_since : null);
   text(slots.address, peer.path === "relayed" ? `via ${peer.remote_address}` : peer.remote_address ?? (addressesOf(peer).slice(0, 2).join(", ") || "none known"));
   text(slots.trip, peer.round_trip_seconds === null ? (peer.connected ? "unknown" : "–") : roundTrip(peer.round_trip_seconds));
@@ -49,9 +50,9 @@ const peers = new List(slots(byId("peers")).table, "t-peer", (view) => {
       ["Configured addresses", peer.addresses.join(", ") || (peer.configured ? "none; inbound only" : "none; it is not in the configuration")],
       ["Discovered addresses", peer.learnt_addresses.map(({ address, origin }) =>
         `${address} (${origin === "nearby" ? "mDNS" : "advertised"})`).join(", ") || "none"],
-      ["Replicas", peer.holds.map(({ author, log, name, messages }) =>
-        author === peer.public_key ? `${name ?? key10(log)}: ${count(messages)} messages`
-          : `${name ?? key10(log)} of ${nameOf(author)}: its subscribed part of ${count(messages)} messages`).join("; ") || "none advertised"],
+      ["Can serve", peer.holds.map(({ author, log, name, messages }) =>
+        author === peer.public_key ? `${name ?? key10(log)}: ${many(messages, "item", "items")}`
+          : `${name ?? key10(log)} of ${nameOf(author)}: its subscribed part of ${many(messages, "item", "items")}`).join("; ") || "nothing advertised"],
       ["Bytes saved", Object.entries(peer.saved_bytes ?? {}).filter(([, saved]) => saved > 0)
         .map(([method, saved]) => `${bytes(saved)} (${method})`).join(", ") || "none"],
       ["Connections since start", count(peer.connects)],

@@ -7,7 +7,7 @@ const LONGEST_PRESS = 3000;
 const SPAN = 300, STEP = 3;
 /** A list longer than this can be filtered. */
 const LONG_LIST = 8;
-const MOST_PROBLEMS = 5, MOST_TRANSFERS = 15, MOST_DOTS = 24, MOST_LISTED = 5;
+const MOST_PROBLEMS = 5, MOST_TRANSFERS = 15, MOST_DOTS = 24, MOST_LISTED = 5, MOST_SUBSCRIBERS = 10;
 /** A pattern with more entries is folded, and lists at most this many. */
 const MAX_PER_PATTERN = 10;
 /** Seconds of lag from which an entry of a folded pattern is listed. */
