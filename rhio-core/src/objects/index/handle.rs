@@ -89,8 +89,9 @@ impl Index {
         self.0.cache_rows
     }
 
-    pub(super) fn new_scratch_table(&self) -> TableId {
-        self.0.next_spilled.fetch_add(1, Ordering::Relaxed)
+    /// The first of `count` unused table ids.
+    pub(super) fn new_scratch_tables(&self, count: TableId) -> TableId {
+        self.0.next_spilled.fetch_add(count, Ordering::Relaxed)
     }
 
     fn call<T: Default>(&self, call: impl FnOnce(&mut dyn Store) -> Result<T, StoreError>) -> T {

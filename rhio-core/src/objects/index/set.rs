@@ -105,7 +105,7 @@ impl<T: Element> Set<T> {
     }
 
     fn store(&mut self, element: T) -> bool {
-        let table = *self.table.get_or_insert_with(|| self.index.new_scratch_table());
+        let table = *self.table.get_or_insert_with(|| self.index.new_scratch_tables(1));
         let is_new = self.index.put(table, &element.encode(), &[]);
         self.stored += usize::from(is_new);
         is_new

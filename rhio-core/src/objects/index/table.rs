@@ -97,6 +97,11 @@ impl<V: Row> ObjectTable<V> {
         Self::restore(index, first, TableState::default())
     }
 
+    /// A table that is not restored with the index.
+    pub fn scratch(index: &Index) -> Self {
+        Self::new(index, index.new_scratch_tables(4))
+    }
+
     pub fn restore(index: &Index, first: TableId, state: TableState) -> Self {
         Self {
             index: index.clone(),

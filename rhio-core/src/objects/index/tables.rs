@@ -20,5 +20,5 @@ pub const KEPT_NAMES: TableId = 19;
 pub const FIRST_SCRATCH: TableId = 64;
 /// The objects in an author's bucket that came from a peer.
 pub const FOREIGN: TableId = FIRST_SCRATCH;
-/// The first of those that are given to sets which outgrow memory.
+/// The first of those that are given to sets and tables which outgrow memory.
 pub const FIRST_SPILLED: TableId = 128;

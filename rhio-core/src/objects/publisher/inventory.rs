@@ -203,6 +203,10 @@ impl Inventory {
         }
     }
 
+    pub(super) fn index(&self) -> &Index {
+        &self.index
+    }
+
     pub(super) fn index_failure(&self) -> Option<StoreError> {
         self.index.failure()
     }

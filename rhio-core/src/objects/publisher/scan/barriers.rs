@@ -249,7 +249,7 @@ impl ScanScheduler {
             None if table.next.is_empty() => barriers.due.push_back(name.clone()),
             None => {}
         }
-        barriers.overflow.exempt.remove(&key);
+        barriers.overflow.on_held(&key);
         barriers.held.entry(key.clone()).or_insert(false);
         table.next.push((key, Held { entry, is_deferred: false }));
         self.waiting.extend(barriers.release(&name));
@@ -302,7 +302,7 @@ impl ScanScheduler {
         let observed = inventory.compare(&seen.key, seen.size, seen.modified, &seen.etag);
         // Subscribers wait for an object that is logged as unreadable.
         if matches!(observed, Observed::New | Observed::Changed) && !inventory.is_unread(&seen.key) {
-            let is_exempt = self.busy.contains(&seen.key) || self.barriers.overflow.exempt.contains(&seen.key);
+            let is_exempt = self.busy.contains(&seen.key) || self.barriers.overflow.is_exempt(&seen.key);
             if !is_exempt && self.is_congested() && self.barriers.markers.contains(seen.key.as_str()) {
                 if let Some(key) = self.barriers.overflow.offer(seen) {
                     self.skip_marker(&key);
@@ -361,7 +361,7 @@ impl ScanScheduler {
             let key = seen.key.clone();
             if !inventory.is_current(&key, seen.size, seen.modified, &seen.etag) && !inventory.is_unread(&key) {
                 if inventory.holds(&key) && !self.barriers.holds(&key) {
-                    self.barriers.overflow.exempt.insert(key.clone());
+                    self.barriers.overflow.exempt(inventory.index(), &key);
                 }
                 self.on_new_version(inventory, seen, now_ms);
             }
@@ -373,7 +373,7 @@ impl ScanScheduler {
     pub fn end_table_listing(&mut self) {
         let admitted = self.barriers.overflow.take();
         if admitted.is_empty() && !self.is_congested() {
-            self.barriers.overflow.exempt.clear();
+            self.barriers.overflow.clear_exemptions();
         }
         for seen in admitted {
             self.await_listed(&seen);

@@ -4,13 +4,15 @@
 //! of inner tables, and then the lowest ranks. None of them waits for one that is left out, so each listing makes progress.
 //!
 //! The exception is a logged marker that differs from every listing, although reading it finds nothing to log. It would be
-//! chosen each time, so after the first it is exempt from the choice. It is never held.
+//! chosen each time, so after the first it is exempt from the choice. It is held only if it is rewritten. If that happens to
+//! many, all exemptions end.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::ScannedObject;
 use crate::object::ObjectKey;
+use crate::objects::index::{Index, Set, key_prefix};
 use crate::objects::markers::{self, Rank};
 
 /// The most markers that one listing admits.
@@ -20,8 +22,10 @@ pub(super) const MAX_ADMITTED: usize = 5_000;
 pub(super) struct Overflow {
     /// By the length of the table's name, rank and key.
     candidates: BTreeMap<(Reverse<usize>, Rank, ObjectKey), ScannedObject>,
-    /// The logged markers that were admitted, and have not been held since.
-    pub exempt: BTreeSet<ObjectKey>,
+    /// The key hashes of the logged markers that were admitted, and have not been held since. A collision admits one more.
+    exempt: Option<Set<u64>>,
+    /// The exempt markers that have been held since the last listing ended.
+    rewritten: usize,
 }
 
 impl Overflow {
@@ -36,7 +40,28 @@ impl Overflow {
         self.candidates.pop_last().map(|(_, seen)| seen.key)
     }
 
+    pub fn is_exempt(&self, key: &ObjectKey) -> bool {
+        self.exempt.as_ref().is_some_and(|exempt| exempt.contains(&key_prefix(key)))
+    }
+
+    pub fn exempt(&mut self, index: &Index, key: &ObjectKey) {
+        self.exempt.get_or_insert_with(|| Set::scratch(index)).insert(key_prefix(key));
+    }
+
+    pub fn clear_exemptions(&mut self) {
+        self.exempt.iter_mut().for_each(Set::clear);
+    }
+
+    pub fn on_held(&mut self, key: &ObjectKey) {
+        self.rewritten += usize::from(self.exempt.as_mut().is_some_and(|exempt| exempt.remove(&key_prefix(key))));
+        if self.rewritten > MAX_ADMITTED {
+            self.clear_exemptions();
+        }
+    }
+
+    /// Ends a listing, and returns the markers that it admits.
     pub fn take(&mut self) -> Vec<ScannedObject> {
+        self.rewritten = 0;
         std::mem::take(&mut self.candidates).into_values().collect()
     }
 }

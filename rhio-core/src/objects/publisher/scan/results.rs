@@ -60,7 +60,7 @@ impl ScanScheduler {
         match result {
             ScanResult::Put(put) => {
                 if let ScanRequest::Read { seen, .. } = &request {
-                    self.compare_versions(seen, (put.size, put.modified, &put.etag));
+                    self.compare_versions(inventory, seen, (put.size, put.modified, &put.etag));
                 }
                 self.accept(inventory, put);
             }

@@ -73,17 +73,22 @@ impl Daemon {
         }
     }
 
-    fn list_tables(&mut self, objects: &[ScannedObject], respond: &impl Fn(&ScanRequest) -> ScanResult) {
-        while let Some(prefix) = self.author.scheduler.begin_table_listing(&self.author.inventory) {
-            let listed: Vec<_> = objects.iter().filter(|seen| seen.key.as_str().starts_with(&prefix)).collect();
-            for page in listed.chunks(PAGE) {
-                self.work(respond);
-                let Author { scheduler, inventory, now } = &mut self.author;
-                page.iter().for_each(|seen| scheduler.see_in_table(inventory, (*seen).clone(), *now));
-            }
-            self.author.scheduler.end_table_listing();
+    /// Returns whether a listing was due.
+    fn list_table(&mut self, objects: &[ScannedObject], respond: &impl Fn(&ScanRequest) -> ScanResult) -> bool {
+        let Some(prefix) = self.author.scheduler.begin_table_listing(&self.author.inventory) else { return false };
+        let listed: Vec<_> = objects.iter().filter(|seen| seen.key.as_str().starts_with(&prefix)).collect();
+        for page in listed.chunks(PAGE) {
             self.work(respond);
+            let Author { scheduler, inventory, now } = &mut self.author;
+            page.iter().for_each(|seen| scheduler.see_in_table(inventory, (*seen).clone(), *now));
         }
+        self.author.scheduler.end_table_listing();
+        self.work(respond);
+        true
+    }
+
+    fn list_tables(&mut self, objects: &[ScannedObject], respond: &impl Fn(&ScanRequest) -> ScanResult) {
+        while self.list_table(objects, respond) {}
     }
 
     fn list(&mut self, objects: &[ScannedObject], respond: &impl Fn(&ScanRequest) -> ScanResult) {
@@ -285,6 +290,48 @@ fn markers_that_differ_from_every_listing_starve_no_others() {
 }
 
 #[test]
+fn markers_that_differed_from_every_listing_are_not_all_held_once_rewritten() {
+    let commits = objects(4 * MAX_ADMITTED + MANY_MARKERS, |number| format!("t/_delta_log/{number:05}.json"));
+    let (old, new) = commits.split_at(4 * MAX_ADMITTED);
+    let listed = [rewritten(old).as_slice(), new].concat();
+    let respond = bucket(&commits);
+    let mut daemon = Daemon::restarted(old);
+    new.iter().for_each(|seen| daemon.author.scheduler.hint(seen.key.clone()));
+    daemon.work(&respond);
+    // Each listing exempts as many as it admits.
+    for _ in 0..3 {
+        assert!(daemon.list_table(&listed, &respond));
+    }
+    daemon.list_tables(&listed, &bucket(&listed));
+    assert!(daemon.logged == puts(&listed));
+    assert!(daemon.peak <= MAX_HELD + 2 * MAX_ADMITTED, "{}", daemon.peak);
+}
+
+#[test]
+fn mismatches_of_markers_move_to_the_index_and_hide_no_rewrite() {
+    let count = MAX_MISMATCHES + PAGE;
+    let mut served = objects(count, |number| format!("t{number:05}/_SUCCESS"));
+    let mut listed = rewritten(&served);
+    let mut daemon = Daemon::restarted(&served);
+    for _ in 0..2 {
+        daemon.sync(&listed, &bucket(&served));
+    }
+    daemon.sync(&listed, &|request: &ScanRequest| panic!("{request:?}"));
+    assert_eq!(daemon.author.scheduler.mismatches.in_memory(), MAX_MISMATCHES);
+    assert_eq!(daemon.author.scheduler.version_mismatches(), Some((&served[0].key, count)));
+
+    let table = ["data", "_SUCCESS"].map(|name| seen(&format!("t{:05}/{name}", count - 1), 3));
+    for objects in [&mut served, &mut listed] {
+        objects.pop();
+        objects.extend(table.iter().rev().cloned());
+    }
+    daemon.sync(&listed, &bucket(&served));
+    daemon.logged.retain(|entry| matches!(entry, CatalogEntry::Put(_)));
+    assert_eq!(daemon.logged, puts(&table));
+    assert_eq!(daemon.author.scheduler.version_mismatches(), Some((&served[0].key, count - 1)));
+}
+
+#[test]
 fn untracked_failures_are_logged_block_nothing_and_share_a_backoff() {
     let count = MAX_PENDING + MAX_LOGGED + PAGE;
     let mut all = objects(count, |number| format!("ice/{number:05}"));
@@ -324,7 +371,7 @@ fn untracked_failures_are_logged_block_nothing_and_share_a_backoff() {
 fn beyond_the_tracked_mismatches_size_and_etag_decide() {
     let mut author = Author::new(&[], QUIET_PERIOD_MS);
     for listed in objects(MAX_MISMATCHES, |number| number.to_string()) {
-        author.scheduler.compare_versions(&listed, (1, 2, "e1"));
+        author.scheduler.compare_versions(&author.inventory, &listed, (1, 2, "e1"));
     }
     let reads = Cell::new(0);
     // The server reports the time of its response.
