@@ -287,9 +287,12 @@ impl Overview {
     /// The response of `/api/v1/status`.
     pub async fn status(&self) -> model::NodeStatus {
         let configured = self.configured();
-        let subscribers = async { Some(self.leading()?.router.subscribers().await) };
-        let (operations, under_replicated, report) =
-            tokio::join!(self.operation_count(), configured.redundancy.status(self.nats()), subscribers);
+        // Boxed, because each caller would copy these large futures on the stack.
+        let (operations, under_replicated, report) = tokio::join!(
+            Box::pin(self.operation_count()),
+            Box::pin(configured.redundancy.status(self.nats())),
+            Box::pin(async { Some(self.leading()?.router.subscribers().await) }),
+        );
         let report = report.unwrap_or_default();
         let revision = self.reload.revision().filter(|_| self.is_serving());
         let status = self.snapshot();
