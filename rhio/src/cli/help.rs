@@ -183,7 +183,7 @@ nothing, and a long resync continues after the command returns."
 pub const VERIFY_HELP: &str = "\
 Run it against the subscriber. It names what is missing, extra, altered or out of order, and allows
 for retention, filters and writes in progress. It changes nothing, and only digests cross the link.
-A pattern also fails if it is not current, has refused something or matches nothing.
+A pattern also fails if it is not current, leaves out data of the author or matches nothing.
 To check a proof file, use `rhio proof verify`.
 
 Exit status:

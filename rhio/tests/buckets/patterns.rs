@@ -93,6 +93,22 @@ async fn verify_covers_a_new_bucket_and_fails_for_one_that_is_left_out() {
 }
 
 #[tokio::test]
+async fn a_pattern_is_equal_with_an_empty_bucket_unless_all_are_empty() {
+    let (mut a, mut b) = pair(Kind::Folder, Kind::Folder).await;
+    a.create_bucket("cam-empty").await;
+    start(&mut a, &mut b).await;
+    eventually!(SOON, "the refusal", {
+        let verified = b.rhio.cli(&["verify", "cam-*"]).await;
+        assert!(!verified.status.success(), "{verified:?}");
+        String::from_utf8_lossy(&verified.stderr).contains("nothing was compared")
+    });
+    add(&a, "cam-1").await;
+    wait_for_keys(&b, "cam-1", &["k"]).await;
+    assert!(b.rhio.cli_ok(&["verify", "cam-*"]).await.contains("cam-empty: equal"));
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_denied_listing_is_reported_and_other_entries_continue() {
     let (mut a, mut b) = pair(Kind::S3, Kind::Folder).await;
     configure(&mut a, &[&b], &json!({ "publish": { "s3_buckets": ["cam-1", "cam-*"] } }));

@@ -126,6 +126,7 @@ async fn move_and_back(a: &Cluster, b: &Cluster, streams: usize) {
     expect(b, "promote --all", 0, &total("promoted")).await;
     expect(b, "promote --all", 0, &total("promoted")).await;
     expect(b, "promote --all --dry-run", 1, "nothing to promote").await;
+    expect(b, "promote --all --dry-run", 1, "would promote 0 consumers").await;
     consume(b, streams, "2").await;
     for index in 0..streams {
         publish(b, &format!("s{index}"), &[], "3").await;

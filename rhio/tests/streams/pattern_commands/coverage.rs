@@ -43,6 +43,24 @@ async fn a_stream_that_is_created_just_before_a_command_is_covered() {
 }
 
 #[tokio::test]
+async fn a_pattern_is_equal_with_empty_sources_unless_all_are_empty() {
+    let (a, b) = failover_sites(1).await;
+    expect(&a, "verify all", 1, "nothing was compared").await;
+    a.create_stream("EMPTY", &["empty"]).await;
+    add_stream(&context(&b).await, 1).await;
+    wait_for_state(&a, "active", 3).await;
+    wait_for_state(&b, "active", 3).await;
+    expect(&a, "verify all", 0, "all:S1: equal (2 compared").await;
+    expect(&b, "verify all", 0, "all:EMPTY: equal (0 compared").await;
+    expect(&b, "verify all:EMPTY", 1, "nothing was compared").await;
+
+    expect(&b, "pause all:EMPTY", 0, "is paused").await;
+    publish(&a, "empty", &[], "1").await;
+    expect(&b, "verify all", 1, "all:EMPTY: unknown").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_stream_that_appears_during_a_promotion_fails_it() {
     let (a, b) = failover_sites(1).await;
     let client = b.client().await;

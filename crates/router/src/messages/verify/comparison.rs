@@ -9,19 +9,28 @@ use rhio_core::messages::verify::matches::MatchedSequences;
 use rhio_nats::source::SourceStream;
 
 use super::{destination_pass, source, source_pass};
+use crate::messages::description::DescribedStream;
 use crate::messages::{Context, Subscription};
 use crate::runtime::progress::Progress;
 
 /// Compares what the source holds when the call starts. Writes nothing. Without `deep`, payloads are compared by size.
-pub async fn run(cx: &Context, subscription: &Subscription, deep: bool, progress: &Progress) -> Verification {
+/// With `allows_empty`, a whole stream that has nothing to replicate is equal.
+pub async fn run(
+    cx: &Context,
+    subscription: &Subscription,
+    deep: bool,
+    allows_empty: bool,
+    progress: &Progress,
+) -> Verification {
     let mut report = Verification::new(subscription.display_name(), deep);
-    let outcome = Box::pin(compare(cx, subscription, &mut report, progress)).await;
+    let outcome = Box::pin(compare(cx, subscription, allows_empty, &mut report, progress)).await;
     report.finish(outcome.err().map(|error| error.to_string()))
 }
 
 async fn compare(
     cx: &Context,
     subscription: &Subscription,
+    allows_empty: bool,
     report: &mut Verification,
     progress: &Progress,
 ) -> Result<()> {
@@ -64,13 +73,22 @@ async fn compare(
         "the subscription is {state} (messages not replicated yet: {}); see 'rhio status'",
         report.in_flight
     );
-    if report.compared + report.difference_count() == 0 {
+    let is_empty = allows_empty && sources.iter().all(|source| is_empty(cx, subscription, &source.stream));
+    if report.compared + report.difference_count() == 0 && !is_empty {
         // Under a small limit, continuous writes can replace every message during the comparison.
         let has_newer_messages = sources.iter().any(|source| source.has_newer_messages(&streams));
         ensure!(has_newer_messages, "nothing was compared: {}", why_empty(subscription, &sources));
         report.notes.push("newer messages were replicated, and replaced these before they were compared".to_owned());
     }
     Ok(())
+}
+
+/// Whether a whole source stream has no messages, or is a copy of this node's stream that nobody has written to.
+fn is_empty(cx: &Context, subscription: &Subscription, source: &DescribedStream) -> bool {
+    let is_own_stream =
+        subscription.create().is_none() && !cx.registry.publications_of(&subscription.stream).is_empty();
+    let has_signed_nothing = source.unsigned == Some(0) && source.logs.iter().all(|log| log.head.is_none());
+    subscription.source_stream.is_some() && (source.last_published == 0 || is_own_stream && has_signed_nothing)
 }
 
 fn why_empty(subscription: &Subscription, sources: &[source::Source<'_>]) -> String {

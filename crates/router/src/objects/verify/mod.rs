@@ -43,14 +43,21 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Compares a subscription's destination with its source. `deep` rehashes every copy.
-pub async fn run(cx: &Context, subscription: &BucketSubscription, deep: bool, progress: &Progress) -> Verification {
+/// Compares a subscription's destination with its source. `deep` rehashes every copy. With `allows_empty`, a whole
+/// bucket that has nothing to replicate is equal.
+pub async fn run(
+    cx: &Context,
+    subscription: &BucketSubscription,
+    deep: bool,
+    allows_empty: bool,
+    progress: &Progress,
+) -> Verification {
     let name = subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned());
     let mut report = Report::new(Verification::new(name, deep), subscription.keys.local_prefix.clone());
     if let Err(error) = Box::pin(compare(cx, subscription, &mut report, progress)).await {
         report.abort(&error);
     }
-    report.finish(subscription.control.is_paused())
+    report.finish(subscription.control.is_paused(), allows_empty && subscription.keys.prefix.is_empty())
 }
 
 async fn compare(
@@ -62,8 +69,9 @@ async fn compare(
     ensure!(subscription.has_bucket(), "the subscription has no 'local_bucket'");
     progress.phase("waiting for the catalog", None);
     match await_catalog(cx, subscription).await {
-        Ok(0) => {}
-        Ok(unsigned) => match author_backlog(subscription) {
+        Ok(Some(0)) => report.is_catalog_current = true,
+        Ok(None) => {}
+        Ok(Some(unsigned)) => match author_backlog(subscription) {
             Some(stuck) => report.inconclusive(stuck.to_string()),
             None => report.verification.notes.push(format!("changes that the author has yet to publish: {unsigned}")),
         },
@@ -210,7 +218,7 @@ async fn author_state(cx: &Context, subscription: &BucketSubscription) -> Result
 
 /// Waits until the local catalog is complete and has reached the author's head. Returns the number of changes that the
 /// author has noticed but not signed.
-async fn await_catalog(cx: &Context, subscription: &BucketSubscription) -> Result<u64> {
+async fn await_catalog(cx: &Context, subscription: &BucketSubscription) -> Result<Option<u64>> {
     let state = author_state(cx, subscription).await?;
     let mut deadline = Instant::now() + STALL_TIMEOUT;
     let mut before = 0;
@@ -218,7 +226,7 @@ async fn await_catalog(cx: &Context, subscription: &BucketSubscription) -> Resul
         let is_same_log = subscription.catalog() == Some(state.descriptor.id());
         let (received, is_complete) = query(subscription, |plan| (plan.received(), plan.is_complete())).await?;
         if is_same_log && is_complete && received >= state.total.items {
-            return Ok(state.pending.unwrap_or(0));
+            return Ok(state.pending);
         }
         // A large catalog takes minutes.
         if is_same_log && std::mem::replace(&mut before, received) < received && received < state.total.items {

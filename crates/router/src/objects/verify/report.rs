@@ -26,6 +26,8 @@ pub enum Finding {
 
 pub struct Report {
     pub verification: Verification,
+    /// The author has confirmed that its catalog lacks no change.
+    pub is_catalog_current: bool,
     local_prefix: String,
     /// The first reason why the copy cannot be called equal.
     unknown: Option<String>,
@@ -36,7 +38,7 @@ pub struct Report {
 
 impl Report {
     pub fn new(verification: Verification, local_prefix: String) -> Self {
-        Self { verification, local_prefix, unknown: None, behind: 0, kept: 0, errors: 0 }
+        Self { verification, is_catalog_current: false, local_prefix, unknown: None, behind: 0, kept: 0, errors: 0 }
     }
 
     pub fn inconclusive(&mut self, reason: String) {
@@ -81,7 +83,9 @@ impl Report {
         }
     }
 
-    pub fn finish(mut self, is_paused: bool) -> Verification {
+    pub fn finish(mut self, is_paused: bool, allows_empty: bool) -> Verification {
+        let is_empty =
+            allows_empty && self.is_catalog_current && self.verification.excused + self.verification.in_flight == 0;
         let behind = self.behind;
         let kept = self.kept;
         self.verification.in_flight += behind;
@@ -91,7 +95,7 @@ impl Report {
         } else if behind > 0 {
             self.inconclusive(format!("the copy is still catching up; objects to transfer: {behind}"));
         }
-        if self.verification.compared == 0 {
+        if self.verification.compared == 0 && !is_empty {
             self.inconclusive("no object was compared; check the bucket, prefixes and pins at both ends".to_owned());
         }
         if kept > 0 {

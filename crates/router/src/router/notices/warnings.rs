@@ -165,5 +165,8 @@ pub async fn annotate(
         Err(_) => {}
     }
     verification.notes.extend(warnings.iter().map(|warning| warning.diagnostic.to_string()));
+    if verification.result == Comparison::Equal && verification.compared == 0 && !warnings.is_empty() {
+        return verification.finish(Some("nothing was compared".to_owned()));
+    }
     verification
 }

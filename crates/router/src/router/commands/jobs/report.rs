@@ -89,7 +89,8 @@ fn totals(kind: &JobKind, job: &Job, total: usize) -> String {
         }
         JobKind::Promote { .. } | JobKind::Demote { .. } => {
             let done = || job.moves.iter().filter(|one| !fails_readiness_check(kind, one));
-            let moved = || done().flat_map(|one| &one.consumers).filter(|one| is_moved(one));
+            let moved =
+                || done().flat_map(|one| &one.consumers).filter(|one| is_moved(one) && !is_already_active(kind, one));
             let consumers = counted(moved().count() as u64, "consumer");
             let mut facts = vec![format!("{} of {total} subscriptions: {} {consumers}", done().count(), verb(kind))];
             let unknown = moved().filter(|one| one.replayed.is_some() && one.skipped.is_none()).count();
@@ -136,9 +137,19 @@ fn is_moved(consumer: &MovedConsumer) -> bool {
     matches!(consumer.role, ConsumerRole::Following | ConsumerRole::Promoted)
 }
 
+/// Whether a dry run has found a consumer that a promotion would leave as it is. Such a one has no `replayed`.
+pub fn is_already_active(kind: &JobKind, consumer: &MovedConsumer) -> bool {
+    matches!(kind, JobKind::Promote { dry_run: true, .. })
+        && consumer.role == ConsumerRole::Promoted
+        && consumer.replayed.is_none()
+}
+
 fn move_lines(kind: &JobKind, moved: &Move) -> Vec<String> {
     let verb = verb(kind);
-    let count = counted(moved.consumers.iter().filter(|one| is_moved(one)).count() as u64, "consumer");
+    let count = counted(
+        moved.consumers.iter().filter(|one| is_moved(one) && !is_already_active(kind, one)).count() as u64,
+        "consumer",
+    );
     let Move { subscription, stream, .. } = moved;
     let mut lines = vec![if fails_readiness_check(kind, moved) {
         format!("{subscription}: the standby is not ready to take over stream '{stream}'")

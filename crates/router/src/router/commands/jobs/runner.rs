@@ -61,6 +61,7 @@ pub async fn start(router: &Router, name: &str, kind: JobKind, wait: Duration) -
             reconciler: Arc::clone(reconciler),
             listings: Arc::clone(listings),
             refreshed,
+            allows_empty: scope.has_whole_pattern,
             scan_lock: Arc::clone(&jobs.scan_lock),
             batch: Batch::default(),
             entry,
@@ -83,6 +84,8 @@ struct Runner {
     listings: Arc<Listings>,
     /// From the start of the job.
     refreshed: Refreshed,
+    /// Some of a pattern's sources may be empty, as long as the verification compares anything.
+    allows_empty: bool,
     scan_lock: Arc<Mutex<()>>,
     batch: Batch,
     entry: Arc<JobEntry>,
@@ -117,6 +120,7 @@ impl Runner {
         if !kind.needs_source() {
             scope.notes.append(&mut scope.gaps);
         }
+        job.errors.extend(scope.nothing_compared(&job));
         job.errors.extend(scope.nothing_moved(kind, &job));
         job.errors.splice(..0, scope.gaps);
         self.forget_stopped();
@@ -187,14 +191,16 @@ impl Runner {
             }
             (&JobKind::Verify { deep }, Target::Stream(entry)) => {
                 let _guard = self.lock_scans(progress).await;
-                let verification = Box::pin(messages::verify::run(cx, entry, deep, progress)).await;
+                let verification = Box::pin(messages::verify::run(cx, entry, deep, self.allows_empty, progress)).await;
                 let verification = Box::pin(consumers::verify_backlog(cx, entry, verification, progress)).await;
                 let annotating = Box::pin(annotate(&self.contexts, entry.author, stream_scope(entry), verification));
                 Ok(Output::Verified(annotating.await))
             }
             (&JobKind::Verify { deep }, Target::Bucket(entry)) => {
                 let _guard = self.lock_scans(progress).await;
-                let verification = Box::pin(objects::verify::run(&self.contexts.objects, entry, deep, progress)).await;
+                let verification =
+                    Box::pin(objects::verify::run(&self.contexts.objects, entry, deep, self.allows_empty, progress))
+                        .await;
                 let annotating = Box::pin(annotate(&self.contexts, entry.author, bucket_scope(entry), verification));
                 Ok(Output::Verified(annotating.await))
             }

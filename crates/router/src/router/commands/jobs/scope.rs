@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rhio_api::CommandError;
-use rhio_api::model::{self, ConsumerRole, Job, MatchState, MovedConsumer, Pattern, PatternMatch};
+use rhio_api::model::{
+    self, Comparison, ConsumerRole, Job, MatchState, MovedConsumer, Pattern, PatternMatch, Verification,
+};
 use rhio_core::id::PublicKey;
 use rhio_core::patterns::{Match, Report};
 use rhio_core::settings::patterns::matches;
 
+use super::report::is_already_active;
 use super::{JobKind, JobPart};
 use crate::messages::consumer_state;
 use crate::router::commands::selection::{Selection, Target};
@@ -105,6 +108,13 @@ impl Scope {
         self.gaps.extend(added.map(|target| format!("{} appeared meanwhile; repeat the command", target.title())));
     }
 
+    /// The error of a verification that has found all of a pattern's sources empty.
+    pub fn nothing_compared(&self, job: &Job) -> Option<String> {
+        let is_empty = |one: &Verification| one.result == Comparison::Equal && one.compared == 0;
+        (self.has_whole_pattern && !job.verifications.is_empty() && job.verifications.iter().all(is_empty))
+            .then(|| "nothing was compared: the author has no data of its own that the pattern matches".to_owned())
+    }
+
     /// The error of a move that has found no consumer. A pattern's entry may have none, so they are judged together.
     pub fn nothing_moved(&self, kind: &JobKind, job: &Job) -> Option<String> {
         let expanded = self.targets.iter().filter_map(|target| match target {
@@ -127,8 +137,7 @@ impl Scope {
             return is_empty
                 .then(|| format!("nothing to demote: no durable consumer here matches '{}'", unmatched.join("', '")));
         };
-        // A consumer that the command leaves as it is has no `replayed`.
-        let is_moved = |it: &&MovedConsumer| it.role == ConsumerRole::Promoted && (!dry_run || it.replayed.is_some());
+        let is_moved = |it: &&MovedConsumer| it.role == ConsumerRole::Promoted && !is_already_active(kind, it);
         if job.moves.iter().any(|moved| !moved.ready) {
             None
         } else if consumers.is_empty() {
