@@ -113,7 +113,7 @@ impl Walk<'_> {
     }
 
     fn scalar(&self, text: &str, info: Option<&KeyInfo>, node: &Node) -> Json {
-        let Some(info) = info else { return json!(redact::urls(text)) };
+        let Some(info) = info else { return undeclared(text, node) };
         match info.role() {
             Role::Secret => json!(REDACTED),
             Role::Url if info.path == "nats.endpoint" => json!(redact_servers(text)),
@@ -192,6 +192,14 @@ fn typed(text: &str, info: &KeyInfo) -> Json {
     boolean.or(integer).or(number).unwrap_or_else(|| json!(redact::urls(text)))
 }
 
+/// The value of a key without a declaration of its own. Unquoted booleans and numbers keep their type.
+fn undeclared(text: &str, node: &Node) -> Json {
+    match (&node.value, serde_json::from_str(text)) {
+        (Value::Text { plain: true, .. }, Ok(value @ (Json::Bool(_) | Json::Number(_)))) => value,
+        _ => json!(redact::urls(text)),
+    }
+}
+
 /// Markdown without code marks and link targets.
 fn plain_text(markdown: &str) -> String {
     let mut parts = markdown.split("](");
@@ -200,10 +208,13 @@ fn plain_text(markdown: &str) -> String {
     first.into_iter().chain(rest).collect::<String>().replace(['`', '['], "")
 }
 
-/// A comma may be part of a password, so only one before a scheme starts the next address.
+/// A comma may be part of a password, so only one before a scheme or after `@host:port` starts the next address.
 fn redact_servers(text: &str) -> String {
     let parts: Vec<_> = text.split(',').collect();
-    let servers = parts.chunk_by(|_, next| split_scheme(next.trim()).0.is_empty());
+    let is_complete = |part: &str| {
+        part.rsplit_once(':').is_some_and(|(rest, port)| rest.contains('@') && port.parse::<u16>().is_ok())
+    };
+    let servers = parts.chunk_by(|last, next| !is_complete(last) && split_scheme(next.trim()).0.is_empty());
     servers.map(|parts| redact_url(&parts.join(","))).collect::<Vec<_>>().join(",")
 }
 

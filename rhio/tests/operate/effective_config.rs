@@ -55,6 +55,12 @@ fn each_value_names_its_source() {
     );
 }
 
+#[test]
+fn a_patterns_stream_settings_keep_their_types() {
+    let (_, shown) = config("subscribe: { streams: [{ node: a, match: '*', create: { num_replicas: 3 } }] }", &[], &[]);
+    assert_eq!(setting(&shown, "subscribe.streams[0].create.num_replicas")[0], 3);
+}
+
 /// Every secret in these tests contains "sesame". The output must not even depend on it, which rules out any encoding.
 fn assert_redacted(file: &str, variable: (&str, &str)) -> Value {
     let shown = config(file, &[variable], &[]);
@@ -87,6 +93,7 @@ tracing: { otlp_endpoint: 'http://collector', headers: { Authorization: Bearer s
 fn addresses_are_shown_without_credentials() {
     for (key, value, expected) in [
         ("nats.endpoint", "a:1,b:2", "a:1,b:2"),
+        ("nats.endpoint", "u:sesame@a:1,u:sesame@b:2", "[redacted]@a:1,[redacted]@b:2"),
         ("nats.endpoint", "sesame@a:1", "[redacted]@a:1"),
         ("nats.endpoint", "tls://me:sesame@a, tls://sesame@b", "tls://[redacted]@a,tls://[redacted]@b"),
         ("nats.endpoint", "nats://me:sesame \"/@sesame@a", "nats://[redacted]@a"),
