@@ -135,7 +135,7 @@ pub struct InviteArgs {
     #[arg(long, value_parser = name)]
     name: String,
 
-    /// How long the invite token is valid, such as 90s or 1h30m [default: 15m]
+    /// How long the invite token is valid, at most 7d [default: 15m]
     #[arg(long, value_name = "DURATION", value_parser = duration(POSITIVE_DURATION))]
     ttl: Option<Duration>,
 

@@ -286,13 +286,13 @@ impl Command {
             Self::Relay => daemon::run_relay(cli),
             // With an address, the local configuration is optional.
             Self::Status(args) if args.url.is_some() => match cli.optional_config() {
-                Ok(config) => cli.block_on(status::run(config, false, args, json)),
+                Ok(config) => cli.block_on(status::run(config, None, args, json)),
                 Err(code) => code,
             },
             Self::Status(args) => {
                 let cli = cli.or_readable_service();
                 match rhio_config::load(&cli.overrides, &rhio_config::environment()) {
-                    Ok(loaded) => cli.block_on(status::run(loaded.config, loaded.file.is_some(), args, json)),
+                    Ok(loaded) => cli.block_on(status::run(loaded.config, loaded.file, args, json)),
                     Err(error) => cli.block_on(status_fallback::run(&cli, &error, args)),
                 }
             }

@@ -1,6 +1,7 @@
 //! `rhio status`: prints the running node's status, once or continuously.
 
 use std::io::{self, IsTerminal, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -35,11 +36,11 @@ impl ExpectedNode<'_> {
 }
 
 /// Shows the status. Success means that the node is ready; with `watch`, that it was ended by a signal.
-pub async fn run(config: Config, has_file: bool, options: StatusArgs, json: bool) -> ExitCode {
+pub async fn run(config: Config, file: Option<PathBuf>, options: StatusArgs, json: bool) -> ExitCode {
     let node = NodeClient::new(config, Target { url: options.url, nats: options.nats });
     let expected = node.node_config().map_or(ExpectedNode::Any, |config| match node_key::load(config) {
         Ok(key) => ExpectedNode::Key(key.public_key()),
-        Err(_) if has_file => ExpectedNode::Configured(config),
+        Err(_) if file.is_some() => ExpectedNode::Configured(config),
         Err(_) => ExpectedNode::Any,
     });
     let mut poller = match node.status_poller() {
@@ -58,6 +59,9 @@ pub async fn run(config: Config, has_file: bool, options: StatusArgs, json: bool
         }
         Err(problem) => {
             eprintln!("error: {}\n  → {}", plain(&problem), poller.remedy());
+            if let Some(file) = file {
+                terminal::report("note", format_args!("the configuration was read from {}", file.display()));
+            }
             print_error(&format_args!("{problem}; {}", poller.remedy()), json);
             ExitCode::FAILURE
         }

@@ -1,6 +1,7 @@
 //! `rhio status` with an invalid configuration file. A running daemon has kept its previous configuration, so the intact
 //! keys usually still lead to it.
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use rhio_config::{Config, ConfigError, Salvaged};
@@ -33,7 +34,8 @@ pub async fn run(cli: &Invocation, error: &ConfigError, args: StatusArgs) -> Exi
         status.insert("error".to_owned(), rhio_key::redact::urls(&error.to_string()).into());
         print_json(&status);
     } else {
-        status::run(config, true, args, cli.json).await;
+        let file = rhio_config::find(&cli.overrides, &rhio_config::environment(), Path::new(""));
+        status::run(config, file, args, cli.json).await;
     }
     code
 }

@@ -35,4 +35,6 @@ async fn status_shows_the_error_and_the_running_daemon() {
     a.rhio.terminate().await;
     let stopped = a.rhio.cli(&["status"]).await;
     assert!(stopped.status.code() == Some(2) && !err(&stopped).contains("still running"), "{stopped:?}");
+    a.rhio.write_config_text(&valid);
+    assert!(err(&a.rhio.cli(&["status"]).await).contains("the configuration was read from"));
 }

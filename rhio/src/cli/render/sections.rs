@@ -142,7 +142,7 @@ fn error_notes(status: &NodeStatus, blocker: &Blocker, errors: &EntryErrors) -> 
     let age = errors.last_error_at.as_deref().and_then(|at| seconds_between(at, &status.time));
     let last = errors.last_error.as_deref().zip(age.filter(|age| *age < OLD_ERROR));
     last.filter(|(error, _)| !problems.iter().any(|problem| problem.problem == *error))
-        .map(|(error, age)| format!("{} ago: {error}", duration(age)))
+        .map(|(error, age)| format!("last error, {} ago: {error}", duration(age)))
         .filter(|note| !errors.obstacles.iter().any(|one| note.ends_with(&one.problem)))
         .map(|note| (Tone::Dim, note))
         .into_iter()

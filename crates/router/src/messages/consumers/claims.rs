@@ -70,7 +70,7 @@ fn claim(destination: &mut Destination<'_>, cache: &RoundCache, name: String) ->
             (ConsumerRole::Local, other_owner.map(|other_owner| format!("it belongs to subscription '{other_owner}'")))
         }
         ConsumerAction::Deleted => {
-            let reason = "it was promoted and then deleted here; run 'rhio demote' here to follow it again";
+            let reason = "it was promoted and then deleted here; run 'rhio demote NAME' here to follow it again";
             (ConsumerRole::Unsupported, Some(reason.to_owned()))
         }
         ConsumerAction::Promoted => (ConsumerRole::Promoted, None),

@@ -61,19 +61,19 @@ impl Outcome {
 
 /// How to end a conflict in which rhio cannot tell whose position is right.
 pub const CONFLICT_REMEDY: &str =
-    "run 'rhio demote' at the site whose position is wrong, then 'rhio promote --force' at the other";
+    "run 'rhio demote NAME' at the site whose position is wrong, then 'rhio promote NAME --force' at the other";
 
 /// How to end the state in which both sites are active. A consumer `succeeds` another if its position prevails.
 pub fn both_active_remedy(PromotionCandidate { local, source, .. }: &PromotionCandidate) -> &'static str {
     if local.is_drill() && !source.is_drill() {
-        "to end this site's drill, run 'rhio demote' here"
+        "to end this site's drill, run 'rhio demote NAME' here"
     } else if source.is_drill() && !local.is_drill() {
-        "to end the other site's drill, run 'rhio demote' there"
+        "to end the other site's drill, run 'rhio demote NAME' there"
     } else if source.succeeds(*local) && !local.succeeds(*source) {
-        "the other site has the newer position, so run 'rhio demote' here"
+        "the other site has the newer position, so run 'rhio demote NAME' here"
     } else if local.succeeds(*source) && !source.succeeds(*local) {
-        "this site has the newer position, so run 'rhio demote' at the other"
+        "this site has the newer position, so run 'rhio demote NAME' at the other"
     } else {
-        "run 'rhio demote' at the standby"
+        "run 'rhio demote NAME' at the standby"
     }
 }

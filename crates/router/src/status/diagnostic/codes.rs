@@ -195,11 +195,11 @@ error_codes! {
          see docs/operations/site-failover.md";
     ConsumersBothActive: "consumers-both-active" =>
         "A consumer is active at both sites, so messages can be processed twice.",
-        "run 'rhio demote' at the site whose application should stop; with one-way replication, pause or delete the \
+        "run 'rhio demote NAME' at the site whose application should stop; with one-way replication, pause or delete the \
          consumer at the source instead";
     ConsumersDiverged: "consumers-diverged" =>
         "Neither site's consumer follows the other's, because rhio cannot tell whose position is right.",
-        "run 'rhio demote' at the site whose position is wrong, then 'rhio promote --force' at the other";
+        "run 'rhio demote NAME' at the site whose position is wrong, then 'rhio promote NAME --force' at the other";
     ConsumersNotActive: "consumers-not-active" =>
         "A consumer has been paused at both sites for more than 30 seconds.",
         "run 'rhio promote' at the site where its application should run";
@@ -265,7 +265,8 @@ error_codes! {
          that firewalls allow its UDP port (docs/operations/troubleshooting.md)";
     NoAddress: "peer-no-address" =>
         "No address is known for the peer.",
-        "add 'endpoints' to the peer's entry in 'nodes', or enable discovery (docs/guides/discovery-and-relays.md)";
+        "check that the peer is running; unless it dials this node, add 'endpoints' to its entry in 'nodes', or enable \
+         discovery (docs/guides/discovery-and-relays.md)";
     PeerRefusesConnection: "peer-refuses-us" =>
         "The peer refused the connection because it does not know this node's key.",
         "add this node's public key (rhio id) to 'nodes' in the peer's configuration, or ask for a new invite if the \

@@ -222,7 +222,7 @@ fn diverged(candidate: &PromotionCandidate, proof: Option<BacklogDifference>) ->
     };
     let can_yield = source.role == Role::Demoted && !source.is_drill() && (local.is_drill() || source.succeeds(local));
     let remedy = if local.role == Role::Active && can_yield {
-        "to take the source's position, run 'rhio demote' here and promote again; to keep this one, use --force"
+        "to take the source's position, run 'rhio demote NAME' here and promote again; to keep this one, use --force"
     } else {
         CONFLICT_REMEDY
     };
@@ -239,7 +239,7 @@ fn forced_active(candidate: &PromotionCandidate) -> &'static str {
         }
         _ => {
             "is already active here and keeps its own position, so it may repeat or skip messages; to take the source's, \
-             run 'rhio demote' here and promote again"
+             run 'rhio demote NAME' here and promote again"
         }
     }
 }
@@ -260,10 +260,10 @@ pub fn source_notes(checks: &[ConsumerCheck<'_>], force: bool) -> Vec<String> {
         active.extend(candidate.is_source_current.then_some(name.as_str()));
     }
     let remedy = if force {
-        "to end a drill, run 'rhio demote' here; if their applications are gone for good, run 'rhio demote' there and \
+        "to end a drill, run 'rhio demote NAME' here; if their applications are gone for good, run 'rhio demote NAME' there and \
          repeat this command"
     } else {
-        "run 'rhio demote' there, or keep their applications stopped"
+        "run 'rhio demote NAME' there, or keep their applications stopped"
     };
     if !active.is_empty() {
         notes.insert(0, format!("the source's consumers are still active ('{}'); {remedy}", active.join("', '")));
