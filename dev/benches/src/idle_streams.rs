@@ -1,11 +1,12 @@
 //! What idle streams cost: CPU and NATS connections of both rhios and both servers, for 30 streams and for 300, and
 //! each daemon's CPU and memory for 300. One `streams` entry at each site replicates them with their consumers.
+//! Then further streams are created, and their arrival is timed.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use async_nats::jetstream;
+use async_nats::{Client, jetstream};
 use serde_json::json;
 use testkit::{Cluster, create_stream, eventually, link};
 
@@ -19,6 +20,7 @@ const CASES: [(usize, &str, &str); 2] =
 /// The keys of each daemon's CPU and memory.
 const DAEMONS: [(&str, &str); 2] =
     [("idle_author_cpu", "idle_author_memory"), ("idle_subscriber_cpu", "idle_subscriber_memory")];
+const NEW_STREAMS: usize = 5;
 
 /// Both cases run at the same time, on servers of their own.
 pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
@@ -37,10 +39,15 @@ pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
         report.add(memory, Side::Rhio, site.rhio.rss_bytes() as f64 / f64::from(1 << 20));
     }
 
-    for ((mut sites, seconds), (_, cpu, connections)) in [few, many].into_iter().zip(used).zip(CASES) {
+    for ((mut sites, seconds), (streams, cpu, connections)) in [few, many].into_iter().zip(used).zip(CASES) {
         report.add(cpu, Side::Rhio, 100.0 * seconds / elapsed);
         let open = sites.iter().map(|site| tcp_connections(site.nats.port())).sum::<anyhow::Result<usize>>()?;
         report.add(connections, Side::Rhio, open as f64);
+        if streams == CASES[1].0 {
+            for number in streams..streams + NEW_STREAMS {
+                report.add("idle_new_stream", Side::Rhio, time_new_stream(&sites, number).await?.as_secs_f64());
+            }
+        }
         for site in &mut sites {
             ensure!(site.rhio.terminate().await.code() == Some(0), "rhio {} failed", site.rhio.name());
         }
@@ -55,12 +62,7 @@ async fn start(streams: usize) -> anyhow::Result<[Cluster; 2]> {
     link(&mut a, &mut b);
     let (client_a, client_b) = (a.client().await, b.client().await);
     for number in 0..streams {
-        let (stream, subject) = (format!("S{number}"), format!("s.{number}"));
-        create_stream(&client_a, &stream, &[&subject], json!({})).await?;
-        let context = jetstream::new(client_a.clone());
-        let consumer = jetstream::consumer::pull::Config { durable_name: Some("app".to_owned()), ..Default::default() };
-        context.create_consumer_on_stream(consumer, &stream).await?;
-        context.publish(subject, "x".into()).await?.await?;
+        add_stream(&client_a, number).await?;
     }
     let entry = json!({"match": "*", "consumers": ["*"]});
     a.rhio.set_env("RHIO_PUBLISH__STREAMS", &json!([entry]).to_string());
@@ -74,6 +76,25 @@ async fn start(streams: usize) -> anyhow::Result<[Cluster; 2]> {
         wait_for(&client_b, &stream, 0, 1).await?;
     }
     Ok([a, b])
+}
+
+/// Creates a stream with a consumer and one message.
+async fn add_stream(client: &Client, number: usize) -> anyhow::Result<()> {
+    let (stream, subject) = (format!("S{number}"), format!("s.{number}"));
+    create_stream(client, &stream, &[&subject], json!({})).await?;
+    let context = jetstream::new(client.clone());
+    let consumer = jetstream::consumer::pull::Config { durable_name: Some("app".to_owned()), ..Default::default() };
+    context.create_consumer_on_stream(consumer, &stream).await?;
+    context.publish(subject, "x".into()).await?.await?;
+    Ok(())
+}
+
+/// The time from creating a stream until its message is at the subscriber.
+async fn time_new_stream([author, subscriber]: &[Cluster; 2], number: usize) -> anyhow::Result<Duration> {
+    let (source, destination) = (author.client().await, subscriber.client().await);
+    let started = Instant::now();
+    add_stream(&source, number).await?;
+    Ok(wait_for(&destination, &format!("S{number}"), 0, 1).await? - started)
 }
 
 fn cpu_seconds(sites: &[Cluster]) -> f64 {
