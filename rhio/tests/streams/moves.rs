@@ -459,17 +459,39 @@ async fn a_takeover_during_a_pause_repeats_no_message() {
     b.finish().await;
 }
 
+/// Makes the source an interest stream whose author signs only two messages ahead. A consumer keeps all messages.
+async fn replace_with_queue(a: &Cluster) {
+    delete_stream(a, "S").await;
+    let queue = json!({ "retention": "interest", "consumer_limits": { "max_ack_pending": 2 } });
+    a.create_stream_with("S", &[ALL], queue).await;
+    let holder = json!({ "stream_name": "S", "config": { "durable_name": "app", "ack_policy": "explicit" } });
+    api(&a.client().await, "CONSUMER.CREATE.S.app", holder).await;
+}
+
+#[tokio::test]
+async fn a_queue_repeats_no_message_of_a_seed_that_lacks_its_first_window() {
+    let Sites { mut authors, a, mut b, .. } = sites(&[ALL]).await;
+    authors[0].terminate().await;
+    replace_with_queue(&a).await;
+    for round in 0..4 {
+        send(&a, round, &[NORTH]).await;
+    }
+    restore(&b, &backup(&a, "S").await).await;
+    keep_last(&b, 2).await;
+    authors[0].start().await;
+    subscribe(&mut b.rhio, &authors[0], ALL).await;
+    send(&a, 4, &[NORTH]).await;
+    holds(&b, NORTH, &[2, 3, 0, 1, 4]).await;
+    b.rhio.finish().await;
+}
+
 /// The author signs two northern messages, and then waits for their acknowledgement.
 #[tokio::test]
 async fn a_node_without_state_skips_no_backlog_of_a_queue_that_pauses() {
     let Sites { mut authors, a, mut b, .. } = sites(&[SOUTH]).await;
     b.rhio.allow_event("history-unverified");
     authors[0].terminate().await;
-    delete_stream(&a, "S").await;
-    let queue = json!({ "retention": "interest", "consumer_limits": { "max_ack_pending": 2 } });
-    a.create_stream_with("S", &[ALL], queue).await;
-    let holder = json!({ "stream_name": "S", "config": { "durable_name": "app", "ack_policy": "explicit" } });
-    api(&a.client().await, "CONSUMER.CREATE.S.app", holder).await;
+    replace_with_queue(&a).await;
     for (round, subject) in (0..).zip([NORTH, NORTH, NORTH, SOUTH, SOUTH]) {
         send(&a, round, &[subject]).await;
     }

@@ -301,10 +301,10 @@ impl DedupGuard {
             logs.iter().find(|log| log.descriptor == self.descriptor && !log.closed && !provider.is_replica());
         if at_author.is_some_and(|log| log.pending == Some(0) && log.head.is_none_or(|head| head.seq < self.compared)) {
             None
-        } else if cursor.local == LocalSeq(0) && !at_author.is_some_and(|log| log.consumed) {
+        } else if cursor.local == LocalSeq(0) {
             self.horizon
         } else {
-            // Unrelated messages must not prolong the comparison, nor stall a queue at each window of acknowledgements.
+            // Unrelated messages that are stored later must not prolong the comparison.
             self.horizon.min(progress.uncompared_until)
         }
     }
