@@ -333,7 +333,13 @@ async fn an_author_without_any_state_needs_no_confirmation_once_its_files_return
     }
     eventually!(SOON, "the hold to end", a.rhio.get("/api/v1/publications").await.json()[0]["state"] == "active");
     sync(&a, &b, "returned").await;
-    assert_eq!(keys(&b, "inbox").await, keys(&a, "out").await);
+    let expected = keys(&a, "out").await;
+    // A marker that returns is deleted first, and written again after its folder's data.
+    eventually!(SOON, "the marker", {
+        let found = keys(&b, "inbox").await;
+        assert!(expected.iter().all(|key| key == "d/_SUCCESS" || found.contains(key)), "{found:?}");
+        found == expected
+    });
     finish(a, b).await;
 }
 
