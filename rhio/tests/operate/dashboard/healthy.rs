@@ -172,7 +172,9 @@ async fn a_subscription_shows_its_provider() {
         };";
     let dashboard = Dashboard::open_with(&b, Look::DESK, &script.replace("REPLICA", &replica)).await;
     let author = a.rhio.public_key();
-    dashboard.wait_for("#subscriptions", &format!("into stream S, of {} from {}", &author[..10], &replica[..10])).await;
+    dashboard
+        .wait_for("#subscriptions", &format!("into stream S, from {} through {}", &author[..10], &replica[..10]))
+        .await;
     dashboard.page().evaluate(&format!("document.querySelector('{SUBSCRIPTION} .toggle').click()")).await;
     dashboard.wait_for(&format!("{SUBSCRIPTION} .facts"), &format!("Served by {replica}")).await;
     dashboard.assert_clean();
