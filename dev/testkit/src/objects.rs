@@ -51,9 +51,12 @@ impl ObjectServer {
         let events = ["Created", "Removed", "Accessed"].map(|kind| format!("<Event>s3:Object{kind}:*</Event>"));
         let rule = format!("{}<Queue>arn:minio:sqs:{REGION}:RHIO:nats</Queue>", events.concat());
         let rule = format!("<QueueConfiguration>{rule}</QueueConfiguration>");
-        bucket
-            .set(None, "notification", &format!("<NotificationConfiguration>{rule}</NotificationConfiguration>"))
-            .await;
+        let document = format!("<NotificationConfiguration>{rule}</NotificationConfiguration>");
+        // Just after its start, MinIO can reject the ARN as unknown.
+        crate::eventually!(Duration::from_secs(30), "MinIO to accept its notification target", {
+            let response = bucket.set_request(None, "notification", &document).send().await;
+            response.and_then(reqwest::Response::error_for_status).map(drop).map_err(|error| error.to_string())
+        });
     }
 
     async fn minio_with(environment: &[(&str, &str)]) -> Self {

@@ -68,9 +68,13 @@ impl Bucket {
 
     /// Puts a subresource of the bucket or of an object, such as `policy`.
     pub async fn set(&self, key: Option<&str>, what: &str, document: &str) {
+        self.done(self.set_request(key, what, document), what).await;
+    }
+
+    pub(crate) fn set_request(&self, key: Option<&str>, what: &str, document: &str) -> RequestBuilder {
         let sum = data_encoding::BASE64.encode(&md5::Md5::digest(document));
         let request = self.request(Method::PUT, key, &[(what, "")], &[("content-md5", &sum)]);
-        self.done(request.body(document.to_owned()), what).await;
+        request.body(document.to_owned())
     }
 
     /// Deletes a bucket subresource that was [set](Self::set).
