@@ -33,7 +33,7 @@ pub mod buckets;
 pub mod checksums;
 pub mod content_cache;
 pub mod partial;
-mod spool;
+pub(super) mod spool;
 pub mod transfers;
 
 /// From this size on, an object is read in concurrent ranges, and hashing it is logged.

@@ -96,6 +96,11 @@ impl PartialObject {
         self.pieces.lock().values().map(Piece::size).sum()
     }
 
+    /// The bytes of the pieces that start in a range.
+    pub fn size_in(&self, range: &Range<u64>) -> u64 {
+        self.pieces.lock().range(range.clone()).map(|(_, piece)| piece.size()).sum()
+    }
+
     pub fn contains(&self, offset: u64) -> bool {
         self.piece_at(offset).is_some()
     }

@@ -217,7 +217,7 @@ async fn author_state(cx: &Context, subscription: &BucketSubscription) -> Result
 }
 
 /// Waits until the local catalog is complete and has reached the author's head. Returns the number of changes that the
-/// author has noticed but not signed.
+/// author has noticed but not signed, if the author reports it.
 async fn await_catalog(cx: &Context, subscription: &BucketSubscription) -> Result<Option<u64>> {
     let state = author_state(cx, subscription).await?;
     let mut deadline = Instant::now() + STALL_TIMEOUT;

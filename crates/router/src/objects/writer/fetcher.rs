@@ -159,7 +159,8 @@ impl Fetcher<'_> {
         let downloader =
             Downloader { remote: self.remote(), retention: Arc::clone(&retention), counter: meter.counter.clone() };
         let source = self.stop.run_until_cancelled(self.source(range.clone(), downloader));
-        let source = source.await.ok_or(TransferError::Superseded)??;
+        let record_failed = |_: &TransferError| self.resume.record_failed(&range);
+        let source = source.await.ok_or(TransferError::Superseded)?.inspect_err(record_failed)?;
         let failure = Arc::new(Mutex::new(None));
         let state = (source, Arc::clone(&failure), self.stop.clone());
         let body = futures_util::stream::unfold(Some(state), |state| async {
@@ -181,6 +182,6 @@ impl Fetcher<'_> {
         if result.is_ok() {
             self.resume.record_stored(&range);
         }
-        result.map_err(|error| failure.lock().take().unwrap_or(error.into()))
+        result.map_err(|error| failure.lock().take().inspect(record_failed).unwrap_or(error.into()))
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use rhio_blobs::blocks::BlockHashes;
@@ -36,6 +36,10 @@ pub struct ResumeState {
     stored: AtomicU64,
     /// The most bytes that were stored or kept at the end of an attempt.
     furthest: AtomicU64,
+    /// How many bytes each unfinished part had when it last failed, by its offset.
+    failed_parts: Mutex<HashMap<u64, u64>>,
+    /// In this attempt, a part has failed again without getting further.
+    is_stuck: AtomicBool,
 }
 
 /// The verified hashes of a range of blocks.
@@ -62,12 +66,15 @@ impl ResumeStates {
             parts: Mutex::default(),
             stored: AtomicU64::new(0),
             furthest: AtomicU64::new(0),
+            failed_parts: Mutex::default(),
+            is_stuck: AtomicBool::new(false),
         });
         states.insert(put.key.clone(), Arc::clone(&state));
         state
     }
 
-    /// Ends a failed attempt. Returns whether it got further than every earlier one.
+    /// Ends a failed attempt. Returns whether it got further than every earlier one. What the other parts receive
+    /// beside a stuck one does not count, because it would hide the failure and prevent the backoff.
     pub fn fail(&self, key: &ObjectKey) -> bool {
         let mut states = self.0.lock();
         let Some(state) = states.get(key) else { return false };
@@ -77,7 +84,7 @@ impl ResumeStates {
             states.remove(key);
             return false;
         }
-        has_advanced
+        !state.is_stuck.swap(false, Ordering::Relaxed) && has_advanced
     }
 
     pub fn remove(&self, key: &ObjectKey) {
@@ -101,6 +108,15 @@ impl ResumeState {
     pub fn record_stored(&self, range: &Range<u64>) {
         self.content.remove(range);
         self.stored.fetch_add(range.end - range.start, Ordering::Relaxed);
+        self.failed_parts.lock().remove(&range.start);
+    }
+
+    /// The download of this range has failed.
+    pub fn record_failed(&self, range: &Range<u64>) {
+        let kept = self.content.size_in(range);
+        if self.failed_parts.lock().insert(range.start, kept) >= Some(kept) {
+            self.is_stuck.store(true, Ordering::Relaxed);
+        }
     }
 
     pub fn record_part(&self, upload: &Upload, part: &Part) {
@@ -115,5 +131,36 @@ impl ResumeState {
     pub fn parts(&self, upload: &Upload) -> Vec<Part> {
         let parts = self.parts.lock();
         if parts.0 == upload.id { parts.1.clone() } else { Vec::new() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rhio_blobs::outboard::OutboardStore;
+    use rhio_core::object::Attributes;
+
+    use super::*;
+    use crate::objects::store::spool::Spool;
+
+    #[test]
+    fn other_parts_do_not_hide_a_part_that_keeps_failing() {
+        let dir = tempfile::tempdir().unwrap();
+        let objects = PartialObjects::new(Spool::new(OutboardStore::open(dir.path()).unwrap()));
+        let put = Put {
+            key: ObjectKey::new("k").unwrap(),
+            hash: BlobHash::from_bytes([0; 32]),
+            size: 20,
+            modified: 0,
+            etag: String::new(),
+            attributes: Attributes::keep([]),
+        };
+        let states = ResumeStates::default();
+        let receive_and_fail = |offset| {
+            let state = states.begin(&put, &objects);
+            state.content.insert(offset, "x".into());
+            state.record_failed(&(0..10));
+            states.fail(&put.key)
+        };
+        assert_eq!([10, 11, 0, 1, 12].map(receive_and_fail), [true, false, true, true, false]);
     }
 }
