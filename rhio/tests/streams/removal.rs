@@ -132,6 +132,25 @@ async fn overwrites_faster_than_replication_leave_no_chunks_behind() {
     finish(a, b).await;
 }
 
+/// A lagging subscriber gets metadata without chunks whenever the source has already overwritten the object.
+#[tokio::test]
+async fn only_an_object_that_stays_without_chunks_is_reported() {
+    let (mut a, mut b, source, _) = stores().await;
+    b.rhio.allow_event("messages-lost");
+    start(&mut a, &mut b).await;
+    let publish_metadata = async |name: &str, subject: &str| {
+        let metadata = json!({"name": name, "bucket": "O", "nuid": name, "size": 10, "chunks": 1});
+        publish(&a, subject, ROLLUP, metadata.to_string()).await;
+        eventually!(SOON, "the metadata", subject_counts(&b).await.contains_key(subject));
+    };
+    publish_metadata("x", "$O.O.M.eA==").await;
+    put(&source, "x", 1, 10).await;
+    publish_metadata("y", "$O.O.M.eQ==").await;
+    b.rhio.wait_for_text("'$O.O.M.eQ==' has no chunks", SOON).await;
+    assert!(!b.rhio.logs().iter().any(|line| line.message.contains("$O.O.M.eA==")));
+    finish(a, b).await;
+}
+
 #[tokio::test]
 async fn a_nearly_full_store_catches_up_on_overwrites() {
     let (mut a, mut b, source, copy) = stores().await;

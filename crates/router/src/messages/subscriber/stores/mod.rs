@@ -1,5 +1,6 @@
 //! The rules for destinations that are KV buckets or NATS object stores, where messages replace and remove others.
 
+mod chunkless;
 pub mod keys;
 mod markers;
 pub mod metadata;

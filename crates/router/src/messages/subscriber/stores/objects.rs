@@ -19,9 +19,10 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::chunkless::ChunklessObjects;
 use super::metadata::{Metadata, StoredMetadata, is_chunk, is_metadata, obsolete};
 use super::purger::Purger;
-use super::uploads::{LastChunk, MAX_UPLOADS, Prober, Uploads};
+use super::uploads::{MAX_UPLOADS, MessageRef, Prober, Uploads};
 use crate::messages::provenance::{is_from, source_header};
 use crate::runtime::timeouts::RESPONSE_TIMEOUT;
 use crate::status::EntryStatus;
@@ -45,6 +46,7 @@ pub struct CleanupState {
     /// The last sweep completed, and nothing failed since. Until then the writer purges nothing.
     pub is_swept: bool,
     uploads: Uploads,
+    chunkless: ChunklessObjects,
 }
 
 /// The object stores in one destination stream.
@@ -57,7 +59,16 @@ impl ObjectCleaner {
     /// Starts the first sweep.
     pub fn start(purger: Purger, prober: Prober, status: EntryStatus, incarnation: String) -> Self {
         let prober = Arc::new(prober);
-        let store = CleanupState { purger, prober, status, incarnation, is_swept: false, uploads: Uploads::default() };
+        let chunkless = ChunklessObjects::new(status.clone());
+        let store = CleanupState {
+            purger,
+            prober,
+            status,
+            incarnation,
+            is_swept: false,
+            uploads: Uploads::default(),
+            chunkless,
+        };
         let store = Arc::new(Mutex::new(store));
         // Locked before the task runs, so that no write precedes the sweep that frees space for it.
         let first = Arc::clone(&store).try_lock_owned().ok();
@@ -71,7 +82,7 @@ impl ObjectCleaner {
     }
 }
 
-/// Sweeps until that succeeds, and probes uploads when they are due.
+/// Sweeps until that succeeds, and probes uploads and objects without chunks when they are due.
 async fn maintain(shared: Arc<Mutex<CleanupState>>, mut first: Option<OwnedMutexGuard<CleanupState>>) {
     let mut backoff = BACKOFF.start();
     loop {
@@ -90,8 +101,14 @@ async fn maintain(shared: Arc<Mutex<CleanupState>>, mut first: Option<OwnedMutex
             store.status.set_cleanup_failure(None);
             backoff.reset();
         }
-        let due = store.uploads.next_due(Instant::now());
         let prober = Arc::clone(&store.prober);
+        if let Some((subject, metadata)) = store.chunkless.next_due(Instant::now()) {
+            drop(store);
+            let is_gone = prober.is_gone(&subject, metadata, RESPONSE_TIMEOUT).await;
+            shared.lock().await.chunkless.resolve(&subject, metadata, is_gone);
+            continue;
+        }
+        let due = store.uploads.next_due(Instant::now());
         drop(store);
         match due {
             Some((subject, last)) if prober.is_gone(&subject, last, RESPONSE_TIMEOUT).await => {
@@ -160,14 +177,14 @@ impl CleanupState {
             if let Some((incarnation, position)) = source_header(&last)
                 && incarnation == self.incarnation.as_bytes()
             {
-                self.uploads.add(subject, LastChunk { position, operation: None }, Instant::now());
+                self.uploads.add(subject, MessageRef { position, operation: None }, Instant::now());
             }
         }
         Ok(())
     }
 
     /// Purges an upload that is gone at the author, unless it has continued since the probe.
-    async fn discard(&mut self, subject: &str, last: LastChunk) {
+    async fn discard(&mut self, subject: &str, last: MessageRef) {
         if self.is_swept && self.uploads.ends_with(subject, last) {
             self.uploads.remove(subject);
             let outcome = self.purger.purge(subject, None).await;
@@ -183,7 +200,7 @@ impl CleanupState {
         for record in records {
             let Ok(subject) = std::str::from_utf8(&record.parts.subject) else { continue };
             if is_chunk(subject.as_bytes()) && self.purger.covers(subject) {
-                self.uploads.add(subject, LastChunk { position: record.position, operation: Some(operation) }, now);
+                self.uploads.add(subject, MessageRef { position: record.position, operation: Some(operation) }, now);
             } else if is_metadata(subject.as_bytes()) {
                 let metadata = Metadata::read(subject.as_bytes(), &record.parts.payload);
                 let is_uploaded = metadata.chunks.is_some_and(|chunks| self.uploads.remove(&chunks));
@@ -212,27 +229,34 @@ impl CleanupState {
 
     /// Purges what a metadata record has made obsolete, after it was stored or lost against a newer one. `is_reusing`
     /// means that its chunks were not just uploaded. `later` is the rest of its operation.
-    pub async fn purge_obsolete(&mut self, record: &Outgoing, is_reusing: bool, later: &[Outgoing]) {
+    pub async fn purge_obsolete(&mut self, operation: OpSeq, record: &Outgoing, is_reusing: bool, later: &[Outgoing]) {
         if self.is_swept
             && let Ok(subject) = std::str::from_utf8(&record.parts.subject)
         {
             let metadata = Metadata::read(subject.as_bytes(), &record.parts.payload);
             let outcome = self.try_purge_obsolete(subject, &metadata, is_reusing, later).await;
-            self.check(outcome);
+            if self.check(outcome) == Some(true) {
+                let metadata = MessageRef { position: record.position, operation: Some(operation) };
+                self.chunkless.add(subject, metadata, Instant::now());
+            } else {
+                self.chunkless.remove(subject);
+            }
         }
     }
 
+    /// Returns whether the object lacks its chunks.
     async fn try_purge_obsolete(
         &self,
         subject: &str,
         metadata: &Metadata,
         is_reusing: bool,
         later: &[Outgoing],
-    ) -> Result<(), SinkError> {
+    ) -> Result<bool, SinkError> {
+        let mut lacks_chunks = false;
         let mut stored = Vec::new();
         // Reads all the metadata stored under this name, from stream sequence 1 on.
         self.purger.walk(subject, 1, |message| self.push(&mut stored, &message)).await?;
-        let Some(newest) = stored.last().cloned() else { return Ok(()) };
+        let Some(newest) = stored.last().cloned() else { return Ok(false) };
         let uses = stored.iter().filter(|one| one.metadata.chunks == metadata.chunks).count();
         let chunks = metadata.chunks.as_deref().filter(|chunks| self.purger.covers(chunks));
         // This record is its name's newest, and the only one there that refers to these older chunks. So it may be a
@@ -240,13 +264,7 @@ impl CleanupState {
         if let Some(chunks) = chunks.filter(|_| is_reusing && uses == 1 && newest.metadata == *metadata) {
             match self.purger.last(chunks).await? {
                 Some(last) => stored.extend(self.former_name(subject, chunks, last.seq).await?),
-                None if metadata.has_content => {
-                    let message = format!(
-                        "object '{subject:.200}' has no chunks in the destination stream; put it again at the source"
-                    );
-                    self.status.report_error(&Diagnostic::new(ErrorCode::MessagesLost, message));
-                }
-                None => {}
+                None => lacks_chunks = metadata.has_content,
             }
             stored.sort_by_key(|one| one.seq);
         }
@@ -267,7 +285,7 @@ impl CleanupState {
         for (subject, through) in obsolete.metadata {
             self.purger.purge(subject, Some(LocalSeq(through))).await?;
         }
-        Ok(())
+        Ok(lacks_chunks)
     }
 
     /// Metadata under another name for the same chunks. It is usually the first after them.

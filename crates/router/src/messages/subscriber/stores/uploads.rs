@@ -28,16 +28,18 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 /// The maximum number of tracked uploads. The next session finds the others when it scans the store.
 pub const MAX_UPLOADS: usize = 10_000;
 
+/// A message in the author's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LastChunk {
+pub struct MessageRef {
     pub position: Position,
-    /// The operation that lists the chunk; `None` for a chunk from an earlier session.
+    /// The operation that lists it; `None` for a message from an earlier session.
     pub operation: Option<OpSeq>,
 }
 
 #[derive(Debug)]
 struct Upload {
-    last: LastChunk,
+    /// Its last chunk.
+    last: MessageRef,
     /// The log has a gap after it, where its metadata may have been.
     is_suspect: bool,
     probes: u32,
@@ -49,7 +51,7 @@ struct Upload {
 pub struct Uploads(HashMap<String, Upload>);
 
 impl Uploads {
-    pub fn add(&mut self, subject: &str, last: LastChunk, now: Instant) {
+    pub fn add(&mut self, subject: &str, last: MessageRef, now: Instant) {
         if self.0.len() < MAX_UPLOADS || self.0.contains_key(subject) {
             let is_suspect = last.operation.is_none();
             let due = now + if is_suspect { BACKOFF.min } else { IDLE };
@@ -63,7 +65,7 @@ impl Uploads {
     }
 
     /// Whether the upload has had neither another chunk nor its metadata since.
-    pub fn ends_with(&self, subject: &str, last: LastChunk) -> bool {
+    pub fn ends_with(&self, subject: &str, last: MessageRef) -> bool {
         self.0.get(subject).is_some_and(|upload| upload.last == last)
     }
 
@@ -74,16 +76,16 @@ impl Uploads {
         }
     }
 
-    pub fn next_due(&mut self, now: Instant) -> Option<(String, LastChunk)> {
+    pub fn next_due(&mut self, now: Instant) -> Option<(String, MessageRef)> {
         self.next(now, |upload| upload.due <= now)
     }
 
     /// A suspect from before this operation that was never probed.
-    pub fn next_suspect(&mut self, before: OpSeq, now: Instant) -> Option<(String, LastChunk)> {
+    pub fn next_suspect(&mut self, before: OpSeq, now: Instant) -> Option<(String, MessageRef)> {
         self.next(now, |upload| upload.is_suspect && upload.probes == 0 && upload.last.operation < Some(before))
     }
 
-    fn next(&mut self, now: Instant, is_wanted: impl Fn(&Upload) -> bool) -> Option<(String, LastChunk)> {
+    fn next(&mut self, now: Instant, is_wanted: impl Fn(&Upload) -> bool) -> Option<(String, MessageRef)> {
         let (subject, upload) = self.0.iter_mut().find(|(_, upload)| is_wanted(upload))?;
         upload.due = now + BACKOFF.delay(upload.probes);
         upload.probes = upload.probes.saturating_add(1);
@@ -91,7 +93,7 @@ impl Uploads {
     }
 }
 
-/// Checks whether the author's stream still has a chunk. A forwarding node's response would prove nothing.
+/// Checks whether the author's stream still has a message. A forwarding node's response would prove nothing.
 pub struct Prober {
     pub links: Links,
     pub state: Arc<StateStore>,
@@ -103,13 +105,13 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// Whether the author reports, within the timeout, that the chunk is gone.
-    pub async fn is_gone(&self, subject: &str, chunk: LastChunk, timeout: Duration) -> bool {
-        tokio::time::timeout(timeout, self.probe(subject, chunk)).await == Ok(Some(true))
+    /// Whether the author reports, within the timeout, that the message is gone.
+    pub async fn is_gone(&self, subject: &str, message: MessageRef, timeout: Duration) -> bool {
+        tokio::time::timeout(timeout, self.probe(subject, message)).await == Ok(Some(true))
     }
 
-    async fn probe(&self, subject: &str, chunk: LastChunk) -> Option<bool> {
-        let LastChunk { position, operation } = chunk;
+    async fn probe(&self, subject: &str, message: MessageRef) -> Option<bool> {
+        let MessageRef { position, operation } = message;
         let connection = self.links.get(&self.author)?;
         let next = match operation {
             Some(operation) => operation,
@@ -148,7 +150,7 @@ mod tests {
     #[test]
     fn an_upload_is_probed_after_a_gap_or_a_pause_and_then_with_backoff() {
         let (mut uploads, start) = (Uploads::default(), Instant::now());
-        let last = LastChunk { position: Position { seq: SourceSeq(5), time: 1 }, operation: Some(OpSeq(1)) };
+        let last = MessageRef { position: Position { seq: SourceSeq(5), time: 1 }, operation: Some(OpSeq(1)) };
         uploads.add("c", last, start);
         uploads.record_gap(SourceSeq(4), start);
         assert_eq!(uploads.next_suspect(OpSeq(2), start), None, "the gap is before its last chunk");

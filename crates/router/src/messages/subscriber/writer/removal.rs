@@ -85,7 +85,7 @@ impl StreamWriter<'_> {
                     let stored = self.write_if_newer(part, keys).await?;
                     failpoint::hit("metadata-stored");
                     let later = records.get(done..).unwrap_or_default();
-                    store.purge_obsolete(record, reusing.contains(&record.index), later).await;
+                    store.purge_obsolete(write.operation.seq(), record, reusing.contains(&record.index), later).await;
                     stored
                 }
                 ([record], _) if is_single(record) => self.write_over_limit(write, record, keys, &purger).await?,
