@@ -124,17 +124,17 @@ impl<'a> NoticeSnapshot<'a> {
     fn skipped(&self, id: &str) -> &[Skipped] {
         self.published.iter().find(|of| of.id == id).map(|of| of.notices.skipped.as_slice()).unwrap_or_default()
     }
+}
 
-    /// Why this node's subscribers do not get what a subscription replicates.
-    fn downstream(&self, author: PublicKey, scope: &Scope) -> Vec<SkipWarning> {
-        let of_report = |report: &Arc<ReceivedNotices>| {
-            let is_from_here = |one: &&Skipped| one.author == author && one.source.as_ref() == Some(scope);
-            let skipped: Vec<_> = report.notices.skipped.iter().filter(is_from_here).cloned().collect();
-            let name = self.contexts.replication.short_name(&report.peer);
-            warning(self.contexts, &skipped, &format!("node {name}"), report.at)
-        };
-        self.reports.iter().filter_map(of_report).take(MAX_SUBSCRIBERS).collect()
-    }
+/// Why this node's subscribers do not get what a subscription replicates.
+fn downstream(contexts: &Contexts, author: PublicKey, scope: &Scope) -> Vec<SkipWarning> {
+    let of_report = |report: &Arc<ReceivedNotices>| {
+        let is_from_here = |one: &&Skipped| one.author == author && one.source.as_ref() == Some(scope);
+        let skipped: Vec<_> = report.notices.skipped.iter().filter(is_from_here).cloned().collect();
+        let name = contexts.replication.short_name(&report.peer);
+        warning(contexts, &skipped, &format!("node {name}"), report.at)
+    };
+    contexts.replication.notices.reports.all().iter().filter_map(of_report).take(MAX_SUBSCRIBERS).collect()
 }
 
 fn overlapping(scope: &Scope, skipped: &[Skipped]) -> Vec<Skipped> {
@@ -153,14 +153,21 @@ pub async fn annotate(
     scope: Scope,
     mut verification: Verification,
 ) -> Verification {
-    let mut warnings = NoticeSnapshot::new(contexts).downstream(author, &scope);
-    match fetch(contexts, author).await {
-        Ok(notices) => {
-            let skipped = not_covered(&overlapping(&scope, &notices.skipped), author, &collect::subscribed(contexts));
+    let mut warnings = downstream(contexts, author, &scope);
+    match fetch(contexts, author).await.map(|notices| overlapping(&scope, &notices.skipped)) {
+        // Listing the subscriptions for each of a pattern's entries would take quadratic time.
+        Ok(skipped) if skipped.is_empty() => {}
+        Ok(skipped) => {
+            let skipped = not_covered(&skipped, author, &collect::subscribed(contexts));
             warnings.extend(warning(contexts, &skipped, "this node", SystemTime::now()));
         }
         Err(error) if verification.result == Comparison::Equal => {
-            verification.notes.push(format!("failed to ask whether the author's source has replicated items: {error}"));
+            let message = format!("failed to ask whether the author's source has replicated items: {error}");
+            // Without the answer, an empty source looks like one whose items are all skipped.
+            if verification.compared == 0 {
+                return verification.finish(Some(message));
+            }
+            verification.notes.push(message);
         }
         Err(_) => {}
     }

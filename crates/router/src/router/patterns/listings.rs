@@ -35,9 +35,6 @@ pub(super) const GRACE: Duration = Duration::from_secs(5);
 const MIN_FETCH_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a request waits for NATS or S3 to be listed again.
 const RELIST_TIMEOUT: Duration = Duration::from_secs(10);
-/// An older release ignores `relist`. Its poll normally finds a new stream or bucket within these times.
-const OLD_STREAM_POLL: Duration = Duration::from_secs(3);
-const OLD_BUCKET_POLL: Duration = Duration::from_secs(6);
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Request {
@@ -46,13 +43,6 @@ pub(super) struct Request {
     /// What the author lists again before it responds.
     #[serde(default)]
     relist: BTreeSet<SourceKind>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Freshness {
-    Confirmed,
-    /// The author runs an older release, and has had the time for a poll.
-    Presumed,
 }
 
 #[derive(Default)]
@@ -134,23 +124,15 @@ impl Listings {
         author: PublicKey,
         kinds: BTreeSet<SourceKind>,
         deadline: Instant,
-    ) -> Result<Freshness, Diagnostic> {
-        let poll = if kinds.contains(&SourceKind::Bucket) { OLD_BUCKET_POLL } else { OLD_STREAM_POLL };
+    ) -> Result<(), Diagnostic> {
         let request = Request { watch: false, relist: kinds };
-        let refreshing = async {
-            if self.relist(author, &request).await? == Freshness::Confirmed {
-                return Ok(Freshness::Confirmed);
-            }
-            sleep(poll).await;
-            self.relist(author, &request).await
-        };
-        timeout_at(deadline, refreshing).await.unwrap_or_else(|_| {
+        timeout_at(deadline, self.relist(author, &request)).await.unwrap_or_else(|_| {
             let message = format!("timed out waiting for a current list from peer {}", self.cx.short_name(&author));
             Err(Diagnostic::new(ErrorCode::SourceUnavailable, message))
         })
     }
 
-    async fn relist(&self, author: PublicKey, request: &Request) -> Result<Freshness, Diagnostic> {
+    async fn relist(&self, author: PublicKey, request: &Request) -> Result<(), Diagnostic> {
         let links = &self.cx.links;
         let connection =
             links.get(&author).ok_or_else(|| self.cx.unreachable(&author, links.is_refused_by(&author)))?;
@@ -158,12 +140,18 @@ impl Listings {
         let _fetching = followed.fetching.lock().await;
         let listing = fetch(&self.cx, author, &connection, request).await?;
         let is_complete = request.relist.iter().all(|kind| listing.has_all(*kind));
-        let freshness = if listing.patterns.is_some() { Freshness::Confirmed } else { Freshness::Presumed };
+        let is_older_release = listing.patterns.is_none();
         if self.reconciler.set_listing(author, Some(listing)) {
             // The author's notification refers to the listing that this one has replaced.
             followed.changed.notify_one();
         }
-        if is_complete { Ok(freshness) } else { Err(self.incomplete(&author)) }
+        // It ignores `relist`, and does not report what its patterns skip.
+        if is_older_release {
+            let message =
+                format!("peer {} cannot confirm that its list is complete; upgrade it", self.cx.short_name(&author));
+            return Err(Diagnostic::new(ErrorCode::SourceUnavailable, message));
+        }
+        if is_complete { Ok(()) } else { Err(self.incomplete(&author)) }
     }
 
     fn incomplete(&self, author: &PublicKey) -> Diagnostic {

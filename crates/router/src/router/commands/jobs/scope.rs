@@ -15,13 +15,12 @@ use super::{JobKind, JobPart};
 use crate::messages::consumer_state;
 use crate::router::commands::selection::{Selection, Target};
 use crate::router::contexts::Contexts;
-use crate::router::patterns::listings::Freshness;
 use crate::router::reconcile::{Reconciled, Reconciler, reports};
 use crate::runtime::progress::Progress;
 use crate::status::Diagnostic;
 
 /// The outcome of requesting a current listing from each author.
-pub type Refreshed = BTreeMap<PublicKey, Result<Freshness, Diagnostic>>;
+pub type Refreshed = BTreeMap<PublicKey, Result<(), Diagnostic>>;
 
 pub struct Scope {
     pub targets: Vec<Target>,
@@ -53,7 +52,7 @@ impl Scope {
                 if selects(name, kind, report) {
                     scope.has_whole_pattern = true;
                     scope.gaps.extend(gaps(pattern, report, reconciled, refreshed));
-                    scope.notes.extend(notes(pattern, report, refreshed));
+                    scope.notes.extend(notes(pattern, report));
                 }
             }
             Ok::<_, CommandError>(scope)
@@ -174,18 +173,10 @@ pub fn selects(name: &str, kind: &JobKind, report: &Report) -> bool {
         && (kind.is_scan() || !report.consumers.is_empty())
 }
 
-fn notes(pattern: &Pattern, report: &Report, refreshed: &Refreshed) -> Vec<String> {
+fn notes(pattern: &Pattern, report: &Report) -> Vec<String> {
     // The gap of an omission already refers to the skipped sources.
     let skipped = summarize(pattern, MatchState::Skipped).filter(|_| !report.matches.iter().any(Match::is_omitted));
-    let is_presumed = report.listings.iter().any(|it| matches!(refreshed.get(&it.0), Some(Ok(Freshness::Presumed))));
-    let presumed = is_presumed.then(|| {
-        format!(
-            "pattern '{}': an author runs an older release, which does not report what it leaves out; see `rhio status` \
-             there",
-            pattern.name
-        )
-    });
-    [skipped, summarize(pattern, MatchState::Gone), presumed].into_iter().flatten().collect()
+    [skipped, summarize(pattern, MatchState::Gone)].into_iter().flatten().collect()
 }
 
 fn gaps(pattern: &Pattern, report: &Report, reconciled: &Reconciled, refreshed: &Refreshed) -> Vec<String> {
