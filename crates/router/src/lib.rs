@@ -32,7 +32,7 @@ pub use replication::services::PeerRequestError;
 pub use router::{
     BucketPage, BucketQuery, BucketStats, CandidateCursor, CatalogInfo, CatalogObject, CatalogPage, CatalogQuery,
     Command, FollowerReport, IndexFollower, JobKind, ObjectPage, ObjectRef, PeerHandler, PeerRequests, ProofRequest,
-    Reply, Resources, Router, Status, WaitRequest, is_object_cursor,
+    Reply, Resources, Router, StaleCatalogs, Status, WaitRequest, is_object_cursor,
 };
 pub use runtime::supervisor::backoff;
 pub use status::diagnostic::{Diagnostic, ErrorCode};

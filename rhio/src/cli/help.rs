@@ -77,7 +77,7 @@ Checks, by their name in --json:
   subscribe_stream       the stream exists and captures the subject; explains its retention and guarantees
   publish_pattern,
   subscribe_pattern      the permission to list streams or buckets, and what the pattern matches now
-  stale_state            listed only if deleted streams have left state ('subjects' in --json)
+  stale_state            the state of deleted streams and buckets, if any ('subjects' in --json)
   standby_stream         a stream with 'consumers' suits an application that moves here
   overlap                no subject is published from two streams
   publish_bucket,

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use common::admin::api;
 use common::buckets::{Heard, Kind, ask, cluster, content, keys, lines_with, put, wait_for_keys, wait_for_object};
 use common::entries::{configure, documented_permissions, finding, findings, wait_for_match, wait_for_pattern};
 use common::s3_proxy::{Fate, S3Proxy};
@@ -230,6 +231,47 @@ async fn a_deleted_source_leaves_its_copy_and_nothing_else() {
     remove_bucket(&b, "cam-1").await;
     put(&a, "cam-1", "k", "second").await;
     wait_for_object(&b, "cam-1", "k", b"second").await;
+    finish(a, b).await;
+}
+
+/// Follows the remedy of `stale_state`, which must leave one catalog.
+async fn purge_catalog(cluster: &mut Cluster, bucket: &str) {
+    cluster.rhio.terminate().await;
+    let found = findings(cluster).await;
+    let client = cluster.client().await;
+    for subject in finding(&found, "stale_state", "ok", &format!("({bucket})"))["subjects"].as_array().unwrap() {
+        api(&client, "STREAM.PURGE.RHIO", json!({ "filter": subject })).await;
+    }
+    assert_eq!([state_subjects(cluster, "ops").await, state_subjects(cluster, "log").await], [1, 1]);
+    cluster.start().await;
+}
+
+async fn state_subjects(cluster: &Cluster, kind: &str) -> usize {
+    let filter = json!({ "subjects_filter": format!("$RHIO.*.{kind}.>") });
+    let info = api(&cluster.client().await, "STREAM.INFO.RHIO", filter).await;
+    info["state"]["subjects"].as_object().map_or(0, |subjects| subjects.len())
+}
+
+#[tokio::test]
+async fn the_catalog_of_a_deleted_bucket_can_be_removed() {
+    let (mut a, mut b) = pair(Kind::Folder, Kind::Folder).await;
+    for cluster in [&mut a, &mut b] {
+        cluster.rhio.allow_events(DELETED);
+        common::expect_departures(cluster);
+    }
+    tokio::join!(add(&a, "cam-1"), add(&a, "cam-2"));
+    start(&mut a, &mut b).await;
+    tokio::join!(wait_for_keys(&b, "cam-1", &["k"]), wait_for_keys(&b, "cam-2", &["k"]));
+    remove_bucket(&a, "cam-1").await;
+    wait_for_match(&b, SUBSCRIBE, "cam-1", Some("gone")).await;
+    b.rhio.wait_for_text("no longer publishes", SOON).await;
+    purge_catalog(&mut a, "cam-1").await;
+    purge_catalog(&mut b, "cam-1").await;
+
+    for name in ["cam-1", "cam-2"] {
+        put(&a, name, "new", name).await;
+    }
+    tokio::join!(wait_for_keys(&b, "cam-1", &["k", "new"]), wait_for_keys(&b, "cam-2", &["k", "new"]));
     finish(a, b).await;
 }
 

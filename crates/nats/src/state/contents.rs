@@ -4,6 +4,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_core::codec::Decoder;
 use rhio_core::id::PublicKey;
 use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::patterns::Record;
 
 use super::subject::{StatePattern, StateSubject};
 use crate::client::Client;
@@ -18,6 +19,8 @@ pub struct Contents {
     pub subjects: Vec<StateSubject>,
     /// The logs of all authors, except those in another format.
     pub logs: Vec<LogDescriptor>,
+    /// The sources that patterns have accepted.
+    pub matched: Vec<Record>,
 }
 
 /// `None` if there are too many subjects. The caller sets the timeout.
@@ -33,10 +36,15 @@ pub async fn read(client: &Client, state_stream: &str, node: PublicKey) -> Resul
         return Ok(None);
     }
     let subjects: Vec<_> = listed.into_iter().filter_map(|(subject, _)| StateSubject::parse(node, &subject)).collect();
-    let descriptors: Vec<_> =
-        subjects.iter().filter(|it| matches!(it, StateSubject::Descriptor { .. })).map(|it| it.of(node)).collect();
-    let reads = stream::iter(descriptors).map(|subject| async move { state.last_message(&subject).await });
-    let messages: Vec<_> = reads.buffered(MAX_CONCURRENT_REQUESTS).try_collect().await?;
-    let logs = messages.into_iter().flatten().filter_map(|it| LogDescriptor::read(&mut Decoder::new(it.payload)).ok());
-    Ok(Some(Contents { subjects, logs: logs.collect() }))
+    let payloads = |is_wanted: fn(&StateSubject) -> bool| {
+        let wanted: Vec<_> = subjects.iter().filter(|it| is_wanted(it)).map(|it| it.of(node)).collect();
+        let reads = stream::iter(wanted).map(move |subject| async move { state.last_message(&subject).await });
+        reads.buffered(MAX_CONCURRENT_REQUESTS).map_ok(|last| last.map(|it| it.payload)).try_collect::<Vec<_>>()
+    };
+    let descriptors = payloads(|it| matches!(it, StateSubject::Descriptor { .. })).await?;
+    let logs =
+        descriptors.into_iter().flatten().filter_map(|it| LogDescriptor::read(&mut Decoder::new(it)).ok()).collect();
+    let records = payloads(|it| matches!(it, StateSubject::Matched(_))).await?;
+    let matched = records.into_iter().flatten().filter_map(|it| serde_json::from_slice(&it).ok()).collect();
+    Ok(Some(Contents { subjects, logs, matched }))
 }

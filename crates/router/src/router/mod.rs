@@ -64,6 +64,7 @@ use contexts::Contexts;
 pub use follower::{FollowerReport, IndexFollower};
 use membership::gossip::AdvertisedLogs;
 use membership::{Membership, gossip};
+pub use patterns::catalogs::StaleCatalogs;
 use patterns::listings::Listings;
 use patterns::local::{self, StreamPoller};
 pub use queries::catalog::{BucketPage, BucketQuery, CatalogInfo, CatalogObject, CatalogPage, CatalogQuery, ObjectRef};
