@@ -14,6 +14,8 @@ use crate::terminal;
 
 /// The exit code for an invalid configuration. clap uses the same for an invalid command line.
 const INVALID_CONFIGURATION: u8 = 2;
+const WITHOUT_CONFIGURATION: &str =
+    "to reach a running node without this file, pass --config /dev/null, --url and --token-file";
 
 /// The global options of one run of the program.
 #[derive(Clone)]
@@ -94,10 +96,16 @@ impl Invocation {
     pub fn with_node(&self, target: Target, command: impl AsyncFnOnce(NodeClient) -> CommandResult) -> ExitCode {
         // A URL may be a peer's, which must not receive the service's API token.
         let cli = if target.url.is_some() { self.clone() } else { self.or_readable_service() };
-        cli.with_config(|loaded| {
-            let running = command(NodeClient::new(loaded.config, target));
-            self.block_on(async { running.await.unwrap_or_else(|reason| failed(&reason, self.json)) })
-        })
+        let loaded = match cli.load() {
+            Ok(loaded) => loaded,
+            Err(code) => {
+                // A node keeps running on its last valid configuration, and a failover must not wait for an edit.
+                terminal::report("hint", WITHOUT_CONFIGURATION);
+                return code;
+            }
+        };
+        let running = command(NodeClient::new(loaded.config, target));
+        self.block_on(async { running.await.unwrap_or_else(|reason| failed(&reason, self.json)) })
     }
 
     /// Runs one of the commands that rhio shares with `rhio-client`. `json` applies to an error in reaching the node.
