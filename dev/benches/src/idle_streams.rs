@@ -25,10 +25,13 @@ const NEW_STREAMS: usize = 5;
 /// Both cases run at the same time, on servers of their own.
 pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     // The first time lets the backoff reach its limit; the second is a multiple of the slower periodic work.
-    let (settle, window) = if options.quick { (5, 10) } else { (40, 60) };
-    let (few, many) = (start(CASES[0].0).await?, start(CASES[1].0).await?);
+    let settle = if options.quick { 5 } else { 40 };
+    let window = if options.quick { 10 } else { 60 };
+    let few = start(CASES[0].0).await?;
+    let many = start(CASES[1].0).await?;
     tokio::time::sleep(Duration::from_secs(settle)).await;
-    let (started, before) = (Instant::now(), [cpu_seconds(&few), cpu_seconds(&many)]);
+    let started = Instant::now();
+    let before = [cpu_seconds(&few), cpu_seconds(&many)];
     let daemons_before = many.each_ref().map(|site| process_seconds(site.rhio.process_id()));
     tokio::time::sleep(Duration::from_secs(window)).await;
     let used = [cpu_seconds(&few) - before[0], cpu_seconds(&many) - before[1]];
@@ -58,9 +61,11 @@ pub async fn run(options: &Options, report: &mut Report) -> anyhow::Result<()> {
 /// Two sites that have replicated one message of each stream.
 async fn start(streams: usize) -> anyhow::Result<[Cluster; 2]> {
     let site = |name| Cluster::try_with(name, testkit::NatsOptions::new(), |rhio| rhio.allow_any_log());
-    let (mut a, mut b) = (site("a").await?, site("b").await?);
+    let mut a = site("a").await?;
+    let mut b = site("b").await?;
     link(&mut a, &mut b);
-    let (client_a, client_b) = (a.client().await, b.client().await);
+    let client_a = a.client().await;
+    let client_b = b.client().await;
     for number in 0..streams {
         add_stream(&client_a, number).await?;
     }
@@ -80,7 +85,8 @@ async fn start(streams: usize) -> anyhow::Result<[Cluster; 2]> {
 
 /// Creates a stream with a consumer and one message.
 async fn add_stream(client: &Client, number: usize) -> anyhow::Result<()> {
-    let (stream, subject) = (format!("S{number}"), format!("s.{number}"));
+    let stream = format!("S{number}");
+    let subject = format!("s.{number}");
     create_stream(client, &stream, &[&subject], json!({})).await?;
     let context = jetstream::new(client.clone());
     let consumer = jetstream::consumer::pull::Config { durable_name: Some("app".to_owned()), ..Default::default() };
@@ -91,7 +97,8 @@ async fn add_stream(client: &Client, number: usize) -> anyhow::Result<()> {
 
 /// The time from creating a stream until its message is at the subscriber.
 async fn time_new_stream([author, subscriber]: &[Cluster; 2], number: usize) -> anyhow::Result<Duration> {
-    let (source, destination) = (author.client().await, subscriber.client().await);
+    let source = author.client().await;
+    let destination = subscriber.client().await;
     let started = Instant::now();
     add_stream(&source, number).await?;
     Ok(wait_for(&destination, &format!("S{number}"), 0, 1).await? - started)

@@ -138,11 +138,12 @@ fn read_stat(path: &str) -> Option<(String, f64)> {
     Some((name.to_owned(), ticks / TICKS_PER_SECOND))
 }
 
-/// The machine's CPU seconds since boot, excluding interrupt handling.
+/// The machine's CPU seconds since boot, excluding interrupt handling. Time that a hypervisor stole counts as busy.
 fn machine() -> f64 {
     let text = fs::read_to_string("/proc/stat").unwrap_or_default();
-    let fields = text.lines().next().unwrap_or_default().split_whitespace().skip(1);
-    fields.take(3).filter_map(|field| field.parse::<f64>().ok()).sum::<f64>() / TICKS_PER_SECOND
+    let fields: Vec<_> = text.lines().next().unwrap_or_default().split_whitespace().collect();
+    let [_, user, nice, system, _, _, _, _, steal, ..] = fields[..] else { return 0.0 };
+    [user, nice, system, steal].iter().filter_map(|field| field.parse::<f64>().ok()).sum::<f64>() / TICKS_PER_SECOND
 }
 
 /// Processors that are busy while the benchmark is idle.
