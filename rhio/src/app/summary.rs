@@ -15,8 +15,9 @@ pub fn started(config: &Config, file: Option<&Path>, me: PublicKey) {
     let source = file.map_or_else(|| "defaults (no config.yaml found)".to_owned(), |path| path.display().to_string());
     info!(code = "config_loaded", public_key = %me, configuration = source, network = config.network_id, "configuration loaded");
     let readers = |allow: &Option<Vec<rhio_config::PeerRef>>| match (allow, config.access) {
+        (Some(keys), _) if keys.len() == 1 => "1 listed node".to_owned(),
         (Some(keys), _) => format!("{} listed nodes", keys.len()),
-        (None, Access::Known) => format!("{} known nodes", config.nodes.len()),
+        (None, Access::Known) => "known nodes".to_owned(),
         (None, Access::Open) => "any node".to_owned(),
     };
     for entry in &config.publish.nats_subjects {

@@ -216,7 +216,7 @@ async fn startup_logs_a_summary() {
     let socket = a.rhio.wait_for_event("udp_listening", SOON).await;
     assert!(socket.raw.contains(&format!(":{}", a.rhio.port())), "{}", socket.raw);
     let publishes = a.rhio.wait_for_event("config_publish_subject", SOON).await;
-    for words in ["\"subject\":\"s.>\"", "\"stream\":\"S\"", "1 known nodes"] {
+    for words in ["\"subject\":\"s.>\"", "\"stream\":\"S\"", "known nodes"] {
         assert!(publishes.raw.contains(words), "{words} in {}", publishes.raw);
     }
     let subscribes = b.rhio.wait_for_event("config_subscribe_subject", SOON).await;

@@ -122,7 +122,7 @@ async fn a_drill_cannot_keep_a_message_that_the_primary_has_yet_to_receive() {
     assert_eq!(consume(&declare(&b, "billing", "").await, 1).await, ["6"]);
 
     job(&a.rhio, "demote orders").await;
-    fails(&b, "promote orders", "would skip 1 messages").await;
+    fails(&b, "promote orders", "would skip 1 message ").await;
     job(&b.rhio, "demote orders").await;
     job(&b.rhio, "promote orders").await;
     continues_with(&b, &["6"]).await;

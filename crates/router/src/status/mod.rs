@@ -8,6 +8,7 @@ mod entry;
 mod losses;
 pub mod metrics;
 mod report;
+pub(crate) mod text;
 pub mod traces;
 
 pub use conditions::{RecentLosses, summarize};

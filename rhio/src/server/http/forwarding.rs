@@ -115,7 +115,7 @@ impl Report {
 
 /// Where a request ended up.
 enum Outcome {
-    /// This replica has become the leader.
+    /// This instance has become the leader.
     Local,
     Buffered(Response<Bytes>),
     Streamed(Response),
@@ -149,7 +149,7 @@ impl Payload {
     }
 }
 
-/// Forwards the request, unless this replica can serve it.
+/// Forwards the request, unless this instance can serve it.
 pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, next: Next) -> Response {
     let overview = &forwarding.overview;
     let path = request.uri().path();
@@ -227,7 +227,7 @@ impl Forwarding {
         })
     }
 
-    /// Forwards a read that the caller has authenticated and limited. `None` if this replica has become the leader.
+    /// Forwards a read that the caller has authenticated and limited. `None` if this instance has become the leader.
     pub async fn download(&self, parts: &Parts) -> Result<Option<Response>, CommandError> {
         let mut payload = Payload::Buffered(Bytes::new());
         match self.forward(parts, Access::Granted, Class::Transfer, &mut payload).await {

@@ -39,6 +39,7 @@ use crate::messages::consumer_state::{self, RoundCache};
 use crate::messages::{Context, Subscription};
 use crate::runtime::progress::Progress;
 use crate::status::diagnostic::ErrorCode;
+use crate::status::text::counted;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a planned promotion waits for a source site that does not reply.
@@ -123,7 +124,9 @@ pub async fn verify_backlog(
     }
     for (name, count) in &promotion.shortfalls {
         verification.missing = verification.missing.max(*count);
-        verification.notes.push(format!("{count} messages that consumer '{name}' has yet to process are missing here"));
+        verification
+            .notes
+            .push(format!("this site lacks {} that consumer '{name}' has yet to process", counted(*count, "message")));
     }
     let not_compared =
         promotion.not_compared.map(|reason| format!("the consumers' backlogs were not compared: {reason}"));

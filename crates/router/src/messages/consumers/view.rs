@@ -17,6 +17,7 @@ use super::destination::Destination;
 use super::outcome::{CONFLICT_REMEDY, Outcome, both_active_remedy};
 use crate::messages::consumer_state::{ConsumerStatus, MAX_AGE_SECONDS, RoundCache, age};
 use crate::runtime::clock::now_millis;
+use crate::status::text::counted;
 
 /// Replaces the status of all consumers. `is_replicated` means that every message of the source's snapshot is here.
 pub fn show(
@@ -92,7 +93,9 @@ impl Round<'_> {
                 outcome.candidate.map(|it| format!("it is active at both sites; {}", both_active_remedy(&it)))
             }
             _ if is_diverged => Some(format!("neither site follows the other; {CONFLICT_REMEDY}")),
-            Some(count @ 1..) => Some(format!("{count} messages that are pending at the source are missing here")),
+            Some(count @ 1..) => {
+                Some(format!("this site lacks {} still pending at the source", counted(count, "message")))
+            }
             _ => self.standby_problem(outcome, active).map(str::to_owned),
         };
         let ready = match outcome.role {

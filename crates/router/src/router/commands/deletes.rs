@@ -6,7 +6,7 @@ use rhio_api::{CommandError, ErrorKind};
 use rhio_core::shell;
 
 use crate::router::contexts::Contexts;
-use crate::router::reply::counted;
+use crate::status::text::counted;
 
 /// Confirms the held deletes of one publication or subscription.
 pub fn confirm(contexts: &Contexts, name: &str) -> Result<String, CommandError> {

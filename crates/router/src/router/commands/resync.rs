@@ -18,8 +18,8 @@ use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::objects::subscription::BucketSubscription;
 use crate::router::Router;
 use crate::router::contexts::Contexts;
-use crate::router::reply::counted;
 use crate::runtime::clock::now_nanos;
+use crate::status::text::counted;
 use crate::status::{Diagnostic, ErrorCode, State};
 
 /// How long a resync is awaited for its result. It continues after that.

@@ -15,6 +15,7 @@ use crate::messages::consumer_state::{RoundCache, age};
 use crate::messages::consumers::destination::Destination;
 use crate::messages::consumers::round::SCAN_BUDGET;
 use crate::messages::describe;
+use crate::status::text::counted;
 
 const UNREPLICATED: &str = "the source has messages that are not replicated yet; they count as skipped, but are \
                             delivered when they arrive, even if they were acknowledged there";
@@ -96,7 +97,11 @@ impl Reporter<'_> {
         let start = found.map_or_else(|| "an unknown sequence".to_owned(), |(first, _)| format!("sequence {first}"));
         moved.skipped = (check.action(true) == Action::Create).then_some(count);
         (count > 0).then(|| {
-            format!("the backlog of consumer '{}' has {count} messages, and starts here at {start}", moved.name)
+            format!(
+                "the backlog of consumer '{}' has {}, and starts here at {start}",
+                moved.name,
+                counted(count, "message")
+            )
         })
     }
 }

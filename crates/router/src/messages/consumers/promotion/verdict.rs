@@ -12,6 +12,7 @@ use rhio_nats::consumers::ConsumerSnapshot;
 
 use crate::messages::consumers::config;
 use crate::messages::consumers::outcome::{CONFLICT_REMEDY, Outcome, both_active_remedy};
+use crate::status::text::counted;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -120,8 +121,9 @@ impl ConsumerCheck<'_> {
         };
         Some(match proof {
             BacklogDifference { skipped: count @ 1.., .. } => refuse(format!(
-                "would skip {count} messages that are pending at the source and missing here; check this stream's \
-                 limits, and let the application process them at the source, or use --force"
+                "would skip {} pending at the source and missing here; check this stream's \
+                 limits, and let the application process them at the source, or use --force",
+                counted(count, "message")
             )),
             _ if in_flight > 0 && !dry_run => wait(format!(
                 "has unacknowledged messages at the source ({in_flight}); let the application acknowledge them, or use \
@@ -130,11 +132,13 @@ impl ConsumerCheck<'_> {
             BacklogDifference { replayed: count @ 1.., .. } => wait(match &self.outcome.reason {
                 Some(reason) => {
                     format!(
-                        "would replay {count} messages, because {reason}; use --force, which also delivers that message"
+                        "would replay {}, because {reason}; use --force, which also delivers that message",
+                        counted(count, "message")
                     )
                 }
                 None => format!(
-                    "would replay {count} messages; let the application finish its backlog at the source, or use --force"
+                    "would replay {}; let the application finish its backlog at the source, or use --force",
+                    counted(count, "message")
                 ),
             }),
             _ => return None,
@@ -149,13 +153,16 @@ impl ConsumerCheck<'_> {
         let backlog = self.outcome.source.as_ref().map_or(0, |source| source.consumer.backlog());
         match self.local.map_or(0, ConsumerSnapshot::backlog) {
             _ if backlog > 0 => Some(wait(format!(
-                "{problem}, so it would skip {backlog} pending messages; let the application finish its backlog at the \
-                 source, or use --force"
+                "{problem}, so it would skip {}; let the application finish its backlog at the \
+                 source, or use --force",
+                counted(backlog, "pending message")
             ))),
             // A dry run also warns of what a forced promotion would lose later, so an empty backlog does not pass it.
             0 if dry_run => Some(refuse(format!("{problem}; a forced move would skip its backlog"))),
             0 => None,
-            stale => Some(refuse(format!("{problem}, and would replay {stale} messages here; delete it here"))),
+            stale => {
+                Some(refuse(format!("{problem}, and would replay {} here; delete it here", counted(stale, "message"))))
+            }
         }
     }
 
@@ -216,7 +223,7 @@ fn diverged(candidate: &PromotionCandidate, proof: Option<BacklogDifference>) ->
     let PromotionCandidate { local, source, .. } = *candidate;
     let cost = match proof.filter(|proof| !proof.holds()) {
         Some(BacklogDifference { skipped, replayed }) => {
-            format!(", which would skip {skipped} messages and replay {replayed}")
+            format!(", which would skip {} and replay {replayed}", counted(skipped, "message"))
         }
         None => String::new(),
     };

@@ -10,7 +10,7 @@ use rhio_core::text::visible;
 
 use super::{JobKind, JobPart};
 use crate::router::commands::replies::MAX_LISTED;
-use crate::router::reply::counted;
+use crate::status::text::counted;
 
 /// A summary has the details of this many results, and this many errors.
 const MAX_DETAILED: usize = 5;

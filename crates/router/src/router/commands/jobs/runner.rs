@@ -28,9 +28,9 @@ use crate::router::contexts::Contexts;
 use crate::router::notices::{annotate, bucket_scope, stream_scope};
 use crate::router::patterns::listings::Listings;
 use crate::router::reconcile::Reconciler;
-use crate::router::reply::counted;
 use crate::runtime::progress::Progress;
 use crate::status::State;
+use crate::status::text::counted;
 use crate::{messages, objects};
 
 /// How long a prune waits for its resync.
