@@ -3,11 +3,8 @@
 mod splits;
 mod without_state;
 
-use common::admin::{api, backup, caught_up, info, restore, restore_in_place, work_off};
-use common::ha::{self, Fault};
-use common::{SOON, delete_stream, expect_restarts, publish, records, texts, wait_for_commits, waits_with};
-use rhio_core::codec::Decoder;
-use rhio_core::log::descriptor::LogDescriptor;
+use common::admin::{api, info, work_off};
+use common::{SOON, delete_stream, expect_restarts, publish, records, texts, waits_with};
 use serde_json::json;
 use testkit::{Cluster, Rhio, eventually};
 

@@ -1,6 +1,12 @@
 //! Subjects that are split off, or that move back.
 
-use super::*;
+use common::admin::{info, restore_in_place, work_off};
+use common::{SOON, records, wait_for_commits, waits_with};
+use rhio_core::codec::Decoder;
+use rhio_core::log::descriptor::LogDescriptor;
+use testkit::{Cluster, Rhio, eventually};
+
+use super::{ALL, NORTH, SOUTH, Sites, delivered, holds, send, sites, subscribe};
 
 #[tokio::test]
 async fn subjects_that_move_back_to_an_author_are_not_repeated() {

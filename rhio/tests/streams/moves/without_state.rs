@@ -1,6 +1,12 @@
 //! A node without state continues what other subscribers have written.
 
-use super::*;
+use common::admin::{api, backup, caught_up, info, restore, work_off};
+use common::ha::{self, Fault};
+use common::{SOON, delete_stream, expect_restarts, records, texts, waits_with};
+use serde_json::json;
+use testkit::{Cluster, Rhio, eventually};
+
+use super::{ALL, NORTH, SOUTH, Sites, configure, delivered, holds, keep_last, send, sites, subscribe};
 
 /// Delivers the first northern message, and stops the subscriber before the author signs the second.
 async fn fall_behind(sites: &mut Sites, subject: &str) {
