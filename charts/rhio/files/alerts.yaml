@@ -26,9 +26,9 @@
   for: 10m
   labels: { severity: warning }
   annotations:
-    summary: A rhio replica is down
+    summary: A rhio instance is down
     description: >-
-      Prometheus has not scraped {{ $labels.instance }} for 10 minutes. Another replica is up, but a failover may find
+      Prometheus has not scraped {{ $labels.instance }} for 10 minutes. Another instance is up, but a failover may find
       no standby.
 
 - alert: RhioNoLeader
@@ -39,10 +39,10 @@
   for: 2m
   labels: { severity: critical }
   annotations:
-    summary: No rhio replica is the leader
+    summary: No rhio instance is the leader
     description: >-
-      Every scraped replica of node {{ $labels.peer }} has been a standby for 2 minutes, so nothing replicates to or from
-      it. A leader needs NATS and a writable state stream. rhio status and the replicas' logs show the cause.
+      Every scraped instance of node {{ $labels.peer }} has been a standby for 2 minutes, so nothing replicates to or from
+      it. A leader needs NATS and a writable state stream. rhio status and the instances' logs show the cause.
 
 - alert: RhioMultipleLeaders
   expr: >-
@@ -50,7 +50,7 @@
   for: 2m
   labels: { severity: critical }
   annotations:
-    summary: Several rhio replicas are active with one key
+    summary: Several rhio instances are active with one key
     description: >-
       {{ $value }} processes have been active as node {{ $labels.peer }} for 2 minutes, which can fork its logs. Check that
       all have ha.enabled and use the same NATS account and state stream.
@@ -136,7 +136,7 @@
   annotations:
     summary: Objects cannot be replicated
     description: >-
-      {{ $labels.instance }} has been unable to replicate some objects or referenced blobs for 10 minutes
+      {{ $labels.instance }} has been unable to replicate some objects or named blobs for 10 minutes
       ({{ $labels.code }}). /health shows the first one and the fix; /api/v1/obstacles lists the objects.
 
 - alert: RhioIndexInMemory

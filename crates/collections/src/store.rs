@@ -295,7 +295,7 @@ impl Store {
 
     fn check_lease(&self) -> Result<(), StoreError> {
         let is_held = self.0.lease.is_held();
-        is_held.then_some(()).ok_or_else(|| StoreError::new(ServerFault::Other, "this replica's lease has expired"))
+        is_held.then_some(()).ok_or_else(|| StoreError::new(ServerFault::Other, "this instance's lease has expired"))
     }
 
     /// The last messages of KV keys, in their order.

@@ -19,7 +19,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 pub const GRACE: Duration = Duration::from_millis(500);
 
 /// The reason with which a replica that has lost the lease refuses a request. Nothing has run, so the client may retry.
-pub const NOT_LEADER: &str = "this replica is not the leader; try again";
+pub const NOT_LEADER: &str = "this instance is not the leader; try again";
 
 /// Refuses what reaches a former leader, such as requests that queued up while it was frozen.
 pub fn require_leader(overview: &Overview) -> Result<(), CommandError> {

@@ -123,12 +123,12 @@ pub struct Readiness {
     pub ready: bool,
     /// Problems that block readiness.
     pub reasons: Vec<Problem>,
-    /// The `config_revision` in effect at this replica; `null` without one, and until the replica has started.
+    /// The `config_revision` in effect at this instance; `null` without one, and until the instance has started.
     #[serde(default)]
     pub config_revision: Option<String>,
 }
 
-/// The role of a replica.
+/// The role of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -139,10 +139,10 @@ pub enum Role {
     Standby,
 }
 
-/// The replicas of a node with `ha.enabled`.
+/// The instances of a node with `ha.enabled`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Ha {
-    /// Host name of the replica that received the request.
+    /// Host name of the instance that received the request.
     pub replica: String,
     /// Host name of the leader; `null` if none is reachable.
     pub leader: Option<String>,
@@ -208,10 +208,10 @@ pub struct NodeStatus {
     /// entries run.
     #[serde(default)]
     pub config_revision: Option<String>,
-    /// Role of the replica that received the request.
+    /// Role of the instance that received the request.
     #[serde(default)]
     pub role: Role,
-    /// The replica and its leader; `null` without `ha.enabled`.
+    /// The instance and its leader; `null` without `ha.enabled`.
     #[serde(default)]
     pub ha: Option<Ha>,
     /// Time of this response.

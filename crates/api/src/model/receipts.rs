@@ -148,7 +148,7 @@ pub struct Wait {
     pub objects: Option<u64>,
     /// How many messages are waited for; null for a bucket, and until they are counted.
     pub messages: Option<u64>,
-    /// How many more are replicas of other authors' data, which is not waited for.
+    /// How many more are copies of other authors' data, which is not waited for.
     pub foreign: u64,
     /// What is missing.
     pub missing: Vec<Missing>,

@@ -62,7 +62,7 @@ keys! {
     LOG_LEVEL: Key<String> = key("log_level", &LOG_FILTER).default("INFO");
     /// `text`, or `json` for one object per line.
     LOG_FORMAT: Key<LogFormat> = key("log_format", &LOG_FORMATS).default("text");
-    /// Who may read a publication without `allow`: `known` (those in `nodes`) or `open` (any node with this
+    /// Who may read a publication without `allow`: `known` (linked peers) or `open` (any node with this
     /// `network_id`).
     ACCESS: Key<Access> = key("access", &Choice(&[("known", Access::Known), ("open", Access::Open)])).default("known");
 }

@@ -126,7 +126,7 @@ enum Failure {
     State(#[from] StateError),
     #[error("no renewal was confirmed in time: NATS is slow or unreachable, or this process was paused")]
     Expired,
-    #[error("another replica, {0:?}, holds the lease")]
+    #[error("another instance, {0:?}, holds the lease")]
     Superseded(String),
 }
 
@@ -169,13 +169,13 @@ impl Candidate {
             let after_failure = lease.follows_failure();
             self.lease = Some(lease.clone());
             self.last_term = term;
-            info!(code = "leader_elected", term, after_failure, "acquired the lease; this replica is the leader");
+            info!(code = "leader_elected", term, after_failure, "acquired the lease; this instance is the leader");
             self.role.send_replace(ElectionRole::Leader(lease.clone()));
 
             let reason = self.lead(&lease, acquired).await;
             lease.set_deadline(Instant::now());
             self.lease = None;
-            warn!(code = "leadership_lost", term, %reason, "lost the lease; stopping replication on this replica");
+            warn!(code = "leadership_lost", term, %reason, "lost the lease; stopping replication on this instance");
             self.standby = Standby::after_term(self.record.clone());
             self.role.send_replace(ElectionRole::Standby { leader: None, term });
         }
@@ -250,7 +250,7 @@ impl Candidate {
                         code = "standby",
                         leader = leader.replica,
                         term = leader.term,
-                        "another replica leads; standing by"
+                        "another instance leads; standing by"
                     );
                 }
             }

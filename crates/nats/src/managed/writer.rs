@@ -126,7 +126,7 @@ pub async fn publish(client: &Client, lease: &Lease, puts: &[Put<'_>]) -> Result
 }
 
 fn check(lease: &Lease) -> Result<(), Error> {
-    if lease.is_held() { Ok(()) } else { Err(Error::new(ServerFault::Other, "this replica's lease has expired")) }
+    if lease.is_held() { Ok(()) } else { Err(Error::new(ServerFault::Other, "this instance's lease has expired")) }
 }
 
 struct Item<'a> {

@@ -159,7 +159,7 @@ impl Gossip {
                         code = "peer_protocol_violation",
                         peer = %peer,
                         %error,
-                        "protocol violation by a peer; closing the connection; check its rhio version"
+                        "peer violated the protocol; closing the connection; check its rhio version"
                     );
                     connection.close(error.code());
                 }

@@ -26,7 +26,7 @@ pub(super) async fn exchange(peer: PublicKey, connection: &Connection, is_metere
                     code = "peer_protocol_violation",
                     peer = %peer,
                     %error,
-                    "protocol violation by a peer; closing the connection; check its rhio version"
+                    "peer violated the protocol; closing the connection; check its rhio version"
                 );
                 connection.close(CloseCode::Protocol);
             }

@@ -70,7 +70,7 @@ async fn track(
             let addresses = addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             warn!(
                 code = "leader_unreachable",
-                addresses, "cannot forward peer traffic to the leader; retrying; allow UDP between the replicas"
+                addresses, "cannot forward peer traffic to the leader; retrying; allow UDP between the instances"
             );
         }
         sleep_until(start + CHECK_INTERVAL).await;

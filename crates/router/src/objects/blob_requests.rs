@@ -210,7 +210,7 @@ impl BlobRequests {
                 .filter(|why| why.error_code() != ErrorCode::BlobUnavailable || one.attempts >= OVERDUE_ATTEMPTS)
         }));
         let abandoned = self.abandoned.lock().count(Instant::now());
-        let message = |count| format!("referenced blobs that were not fetched and are no longer retried: {count}");
+        let message = |count| format!("named blobs that were not fetched and are no longer retried: {count}");
         conditions.extend(abandoned.map(|count| Diagnostic::new(ErrorCode::BlobAbandoned, message(count))));
         conditions
     }

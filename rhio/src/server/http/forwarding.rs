@@ -308,7 +308,7 @@ impl Forwarding {
         match self.overview.role.get().leader {
             _ if !is_connected => "no leader is reachable, because this standby is not connected to NATS".to_owned(),
             Some(leader) => format!("no leader is reachable: {} holds the lease but does not respond", leader.replica),
-            None => "no leader is reachable: no replica holds the lease".to_owned(),
+            None => "no leader is reachable: no instance holds the lease".to_owned(),
         }
     }
 

@@ -30,7 +30,7 @@ keys! {
     /// `all` stores every object. `on_demand` follows the catalog and stores only [pinned
     /// prefixes](../guides/data-sets.md).
     FETCH: Key = raw("subscribe.s3_buckets[].fetch", &MODE_OR_SHARD).default_doc("`all`");
-    /// Another place for `shard`.
+    /// The same as `shard`, written below `fetch`.
     FETCH_SHARD: Key = raw("subscribe.s3_buckets[].fetch.shard", &GROUP).required().default_doc("none");
     /// As `shard.among`.
     FETCH_AMONG: Key = raw("subscribe.s3_buckets[].fetch.shard.among", &MEMBERS).required();

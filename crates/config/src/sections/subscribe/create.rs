@@ -60,10 +60,10 @@ keys! {
         .default_doc("the source's");
     /// Size of the stream; -1 for no limit.
     MAX_BYTES: Key<i64> = key("subscribe.nats_subjects[].create.max_bytes", &STREAM_SIZE)
-        .default_doc("the source's");
+        .default_doc("the source's, plus rhio's headers");
     /// Size of a message with rhio's headers; -1 for no limit.
     MAX_MSG_SIZE: Key<i64> = key("subscribe.nats_subjects[].create.max_msg_size", &MESSAGE_SIZE)
-        .default_doc("the source's");
+        .default_doc("the source's, plus rhio's headers");
     /// How long messages are kept, such as `30d`; 0 for no limit.
     MAX_AGE: Key<i64> = key("subscribe.nats_subjects[].create.max_age", &DURATION)
         .default_doc("the source's");

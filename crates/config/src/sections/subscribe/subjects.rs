@@ -22,8 +22,8 @@ const RESERVED: [&str; 5] = ["$RHIO.>", "$JS.>", "$SYS.>", "$JSC.>", "$NRG.>"];
 
 keys! {
     pub KEYS;
-    /// Subscribed subjects. Two subscriptions to one author into one stream may overlap, unless they have the same
-    /// `subject`, different `start`s of which neither is `all`, or different mappings to the same local subjects.
+    /// Subscribed subjects. Two subscriptions to one author into one stream may overlap, but not with the same `subject`.
+    /// If their `start` differs, one must be `all`. If they map to the same local subjects, their mappings must be equal.
     pub LIST: Key = raw("subscribe.nats_subjects", &ENTRIES);
     /// [Name](#names) in status and for `rhio pause`, `resume` and `resync`.
     NAME: Key<String> = key("subscribe.nats_subjects[].name", &values::NAME);

@@ -154,11 +154,11 @@ To learn when a change is in effect, give each version of the file its own `conf
 
 | Route | Whose revision |
 | --- | --- |
-| `/readyz`, with 200 and 503 | That of the replica that receives the request. `null` until it has reached NATS. |
+| `/readyz`, with 200 and 503 | That of the instance that receives the request. `null` until it has reached NATS. |
 | `/api/v1/status` | The leader's. The listed entries are at least as new. `null` while no entries run. |
 
 The revision covers `nodes`, `publish` and `subscribe`. It also changes while new `nats` or `s3` settings do not work; the same
-status then lists `config-reload-refused`. An invalid file leaves it unchanged. Replicas may differ in their revision.
+status then lists `config-reload-refused`. An invalid file leaves it unchanged. Instances may differ in their revision.
 
 ## S3 credentials
 

@@ -199,7 +199,7 @@ impl<'a> Destination<'a> {
     }
 
     fn check_lease(&self) -> Result<()> {
-        ensure!(self.cx.lease.is_held(), "this replica is no longer the leader");
+        ensure!(self.cx.lease.is_held(), "this instance is no longer the leader");
         Ok(())
     }
 }

@@ -175,7 +175,7 @@ async fn prune_batch(source: &Source<'_>, sink: &Sink, batch: Vec<Revision>, rep
         let is_replaced = sink.is_replaced().await?;
         ensure!(!is_replaced, "the destination stream was re-created meanwhile");
         let _permit = source.subscription.control.permit().context(PAUSED)?;
-        ensure!(source.cx.lease.is_held(), "this replica is no longer the leader");
+        ensure!(source.cx.lease.is_held(), "this instance is no longer the leader");
         ensure!(!source.subscription.stop.is_cancelled(), "the subscription was changed or removed");
         sink.remover().purge(&revision.key, Some(LocalSeq(revision.local_seq))).await?;
         report.removed += 1;

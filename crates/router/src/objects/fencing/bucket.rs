@@ -20,7 +20,7 @@ use rhio_nats::lease::Lease;
 
 use super::journal::{Journal, key_id};
 
-const NOT_LEADER: &str = "this replica is not the leader";
+const NOT_LEADER: &str = "this instance is not the leader";
 
 type Request<'a, T> = BoxFuture<'a, Result<T, BucketError>>;
 

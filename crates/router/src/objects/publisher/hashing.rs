@@ -47,7 +47,7 @@ pub enum HashError {
     #[error("the hashing task ended unexpectedly")]
     Ended,
     #[error(
-        "another node has adopted it as a replica, so it is neither published nor deleted; publish and subscribe to \
+        "another node has adopted it as a copy, so it is neither published nor deleted; publish and subscribe to \
          this key with one node, then write the object again"
     )]
     Adopted,

@@ -44,7 +44,7 @@ pub enum SubscribeError {
     #[error("the author is not serving the bucket's catalog: its publication is still starting or waiting")]
     NoCatalog,
     /// Another process with this node's key, such as a new leader, has written the journal of bucket writes in flight.
-    #[error("another replica has written to the destination bucket; reloading the subscription's state")]
+    #[error("another instance has written to the destination bucket; reloading the subscription's state")]
     Reload,
     /// The pins, the key prefixes that an on-demand subscription stores, have changed.
     #[error("the pins have changed; reloading the subscription's state")]

@@ -47,7 +47,7 @@ pub async fn keep(
     // An object that the original rhio (this project's predecessor) fetched has no origin metadata, so the inspection
     // has hashed it. `hashes` caches that result, and may have dropped it since.
     let hash = origin_hash(object).or_else(|| hashes.content(key, &object.etag));
-    let hash = hash.ok_or(TransferError::Retry("the replica has to be hashed again for its backup"))?;
+    let hash = hash.ok_or(TransferError::Retry("the copy has to be hashed again for its backup"))?;
     if successor == Some(hash) {
         return Ok(());
     }
@@ -60,7 +60,7 @@ pub async fn keep(
                 parent: subscription.status.span(),
                 code = "backup_skipped",
                 %key,
-                "the replica that is being replaced or deleted is corrupt; keeping no backup of it"
+                "the copy that is being replaced or deleted is corrupt; keeping no backup of it"
             );
             Ok(())
         }

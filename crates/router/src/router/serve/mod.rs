@@ -138,7 +138,7 @@ async fn serve_stream(cx: &Contexts, services: &PeerRequests, mut incoming: Inco
                 peer = %peer,
                 peer_name = cx.replication.links.name(&peer),
                 %error,
-                "peer violated the protocol; closed the connection; check that peer's version"
+                "peer violated the protocol; closing the connection; check its rhio version"
             );
             stream::close(&connection, error.code());
         }

@@ -254,7 +254,7 @@ error_codes! {
          processes)";
     NotEvicted: "previous-leader-connected" =>
         "A previous leader's connection to NATS is still open, and could write the same messages.",
-        "stop that replica if it is frozen; keep the NATS server's write_deadline at 10s or less, and run no process \
+        "stop that instance if it is frozen; keep the NATS server's write_deadline at 10s or less, and run no process \
          without 'ha' under this key";
 
     // Peers
@@ -280,7 +280,7 @@ error_codes! {
         "rename the entry in 'nodes', or remove the joined peer with 'rhio peers remove NAME'";
     PeerKeyDuplicated: "peer-key-duplicated" =>
         "Several running nodes use one peer's key, as clones of a disk image do.",
-        "give each node a key of its own and link it under that key (docs/guides/linking.md); replicas of one node need \
+        "give each node a key of its own and link it under that key (docs/guides/linking.md); instances of one node need \
          the same NATS and 'ha.enabled'; this clears 30 seconds after only one is left";
     ClockSkew: "peer-clock-skew" =>
         "A peer's clock differs from this node's by more than two seconds.",
@@ -315,8 +315,8 @@ error_codes! {
         "set the subscription's 'start' as the message says (docs/guides/scaling-out.md)";
     HistoryPresumed: "history-presumed" =>
         "A subscription without a checkpoint has skipped messages that the destination lacks, because it holds later ones.",
-        "no action needed if one subscriber wrote all of these subjects; if several did, fetch the messages as described; \
-         the notice lasts until a resync";
+        "no action needed if one subscriber wrote all of these subjects; if several did, fetch the messages as the notice in \
+         'rhio status' says; the notice lasts until a resync";
     NotPublished: "not-published-for-us" =>
         "The author does not publish this data, or denies this node access to it.",
         "on the author, add it to 'publish', and add this node's public key to 'nodes' or the publication's 'allow'; \
@@ -418,7 +418,7 @@ error_codes! {
         "if it was emptied on purpose, put any object into the bucket (under the prefix, if there is one) to publish \
          the deletes; otherwise repair its storage";
     SourceReplaced: "source-folder-replaced" =>
-        "A published folder is another one than before, as after an unmount, and lacks published files.",
+        "A published folder was replaced, as by an unmount, and the new one lacks published files.",
         "mount or restore the original folder; to publish the deletes instead, run 'rhio confirm-deletes BUCKET' on \
          this node";
     SameBucket: "destination-is-source" =>
@@ -430,9 +430,9 @@ error_codes! {
         "to take the author's version, delete or rename the object in the destination bucket, then run 'rhio resync' \
          for the subscription; to keep both, subscribe into another bucket";
     BackupFailed: "object-backup-failed" =>
-        "A replica cannot be copied to the backup prefix, so it is not replaced or deleted.",
+        "The backup of a replicated object has failed, so the object is not replaced or deleted.",
         "allow rhio to list, read and write under 'backup_prefix', free space in the bucket, or restore an archived \
-         replica; rhio retries automatically";
+         copy; rhio retries automatically";
     ObjectChanging: "object-changing" =>
         "The object changed while rhio was reading or writing it.",
         "no action needed; rhio retries until the object stops changing";
@@ -468,7 +468,7 @@ error_codes! {
         "No object of the author has the prefix of a subscription or publication.",
         "check the entry's 'prefix' against the author's keys; no action needed if such objects are yet to be written";
     ReceiptTruncated: "receipt-truncated" =>
-        "A bucket's receipt has reached its size limit and leaves out the newest objects, so waits for them fail.",
+        "A bucket's receipt has reached its size limit and leaves out the newest objects, so 'rhio wait' fails for them.",
         "upgrade the author, which then compacts its catalog; if the subscriber stores only a scattered part of \
          millions of objects, split the bucket into several";
     PinsLost: "pins-lost" =>
@@ -549,7 +549,7 @@ error_codes! {
         "A file that a message refers to cannot be stored: its key is taken, or the import bucket drops rhio's metadata.",
         "delete or rename the object that has the blob's key, or set 'import.bucket' to another bucket";
     BlobUnavailable: "blob-unavailable" =>
-        "No connected peer serves a referenced blob, or the import bucket is failing.",
+        "No connected peer serves a named blob, or the import bucket is failing.",
         "check that a connected peer publishes the content in a bucket that this node may read, and that \
          'import.bucket' exists; rhio retries for a day";
     BlobAbandoned: "blob-abandoned" =>
@@ -595,12 +595,12 @@ error_codes! {
     // The node
 
     NoLeader: "no-leader" =>
-        "This replica is a standby and cannot reach a leader.",
+        "This instance is a standby and cannot reach a leader.",
         "stop any process that uses this key without 'ha.enabled'; otherwise a standby takes over within 15 s, provided \
-         that NATS is up and all replicas have the same 'nats' settings";
+         that NATS is up and all instances have the same 'nats' settings";
     ReplicaDiffers: "replica-config-differs" =>
         "This standby has other peers, publications or subscriptions than the leader.",
-        "give every replica the same configuration, or a failover changes what is replicated; Kubernetes can take two \
+        "give every instance the same configuration, or a failover changes what is replicated; Kubernetes can take two \
          minutes to update all pods";
     ReloadRefused: "config-reload-refused" =>
         "The configuration is invalid, or its new NATS or S3 settings do not work, so the previous ones stay in effect.",
