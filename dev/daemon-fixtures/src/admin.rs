@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use async_nats::Client;
 use async_nats::jetstream::stream::RawMessageErrorKind;
+use async_nats::{Client, RequestErrorKind};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use serde_json::{Value, json};
@@ -66,8 +66,14 @@ pub async fn restore(cluster: &Cluster, backup: &Backup) {
     let _ = request(&client, &format!("$JS.API.STREAM.DELETE.{stream}"), Bytes::new()).await;
     let reply = api(&client, &format!("STREAM.RESTORE.{stream}"), backup.description.clone()).await;
     let subject = reply["deliver_subject"].as_str().expect("a subject for the chunks");
+    let no_responders = RequestErrorKind::NoResponders.to_string();
     for chunk in backup.chunks.iter().cloned().chain([Bytes::new()]) {
-        request(&client, subject, chunk).await.expect("the chunk is stored");
+        // In a cluster, the reply can overtake the subscription to its subject. Only an undelivered chunk may be repeated.
+        let stored = eventually!(SOON, "a server to receive the chunk", {
+            let reply = request(&client, subject, chunk.clone()).await;
+            Some(reply).filter(|reply| !reply.as_ref().is_err_and(|error| error.starts_with(&no_responders)))
+        });
+        stored.expect("the chunk is stored");
     }
     if cluster.servers() > 1 {
         cluster.until_replicated(&client, &[stream]).await;
