@@ -94,8 +94,8 @@ struct Inner {
     foreign_write: Option<Diagnostic>,
     foreign_writes: RecentLosses,
     created_at: Instant,
-    /// When a load last replayed catalog entries.
-    replayed_at: Option<Instant>,
+    /// When its start last advanced, by replaying catalog entries or in the queue of starting entries.
+    start_progress_at: Option<Instant>,
     /// Throttles errors about single items.
     error_log: Throttle<Instant>,
     /// Throttles changes to waiting.
@@ -142,7 +142,7 @@ impl Inner {
     /// Whether it has made progress recently. The first listing of a large bucket lasts until its objects are hashed.
     fn has_recent_progress(&self) -> bool {
         self.report.last_progress.is_some_and(|at| at.elapsed().is_ok_and(|ago| ago < LOG_INTERVAL))
-            || self.replayed_at.is_some_and(|at| at.elapsed() < LOG_INTERVAL)
+            || self.start_progress_at.is_some_and(|at| at.elapsed() < LOG_INTERVAL)
     }
 
     fn conditions(&self, now: Instant) -> Vec<Diagnostic> {
@@ -219,7 +219,7 @@ impl EntryStatus {
             foreign_write: None,
             foreign_writes: RecentLosses::default(),
             created_at: Instant::now(),
-            replayed_at: None,
+            start_progress_at: None,
             error_log: Throttle::with_burst(MAX_LOGGED_ERRORS, LOG_INTERVAL),
             change_log: Throttle::with_burst(MAX_CHANGES, LOG_INTERVAL),
         };
@@ -509,8 +509,12 @@ impl EntryStatus {
         let mut inner = self.inner.lock();
         inner.report.replayed = replayed;
         if replayed.is_some() {
-            inner.replayed_at = Some(Instant::now());
+            inner.start_progress_at = Some(Instant::now());
         }
+    }
+
+    pub(crate) fn record_start_progress(&self) {
+        self.inner.lock().start_progress_at = Some(Instant::now());
     }
 
     /// Sets or clears why its index is kept in memory. That does not degrade health.

@@ -147,7 +147,7 @@ impl LogConsumer for MessageSubscriber<'_> {
         let cx = &self.cx;
         let subscription = &*self.subscription;
         let Subscription { stream, author, replicas, .. } = subscription;
-        let _starting = cx.budgets.starts.acquire().await;
+        let _starting = cx.budgets.starts.acquire(&subscription.status).await;
         let sink = create::open_destination(cx, subscription).await?;
         subscription.stream_subjects.set(&sink.info().subjects);
         let destination = identity::resolve(cx, subscription, &sink).await?;

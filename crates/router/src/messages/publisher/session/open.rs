@@ -39,7 +39,7 @@ impl Session {
         reason: RecoveryCause,
         losses: LossHistory,
     ) -> Result<(Self, Follower), PublishError> {
-        let _starting = cx.budgets.starts.acquire().await;
+        let _starting = cx.budgets.starts.acquire(&publication.status).await;
         let server = cx.server_id();
         cx.state.ensure().await?;
         let stream = SourceStream::open(&cx.client, &publication.stream, &publication.filter).await?;

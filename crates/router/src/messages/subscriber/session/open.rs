@@ -40,7 +40,7 @@ pub async fn run(
     let filter =
         descriptor.filter().cloned().ok_or(Violation::Frame("a non-message log for a subject subscription"))?;
     Box::pin(retry.rejections.flush(&cx.state)).await;
-    let starting = cx.budgets.starts.acquire().await;
+    let starting = cx.budgets.starts.acquire(&subscription.status).await;
     let sink = connect(cx, subscription, descriptor, *destination, retry, provider.connection.is_metered()).await?;
     // The source is a queue that deletes what is replicated, and an interest stream without consumers would store none.
     if assigned.consumed && sink.info().lacks_interest() {
