@@ -17,6 +17,7 @@ use super::{
     status_fallback,
 };
 use crate::node_key;
+use crate::server::options::MAX_DURATION;
 use crate::server::request::Request;
 
 /// What rhio can do besides running.
@@ -172,8 +173,9 @@ pub enum Command {
         /// Do not wait for the other site; messages may be skipped or replayed
         #[arg(long)]
         force: bool,
-        /// How long the other site may take to drain, such as 90s or 5m
-        #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration(POSITIVE_DURATION))]
+        /// How long the other site may take to drain, such as 90s or 5m; at most 1d
+        #[arg(long, value_name = "DURATION", default_value = "60s")]
+        #[arg(value_parser = duration(*POSITIVE_DURATION.start()..=MAX_DURATION))]
         timeout: Duration,
     },
     /// Pause this site's consumers, so that another site can take over

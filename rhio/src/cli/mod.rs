@@ -68,7 +68,7 @@ impl Cli {
 /// Options that every command takes.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Options {
-    /// Configuration file; must exist if given
+    /// Configuration file; `init` creates it, other commands need it
     #[arg(short, long, value_name = "PATH", global = true, value_parser = path())]
     pub config: Option<PathBuf>,
 

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(15);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
-const MAX_DURATION: Duration = Duration::from_secs(86_400);
+pub const MAX_DURATION: Duration = Duration::from_secs(86_400);
 
 /// A command's `name` and its options. A value from a query is a string.
 pub struct Options(pub Map<String, Value>);

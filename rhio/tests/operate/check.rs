@@ -501,6 +501,18 @@ fn named(found: Vec<Value>, name: &str) -> Vec<Value> {
 }
 
 #[tokio::test]
+async fn an_author_that_has_not_joined_has_no_catalog_yet() {
+    let mut b = Cluster::new("b").await;
+    b.rhio.config.extra = "subscribe: {s3_buckets: [{node: hamburg, remote_bucket: out}]}".into();
+    b.rhio.allow_event("peer-not-joined");
+    b.start().await;
+    eventually!(SOON, "the finding", {
+        let found = findings(&b).await.0;
+        of(&found, "bucket_size")["detail"].as_str().is_some_and(|detail| detail.contains("no catalog has arrived yet"))
+    });
+}
+
+#[tokio::test]
 async fn joined_peers_are_checked_through_the_daemon() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     tokio::join!(a.create_stream("S", &["s.>"]), b.create_stream("S", &["s.>"]));

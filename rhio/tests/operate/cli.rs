@@ -44,6 +44,14 @@ fn id_prints_the_key_from_keygen() {
 }
 
 #[test]
+fn a_promotion_timeout_that_the_daemon_would_refuse_is_a_usage_error() {
+    let folder = tempfile::tempdir().unwrap();
+    let refused = rhio(folder.path(), &["promote", "--all", "--timeout", "2d"]);
+    assert_eq!(refused.status.code(), Some(2));
+    assert!(err(&refused).contains("expected a duration of at most"), "{}", err(&refused));
+}
+
+#[test]
 fn keygen_without_a_path_uses_the_configured_one_and_never_overwrites() {
     let folder = tempfile::tempdir().unwrap();
     let made = rhio(folder.path(), &["keygen"]);

@@ -148,10 +148,9 @@ async fn read_catalogs(env: &Environment, author: Option<&PeerRef>) -> Option<Ve
     let client = Box::pin(env.nats()).await.ok()?;
     // A node without a key has never run.
     let Some(me) = env.me() else { return Some(Vec::new()) };
-    let author = match author {
-        Some(author) => resolve(env, author).await?,
-        None => me,
-    };
+    let author = if let Some(author) = author { resolve(env, author).await } else { Some(me) };
+    // A peer that a running daemon does not know has yet to join, so it has no catalog here.
+    let Some(author) = author else { return Box::pin(env.daemon()).await.map(|_| Vec::new()) };
     let reading = Box::pin(catalog_sizes::read(client, &env.config.nats.state.stream, me, author));
     timeout(REQUEST_TIMEOUT, reading).await.ok()?.ok()
 }
