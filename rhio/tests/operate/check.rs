@@ -503,7 +503,7 @@ fn named(found: Vec<Value>, name: &str) -> Vec<Value> {
 #[tokio::test]
 async fn an_author_that_has_not_joined_has_no_catalog_yet() {
     let mut b = Cluster::new("b").await;
-    b.rhio.config.extra = "subscribe: {s3_buckets: [{node: hamburg, remote_bucket: out}]}".into();
+    b.rhio.config.extra = "subscribe: {s3_buckets: [{node: hamburg, remote_bucket: out, fetch: on_demand}]}".into();
     b.rhio.allow_event("peer-not-joined");
     b.start().await;
     eventually!(SOON, "the finding", {
