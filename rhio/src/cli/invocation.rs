@@ -14,8 +14,8 @@ use crate::terminal;
 
 /// The exit code for an invalid configuration. clap uses the same for an invalid command line.
 const INVALID_CONFIGURATION: u8 = 2;
-const WITHOUT_CONFIGURATION: &str = "to reach a running node without this file, pass --config /dev/null, --url and --token-file; SSL_CERT_FILE names a \
-     private CA";
+const WITHOUT_CONFIGURATION: &str = "to reach a running node without this file, pass --config /dev/null, --url and \
+                                     --token-file; SSL_CERT_FILE names a private CA";
 
 /// The global options of one run of the program.
 #[derive(Clone)]
