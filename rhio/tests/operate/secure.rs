@@ -185,6 +185,37 @@ async fn the_local_cli_pins_the_certificate_and_keeps_the_token_off_nats() {
 }
 
 #[tokio::test]
+async fn the_cli_reaches_a_daemon_whose_environment_requires_the_token() {
+    let mut a = Cluster::new("a").await;
+    a.rhio.allow_event("config_empty");
+    let variables = [("RHIO_API__TOKEN", TOKEN), ("RHIO_API__REQUIRE_TOKEN", "true")];
+    for (name, value) in variables {
+        a.rhio.set_env(name, value);
+    }
+    a.start().await;
+    for (name, _) in variables {
+        a.rhio.remove_env(name);
+    }
+    assert_eq!(a.rhio.get(STATUS).await.status, 401);
+    let status = ["status", "--nats", "--json"];
+    eventually!(SOON, "the status", a.rhio.cli(&status).await.status.success());
+
+    // NATS gives each request for `rhio.status` to a random node of the account.
+    let mut neighbour = Rhio::builder("neighbour").nats(&a.nats).start().await;
+    neighbour.allow_event("config_empty");
+    eventually!(SOON, "the neighbour's status", neighbour.cli(&status).await.status.success());
+    for _ in 0..8 {
+        for rhio in [&a.rhio, &neighbour] {
+            let shown: Value = serde_json::from_str(&rhio.cli_ok(&status).await).unwrap();
+            assert_eq!(shown["public_key"], rhio.public_key());
+        }
+    }
+    a.rhio.cli_ok(&["peers", "--nats"]).await;
+    neighbour.finish().await;
+    a.rhio.finish().await;
+}
+
+#[tokio::test]
 async fn a_remote_cli_needs_https_the_ca_and_the_token() {
     let (certificates, other, folder) = (Certificates::new(), Certificates::new(), tempfile::tempdir().unwrap());
     let mut a = secured(Some(&certificates)).await;

@@ -39,6 +39,7 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
     let subject = shared_subject(NatsOp::Status.name());
     let from = "rhio.status on NATS";
     let no_response = |reason: &str| StatusError::NoResponse { from: from.to_owned(), reason: reason.to_owned() };
+    let unauthorized = || StatusError::Unauthorized(from.to_owned());
     let end = Instant::now() + STATUS_TIMEOUT;
     let mut found: Option<StatusReply> = None;
     for _ in 0..ATTEMPTS {
@@ -53,8 +54,10 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
         if let Some(error) = reply.error {
             return Err(StatusError::Unexpected { from: from.to_owned(), reason: error });
         }
-        // Other nodes of the account may require a token.
-        if serde_json::from_slice::<NodeIdentity>(&reply.payload).is_ok() {
+        if let Some(key) = restricted_node(&reply.payload) {
+            if wanted == Some(key) {
+                return Err(unauthorized());
+            }
             continue;
         }
         let reply = StatusReply::decode(from, &reply.payload)?;
@@ -65,11 +68,22 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
             && let Ok(own) = call(client, &own_subject, Bytes::new(), REQUEST_TIMEOUT).await
             && own.error.is_none()
         {
+            if restricted_node(&own.payload).is_some() {
+                return Err(unauthorized());
+            }
             return StatusReply::decode(from, &own.payload);
         }
         found = Some(reply);
     }
-    found.ok_or_else(|| no_response("the nodes that reply have api.require_token, but this configuration does not"))
+    found.ok_or_else(|| match wanted {
+        Some(_) => no_response("only other nodes reply"),
+        None => no_response("the nodes that reply have api.require_token; pass the node's key with --private-key-path"),
+    })
+}
+
+/// The key that a node with `api.require_token` sends in place of its status.
+fn restricted_node(payload: &[u8]) -> Option<PublicKey> {
+    serde_json::from_slice::<NodeIdentity>(payload).ok()?.public_key.parse().ok()
 }
 
 /// Like [`status`]. With `ha.enabled`, it retries during a handover, when no replica serves the subject.
@@ -84,6 +98,10 @@ pub async fn leader_status(
     let deadline = Instant::now() + HANDOVER;
     loop {
         let result = status(client, wanted).await;
+        // The daemon has `api.require_token` from its environment.
+        if matches!(result, Err(StatusError::Unauthorized(_))) {
+            return Tunnel::status(client, config).await;
+        }
         let is_found = result.as_ref().is_ok_and(|reply| wanted.is_none_or(|wanted| reply.is_of(wanted)));
         if is_found || !config.ha_enabled || Instant::now() >= deadline {
             // The tunnel has no size limit, but needs the node's key.
