@@ -6,7 +6,7 @@ use common::{SOON, expect_restarts};
 use serde_json::json;
 use testkit::{Cluster, eventually, link};
 
-use crate::versions::{Version, cluster, switch, with_each_release};
+use crate::versions::{Version, cluster, install, switch, with_each_release};
 
 async fn three(old: Version) -> [Cluster; 3] {
     tokio::join!(
@@ -49,12 +49,13 @@ async fn two_subscribers_drain_it_although_the_author_missed_their_acknowledgeme
         subscriber.subscribe(subject, "S", &a);
         expect_restarts(subscriber);
     }
+    install(&a, Version::CurrentWithFailPoints);
     a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:2");
     tokio::join!(a.start(), b.start(), c.start());
     a.publisher(&["s.b", "s.c"]).await.publish(100).await;
     a.rhio.wait_exit(SOON).await.expect("it dies");
     a.rhio.remove_env("RHIO_FAILPOINTS");
-    a.start().await;
+    switch(&mut a, Version::Current).await;
     eventually!(SOON, "the queue to be empty", a.stream_len("S").await == 0);
     assert_eq!((b.stream_len("S").await, c.stream_len("S").await), (50, 50));
 }

@@ -16,8 +16,10 @@ pub enum Version {
     V0_3,
     /// `dbe26184`.
     V0_4,
-    /// The working tree.
+    /// The working tree, or what `RHIO_BIN` names.
     Current,
+    /// The working tree's debug build, whatever `RHIO_BIN` names.
+    CurrentWithFailPoints,
 }
 
 impl Version {
@@ -28,13 +30,17 @@ impl Version {
             Self::V0_2 => Some("1b73891"),
             Self::V0_3 => Some("30392df9"),
             Self::V0_4 => Some("dbe26184"),
-            Self::Current => None,
+            Self::Current | Self::CurrentWithFailPoints => None,
         }
     }
 
     /// The executable.
     pub fn binary(self) -> PathBuf {
-        self.commit().map_or_else(|| env!("CARGO_BIN_EXE_rhio").into(), released)
+        match self.commit() {
+            Some(commit) => released(commit),
+            None if self == Self::Current => testkit::find_rhio().unwrap(),
+            None => env!("CARGO_BIN_EXE_rhio").into(),
+        }
     }
 }
 

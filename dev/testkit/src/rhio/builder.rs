@@ -12,7 +12,9 @@ use tempfile::TempDir;
 
 use super::event::LogEvent;
 use super::log::LogFile;
-use super::{Node, Publish, PublishBucket, Rhio, RhioConfig, S3Section, Subscribe, SubscribeBucket, find_rhio};
+use super::{
+    Node, Publish, PublishBucket, Rhio, RhioConfig, S3Section, Subscribe, SubscribeBucket, built_rhio, find_rhio,
+};
 use crate::nats::NatsServer;
 use crate::ports::PortLease;
 use crate::wan::Site;
@@ -29,6 +31,7 @@ const READY_LOG: &str = "rhio is running";
 pub struct RhioBuilder {
     name: String,
     binary: Option<PathBuf>,
+    debug_binary: Option<PathBuf>,
     key: SigningKey,
     config: RhioConfig,
     text: Option<String>,
@@ -51,6 +54,7 @@ impl RhioBuilder {
         Self {
             name: name.into(),
             binary: None,
+            debug_binary: built_rhio().ok(),
             key: SigningKey::generate(),
             config,
             text: None,
@@ -67,6 +71,7 @@ impl RhioBuilder {
         Self {
             name: name.into(),
             binary: Some(rhio.binary.clone()),
+            debug_binary: rhio.debug_binary.clone(),
             key: rhio.key.clone(),
             config: RhioConfig { blobs_dir: None, ..rhio.config.clone() },
             text: None,
@@ -83,6 +88,7 @@ impl RhioBuilder {
     pub fn binary(mut self, path: impl AsRef<Path>) -> Self {
         self.env.remove(BIND_ADDRESS);
         self.binary = Some(path.as_ref().to_path_buf());
+        self.debug_binary = None;
         self
     }
 
@@ -216,6 +222,7 @@ impl RhioBuilder {
         let rhio = Rhio {
             name: self.name,
             binary,
+            debug_binary: self.debug_binary,
             log: LogFile::new(folder.path()),
             folder,
             key: self.key,

@@ -41,6 +41,11 @@ pub fn find_rhio() -> anyhow::Result<PathBuf> {
         ensure!(named.is_file(), "RHIO_BIN names {}, which is no file", named.display());
         return Ok(named);
     }
+    built_rhio()
+}
+
+/// The rhio that cargo built beside this program.
+fn built_rhio() -> anyhow::Result<PathBuf> {
     let this = std::env::current_exe().context("cannot tell where this program lies")?;
     // Programs lie in target/<profile>, tests and examples one folder below.
     let found = this.ancestors().skip(1).take(2).map(|folder| folder.join("rhio")).find(|path| path.is_file());
@@ -55,6 +60,8 @@ pub fn find_rhio() -> anyhow::Result<PathBuf> {
 pub struct Rhio {
     name: String,
     binary: PathBuf,
+    /// Replaces `binary` while a fail point or a test setting is set. `RHIO_BIN` may name a release build, which has neither.
+    debug_binary: Option<PathBuf>,
     folder: TempDir,
     key: SigningKey,
     port: PortLease,
@@ -117,13 +124,18 @@ impl Rhio {
         let site = self.site.as_ref();
         site.map_or(Ok(()), |site| site.open_door(self.config.http_bind_port))?;
         let process = Process::spawn_at(site, command, &self.log.path, &self.folder)
-            .with_context(|| format!("cannot start {}", self.binary.display()))?;
+            .with_context(|| format!("cannot start {}", self.program().display()))?;
         self.process = Some(process);
         Ok(())
     }
 
+    fn program(&self) -> &Path {
+        let needs_debug_build = self.env.keys().any(|name| name == "RHIO_FAILPOINTS" || name.starts_with("RHIO_TEST_"));
+        self.debug_binary.as_ref().filter(|_| needs_debug_build).unwrap_or(&self.binary)
+    }
+
     fn command(&self) -> Command {
-        let mut command = Command::new(&self.binary);
+        let mut command = Command::new(self.program());
         command.arg("--config").arg(self.config_path()).current_dir(self.folder.path());
         // These variables are configuration or S3 credentials, and must not be inherited from the test run.
         let is_ours = |name: &str| name.starts_with("RHIO_") || name.starts_with("AWS_");
@@ -272,7 +284,7 @@ impl Rhio {
         let mut command = self.command();
         command.args(arguments);
         let output = tokio::task::spawn_blocking(move || command.output()).await;
-        output.expect("no panic").unwrap_or_else(|e| panic!("cannot run {}: {e}", self.binary.display()))
+        output.expect("no panic").unwrap_or_else(|e| panic!("cannot run {}: {e}", self.program().display()))
     }
 
     /// Like `cli`, for a command that must succeed. Returns its standard output.
