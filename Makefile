@@ -29,8 +29,9 @@ test-extra: ## Runs only the tests that need root, a browser, further S3 servers
 test-all: ## Runs test and test-extra
 	@scripts/test default extra
 
+# The pods come last: they have a cgroup of their own, so a background build would not yield the CPU to them.
 .PHONY: test-release
-test-release: ## Runs only the tests that are too slow for CI
+test-release: ## Runs only the tests that are too slow for CI, on release binaries (needs root)
 	@scripts/test release compat relays dist image
 
 .PHONY: test-dist

@@ -94,7 +94,7 @@ cargo_install() {
     say "building $1 $2 into .servers"
     make_work_folder
     # The wrapper and the flags of rhio's build are not meant for it.
-    env -u RUSTC_WORKSPACE_WRAPPER -u RUSTFLAGS CARGO_PROFILE_DEV_DEBUG=0 timeout 1800 \
+    env -u RUSTC_WORKSPACE_WRAPPER -u RUSTFLAGS CARGO_PROFILE_DEV_DEBUG=0 timeout --foreground 7200 \
         "${CARGO:-cargo}" install "$1" --version "=$2" "${@:3}" --locked --quiet --debug \
         --config 'profile.dev.package."*".opt-level=0' --root "$work/root" --target-dir "$work/target" >&2 || return
     rm -rf "${home:?}/$1-$2"
