@@ -11,6 +11,9 @@ use testkit::{Cluster, LogEvent, ObjectServer, eventually};
 
 use super::{SOON, expect_departures};
 
+/// An object size that takes a multipart upload even in a release build, which ignores the tests' lower threshold.
+pub const ALWAYS_MULTIPART: usize = (64 << 20) + 5;
+
 /// The storage backend of a cluster's buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

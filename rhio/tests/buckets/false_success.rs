@@ -40,8 +40,8 @@ async fn verify(cluster: &Cluster, name: &str) -> Value {
 
 /// Overwrites a multipart replica with another multipart upload that keeps its metadata.
 async fn overwrite(bucket: &Bucket, key: &str, content: &[u8]) {
+    assert!(bucket.is_multipart(key).await);
     let (headers, _) = bucket.head(key).await.unwrap();
-    assert!(headers["etag"].contains('-'), "{headers:?}");
     let metadata = headers.iter().filter(|(name, _)| name.starts_with("x-amz-meta-"));
     let metadata: Vec<_> = metadata.map(|(name, value)| (name.as_str(), value.as_str())).collect();
     let file = tempfile::NamedTempFile::new().unwrap();

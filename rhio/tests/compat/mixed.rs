@@ -1,6 +1,6 @@
 //! Current nodes and released nodes in one network.
 
-use common::buckets::{Kind, content, delete, put, wait_for_keys, wait_for_object, wait_until_gone};
+use common::buckets::{ALWAYS_MULTIPART, Kind, content, delete, put, wait_for_keys, wait_for_object, wait_until_gone};
 use common::{SOON, by_key, finish, start, wait_for_commits};
 use testkit::{Cluster, eventually};
 
@@ -8,7 +8,7 @@ use crate::versions::Version::{self, Current};
 use crate::versions::{cluster, with_each_release};
 
 /// Empty, below one chunk group, with a hash tree, and uploaded in parts.
-const OBJECTS: [(&str, usize); 4] = [("empty", 0), ("small", 100), ("tree", 200_000), ("parts", (9 << 20) + 5)];
+const OBJECTS: [(&str, usize); 4] = [("empty", 0), ("small", 100), ("tree", 200_000), ("parts", ALWAYS_MULTIPART)];
 
 async fn put_objects(author: &Cluster, seed: u64) {
     for (key, len) in OBJECTS {
@@ -54,6 +54,7 @@ async fn messages_and_objects_replicate_in_both_directions(old: Version) {
     for (author, subject, seed, reader) in [(&a, "s.a", 1, &b), (&b, "s.b", 2, &a)] {
         assert_replicated(author, subject, reader, 1_500).await;
         wait_for_objects(reader, seed).await;
+        assert!(reader.bucket("inbox").unwrap().is_multipart("parts").await);
 
         publish_messages(author, subject, 200).await;
         put(author, "out", "small", "overwritten").await;
@@ -63,7 +64,7 @@ async fn messages_and_objects_replicate_in_both_directions(old: Version) {
         wait_until_gone(reader, "inbox", "tree").await;
 
         // 0.2 has no delta transfer.
-        let appended = content(seed, 10 << 20);
+        let appended = content(seed, ALWAYS_MULTIPART + (1 << 20));
         put(author, "out", "parts", appended.clone()).await;
         wait_for_object(reader, "inbox", "parts", &appended).await;
     }

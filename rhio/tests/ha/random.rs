@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
 use common::admin::{api, info};
-use common::buckets::content;
+use common::buckets::{ALWAYS_MULTIPART, content};
 use common::dice::{Dice, fresh, number};
 use common::ha::{FAILOVER, Fault, Site, flows, sites};
 use futures_util::future::join_all;
@@ -93,7 +93,7 @@ fn write_objects(bucket: Bucket, mut dice: Dice, stop: CancellationToken) -> Joi
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let key = format!("object-{:05}", writes / 8 + dice.draw(6));
             match dice.draw(400) {
-                0 => bucket.put(&key, content(writes, 9 << 20)).await,
+                0 => bucket.put(&key, content(writes, ALWAYS_MULTIPART)).await,
                 1..20 => bucket.put(&key, content(writes, 300_000)).await,
                 20..100 => bucket.delete(&key).await,
                 _ => bucket.put(&key, content(writes, 16 + dice.draw(4_000) as usize)).await,

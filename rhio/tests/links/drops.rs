@@ -134,6 +134,8 @@ async fn into_s3(size: usize, drops: Drops) {
     };
     sites.carry("an S3 object", size, drops, transfer).await;
     assert!(inbox.get("k").await == Some(object));
+    // After a break, an object of several parts is a multipart upload, whatever the threshold.
+    assert_eq!(inbox.is_multipart("k").await, size > 8 * MIB);
     sites.finish().await;
 }
 

@@ -143,7 +143,7 @@ impl Rhio {
             command.env_remove(variable);
         }
         command.env("HOME", self.folder.path()).env("AWS_EC2_METADATA_DISABLED", "true");
-        // Makes the tests' large objects use multipart uploads.
+        // Lowers the multipart threshold, so that tests need no huge objects. A release build ignores it.
         command.env("RHIO_TEST_LARGEST_PUT", (8 << 20).to_string());
         command.envs(&self.env);
         crate::process::remove_inherited_proxies(&mut command);

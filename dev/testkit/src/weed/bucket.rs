@@ -117,6 +117,12 @@ impl Bucket {
         Some((headers, size))
     }
 
+    /// Whether a multipart upload wrote the object, as its ETag shows.
+    pub async fn is_multipart(&self, key: &str) -> bool {
+        let (headers, _) = self.head(key).await.unwrap_or_else(|| panic!("{key} does not exist"));
+        headers["etag"].contains('-')
+    }
+
     /// Replaces an object's tags.
     pub async fn tag(&self, key: &str, tags: &[(&str, &str)]) {
         let tags = tags.iter().map(|(name, value)| format!("<Tag><Key>{name}</Key><Value>{value}</Value></Tag>"));
