@@ -25,6 +25,13 @@ async fn put_with_metadata(bucket: &Bucket, key: &str, content: &'static str, me
     bucket.put_with(key, content, &metadata).await;
 }
 
+/// Like [`rhio_metadata`], but as if a third node were the object's author.
+async fn foreign_metadata(bucket: &Bucket, key: &str) -> Vec<(String, String)> {
+    let mut metadata = rhio_metadata(bucket, key).await;
+    metadata.iter_mut().find(|(name, _)| name == "x-amz-meta-rhio-author").unwrap().1 = "ab".repeat(32);
+    metadata
+}
+
 /// A second node at `site`, which subscribes into the bucket that the first one publishes.
 fn second_node(site: &Cluster, author: &mut Cluster) -> Rhio {
     let name = format!("{}-subscriber", site.rhio.name());
@@ -93,9 +100,15 @@ async fn an_object_that_was_adopted_without_the_flag_is_not_deleted() {
     }
     start(&mut a, &mut b).await;
     wait_for_keys(&b, "inbox", &["adopted", "deleted", "kept"]).await;
-    let mut metadata = rhio_metadata(&b.s3().bucket("inbox"), "adopted").await;
-    metadata.iter_mut().find(|(name, _)| name == "x-amz-meta-rhio-author").unwrap().1 = "ab".repeat(32);
-    put_with_metadata(&a.s3().bucket("out"), "adopted", "content", &metadata).await;
+    let metadata = foreign_metadata(&b.s3().bucket("inbox"), "adopted").await;
+    let out = a.s3().bucket("out");
+    // S3 times have whole seconds. With the same time and ETag it would still be the published version.
+    let modified = async || out.head("adopted").await.unwrap().0["last-modified"].clone();
+    let published = modified().await;
+    eventually!(SOON, "a rewrite in a later second", {
+        put_with_metadata(&out, "adopted", "content", &metadata).await;
+        modified().await != published
+    });
     eventually!(SOON, "a report in place of a delete", {
         assert!(get(&b, "inbox", "adopted").await.is_some());
         b.rhio.get("/api/v1/subscriptions").await.json()[0]["obstacles"][0]["name"] == "adopted"
@@ -113,6 +126,50 @@ async fn an_object_that_was_adopted_without_the_flag_is_not_deleted() {
         assert_eq!(keys(&b, "inbox").await, ["adopted", "kept"]);
         heads() >= before + 2
     });
+    finish(a, b).await;
+}
+
+/// Changes the tags of `key` at the source twice, because the first change may be seen while the object is new.
+async fn assert_tag_changes_arrive(a: &Cluster, b: &Cluster, key: &str) {
+    let inbox = b.s3().bucket("inbox");
+    for colour in ["blue", "green"] {
+        a.s3().bucket("out").tag(key, &[("colour", colour)]).await;
+        let expected = [("colour".to_owned(), colour.to_owned())];
+        eventually!(SOON, format!("'{key}' to be {colour}"), inbox.tags(key).await == expected);
+    }
+}
+
+#[tokio::test]
+async fn tag_changes_of_an_overwritten_replica_arrive() {
+    let (mut a, mut b) = bucket_pair(Kind::S3).await;
+    put(&a, "out", "k", "content").await;
+    start(&mut a, &mut b).await;
+    wait_for_object(&b, "inbox", "k", b"content").await;
+    let metadata = foreign_metadata(&b.s3().bucket("inbox"), "k").await;
+    put_with_metadata(&a.s3().bucket("out"), "k", "edited", &metadata).await;
+    wait_for_object(&b, "inbox", "k", b"edited").await;
+    assert_tag_changes_arrive(&a, &b, "k").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn an_object_that_was_adopted_in_the_second_of_its_write_stays_published() {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some("follow")).await;
+    // Every write appears to happen in the same second.
+    let proxy = S3Proxy::of(&mut a).await;
+    proxy.set(|asked| match asked.is_listing() {
+        true => Fate::rewrite(|response| response.set_elements("LastModified", "2020-01-01T00:00:00.000Z")),
+        false => Fate::rewrite(|response| {
+            response.headers.insert("last-modified".into(), "Wed, 01 Jan 2020 00:00:00 GMT".into());
+        }),
+    });
+    put(&a, "out", "k", "content").await;
+    start(&mut a, &mut b).await;
+    wait_for_object(&b, "inbox", "k", b"content").await;
+    let metadata = foreign_metadata(&b.s3().bucket("inbox"), "k").await;
+    put_with_metadata(&a.s3().bucket("out"), "k", "content", &metadata).await;
+    assert_tag_changes_arrive(&a, &b, "k").await;
+    assert_eq!(get(&b, "inbox", "k").await.as_deref(), Some(&b"content"[..]));
     finish(a, b).await;
 }
 

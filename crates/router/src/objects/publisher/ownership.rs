@@ -9,6 +9,7 @@ use rhio_blobs::bucket::Object;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::ObjectVersion;
 use rhio_core::objects::writer::bucket::SideFile;
 
 use crate::objects::bucket::verified::VerifiedVersion;
@@ -49,6 +50,14 @@ impl Ownership {
             Self::ForeignIf(hash) => *hash == content.to_string(),
             Self::Unverified(hash) => hash == content,
         }
+    }
+
+    /// Whether the catalog's entry shows, without another read, that an object with origin metadata is this node's own.
+    ///
+    /// That includes an adoption in the second of the original write: listings show no new version, so it stays published.
+    pub(super) fn is_own_by_catalog(&self, object: &Object, published: &ObjectVersion) -> bool {
+        published.is_version_at_any_time(object.size, &object.etag.0)
+            && (published.modified() == object.modified || !self.is_foreign(&published.hash()))
     }
 }
 

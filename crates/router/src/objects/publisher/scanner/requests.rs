@@ -120,9 +120,12 @@ async fn describe(
             Err(_) => is_complete = false,
         }
     }
+    let is_own = ownership == Ownership::Own
+        || publication
+            .read_inventory(|it| it.get(key).is_some_and(|known| ownership.is_own_by_catalog(&object, known)))
+            == Some(true);
     let seen = scanned(key, object);
-    let is_described = is_complete && ownership == Ownership::Own;
-    Ok(if is_described { ScanResult::Described(seen, attributes) } else { ScanResult::There(seen) })
+    Ok(if is_complete && is_own { ScanResult::Described(seen, attributes) } else { ScanResult::There(seen) })
 }
 
 /// Why a listing entry is skipped, and whether it counts as lag: a pipe is not expected to replicate.
