@@ -221,7 +221,8 @@ async fn s3_keys_rotate_during_a_transfer_whether_the_files_or_the_server_change
     assert!(counted(&b, "rhio_transfer_bytes_total").await < large.len() as f64 * 1.01, "nothing is fetched twice");
 
     accept(&b, &[("id-3", "hidden-3")]);
-    eventually!(SOON, "the refusal", b.rhio.get("/health").await.body.contains("s3-credentials"));
+    // Without `poll_interval`, health checks take up to 35 s to notice that an idle bucket fails.
+    eventually!(2 * SOON, "the refusal", b.rhio.get("/health").await.body.contains("s3-credentials"));
     put(&a, "out", "small", "while locked out").await;
     write(&id, "id-3");
     write(&secret, "hidden-3");
