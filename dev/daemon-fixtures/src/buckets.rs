@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures_util::StreamExt;
 use parking_lot::Mutex;
 use serde_json::Value;
-use testkit::{Cluster, LogEvent, ObjectServer, eventually};
+use testkit::{Bucket, Cluster, LogEvent, ObjectServer, eventually};
 
 use super::{SOON, expect_departures};
 
@@ -61,6 +61,16 @@ pub async fn linked(source: Kind, destination: Kind) -> (Cluster, Cluster) {
 
 fn path(cluster: &Cluster, bucket: &str, key: &str) -> PathBuf {
     cluster.folder().join(bucket).join(key)
+}
+
+/// Overwrites an object until its time has changed, because S3 times have whole seconds.
+pub async fn put_in_a_later_second(bucket: &Bucket, key: &str, content: &[u8], headers: &[(&str, &str)]) {
+    let modified = async || bucket.head(key).await.map(|(headers, _)| headers["last-modified"].clone());
+    let before = modified().await;
+    eventually!(SOON, "a write in a later second", {
+        bucket.put_with(key, content.to_vec(), headers).await;
+        modified().await != before
+    });
 }
 
 /// Puts an object. In folders, keys must be ordinary file names.

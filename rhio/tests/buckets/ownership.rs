@@ -5,7 +5,8 @@ use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use common::buckets::{
-    Kind, bucket_pair, delete, get, keys, linked, pair_of, put, sync, wait_for_keys, wait_for_object, wait_until_gone,
+    Kind, bucket_pair, delete, get, keys, linked, pair_of, put, put_in_a_later_second, sync, wait_for_keys,
+    wait_for_object, wait_until_gone,
 };
 use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, finish, start};
@@ -101,14 +102,9 @@ async fn an_object_that_was_adopted_without_the_flag_is_not_deleted() {
     start(&mut a, &mut b).await;
     wait_for_keys(&b, "inbox", &["adopted", "deleted", "kept"]).await;
     let metadata = foreign_metadata(&b.s3().bucket("inbox"), "adopted").await;
-    let out = a.s3().bucket("out");
-    // S3 times have whole seconds. With the same time and ETag it would still be the published version.
-    let modified = async || out.head("adopted").await.unwrap().0["last-modified"].clone();
-    let published = modified().await;
-    eventually!(SOON, "a rewrite in a later second", {
-        put_with_metadata(&out, "adopted", "content", &metadata).await;
-        modified().await != published
-    });
+    let headers: Vec<_> = metadata.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    // With the same time and ETag it would still be the published version.
+    put_in_a_later_second(&a.s3().bucket("out"), "adopted", b"content", &headers).await;
     eventually!(SOON, "a report in place of a delete", {
         assert!(get(&b, "inbox", "adopted").await.is_some());
         b.rhio.get("/api/v1/subscriptions").await.json()[0]["obstacles"][0]["name"] == "adopted"

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use common::buckets::{
     Heard, Kind, arrivals, ask, bucket_pair, content, delete, get, keep_arrivals, keys, lines_with, linked, pair_of,
-    put, sync, wait_for_keys, wait_for_object, wait_until_gone,
+    put, put_in_a_later_second, sync, wait_for_keys, wait_for_object, wait_until_gone,
 };
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, expect_nats_outage, finish, start};
@@ -15,13 +15,7 @@ use testkit::{Cluster, LogEvent, eventually};
 /// Puts the same content again, a second later, because S3 times have whole seconds.
 async fn put_again(a: &Cluster, key: &str, bytes: &[u8]) {
     if let Some(weed) = &a.weed {
-        let bucket = weed.bucket("out");
-        let written = async || bucket.head(key).await.map(|(headers, _)| headers["last-modified"].clone());
-        let before = written().await;
-        eventually!(SOON, "another second", {
-            bucket.put(key, bytes.to_vec()).await;
-            written().await != before
-        });
+        put_in_a_later_second(&weed.bucket("out"), key, bytes, &[]).await;
     } else {
         put(a, "out", key, bytes).await;
     }
