@@ -158,6 +158,8 @@ async fn a_pattern_without_access_degrades_health_and_one_without_a_match_does_n
     add_stream(&context(&a).await, 0).await;
     expect(&b, "verify all", 0, "all:S0: equal").await;
 
+    // The subscription of S0 may reconnect, and be denied, before the pattern's next listing ends it.
+    a.rhio.allow_event("subject_subscription_denied");
     set_streams(&mut a, &b, entries(&other), json!([]));
     a.rhio.reload();
     is_denied().await;
