@@ -19,6 +19,8 @@ use futures_util::{Stream, StreamExt as _};
 use rhio_core::object::{Attributes, ObjectKey};
 use thiserror::Error;
 
+use crate::hashing::crc::CrcVerifier;
+
 /// The most buckets that a server or a folder may list.
 const MAX_BUCKETS: usize = 100_000;
 
@@ -486,6 +488,11 @@ pub trait Bucket: Send + Sync + fmt::Debug {
     /// An object's tags, if the bucket stores them apart from its other attributes.
     async fn tags(&self, _: &ObjectKey) -> Result<Vec<(String, String)>, BucketError> {
         Ok(Vec::new())
+    }
+
+    /// A verifier for the CRC that the server has stored for the whole content of this version, if it has one.
+    async fn stored_crc(&self, _: &ObjectKey, _version: &Etag) -> Result<Option<CrcVerifier>, BucketError> {
+        Ok(None)
     }
 
     /// An object's metadata with its tags, and its whole content.

@@ -9,6 +9,7 @@ use std::num::NonZero;
 
 use rhio_core::id::BlobHash;
 
+pub mod crc;
 pub mod etag;
 pub(crate) mod md5;
 pub(crate) mod tree;

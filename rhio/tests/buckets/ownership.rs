@@ -12,6 +12,8 @@ use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, finish, start};
 use testkit::{Bucket, Cluster, Rhio, eventually};
 
+mod corrupt_reads;
+
 /// The metadata that rhio has stored with an object.
 async fn rhio_metadata(bucket: &Bucket, key: &str) -> Vec<(String, String)> {
     let (headers, _) = bucket.head(key).await.expect("it is there");
@@ -230,24 +232,6 @@ async fn replicas_of_an_earlier_subscription_are_replaced() {
     put_with_metadata(&inbox, "x", "right", &metadata).await;
     assert!(common::buckets::ask(&b, "rhio.resync", "inbox").await.is_ok());
     wait_for_object(&b, "inbox", "x", b"newer").await;
-    finish(a, b).await;
-}
-
-#[tokio::test]
-async fn a_corrupt_read_is_not_signed() {
-    let (mut a, mut b) = bucket_pair(Kind::S3).await;
-    let proxy = S3Proxy::of(&mut a).await;
-    let is_read = |asked: &common::s3_proxy::Asked| asked.method == "GET" && asked.path.ends_with("/damaged");
-    proxy.set(move |asked| if is_read(asked) { Fate::Damaged } else { Fate::Pass });
-    put(&a, "out", "first", "as it is").await;
-    start(&mut a, &mut b).await;
-    wait_for_object(&b, "inbox", "first", b"as it is").await;
-    put(&a, "out", "damaged", "as it is, too").await;
-    eventually!(SOON, "it to be read", proxy.count(is_read) > 0);
-    sync(&a, &b, "meanwhile").await;
-    assert_eq!(get(&b, "inbox", "damaged").await, None);
-    proxy.heal();
-    wait_for_object(&b, "inbox", "damaged", b"as it is, too").await;
     finish(a, b).await;
 }
 

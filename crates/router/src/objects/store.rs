@@ -23,7 +23,7 @@ use crate::runtime::quotas::{Pool, PoolPermit, QuotaPermit, Quotas};
 use crate::status::diagnostic::Diagnostic;
 use crate::status::metrics::Metrics;
 use buckets::Buckets;
-use checksums::EtagChecks;
+use checksums::ChecksumHistory;
 use content_cache::ContentCache;
 use partial::PartialObjects;
 use spool::Spool;
@@ -62,8 +62,8 @@ pub struct ObjectStore {
     indexes: IndexDir,
     /// Content that was just hashed and is about to be sent.
     pub content_cache: ContentCache,
-    /// Detects reads that do not match their ETag.
-    pub checksums: EtagChecks,
+    /// Detects reads that do not match the server's checksum.
+    pub checksums: ChecksumHistory,
     pub transfers: Transfers,
     /// What interrupted downloads have received.
     pub(crate) partial_objects: Arc<PartialObjects>,
@@ -107,7 +107,7 @@ impl ObjectStore {
             outboards,
             indexes,
             content_cache: ContentCache::default(),
-            checksums: EtagChecks::default(),
+            checksums: ChecksumHistory::default(),
             transfers: Transfers::new(metrics),
             hashing: Semaphore::new(MAX_SMALL_HASHED),
             large_hashing: Semaphore::new(MAX_LARGE_HASHED),

@@ -43,6 +43,7 @@ use super::{
     Bucket, BucketError, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page, Part, ServerBehavior,
     Upload, Written,
 };
+use crate::hashing::crc::CrcVerifier;
 pub use client::retry::S3Stats;
 use client::{BucketClient, DetectedBehavior};
 pub use config::{S3Config, S3Credentials, S3Login, WriteOptions};
@@ -175,6 +176,10 @@ impl Bucket for S3Bucket {
     /// Like `head`, and also fetches the object's tags.
     async fn describe(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
         self.reader().describe(key).await
+    }
+
+    async fn stored_crc(&self, key: &ObjectKey, version: &Etag) -> Result<Option<CrcVerifier>, BucketError> {
+        self.reader().stored_crc(key, version).await
     }
 
     async fn tags(&self, key: &ObjectKey) -> Result<Vec<(String, String)>, BucketError> {

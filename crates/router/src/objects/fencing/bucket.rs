@@ -14,6 +14,7 @@ use rhio_blobs::bucket::{
     BodyError, Bucket, BucketError, Changes, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page,
     Part, ServerBehavior, Upload, Written,
 };
+use rhio_blobs::hashing::crc::CrcVerifier;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::writer::bucket::{KeyId, Mutation};
 use rhio_nats::lease::Lease;
@@ -105,6 +106,10 @@ impl Bucket for FencedBucket {
 
     async fn describe(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
         self.inner.describe(key).await
+    }
+
+    async fn stored_crc(&self, key: &ObjectKey, version: &Etag) -> Result<Option<CrcVerifier>, BucketError> {
+        self.inner.stored_crc(key, version).await
     }
 
     async fn tags(&self, key: &ObjectKey) -> Result<Vec<(String, String)>, BucketError> {

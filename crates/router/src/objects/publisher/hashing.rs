@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt};
-use rhio_blobs::bucket::{Bucket, BucketError, Content, Etag, Object};
-use rhio_blobs::hashing::etag::EtagVerifier;
+use rhio_blobs::bucket::{Bucket, BucketError, Content, Object};
 use rhio_blobs::hashing::{Hashed, Hasher};
 use rhio_blobs::memory::InMemory;
 use rhio_blobs::outboard::{Outboard, OutboardDraft};
@@ -17,10 +16,10 @@ use rhio_core::object::ObjectKey;
 use rhio_core::objects::publisher::scan::ScannedObject;
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::ownership::{Ownership, classify, was_adopted};
+use super::read_check::{Checksum, Comparison, ReadCheck};
 use crate::objects::bucket::is_denied_by_policy;
 use crate::objects::bucket::verified::VerifiedVersion;
 use crate::objects::context::Context;
@@ -80,7 +79,8 @@ pub enum HashOutcome {
 
 /// Hashes the object under a key, and returns its catalog entry. `size` is from the listing. With `expected`, only that
 /// version is read. With `owner`, objects that this node has replicated from others are skipped; the GET's response
-/// decides that, so that an object which is replaced after a HEAD is not misjudged.
+/// decides that, so that an object which is replaced after a HEAD is not misjudged. The read is then also compared
+/// with the server's checksum. Without `owner`, the caller compares the hash with the signed one.
 pub async fn hash_object(
     store: &ObjectStore,
     bucket: &dyn Bucket,
@@ -118,7 +118,9 @@ pub async fn hash_object(
             "reading and hashing a large object"
         );
     }
-    let Digests { hashed, md5_matches } = match read(store, bucket, key, &object, content, &progress).await {
+    let checksum = if owner.is_some() { Checksum::of(bucket, key, &object).await? } else { None };
+    let hasher = ContentHasher { hasher: Hasher::new(store.outboards.draft()), checksum };
+    let Digests { hashed, comparison } = match read(store, bucket, key, &object, content, hasher, &progress).await {
         // A read also fails if the object is replaced meanwhile, which is not a read error.
         Err(HashError::Bucket(error @ (BucketError::Body(_) | BucketError::Changed))) => {
             let has_changed = bucket.head(key).await.is_ok_and(|now| now.is_none_or(|now| now.etag != object.etag));
@@ -133,12 +135,9 @@ pub async fn hash_object(
     if hashed.size != object.size {
         return Err(BucketError::Changed.into());
     }
-    let version = format!("{key} {}", object.etag.0);
-    // An MD5 mismatch suggests a corrupt read, but some ETags only look like an MD5. So it fails the read only if the
-    // bucket's ETags have matched before, and only until a read at least a minute later returns the same content.
-    if !store.checksums.accepts(bucket.name(), &version, hashed.hash, md5_matches, Instant::now()) {
-        let message = "the object's content does not match the MD5 in its ETag";
-        return Err(BucketError::Body(message.to_owned()).into());
+    if let Some(comparison) = comparison {
+        let check = ReadCheck { history: &store.checksums, bucket, key, object: &object, hash: hashed.hash };
+        Box::pin(check.run(comparison)).await?;
     }
     // An application's overwrite may keep a replica's metadata, so the content hash decides. If the metadata has no
     // ETag (`Unverified`), the result is recorded, so that this version need not be hashed again.
@@ -175,49 +174,40 @@ async fn read(
     key: &ObjectKey,
     object: &Object,
     content: Option<Content>,
+    hasher: ContentHasher,
     progress: &TransferMeter,
 ) -> Result<Digests, HashError> {
-    // Uncached content gets no MD5 check (`None`): it is read again when it is sent, and verified against the hash.
     let Some(content) = content else {
-        return hash_stream(ContentHasher::new(store, None), object.size, read_ranges(bucket, key, object), progress)
-            .await;
+        return hash_stream(hasher, object.size, read_ranges(bucket, key, object), progress).await;
     };
     let Some(reservation) = store.content_cache.reserve(content.len).await else {
         let body = content.body.map_err(|error| BucketError::Body(error.0));
-        return hash_stream(ContentHasher::new(store, None), content.len, body, progress).await;
+        return hash_stream(hasher, content.len, body, progress).await;
     };
-    let etag = (!object.is_encrypted).then_some(&object.etag);
-    let (read, content) = hash_whole(ContentHasher::new(store, etag), content, progress).await?;
+    let (read, content) = hash_whole(hasher, content, progress).await?;
     store.content_cache.insert(read.hashed.hash, content, reservation);
     Ok(read)
 }
 
-/// Computes the hash and the outboard, and the MD5 if the ETag looks like one.
+/// Computes the hash and the outboard, and the server's checksum if it has one.
 struct ContentHasher {
     hasher: Hasher<OutboardDraft>,
-    md5: Option<EtagVerifier>,
+    checksum: Option<Checksum>,
 }
 
 struct Digests {
     hashed: Hashed<OutboardDraft>,
-    /// `None` if the ETag is no MD5.
-    md5_matches: Option<bool>,
+    comparison: Option<Comparison>,
 }
 
 impl ContentHasher {
-    /// `version` is an ETag that may be the content's MD5.
-    fn new(store: &ObjectStore, version: Option<&Etag>) -> Self {
-        let md5 = version.and_then(|version| EtagVerifier::new(&version.0));
-        Self { hasher: Hasher::new(store.outboards.draft()), md5 }
-    }
-
     fn update(&mut self, bytes: &[u8]) -> std::io::Result<()> {
-        self.md5.iter_mut().for_each(|md5| md5.update(bytes));
+        self.checksum.iter_mut().for_each(|checksum| checksum.update(bytes));
         self.hasher.update(bytes)
     }
 
     fn finish(self) -> std::io::Result<Digests> {
-        Ok(Digests { hashed: self.hasher.finish()?, md5_matches: self.md5.map(EtagVerifier::matches) })
+        Ok(Digests { hashed: self.hasher.finish()?, comparison: self.checksum.map(Checksum::compare) })
     }
 }
 

@@ -10,6 +10,7 @@ pub mod hash_server;
 pub mod hashing;
 pub mod notifications;
 pub mod ownership;
+mod read_check;
 pub mod redirect;
 mod response_stream;
 pub mod scanner;

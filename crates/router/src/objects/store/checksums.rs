@@ -1,8 +1,8 @@
-//! Detects a corrupt read of an object that is about to be published, by comparing the content's MD5 with its ETag.
-//! Otherwise a transient fault of a server, disk or proxy would be signed, and replicated as verified content.
+//! Decides whether a read that does not match the server's checksum is corrupt. Otherwise a transient fault of a server,
+//! disk or proxy would be signed, and replicated as verified content.
 //!
-//! Some ETags look like an MD5 and are not, on some servers or for encrypted objects. So a mismatch counts only in a
-//! bucket where another ETag has matched, and content that is unchanged a minute later is accepted.
+//! Some ETags look like an MD5 and are not, on some servers or for encrypted objects. So a mismatch does not count in a
+//! bucket where only mismatches were seen, and content that is unchanged a minute later is accepted.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -13,54 +13,73 @@ use tokio::time::Instant;
 
 /// How long content must be unchanged to be accepted despite a mismatch.
 const STABLE_PERIOD: Duration = Duration::from_secs(60);
-/// The most mismatches that are tracked per bucket. Further ones are accepted.
-const MAX_MISMATCHES: usize = 1000;
+/// The most mismatches that are tracked per bucket.
+const MAX_MISMATCHES: usize = 10_000;
+
+/// What a bucket's ETags are, of those that look like an MD5.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum EtagKind {
+    /// Two objects have not matched theirs, and none has.
+    Opaque,
+    /// One has been the MD5 of its content.
+    Md5,
+}
+
+/// What to do with a read that does not match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Reject,
+    /// Reads a minute apart have returned this content.
+    Accept,
+    /// It cannot be tracked, so a second read decides at once.
+    ReadAgain,
+}
 
 /// By bucket name.
 #[derive(Debug, Default)]
-pub struct EtagChecks(Mutex<HashMap<String, BucketState>>);
+pub struct ChecksumHistory(Mutex<HashMap<String, BucketState>>);
 
 #[derive(Debug, Default)]
 struct BucketState {
-    /// An ETag of this bucket has been the MD5 of its content.
-    has_md5_etags: bool,
-    /// The versions whose ETags do not match, each with its content hash and the time of its first read.
+    etags: Option<EtagKind>,
+    /// The versions that do not match, each with its content hash and the time of its first read.
     mismatches: HashMap<String, (BlobHash, Instant)>,
 }
 
-impl EtagChecks {
-    /// Whether to accept a read. `version` names the key and the ETag. `md5_matches` is `None` if the ETag is no MD5.
-    pub fn accepts(
-        &self,
-        bucket: &str,
-        version: &str,
-        content: BlobHash,
-        md5_matches: Option<bool>,
-        now: Instant,
-    ) -> bool {
-        let Some(md5_matches) = md5_matches else { return true };
+impl ChecksumHistory {
+    pub fn etag_kind(&self, bucket: &str) -> Option<EtagKind> {
+        self.0.lock().get(bucket)?.etags
+    }
+
+    /// [`EtagKind::Md5`] is final.
+    pub fn set_etag_kind(&self, bucket: &str, kind: EtagKind) {
         let mut all = self.0.lock();
         let state = all.entry(bucket.to_owned()).or_default();
-        if md5_matches {
-            state.has_md5_etags = true;
+        state.etags = state.etags.max(Some(kind));
+    }
+
+    /// `version` names the key and the ETag.
+    pub fn on_match(&self, bucket: &str, version: &str) {
+        if let Some(state) = self.0.lock().get_mut(bucket) {
             state.mismatches.remove(version);
-            return true;
         }
-        if !state.has_md5_etags {
-            return true;
-        }
-        match state.mismatches.get(version) {
+    }
+
+    pub fn on_mismatch(&self, bucket: &str, version: &str, content: BlobHash, now: Instant) -> Verdict {
+        let mut all = self.0.lock();
+        let mismatches = &mut all.entry(bucket.to_owned()).or_default().mismatches;
+        match mismatches.get(version) {
             Some((before, since)) if *before == content => {
-                let is_stable = now.saturating_duration_since(*since) >= STABLE_PERIOD;
-                if is_stable {
-                    state.mismatches.remove(version);
+                if now.saturating_duration_since(*since) < STABLE_PERIOD {
+                    return Verdict::Reject;
                 }
-                is_stable
+                mismatches.remove(version);
+                Verdict::Accept
             }
-            None if state.mismatches.len() >= MAX_MISMATCHES => true,
+            None if mismatches.len() >= MAX_MISMATCHES => Verdict::ReadAgain,
             _ => {
-                state.mismatches.insert(version.to_owned(), (content, now));
-                false
+                mismatches.insert(version.to_owned(), (content, now));
+                Verdict::Reject
             }
         }
     }
@@ -71,20 +90,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_etag_mismatch_is_accepted_once_the_content_is_stable() {
-        let checksums = EtagChecks::default();
+    fn a_mismatch_is_accepted_once_the_content_is_stable() {
+        let history = ChecksumHistory::default();
         let start = Instant::now();
-        let accepts = |seconds: u64, version, fill, md5_matches| {
-            let now = start + Duration::from_secs(seconds);
-            checksums.accepts("b", version, BlobHash::from_bytes([fill; 32]), md5_matches, now)
+        let verdict = |seconds: u64, version: &str, fill| {
+            history.on_mismatch("b", version, BlobHash::from_bytes([fill; 32]), start + Duration::from_secs(seconds))
         };
-        assert!(accepts(0, "a 1", 1, None));
-        assert!(accepts(0, "a 1", 1, Some(false)), "its ETags may not be MD5s");
-        assert!(accepts(0, "a 2", 2, Some(true)));
-        assert!(!accepts(0, "a 3", 3, Some(false)));
-        assert!(!accepts(50, "a 3", 4, Some(false)), "the content differs between reads");
-        assert!(!accepts(100, "a 3", 4, Some(false)));
-        assert!(accepts(110, "a 3", 4, Some(false)));
-        assert!(checksums.accepts("other", "a 3", BlobHash::from_bytes([3; 32]), Some(false), start));
+        assert_eq!(verdict(0, "a 3", 3), Verdict::Reject);
+        assert_eq!(verdict(50, "a 3", 4), Verdict::Reject, "the content differs between reads");
+        assert_eq!(verdict(100, "a 3", 4), Verdict::Reject);
+        assert_eq!(verdict(110, "a 3", 4), Verdict::Accept);
+        assert!((0..MAX_MISMATCHES).all(|number| verdict(110, &number.to_string(), 1) == Verdict::Reject));
+        assert_eq!(verdict(110, "a 4", 1), Verdict::ReadAgain);
+    }
+
+    #[test]
+    fn one_match_shows_that_a_buckets_etags_are_md5s() {
+        let history = ChecksumHistory::default();
+        for kind in [EtagKind::Opaque, EtagKind::Md5, EtagKind::Opaque] {
+            history.set_etag_kind("b", kind);
+        }
+        assert_eq!(history.etag_kind("b"), Some(EtagKind::Md5));
+        assert_eq!(history.etag_kind("other"), None);
     }
 }

@@ -22,6 +22,7 @@ use super::protocol::error::is_permission_denied;
 use super::protocol::request::{Request, quoted};
 use super::protocol::{checksum, headers, xml};
 use crate::bucket::{BucketError, Content, Etag, Object};
+use crate::hashing::crc::CrcVerifier;
 use encoding::send_for_stored_bytes;
 
 const MAX_LOGGED_NAMES: usize = 10;
@@ -92,6 +93,11 @@ impl<'a> Reader<'a> {
             return Err(self.client.unavailable("the server returned a different byte range than requested"));
         }
         Ok(self.client.content(response, len))
+    }
+
+    pub(crate) async fn stored_crc(&self, key: &ObjectKey, version: &Etag) -> Result<Option<CrcVerifier>, BucketError> {
+        let Some(headers) = checksum_headers(self.client, key, version).await? else { return Ok(None) };
+        Ok(CrcVerifier::from_headers(|name| headers.get(name)?.to_str().ok()))
     }
 
     /// An object's tags; `None` if the server does not implement tagging.
@@ -246,7 +252,8 @@ async fn verify_crc(
         return Ok(());
     }
     if let Some(expected) = headers::recorded_crc(headers)
-        && let Some(stored) = Box::pin(stored_crc(client, key, &object.etag)).await?
+        && let Some(checksums) = Box::pin(checksum_headers(client, key, &object.etag)).await?
+        && let Some(stored) = headers::reported_crc(&checksums)
     {
         object.is_as_written = Some(stored == expected);
     } else if object.is_encrypted
@@ -260,15 +267,19 @@ async fn verify_crc(
     Ok(())
 }
 
-/// Fetches the CRC in a separate HEAD, because on AWS that needs KMS permissions and a plain HEAD does not.
-async fn stored_crc(client: &BucketClient, key: &ObjectKey, version: &Etag) -> Result<Option<String>, BucketError> {
+/// Fetches this version's checksums in a separate HEAD, because on AWS that needs KMS permissions and a plain HEAD does not.
+async fn checksum_headers(
+    client: &BucketClient,
+    key: &ObjectKey,
+    version: &Etag,
+) -> Result<Option<HeaderMap>, BucketError> {
     let response = client.send(Request::new(Method::HEAD).key(key).header("x-amz-checksum-mode", "ENABLED")).await?;
     if !response.status().is_success() {
         let rejection = client.read_error(response).await;
         return if rejection.is_transient() { Err(rejection.into_error()) } else { Ok(None) };
     }
     let headers = response.headers();
-    Ok(headers::reported_crc(headers).filter(|_| headers::has_version(headers, version)).map(str::to_owned))
+    Ok(headers::has_version(headers, version).then(|| headers.clone()))
 }
 
 fn log_unreadable_tags(client: &BucketClient, key: &ObjectKey, error: &BucketError) {
