@@ -11,13 +11,19 @@ use parking_lot::Mutex;
 use testkit::{Cluster, Gate, LogEvent, NatsOptions, ObjectServer, eventually};
 
 const SUBJECT: &str = "minio.events";
+const MISSING: &str = "s3-events-missing";
 /// The default delay between listings after a change.
 const MIN_DELAY: Duration = Duration::from_secs(5);
 
 /// An author on MinIO, the proxy in between, and a subscriber that follows deletes.
-async fn sites(mut a: Cluster, poll_interval: &str) -> (Cluster, S3Proxy, Cluster) {
+async fn sites(a: Cluster, poll_interval: &str) -> (Cluster, S3Proxy, Cluster) {
     let address = a.nats.address();
-    let (minio, mut b) = tokio::join!(ObjectServer::minio_notifying(&address, SUBJECT), cluster("b", Kind::Folder));
+    sites_notifying(a, poll_interval, &address).await
+}
+
+/// Like `sites`, with the address at which MinIO reaches NATS.
+async fn sites_notifying(mut a: Cluster, poll_interval: &str, address: &str) -> (Cluster, S3Proxy, Cluster) {
+    let (minio, mut b) = tokio::join!(ObjectServer::minio_notifying(address, SUBJECT), cluster("b", Kind::Folder));
     ObjectServer::enable_notifications(&minio.create_bucket("out").await).await;
     let endpoint = minio.endpoint();
     a.keep_in(minio);
@@ -40,13 +46,28 @@ fn prefix(asked: &Asked) -> String {
 }
 
 /// Whether it is a listing, other than a health check or the one check for side files.
-fn is_scan(asked: &Asked) -> bool {
+pub fn is_scan(asked: &Asked) -> bool {
     asked.is_listing() && asked.param("max-keys").as_deref() != Some("1") && !prefix(asked).starts_with(".rhio")
 }
 
 /// The prefix of each listing so far.
 fn listings(proxy: &S3Proxy) -> Vec<String> {
     proxy.requests().into_iter().filter(is_scan).map(|asked| prefix(&asked)).collect()
+}
+
+/// Starts both nodes, and returns the time of the listing that follows the first delay. The next delay is 40 s.
+async fn start_until_listed_again(a: &mut Cluster, proxy: &S3Proxy, b: &mut Cluster) -> Instant {
+    let times = Arc::new(Mutex::new(Vec::new()));
+    let recorded = Arc::clone(&times);
+    proxy.set(move |asked| {
+        recorded.lock().extend(is_scan(asked).then(Instant::now));
+        Fate::Pass
+    });
+    start(a, b).await;
+    eventually!(SOON, "a periodic listing", {
+        let times = times.lock().clone();
+        times.windows(2).find(|pair| pair[1] - pair[0] >= MIN_DELAY).map(|pair| pair[1])
+    })
 }
 
 async fn replicate(a: &Cluster, b: &Cluster, key: &str) {
@@ -59,18 +80,7 @@ async fn replicate(a: &Cluster, b: &Cluster, key: &str) {
 async fn changes_arrive_without_a_listing() {
     let (mut a, proxy, mut b) = sites(Cluster::new("a").await, "").await;
     b.rhio.allow_event("deletes-held");
-    let times = Arc::new(Mutex::new(Vec::new()));
-    let recorded = Arc::clone(&times);
-    proxy.set(move |asked| {
-        recorded.lock().extend(is_scan(asked).then(Instant::now));
-        Fate::Pass
-    });
-    start(&mut a, &mut b).await;
-    // After the first delay, the next is 40 s.
-    let listed_at = eventually!(SOON, "a periodic listing", {
-        let times = times.lock().clone();
-        times.last().copied().filter(|last| *last - times[0] >= MIN_DELAY)
-    });
+    let listed_at = start_until_listed_again(&mut a, &proxy, &mut b).await;
     let before = listings(&proxy).len();
 
     replicate(&a, &b, "a/b c+d%2F\u{e9}").await;
@@ -111,7 +121,7 @@ async fn a_stream_fills_the_gaps_of_a_disconnect_and_a_restart() {
     let gate = Gate::to(a.nats.port()).await;
     a.rhio.rewrite_config(|config| config.nats_endpoint = format!("127.0.0.1:{}", gate.port()));
     [&mut a, &mut b].into_iter().for_each(expect_nats_outage);
-    start(&mut a, &mut b).await;
+    start_until_listed_again(&mut a, &proxy, &mut b).await;
     a.rhio.wait_for_event(LogEvent::code("s3_events_durable"), SOON).await;
     replicate(&a, &b, "first").await;
     let before = listings(&proxy).len();
@@ -177,4 +187,60 @@ async fn without_the_consumers_permissions_a_gap_causes_a_listing() {
         finish(a, b).await;
     };
     tokio::join!(run("$JS.API.STREAM.NAMES"), run("$JS.ACK.>"));
+}
+
+/// The author lists hourly, and MinIO reaches NATS through the gate.
+async fn gated_sites() -> (Cluster, S3Proxy, Cluster, Gate) {
+    let a = Cluster::new("a").await;
+    let gate = Gate::to(a.nats.port()).await;
+    let (a, proxy, b) = sites_notifying(a, "1h", &format!("127.0.0.1:{}", gate.port())).await;
+    (a, proxy, b, gate)
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO: make test-all"]
+async fn changes_arrive_while_the_server_reconnects_later_than_the_author() {
+    let (mut a, _proxy, mut b, gate) = gated_sites().await;
+    [&mut a, &mut b].into_iter().for_each(expect_nats_outage);
+    a.rhio.allow_event(MISSING);
+    start(&mut a, &mut b).await;
+    replicate(&a, &b, "notified").await;
+    gate.shut();
+    a.nats.restart().await;
+    // Each is written after the listing that has found the one before.
+    for key in ["first", "second", "third"] {
+        replicate(&a, &b, key).await;
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO: make test-all"]
+async fn missing_notifications_are_reported_and_bring_the_listings_forward() {
+    let (mut a, proxy, mut b, gate) = gated_sites().await;
+    start_until_listed_again(&mut a, &proxy, &mut b).await;
+    replicate(&a, &b, "notified").await;
+    b.rhio.cli_ok(&["verify", "inbox"]).await;
+    assert!(!a.rhio.has_event(MISSING));
+
+    a.rhio.allow_event(MISSING);
+    gate.shut();
+    put(&a, "out", "unreported", "1").await;
+    b.rhio.cli_ok(&["verify", "inbox"]).await;
+    assert_eq!(get(&b, "inbox", "unreported").await.as_deref(), Some(&b"1"[..]));
+    let line = a.rhio.wait_for_event(MISSING, SOON).await;
+    assert!(line.message.contains("'unreported'"), "{}", line.message);
+    let is_failing = async || {
+        let status = a.rhio.get("/api/v1/status").await.json();
+        status["publications"][0]["obstacles"].to_string().contains(MISSING)
+    };
+    assert!(is_failing().await);
+    replicate(&a, &b, "listed").await;
+
+    gate.open();
+    eventually!(SOON, "a notification to end the report", {
+        put(&a, "out", "notified", "again").await;
+        !is_failing().await
+    });
+    finish(a, b).await;
 }

@@ -111,3 +111,31 @@ async fn a_kept_copy_is_excused_and_a_backlog_or_a_stopped_author_is_unknown() {
     assert_eq!(differences(&verify(&b, &[], "different").await), ["missing new"]);
     b.rhio.finish().await;
 }
+
+#[tokio::test]
+async fn the_author_lists_its_bucket_first() {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, Some("follow")).await;
+    let proxy = S3Proxy::of(&mut a).await;
+    a.rhio.rewrite_config(|config| config.s3.as_mut().unwrap().poll_interval = "1h".to_owned());
+    let all = ["deleted", "replaced", "same"];
+    for key in all {
+        put(&a, "out", key, "old").await;
+    }
+    start(&mut a, &mut b).await;
+    wait_for_keys(&b, "inbox", &all).await;
+
+    delete(&a, "out", "deleted").await;
+    put(&a, "out", "replaced", "new").await;
+    put(&a, "out", "added", "new").await;
+    let verification = verify(&b, &[], "equal").await;
+    assert_eq!(keys(&b, "inbox").await, ["added", "replaced", "same"], "{verification}");
+    assert_eq!(get(&b, "inbox", "replaced").await.as_deref(), Some(&b"new"[..]));
+
+    a.rhio.allow_text("AccessDenied");
+    proxy.set(|asked| if asked.is_listing() { Fate::refusal(403, "AccessDenied") } else { Fate::Pass });
+    let unlisted = verify(&b, &[], "unknown").await;
+    assert!(unlisted["reason"].as_str().unwrap().contains("has not listed"), "{unlisted}");
+    proxy.heal();
+    verify(&b, &[], "equal").await;
+    finish(a, b).await;
+}

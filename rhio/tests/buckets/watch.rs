@@ -7,9 +7,12 @@ use common::buckets::{
     Heard, Kind, arrivals, ask, bucket_pair, content, delete, get, keep_arrivals, keys, lines_with, linked, pair_of,
     put, sync, wait_for_keys, wait_for_object, wait_until_gone,
 };
+use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, expect_nats_outage, finish, start};
 use serde_json::json;
 use testkit::{Cluster, ObjectServer, eventually};
+
+use crate::events::is_scan;
 
 const EMPTY: &str = "bucket-lists-empty";
 const HELD: &str = "deletes-held";
@@ -462,9 +465,13 @@ async fn a_notification_triggers_an_immediate_check() {
         let s3 = config.s3.as_mut().expect("a section");
         (s3.poll_interval, s3.events) = ("1h".to_owned(), Some("minio.events".to_owned()));
     });
+    let proxy = S3Proxy::of(&mut a).await;
     put(&a, "out", "before", "before").await;
     start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "before", b"before").await;
+    // Further listings follow a start.
+    proxy.set(|asked| if is_scan(asked) { Fate::Hold } else { Fate::Pass });
+    eventually!(SOON, "the listings in flight to end", proxy.unanswered() == 0);
     put(&a, "out", "folder/a b.txt", "after").await;
     let event = |bucket: &str| {
         let record = json!({

@@ -24,6 +24,7 @@ const LOCAL: &[&str] = &[
     super::receipts::CAPABILITY,
     super::resume::CAPABILITY,
     super::service::BACKLOG,
+    super::service::BUCKET_LISTING,
     super::service::CAPABILITY,
     super::service::CLOCK,
     super::service::CONFIRM_DELETE,

@@ -18,6 +18,8 @@ pub const DESCRIBE: &str = "stream-describe";
 pub const LOCATE: &str = "stream-locate";
 /// Service and capability: how many messages in a range of a source stream match a consumer.
 pub const BACKLOG: &str = "consumer-backlog";
+/// Service and capability: the publisher lists a bucket now, and reports when its catalog has the changes.
+pub const BUCKET_LISTING: &str = "bucket-listing";
 /// Service and capability: the node's wall clock.
 pub const CLOCK: &str = "clock";
 /// Service and capability: a subscriber that cannot reach the publisher asks a forwarding node whether an object that

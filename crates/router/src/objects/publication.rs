@@ -38,11 +38,13 @@ use crate::replication::server::readership::Readership;
 use crate::runtime::supervisor::Supervised;
 use crate::status::EntryStatus;
 use crate::status::diagnostic::Diagnostic;
+use listing_request::{ListingResponse, Ticket};
 use notified::NotifiedKeys;
 use read_failures::ReadFailures;
 use recent::RecentOperations;
 use source_folder::SourceFolder;
 
+pub mod listing_request;
 pub mod notified;
 pub mod read_failures;
 pub mod recent;
@@ -87,6 +89,8 @@ pub enum Request {
     /// Add an imported object to the catalog, and signal when its entry is durable.
     Announce(Put, oneshot::Sender<()>),
     List,
+    /// Report on the listing that a subscriber has requested, or start one.
+    PollListing(Option<Ticket>, oneshot::Sender<ListingResponse>),
     /// Check these objects for changes now.
     Check(Vec<ObjectKey>),
     /// Hash an object again, because its content does not match the catalog.
@@ -334,6 +338,16 @@ impl BucketPublication {
     pub fn request_listing(&self) {
         // With a full queue, the worker is about to run anyway.
         let _ = self.requests.try_send(Request::List);
+    }
+
+    /// The progress of a subscriber's listing. `None` while the catalog cannot be written. The caller adds a timeout.
+    pub async fn poll_listing(&self, ticket: Option<Ticket>) -> Option<ListingResponse> {
+        if self.view.borrow().is_none() {
+            return None;
+        }
+        let (respond, response) = oneshot::channel();
+        self.requests.send(Request::PollListing(ticket, respond)).await.ok()?;
+        response.await.ok()
     }
 
     /// Schedules a check of these objects, without a listing. Returns `false` if the request queue is full.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The default delay between listings after a change.
-const MIN_DELAY: Duration = Duration::from_secs(5);
+pub const MIN_DELAY: Duration = Duration::from_secs(5);
 /// The longest default delay without notifications.
 const MAX_DELAY: Duration = Duration::from_secs(30 * 60);
 /// With notifications, the idle delay is this many times longer, and at least the duration.
@@ -23,12 +23,16 @@ pub struct Polling {
     has_notifications: bool,
     /// The last adaptive delay. `None` after a change.
     backoff: Option<Duration>,
+    /// With a fixed interval, the shorter delay after the next listing while notifications are in doubt.
+    follow_up: Option<Duration>,
+    /// The pages of the last complete listing.
+    pages: u32,
 }
 
 impl Polling {
-    /// A `fixed` interval is obeyed. Without one the delay adapts.
+    /// A `fixed` interval is obeyed, unless notifications were lost. Without one the delay adapts.
     pub fn new(fixed: Option<Duration>) -> Self {
-        Self { fixed, has_notifications: false, backoff: None }
+        Self { fixed, has_notifications: false, backoff: None, follow_up: None, pages: 0 }
     }
 
     /// Whether the server sends notifications, so that listings only find what those miss.
@@ -37,27 +41,54 @@ impl Polling {
         Self { has_notifications, ..self }
     }
 
-    /// The delay while the bucket is changing or failing.
+    /// The delay without any backoff.
     pub fn min_delay(&self) -> Duration {
         self.fixed.unwrap_or(MIN_DELAY)
+    }
+
+    /// The delay while the bucket is changing or failing. A fixed interval relies on notifications if there are any, so it
+    /// then gives way, but only to the request rate of an idle bucket without them.
+    pub fn busy_delay(&self) -> Duration {
+        match self.fixed {
+            Some(fixed) if self.has_notifications => fixed.min(self.follow_up.unwrap_or(fixed)).min(self.paced_delay()),
+            _ => self.min_delay(),
+        }
     }
 
     /// Resets the backoff.
     pub fn on_change(&mut self) {
         self.backoff = None;
+        self.follow_up = self.has_notifications.then(|| self.busy_delay());
+    }
+
+    /// Notifications were lost, and a listing is due. The server may go on losing them, as when it reconnects to NATS later
+    /// than this node, so further listings follow.
+    pub fn on_gap(&mut self) {
+        self.backoff = None;
+        self.follow_up = self.has_notifications.then_some(MIN_DELAY);
     }
 
     /// A listing of `pages` pages is complete. Returns the delay until the next one.
     pub fn on_listed(&mut self, pages: u32) -> Duration {
         let factor = if self.has_notifications { 8 } else { 2 };
-        let backoff = self.backoff.map_or(MIN_DELAY, |last| (last * factor).min(self.idle_delay(pages)));
+        self.pages = pages;
+        if let Some(fixed) = self.fixed {
+            let delay = self.follow_up.unwrap_or(fixed).min(fixed);
+            self.follow_up = (delay < fixed).then(|| delay.saturating_mul(factor));
+            return delay;
+        }
+        let backoff = self.backoff.map_or(MIN_DELAY, |last| (last * factor).min(self.idle_delay()));
         self.backoff = Some(backoff);
-        self.fixed.unwrap_or(backoff)
+        backoff
     }
 
     /// Grows with the listing, so that the request rate does not. The rescan counts as one page.
-    fn idle_delay(&self, pages: u32) -> Duration {
-        let delay = MIN_DELAY.saturating_mul(pages.saturating_add(1)).min(MAX_DELAY);
+    fn paced_delay(&self) -> Duration {
+        MIN_DELAY.saturating_mul(self.pages.saturating_add(1)).min(MAX_DELAY)
+    }
+
+    fn idle_delay(&self) -> Duration {
+        let delay = self.paced_delay();
         let (factor, min) = NOTIFIED_DELAY;
         if self.has_notifications { (delay * factor).max(min) } else { delay }
     }
@@ -125,6 +156,21 @@ mod tests {
         assert_eq!(delays(&mut polling, 10), [5, 10, 20]);
         polling.on_change();
         assert_eq!(delays(&mut polling, 10), [5, 10]);
+    }
+
+    #[test]
+    fn lost_notifications_shorten_a_configured_interval_for_a_while() {
+        let hourly = Polling::new(Some(Duration::from_secs(3600)));
+        let mut polling = hourly.clone().with_notifications(true);
+        polling.on_gap();
+        assert_eq!(delays(&mut polling, 10), [5, 40, 320, 2560, 3600, 3600]);
+        polling.on_change();
+        assert_eq!(polling.busy_delay().as_secs(), 55);
+        assert_eq!(delays(&mut polling, 10), [55, 440, 3520, 3600]);
+        let mut polling = hourly;
+        polling.on_gap();
+        polling.on_change();
+        assert_eq!(delays(&mut polling, 10), [3600]);
     }
 
     #[test]

@@ -14,6 +14,8 @@
 mod attributes;
 mod barriers;
 mod capacity;
+#[cfg(feature = "unstable")]
+mod catch_up;
 mod debounce;
 mod deletes;
 mod entries;
@@ -29,6 +31,8 @@ mod recent;
 mod request;
 mod results;
 mod sweeps;
+#[cfg(feature = "unstable")]
+mod unreported;
 mod withdrawals;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -106,6 +110,10 @@ pub struct ScanScheduler {
     deletes: HeldDeletes,
     /// Entries that wait for a check of their folder's marker. They are busy too.
     withdrawals: Withdrawals,
+    #[cfg(feature = "unstable")]
+    catch_up: catch_up::CatchUp,
+    #[cfg(feature = "unstable")]
+    unreported: unreported::Unreported,
 }
 
 impl ScanScheduler {

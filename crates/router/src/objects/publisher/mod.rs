@@ -8,6 +8,7 @@ pub mod filter;
 pub mod grant;
 pub mod hash_server;
 pub mod hashing;
+pub mod listing_server;
 pub mod notifications;
 pub mod ownership;
 mod read_check;

@@ -36,11 +36,14 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use lanes::Lanes;
 use listings::{Event, Listings, TableListing};
 use metadata_rescan::MetadataRescan;
+use notified::{Gap, NOTIFICATIONS};
+use requested::RequestedListing;
 
 mod lanes;
 mod listings;
 mod metadata_rescan;
 mod notified;
+mod requested;
 mod requests;
 
 /// The longest sleep. The scheduler counts wall-clock time, which may jump.
@@ -69,6 +72,9 @@ pub struct Scanner {
     publication: Arc<BucketPublication>,
     pub scheduler: ScanScheduler,
     pub listings: Listings,
+    requested: RequestedListing,
+    /// `None` once listings have made up for it.
+    gap: Option<Gap>,
     table: Option<TableListing>,
     /// Requests that wait for a slot.
     lanes: Lanes,
@@ -97,6 +103,8 @@ impl Scanner {
             publication: Arc::clone(publication),
             scheduler,
             listings: Listings::new(Polling::new(cx.poll_interval).with_notifications(cx.has_notifications)),
+            requested: RequestedListing::new(),
+            gap: Some(Gap::now()),
             table: None,
             lanes: Default::default(),
             is_interrupted: false,
@@ -149,6 +157,7 @@ impl Scanner {
     /// Starts the next batch of the metadata rescan, if no request is in flight. Also stops holding deletes for a file
     /// that only subscribers had, once it is published again.
     pub fn on_tick(&mut self) {
+        self.report_unreported();
         if self.requests.is_empty() {
             self.rescan.start_batch(&self.publication);
         }
@@ -222,6 +231,7 @@ impl Scanner {
 
     /// Handles the requests that ended meanwhile. Their results are older than the imports that wait to be announced.
     pub fn resume(&mut self) {
+        self.begin_gap();
         while let Some(Ok((request, result, started))) = self.requests.try_join_next() {
             self.on_result(request, result, started);
         }
@@ -247,6 +257,8 @@ impl Scanner {
             self.volumes = self.publication.folder.volumes().await;
             self.publication.inventory_mut().begin_listing();
             self.skipped = Skipped::default();
+            self.begin_requested_listing();
+            self.begin_gap_listing();
         }
         let bucket = Arc::clone(&self.publication.bucket);
         self.listings.request(|token| Box::pin(async move { bucket.list(token.as_deref()).await }));
@@ -295,7 +307,13 @@ impl Scanner {
             }
             event = self.listings.next_event(has_capacity) => match event {
                 Event::Changed(key) => self.hint([key]),
-                Event::Page(page) => self.on_page(page),
+                Event::Page(page) => {
+                    self.on_page(page);
+                    self.requested.pages += 1;
+                    if !self.listings.is_running() {
+                        self.end_requested_listing();
+                    }
+                }
                 Event::Due => {}
             },
             Some(keys) = self.rescan.batch.join_next() => self.hint(keys.unwrap_or_default()),
@@ -342,6 +360,7 @@ impl Scanner {
         drop(inventory);
         if page.next.is_none() {
             self.finish_listing();
+            self.end_gap_listing();
         }
     }
 
@@ -395,7 +414,7 @@ impl Scanner {
             );
         }
         read_failures.sweep(Instant::now());
-        failures.retain(|name| reasons.contains_key(name) || read_failures.has(name));
+        failures.retain(|name| name == NOTIFICATIONS || reasons.contains_key(name) || read_failures.has(name));
         for (name, diagnostic) in &reasons {
             if failures.record(name, diagnostic) {
                 status.report_error(diagnostic);

@@ -133,6 +133,7 @@ impl Session {
                 Some(request) = requests.recv() => match request {
                     Request::Announce(put, done) => catalog.announce(&mut scanner.scheduler, put, done),
                     Request::List => scanner.listings.list_now(),
+                    Request::PollListing(ticket, respond) => drop(respond.send(scanner.poll_listing(ticket))),
                     Request::Check(keys) => scanner.hint(keys),
                     Request::Rehash(key) => scanner.scheduler.rehash(&publication.inventory(), &key),
                 },

@@ -21,6 +21,11 @@ use crate::runtime::progress::Progress;
 
 const EXTRA: Finding = Finding::Different(DifferenceKind::Extra);
 
+/// Whether a delete that is being applied may precede the cut. Held deletes are differences instead.
+pub fn has_earlier_deletes(plan: &TransferPlan, cut: u64) -> bool {
+    plan.progress().low() < cut && plan.deletes_held().is_none()
+}
+
 pub struct Checker<'a> {
     pub cx: &'a Context,
     pub subscription: &'a BucketSubscription,
@@ -34,7 +39,7 @@ pub struct Checker<'a> {
 
 impl Checker<'_> {
     /// Checks one of the author's keys. A difference or an error counts only if replication has left the key alone
-    /// during the check. `Behind` means that a write from before `cut` is still pending, and `Unreadable` that the
+    /// during the check. `Behind` means that a change from before `cut` is still pending, and `Unreadable` that the
     /// author cannot read it.
     pub async fn check(&self, key: &ObjectKey) -> Result<Finding> {
         let expected = self.expectation(key).await?;
@@ -69,7 +74,11 @@ impl Checker<'_> {
     async fn expectation(&self, key: &ObjectKey) -> Result<Expectation> {
         let key = key.clone();
         let cut = self.cut;
-        self.query(move |plan| plan.expectation(&key, cut)).await
+        let read = move |plan: &TransferPlan| match plan.expectation(&key, cut) {
+            Expectation::InFlight if plan.is_removing(&key) && has_earlier_deletes(plan, cut) => Expectation::Behind,
+            expectation => expectation,
+        };
+        self.query(read).await
     }
 
     async fn check_present(&self, key: &ObjectKey, version: &ObjectVersion) -> Result<Finding> {

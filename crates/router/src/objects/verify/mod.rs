@@ -1,11 +1,13 @@
 //! Runs `rhio verify` for a bucket: compares the destination with the catalog, the author's signed log of its objects.
 //! This only reports; it records and repairs nothing.
 //!
-//! It first waits until this node has the catalog up to its current end (the *cut*), and has transferred those objects.
+//! The author first lists its bucket and publishes the changes. The command then waits until this node has the catalog
+//! up to its current end (the *cut*), and has applied those entries.
 //! The subscription's *plan*, its state of each key, then says what the bucket should hold. One listing finds
 //! extra objects, and accepts the copies that have the source's size and ETag. The rest are checked one by one.
 
 mod check;
+mod listing;
 mod report;
 
 use std::time::Duration;
@@ -28,7 +30,7 @@ use super::subscription::keys::KeyMap;
 use super::writer::same_bucket;
 use crate::replication::client::log_watch::LogWatch;
 use crate::runtime::progress::Progress;
-use check::Checker;
+use check::{Checker, has_earlier_deletes};
 use report::{Finding, Report};
 
 /// How many keys one query takes from the plan.
@@ -67,6 +69,9 @@ async fn compare(
     progress: &Progress,
 ) -> Result<()> {
     ensure!(subscription.has_bucket(), "the subscription has no 'local_bucket'");
+    if let Err(error) = listing::await_published(cx, subscription, progress).await {
+        report.inconclusive(format!("{error:#}"));
+    }
     progress.phase("waiting for the catalog", None);
     match await_catalog(cx, subscription).await {
         Ok(Some(0)) => report.is_catalog_current = true,
@@ -237,12 +242,15 @@ async fn await_catalog(cx: &Context, subscription: &BucketSubscription) -> Resul
     }
 }
 
+/// The puts and deletes before the cut, or an upper bound of them.
 fn outstanding(plan: &TransferPlan, cut: u64) -> Outstanding {
     let lag = plan.lag();
-    match lag.objects + lag.removals <= MAX_EXAMINED {
+    let puts = match lag.objects + lag.removals <= MAX_EXAMINED {
         true => plan.outstanding(cut),
         false => Outstanding { objects: lag.objects, is_transferring: false },
-    }
+    };
+    let deletes = if has_earlier_deletes(plan, cut) { lag.removals } else { 0 };
+    Outstanding { objects: puts.objects + deletes, ..puts }
 }
 
 /// Waits for the transfers before the cut, as long as they make progress.

@@ -93,7 +93,7 @@ impl Report {
         if is_paused && self.verification.in_flight > 0 {
             self.inconclusive("the subscription is paused and has changes to apply".to_owned());
         } else if behind > 0 {
-            self.inconclusive(format!("the copy is still catching up; objects to transfer: {behind}"));
+            self.inconclusive(format!("the copy is still catching up; objects to transfer or delete: {behind}"));
         }
         if self.verification.compared == 0 && !is_empty {
             self.inconclusive("no object was compared; check the bucket, prefixes and pins at both ends".to_owned());

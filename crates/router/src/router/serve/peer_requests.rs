@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use super::author_queries;
 use crate::messages::{consumers, describe, verify};
+use crate::objects::publisher::listing_server;
 use crate::objects::writer::omitted;
 use crate::replication::clock_skew;
 use crate::replication::services::{self, PeerRequestError};
@@ -51,7 +52,7 @@ impl PeerRequests {
     pub(crate) fn new(contexts: Contexts) -> Self {
         let quotas = Arc::new(Quotas::new(MAX_CONCURRENT, MAX_CONCURRENT_PER_PEER));
         let requests = Self { contexts, handlers: Arc::default(), quotas };
-        let services: [(&'static str, Builtin); 8] = [
+        let services: [(&'static str, Builtin); 9] = [
             (service::CLOCK, |cx, peer, body| {
                 Box::pin(async move { Some(clock_skew::serve(&cx.replication, peer, &body)) })
             }),
@@ -62,6 +63,7 @@ impl PeerRequests {
             (service::LOCATE, |cx, peer, body| Box::pin(consumers::locate::serve(&cx.messages, peer, body))),
             (service::BACKLOG, |cx, peer, body| Box::pin(consumers::backlog::serve(&cx.messages, peer, body))),
             (service::DIGESTS, |cx, peer, body| Box::pin(verify::server::serve(&cx.messages, peer, body))),
+            (service::BUCKET_LISTING, |cx, peer, body| Box::pin(listing_server::serve(&cx.objects, peer, body))),
             (service::CONFIRM_DELETE, |cx, peer, body| Box::pin(omitted::serve(&cx.objects, peer, body))),
             (service::OMISSIONS, |cx, peer, body| Box::pin(author_queries::serve(cx, peer, body))),
         ];

@@ -417,6 +417,10 @@ error_codes! {
         "A published bucket that had objects now lists as empty.",
         "if it was emptied on purpose, put any object into the bucket (under the prefix, if there is one) to publish \
          the deletes; otherwise repair its storage";
+    NotificationsMissing: "s3-events-missing" =>
+        "A listing found changes that no bucket notification reported. Such changes replicate late.",
+        "check that the S3 server is connected to NATS, and sends this bucket's put and delete events to the subject \
+         in 's3.events'";
     SourceReplaced: "source-folder-replaced" =>
         "A published folder was replaced, as by an unmount, and the new one lacks published files.",
         "mount or restore the original folder; to publish the deletes instead, run 'rhio confirm-deletes BUCKET' on \

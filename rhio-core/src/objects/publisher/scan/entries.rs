@@ -87,6 +87,11 @@ impl ScanScheduler {
                 }
                 self.flush_hint(key);
                 self.review(inventory, key, true);
+                #[cfg(feature = "unstable")]
+                {
+                    self.unreported.on_logged(key);
+                    self.catch_up_logged(key);
+                }
             }
         }
         let complete = entries.contains(&CatalogEntry::Complete);

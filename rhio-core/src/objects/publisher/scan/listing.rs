@@ -15,6 +15,10 @@ impl ScanScheduler {
             self.retry_untracked(inventory, seen, now_ms);
         } else {
             let changed = (!matches!(observed, Observed::Same | Observed::Foreign)).then(|| seen.key.clone());
+            #[cfg(feature = "unstable")]
+            if let Some(key) = &changed {
+                self.track_unreported(key);
+            }
             self.on_observed(inventory, seen, observed, now_ms);
             changed.iter().for_each(|key| self.on_listed_change(key));
         }

@@ -145,6 +145,7 @@ impl ScanScheduler {
     /// Schedules the check of a key that a notification has reported. Unlike a [hint](Self::hint), it can log a delete.
     pub fn notify(&mut self, key: ObjectKey, change: NotifiedChange) {
         let notified = Notified { change, is_contradicted: false, retries: 0, checked_ms: 0, timer: None };
+        self.unreported.on_notified(&key);
         self.notifications.unnotified.remove(&key);
         self.notifications.remove(&key);
         self.notifications.keys.insert(key.clone(), notified);

@@ -130,6 +130,11 @@ impl ScanScheduler {
 
     pub(super) fn check_gone(&mut self, keys: &[ObjectKey], now_ms: u64) {
         for key in keys {
+            #[cfg(feature = "unstable")]
+            {
+                self.track_unreported(key);
+                self.catch_up_unlisted(key);
+            }
             self.find(key.clone());
             self.on_listed_change(key);
             self.notifications.start_grace(now_ms);

@@ -9,6 +9,8 @@ use crate::object::Attributes;
 mod barriers;
 #[cfg(feature = "unstable")]
 mod bounds;
+#[cfg(feature = "unstable")]
+mod catch_up;
 mod deletes;
 #[cfg(feature = "unstable")]
 mod notifications;

@@ -112,8 +112,18 @@ impl Listings {
     pub fn on_change(&mut self) {
         self.polling.on_change();
         if !self.is_local && !self.has_failed {
-            self.next = self.next.min(self.ended + self.polling.min_delay());
+            self.next = self.next.min(self.ended + self.polling.busy_delay());
         }
+    }
+
+    /// Notifications were lost. Makes a listing due, and the next ones follow early.
+    pub fn on_gap(&mut self) {
+        self.list_now();
+        self.polling.on_gap();
+    }
+
+    pub fn is_local(&self) -> bool {
+        self.is_local
     }
 
     pub fn is_running(&self) -> bool {
@@ -222,7 +232,7 @@ impl Listings {
     fn on_failure(&mut self) {
         self.state = State::Idle;
         self.has_failed = true;
-        let mut delay = self.polling.min_delay().max(MIN_BACKOFF);
+        let mut delay = self.polling.busy_delay().max(MIN_BACKOFF);
         if !self.cost.is_zero() {
             delay = delay.max(Backoff::new(delay, MAX_BACKOFF).delay(self.interruptions));
             self.interruptions += 1;

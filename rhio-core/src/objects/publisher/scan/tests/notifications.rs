@@ -49,6 +49,17 @@ impl Author {
 }
 
 #[test]
+fn only_a_logged_change_without_a_notification_is_unreported() {
+    let mut author = synced(&[seen("deleted", 1), seen("stale", 2)]);
+    author.scheduler.expect_notifications();
+    let listed = [seen("late", 1), seen("silent", 1), seen("stale", 1)];
+    author.list(&listed, healthy(&[seen("late", 1), seen("silent", 1), seen("stale", 2)]));
+    assert_eq!(author.scheduler.take_unreported(author.now), []);
+    author.scheduler.notify(key("late"), written(1));
+    assert_eq!(author.scheduler.take_unreported(u64::MAX), [key("deleted"), key("silent")]);
+}
+
+#[test]
 fn a_put_and_a_delete_cost_the_same_requests_in_any_bucket() {
     for count in [1, 4_096] {
         let mut objects: Vec<_> = (1..=count).rev().map(|number| seen(&number.to_string(), 1)).collect();
