@@ -27,10 +27,12 @@ use crate::leader::gate::{Connection, Gate};
 
 pub mod connect;
 mod domain_server;
+mod ephemerals;
 pub mod inspector;
 mod polls;
 
 use domain_server::DomainServer;
+use ephemerals::Ephemerals;
 use polls::Polls;
 
 /// How often a confirmed publish checks the connection.
@@ -116,6 +118,7 @@ pub struct Client {
     /// The raw connection for subscriptions.
     pub(crate) listener: Arc<SharedListener>,
     pub(crate) polls: Arc<Polls>,
+    pub(crate) ephemerals: Arc<Ephemerals>,
     domain_server: Arc<DomainServer>,
     gate: Arc<Gate>,
 }

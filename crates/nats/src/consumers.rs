@@ -4,7 +4,11 @@
 //! A consumer is *on standby* while rhio keeps it paused: a *copy* of one at the primary site, or a *demoted* one of a
 //! site that was the primary. Despite the pause, `inactive_threshold` would delete it, and a push consumer would keep
 //! sending heartbeats. So these settings are *suspended*: moved into the consumer's metadata, where they survive the
-//! loss of rhio's state.
+//! loss of rhio's state. A stream whose `consumer_limits` have a threshold allows no consumer without one. There, a
+//! *stand-in* threshold takes its place, and has to be renewed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use rhio_core::subject::Filter;
 use serde::{Deserialize, Serialize};
@@ -13,6 +17,7 @@ use thiserror::Error;
 
 use crate::client::Client;
 use crate::connection::version;
+use crate::fault::ServerFault;
 use crate::jetstream;
 use crate::jetstream::consumer::ConsumerState;
 use crate::jetstream::types::ClusterInfo;
@@ -26,10 +31,16 @@ const STANDBY_UNTIL: &str = "2200-01-01T00:00:00Z";
 const DEFAULT_THRESHOLD_NANOS: u64 = 5_000_000_000;
 /// Most consumers of one stream that are listed.
 const MAX_LISTED: usize = 16_384;
+/// How often a listing starts, if its consumers change too fast between its pages.
+const LIST_ATTEMPTS: usize = 3;
 const METADATA_KEY: &str = "rhio.suspended";
-const THRESHOLD: &str = "inactive_threshold";
+pub const THRESHOLD: &str = "inactive_threshold";
+/// The key of the stand-in threshold among the suspended settings.
+const STAND_IN: &str = "stand_in";
 /// NATS cannot update these. Flow control requires heartbeats.
 const HEARTBEATS: [&str; 2] = ["idle_heartbeat", "flow_control"];
+/// The other copied settings that NATS cannot update.
+const IMMUTABLE: [&str; 5] = ["ack_policy", "deliver_policy", "max_waiting", "mem_storage", "replay_policy"];
 
 /// Which settings a consumer has in effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +73,10 @@ pub enum ConsumerError {
     NoLeader(String),
     #[error("stream '{0}' has more than {MAX_LISTED} consumers")]
     TooMany(String),
+    #[error("the consumers of stream '{0}' change too fast to be listed")]
+    Unstable(String),
+    #[error("stream '{0}' does not exist")]
+    NoStream(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -84,12 +99,15 @@ pub struct ConsumerSnapshot {
     /// Deliveries since it was created or reset. 0.4 peers do not send it.
     #[serde(default)]
     pub deliveries: u64,
-    /// A client subscribes to the delivery subject of this push consumer. It is not sent to peers.
-    #[serde(skip)]
-    pub is_bound: bool,
+    /// A client subscribes to the delivery subject of this push consumer. 0.4 and 0.5 peers do not send it.
+    #[serde(default)]
+    pub is_bound: Option<bool>,
     /// The settings of `config` that are not in effect.
     #[serde(skip)]
     pub suspended: Vec<&'static str>,
+    /// The `inactive_threshold` that is in effect in place of the suspended one.
+    #[serde(skip)]
+    pub stand_in: Option<Duration>,
 }
 
 impl ConsumerSnapshot {
@@ -120,7 +138,7 @@ impl ConsumerSnapshot {
 
     /// Whether an application is waiting for its messages.
     pub fn is_attached(&self) -> bool {
-        self.waiting > 0 || self.is_bound
+        self.waiting > 0 || self.is_bound == Some(true)
     }
 
     /// Whether an ephemeral consumer is kept for longer than by default.
@@ -136,13 +154,27 @@ impl ConsumerSnapshot {
         }
     }
 
-    /// Whether an update can give it these heartbeat settings. Otherwise it has to be re-created.
+    /// Whether an update can give it these settings. Otherwise it has to be re-created.
     pub fn can_update(&self, config: &Map<String, Value>, mode: Mode) -> bool {
-        HEARTBEATS.iter().all(|key| {
+        let keeps = |key: &&str| {
             let current = self.config.get(*key).filter(|_| !self.suspended.contains(key));
             current == config.get(*key).filter(|_| !mode.suspends().contains(key))
-        })
+        };
+        HEARTBEATS.iter().chain(&IMMUTABLE).all(keeps)
+            && self.config.contains_key("deliver_subject") == config.contains_key("deliver_subject")
     }
+}
+
+/// The stand-in that follows the `current` one under a stream's `limit`. NATS restarts a consumer's timer only when its
+/// threshold changes, so this alternates between two values that no application uses.
+pub fn next_stand_in(limit: Duration, current: Option<Duration>) -> Duration {
+    let [first, second] = [1, 2].map(|nanos| limit.saturating_sub(Duration::from_nanos(nanos)));
+    if current == Some(first) { second } else { first }
+}
+
+/// A duration as JetStream's configurations have it.
+pub fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// A consumer's filters: empty for all subjects, and `None` if one is invalid.
@@ -158,7 +190,7 @@ pub struct Listing {
     pub durable: Vec<ConsumerSnapshot>,
     /// The consumers that take acks but have no `durable_name`. Watchers and ordered consumers take none.
     pub ephemeral: Vec<ConsumerSnapshot>,
-    /// Consumers without a leader, which may be ephemeral.
+    /// The consumers without a leader, except those that are known to be ephemeral.
     pub unavailable: Vec<String>,
 }
 
@@ -173,9 +205,11 @@ impl ConsumerState {
         if !self.cluster.as_ref().is_none_or(is_current) {
             return Err(self.name);
         }
+        let Suspended { settings, stand_in } = restore(&mut self.config);
         Ok(ConsumerSnapshot {
             is_standby: self.config.get("pause_until").and_then(Value::as_str) == Some(STANDBY_UNTIL),
-            suspended: restore(&mut self.config),
+            suspended: settings,
+            stand_in,
             deliveries: self.delivered.consumer_seq,
             name: self.name,
             config: self.config,
@@ -184,7 +218,7 @@ impl ConsumerState {
             ack_pending: self.num_ack_pending,
             pending: self.num_pending,
             waiting: self.num_waiting,
-            is_bound: self.push_bound,
+            is_bound: Some(self.push_bound),
         })
     }
 }
@@ -200,37 +234,68 @@ pub fn is_reserved(name: &str) -> bool {
     hash.is_some_and(|hash| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-/// Lists a stream's consumers. An unavailable one is no error: an ephemeral consumer stays so while its server is down.
+/// Lists a stream's consumers, including every one that exists throughout the call. An unavailable one is no error.
 pub async fn listing(client: &Client, stream: &str) -> Result<Listing, ConsumerError> {
-    let mut listing = Listing::default();
-    let mut offset = 0_usize;
-    loop {
-        let page = client.jetstream.list_consumers(stream, offset).await;
-        let page = page.map_err(|error| failed(format!("LIST.{stream}"), &error))?;
-        if page.total > MAX_LISTED {
-            return Err(ConsumerError::TooMany(stream.to_owned()));
-        }
-        listing.unavailable.extend(page.missing.unwrap_or_default());
-        for info in page.consumers.into_iter().flatten() {
+    for _ in 0..LIST_ATTEMPTS {
+        let Some(Pages { listed, mut missing, mut ephemeral }) = read_pages(client, stream).await? else { continue };
+        missing.retain(|name| !listed.contains_key(name));
+        let mut listing = Listing::default();
+        for (name, info) in listed.into_iter().filter(|(name, _)| !is_reserved(name)) {
             let is_durable = info.config.contains_key("durable_name");
             let takes_acks = info.config.get("ack_policy").is_some_and(|policy| policy != "none");
             match info.into_snapshot() {
                 Ok(consumer) if is_durable => listing.durable.push(consumer),
-                Ok(consumer) if takes_acks && !is_reserved(&consumer.name) => listing.ephemeral.push(consumer),
+                Ok(consumer) if takes_acks => listing.ephemeral.push(consumer),
                 Err(name) if is_durable => listing.unavailable.push(name),
                 Ok(_) | Err(_) => {}
             }
+            ephemeral.extend((!is_durable).then_some(name));
         }
-        offset = offset.saturating_add(page.limit.max(1));
-        if offset >= page.total {
-            break;
-        }
+        client.ephemerals.update(stream, ephemeral, &mut missing);
+        listing.unavailable.extend(missing.into_iter().filter(|name| !is_reserved(name)));
+        return Ok(listing);
     }
-    listing.unavailable.retain(|name| !is_reserved(name));
-    listing.durable.retain(|consumer| !is_reserved(&consumer.name));
-    listing.durable.sort_by(|a, b| a.name.cmp(&b.name));
-    listing.durable.dedup_by(|a, b| a.name == b.name);
-    Ok(listing)
+    Err(ConsumerError::Unstable(stream.to_owned()))
+}
+
+#[derive(Default)]
+struct Pages {
+    listed: BTreeMap<String, ConsumerState>,
+    /// The consumers that did not respond, and that may be durable.
+    missing: BTreeSet<String>,
+    /// Those that did not respond, and that are ephemeral.
+    ephemeral: BTreeSet<String>,
+}
+
+/// NATS pages a sorted list by offset, so a deletion moves a consumer into a page that has been read. The pages
+/// therefore overlap. `None` if one shares no consumer with the last, so that others may lie between them.
+async fn read_pages(client: &Client, stream: &str) -> Result<Option<Pages>, ConsumerError> {
+    let mut pages = Pages::default();
+    let mut previous = BTreeSet::new();
+    let mut offset = 0_usize;
+    loop {
+        let page = client.jetstream.list_consumers(stream, offset).await;
+        let mut page = page.map_err(|error| match error.fault() {
+            ServerFault::Missing => ConsumerError::NoStream(stream.to_owned()),
+            _ => failed(format!("LIST.{stream}"), &error),
+        })?;
+        if page.total > MAX_LISTED {
+            return Err(ConsumerError::TooMany(stream.to_owned()));
+        }
+        let names: BTreeSet<String> = page.names().cloned().collect();
+        if offset > 0 && names.is_disjoint(&previous) {
+            return Ok(None);
+        }
+        previous = names;
+        pages.ephemeral.extend(page.take_offline_ephemerals());
+        pages.missing.extend(page.missing.into_iter().flatten());
+        pages.listed.extend(page.consumers.into_iter().flatten().map(|info| (info.name.clone(), info)));
+        let size = page.limit.max(1);
+        if offset.saturating_add(size) >= page.total {
+            return Ok(Some(pages));
+        }
+        offset += size - size / 8;
+    }
 }
 
 /// Reads one consumer. Fails if it is missing or has no leader.
@@ -256,19 +321,25 @@ pub enum Change<'a> {
     Resume,
 }
 
-/// Changes a consumer. After a timeout, the change may have been made.
-pub async fn apply(client: &Client, stream: &str, name: &str, change: Change<'_>) -> Result<(), ConsumerError> {
+/// Changes a consumer. After a timeout, the change may have been made. `stand_in` replaces a suspended threshold.
+pub async fn apply(
+    client: &Client,
+    stream: &str,
+    name: &str,
+    change: Change<'_>,
+    stand_in: Option<Duration>,
+) -> Result<(), ConsumerError> {
     let create = |action: &str, config: Map<String, Value>| {
         ("CREATE", json!({ "stream_name": stream, "action": action, "config": config }))
     };
     let (verb, body) = match change {
         Change::Create(config, mode) => {
-            let mut config = suspend(config, mode);
+            let mut config = suspend(config, mode, stand_in);
             config.insert("pause_until".to_owned(), STANDBY_UNTIL.into());
             create("create", config)
         }
         Change::CreateActive(config) => create("create", config.clone()),
-        Change::Update(config, mode) => create("update", suspend(config, mode)),
+        Change::Update(config, mode) => create("update", suspend(config, mode, stand_in)),
         Change::Delete => ("DELETE", json!({})),
         // Sequence 0 would mean the ack floor.
         Change::Reset(seq) => ("RESET", json!({ "seq": seq.max(1) })),
@@ -284,9 +355,13 @@ fn failed(request: String, error: &jetstream::Error) -> ConsumerError {
 }
 
 /// The configuration to send to the server.
-fn suspend(config: &Map<String, Value>, mode: Mode) -> Map<String, Value> {
+fn suspend(config: &Map<String, Value>, mode: Mode, stand_in: Option<Duration>) -> Map<String, Value> {
     let mut config = config.clone();
-    let removed: Map<String, Value> = mode.suspends().iter().filter_map(|key| config.remove_entry(*key)).collect();
+    let mut removed: Map<String, Value> = mode.suspends().iter().filter_map(|key| config.remove_entry(*key)).collect();
+    if let Some(stand_in) = stand_in.filter(|_| removed.contains_key(THRESHOLD)).map(nanos) {
+        config.insert(THRESHOLD.to_owned(), stand_in.into());
+        removed.insert(STAND_IN.to_owned(), stand_in.into());
+    }
     if !removed.is_empty()
         && let Value::Object(metadata) = config.entry("metadata").or_insert_with(|| Map::new().into())
     {
@@ -295,19 +370,28 @@ fn suspend(config: &Map<String, Value>, mode: Mode) -> Map<String, Value> {
     config
 }
 
-/// Turns the server's configuration into the application's. Returns the settings that are suspended.
-fn restore(config: &mut Map<String, Value>) -> Vec<&'static str> {
+struct Suspended {
+    settings: Vec<&'static str>,
+    stand_in: Option<Duration>,
+}
+
+/// Turns the server's configuration into the application's.
+fn restore(config: &mut Map<String, Value>) -> Suspended {
     let stored = config.get_mut("metadata").and_then(Value::as_object_mut).and_then(|it| it.remove(METADATA_KEY));
     let mut values: Map<String, Value> =
         stored.and_then(|stored| serde_json::from_str(stored.as_str()?).ok()).unwrap_or_default();
-    let mut suspended = Vec::new();
+    let stand_in = values.get(STAND_IN).filter(|it| config.get(THRESHOLD) == Some(*it)).and_then(Value::as_u64);
+    if stand_in.is_some() {
+        config.remove(THRESHOLD);
+    }
+    let mut settings = Vec::new();
     for &key in Mode::Copy.suspends() {
         if let Some(value) = values.remove(key).filter(|_| !config.contains_key(key)) {
             config.insert(key.to_owned(), value);
-            suspended.push(key);
+            settings.push(key);
         }
     }
-    suspended
+    Suspended { settings, stand_in: stand_in.map(Duration::from_nanos) }
 }
 
 #[cfg(test)]
@@ -338,9 +422,9 @@ mod tests {
     fn suspended_settings_are_restored() {
         let original = object(json!({ "inactive_threshold": 40, "idle_heartbeat": 5, "metadata": { "a": "b" } }));
         for (mode, expected) in [(Mode::Live, 0), (Mode::Demoted, 1), (Mode::Copy, 2)] {
-            let mut stored = suspend(&original, mode);
+            let mut stored = suspend(&original, mode, None);
             assert_eq!(stored.len(), original.len() - expected);
-            assert_eq!(restore(&mut stored).len(), expected);
+            assert_eq!(restore(&mut stored).settings.len(), expected);
             assert_eq!(stored, original);
         }
     }
@@ -348,7 +432,7 @@ mod tests {
     #[test]
     fn metadata_restores_no_other_setting() {
         let mut config = object(json!({ "metadata": { METADATA_KEY: r#"{"deliver_subject": "$KV.a.b"}"# } }));
-        assert!(restore(&mut config).is_empty());
+        assert!(restore(&mut config).settings.is_empty());
         assert_eq!(config, object(json!({ "metadata": {} })));
     }
 }

@@ -18,7 +18,7 @@ mod release {
         send(&a, 0..5).await;
         wait_for_role(&b.replicas[leader], "following", Some(6)).await;
         // A standby replica forwards the command and its polls.
-        runbook::job(&b.replicas[b.standby().await], "promote orders").await;
+        runbook::job(&b.replicas[b.standby().await], "promote orders --force").await;
 
         // The source's consumer moves on, so a leader that still followed it would skip these.
         send(&a, 5..8).await;

@@ -1,7 +1,7 @@
 //! Durable consumers that follow their source.
 
 use async_nats::jetstream::Message;
-use async_nats::jetstream::consumer::{DeliverPolicy, PullConsumer, pull};
+use async_nats::jetstream::consumer::{DeliverPolicy, PullConsumer, pull, push};
 use common::admin::send;
 use common::failover::runbook;
 use common::{
@@ -84,7 +84,7 @@ pub async fn shows(cluster: &Cluster, fields: Value) {
 }
 
 /// Every attempt must fail. A slow one may time out before it has found the reason.
-async fn refuses_promotion(cluster: &Cluster, reason: &str) {
+pub async fn refuses_promotion(cluster: &Cluster, reason: &str) {
     eventually!(SOON, format!("a refusal with '{reason}'"), {
         let output = cluster.rhio.cli(&["promote", "S", "--timeout", "4s", "--json"]).await;
         assert!(!output.status.success(), "{output:?}");
@@ -125,6 +125,11 @@ async fn promoting_only_another_subscriptions_consumer_fails() {
     let output = b.rhio.cli(&["promote", other["id"].as_str().unwrap(), "--json"]).await;
     let is_refused = String::from_utf8_lossy(&output.stdout).contains("belongs to another subscription");
     assert!(!output.status.success() && is_refused, "{output:?}");
+
+    let output = b.rhio.cli(&["promote", "--all", "--json"]).await;
+    let is_refused = String::from_utf8_lossy(&output.stdout).contains("'billing' cannot move");
+    assert!(!output.status.success() && is_refused, "{output:?}");
+    shows(&b, json!({ "name": "billing", "role": "following" })).await;
     c.rhio.finish().await;
     finish(a, b).await;
 }
@@ -180,6 +185,29 @@ async fn a_planned_promotion_refuses_a_replay_and_a_growing_source() {
     }
     stream(&b, "S").await.delete_message(1).await.unwrap();
     shows(&b, json!({ "name": "billing", "role": "following", "next_sequence": 4 })).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_one_way_move_waits_until_the_applications_have_stopped() {
+    let (mut a, mut b) = following_pair().await;
+    let application = a.client().await;
+    let mut inbox = application.subscribe("inbox").await.unwrap();
+    let pushed =
+        push::Config { durable_name: Some("pushed".into()), deliver_subject: "inbox".into(), ..Default::default() };
+    stream(&a, "S").await.create_consumer(pushed).await.unwrap();
+    declare(&a, "pulled", "").await;
+    let pull = json!({ "batch": 1 }).to_string();
+    application.publish_with_reply("$JS.API.CONSUMER.MSG.NEXT.S.pulled", "inbox", pull.into()).await.unwrap();
+    application.flush().await.unwrap();
+    start(&mut a, &mut b).await;
+    shows(&b, json!({ "name": "pushed", "ready": true })).await;
+    let [pulled, pushed] = ["pulled", "pushed"]
+        .map(|name| format!("consumer '{name}' is still active at the source, with a connected application"));
+    refuses_promotion(&b, &format!("{pulled}; stop that application; {pushed}")).await;
+
+    inbox.unsubscribe().await.unwrap();
+    b.rhio.cli_ok(&["promote", "S"]).await;
     finish(a, b).await;
 }
 

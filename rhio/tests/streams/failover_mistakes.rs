@@ -12,6 +12,10 @@ use testkit::{Cluster, eventually};
 
 use crate::consumers::{consume, declare, durable, receive, shows};
 
+mod listing;
+mod proofs;
+mod settings;
+
 /// The runbook's two sites, not started, with the given number of messages at the primary.
 async fn sites(messages: u32) -> (Cluster, Cluster) {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));

@@ -8,6 +8,7 @@ use futures_util::StreamExt;
 use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, eventually};
 
+mod all_or_nothing;
 mod coverage;
 
 const TOKEN: &str = "api: { token: sesame-0123456789 }\n";

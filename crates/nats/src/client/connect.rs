@@ -33,6 +33,7 @@ pub async fn connect(config: &Nats, purpose: &str, settings: ConnectSettings) ->
         listener,
         domain_server: Arc::default(),
         polls: Arc::default(),
+        ephemerals: Arc::default(),
         gate: Arc::default(),
     })
 }

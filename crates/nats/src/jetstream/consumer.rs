@@ -20,6 +20,29 @@ pub(crate) struct ConsumerPage {
     pub missing: Option<Vec<String>>,
 }
 
+impl ConsumerPage {
+    /// Removes the consumers whose servers are all offline, and returns the names of the ephemeral ones. NATS lists
+    /// such a consumer twice: in `missing`, and as a configuration without a state or a `name`.
+    pub fn take_offline_ephemerals(&mut self) -> Vec<String> {
+        let consumers = self.consumers.get_or_insert_default();
+        let offline: Vec<_> = consumers.extract_if(.., |consumer| consumer.name.is_empty()).collect();
+        let missing = self.missing.get_or_insert_default();
+        let is_named = |name: &String, key: &str| {
+            offline.iter().any(|consumer| consumer.config.get(key).and_then(Value::as_str) == Some(name))
+        };
+        // The configuration may lack a name that the server has assigned.
+        let are_all_offline = offline.len() == missing.len();
+        let is_ephemeral =
+            |name: &mut String| !is_named(name, "durable_name") && (are_all_offline || is_named(name, "name"));
+        missing.extract_if(.., is_ephemeral).collect()
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        let listed = self.consumers.iter().flatten().map(|consumer| &consumer.name);
+        listed.chain(self.missing.iter().flatten()).filter(|name| !name.is_empty())
+    }
+}
+
 #[derive(Deserialize)]
 pub(crate) struct ConsumerState {
     pub name: String,

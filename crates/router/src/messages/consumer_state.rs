@@ -15,6 +15,7 @@ use rhio_core::messages::consumers::ownership::Ownership;
 use rhio_core::messages::identity::index::DestinationIndex;
 use rhio_nats::state::{SharedRecord, StateError, StateStore};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 use super::description::{DescribedStream, Description};
 use crate::runtime::clock::now_millis;
@@ -57,6 +58,8 @@ pub struct RoundCache {
     pub awaited: Option<Snapshot>,
     /// For each delivery subject of a push consumer: when it was checked, and the local stream that captures it.
     pub targets: HashMap<String, (u64, Option<String>)>,
+    /// When each paused consumer with a stand-in threshold has to be renewed, so that NATS does not delete it.
+    pub renewals: HashMap<String, Instant>,
 }
 
 impl RoundCache {

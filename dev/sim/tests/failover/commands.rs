@@ -1,9 +1,9 @@
 //! `rhio promote` and `rhio demote` at one site, in the order of the router's `promotion.rs` and `demotion.rs`.
 
 use rhio_core::messages::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionPlan};
-use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation};
-use rhio_core::messages::consumers::tally::BacklogScan;
-use testkit::failover::{Command, Consumer, Moved, Verb};
+use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation, compare};
+use rhio_core::messages::consumers::tally::{Backlog, BacklogScan, Checksum};
+use testkit::failover::{CONSUMERS, Command, Consumer, Moved, Verb};
 
 use crate::node::{Node, Snapshot, filters};
 
@@ -30,7 +30,19 @@ pub fn demote(node: &mut Node, peer: Option<&Node>, command: Command) -> Vec<Mov
         let gives_up_position = local.role == Role::Demoted && source.is_none_or(yields);
         Moved { consumer, gives_up_position, ..Moved::default() }
     };
-    command.consumers().map(demote).collect()
+    let moved: Vec<Moved> = command.consumers().map(demote).collect();
+    let has_successor = |consumer| {
+        let (Some(local), Some(source)) = (node.describe(consumer), peer.and_then(|it| it.describe(consumer))) else {
+            return false;
+        };
+        local.site.role == Role::Demoted && compare(local.site, source.site, true) == SiteRelation::Follows
+    };
+    if command.consumers().any(has_successor) {
+        for consumer in 0..CONSUMERS.len() {
+            node.round(consumer, peer, None);
+        }
+    }
+    moved
 }
 
 /// Promotes all of the command's consumers, or none.
@@ -61,7 +73,7 @@ pub fn promote(node: &mut Node, peer: Option<&Node>, command: Command) -> Result
 fn examine(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Consumer) -> Result<Case, String> {
     let force = command.verb == Verb::Force;
     node.round(consumer, peer, Some(force));
-    if !force && prove(node, peer, command, consumer).is_some_and(|proof| proof.skipped > 0) {
+    if !force && prove(node, peer, consumer).is_some_and(|proof| proof.skipped > 0) {
         // The rest of the backlog may lie before the position.
         node.memory.looked_back[consumer] = None;
         node.round(consumer, peer, Some(force));
@@ -70,7 +82,7 @@ fn examine(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Con
     let source = node.snapshots[consumer].expect("a snapshot");
     let candidate = node.candidate(consumer, peer.is_some()).expect("a consumer at both sites");
     let leads = candidate.relation() == SiteRelation::Leads;
-    let proof = if leads { Some(BacklogDifference::default()) } else { prove(node, peer, command, consumer) };
+    let proof = if leads { Some(BacklogDifference::default()) } else { prove(node, peer, consumer) };
     let moved = Moved {
         consumer,
         replayed: Some(if !force || (leads && peer.is_some()) { 0 } else { local.backlog }),
@@ -89,7 +101,11 @@ fn examine(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Con
     let is_idle = source.in_flight == 0 && (candidate.relation() != SiteRelation::Diverged || local.in_flight == 0);
     let activates = match candidate.plan(is_source_idle) {
         PromotionPlan::Resume => true,
-        PromotionPlan::Prove if is_idle && proof.is_some_and(BacklogDifference::holds) => true,
+        PromotionPlan::Prove
+            if is_idle && source.site.role != Role::Active && proof.is_some_and(BacklogDifference::holds) =>
+        {
+            true
+        }
         PromotionPlan::Keep | PromotionPlan::RefuseForced => false,
         plan @ (PromotionPlan::Prove | PromotionPlan::RefuseBothActive) => {
             return Err(format!("{plan:?} {candidate:?} {proof:?}"));
@@ -98,10 +114,13 @@ fn examine(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Con
     Ok(Case { moved, activates, kind: Some(candidate.planned_kind()) })
 }
 
-fn prove(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Consumer) -> Option<BacklogDifference> {
+fn prove(node: &mut Node, peer: Option<&Node>, consumer: Consumer) -> Option<BacklogDifference> {
     let source = node.snapshots[consumer]?;
-    let is_counted = command.verb == Verb::Force || command.only.is_some();
-    let counted = peer.filter(|_| is_counted).map(|peer| peer.stream.matching(consumer, source.floor).count() as u64);
+    let counted = peer.map(|peer| {
+        let mut checksum = Checksum::default();
+        let count = peer.stream.matching(consumer, source.floor).inspect(|(seq, _)| checksum.insert(*seq)).count();
+        Backlog { count: count as u64, checksum: Some(checksum) }
+    });
     let next = node.local(consumer).delivered + 1;
     let mut tally = BacklogScan::new(filters(consumer), source.floor, next, source.last_seq);
     tally.base = node.entry(consumer).base;
@@ -110,5 +129,6 @@ fn prove(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Consu
         tally.limit_in_flight(source.delivered, source.in_flight as u64);
     }
     node.scan(&mut tally, peer);
-    BacklogDifference::of(&tally, counted.unwrap_or(source.backlog))
+    let backlog = counted.unwrap_or(Backlog { count: source.backlog, checksum: None });
+    BacklogDifference::of(&tally, backlog).filter(|proof| peer.is_some() || proof.skipped > 0 || tally.covers(backlog))
 }

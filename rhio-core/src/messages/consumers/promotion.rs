@@ -4,7 +4,7 @@
 //! has its source's position. A forced one does not, and is a *drill* (a failover test) if the source is still active.
 
 use super::roles::{ConsumerAtSite, PromotionKind, Role, SiteRelation, compare};
-use super::tally::BacklogScan;
+use super::tally::{Backlog, BacklogScan};
 
 /// A consumer that exists at both sites.
 #[derive(Clone, Copy, Debug)]
@@ -39,8 +39,10 @@ pub enum PromotionPlan {
 pub struct BacklogDifference {
     /// Pending at the source only.
     pub skipped: u64,
-    /// Pending here, but acknowledged at the source.
+    /// Pending here only.
     pub replayed: u64,
+    /// The local sequence of the first of those that the source has removed.
+    pub first_removed: Option<u64>,
 }
 
 impl PromotionCandidate {
@@ -101,10 +103,18 @@ impl PromotionCandidate {
 }
 
 impl BacklogDifference {
-    /// Compares a scan with the source's `backlog`. `None` if the scan is incomplete.
-    pub fn of(scan: &BacklogScan, backlog: u64) -> Option<Self> {
-        let skipped = backlog.saturating_sub(scan.held).saturating_add(scan.drilled);
-        scan.is_complete().then_some(Self { skipped, replayed: scan.replayed })
+    /// Compares a scan with the source's `backlog`. `None` if the scan is incomplete. Unless it
+    /// [is identical](BacklogScan::is_identical), the result is exact only if the source has located each message.
+    pub fn of(scan: &BacklogScan, backlog: Backlog) -> Option<Self> {
+        // A duplicate takes the place of a missing message.
+        let is_hidden = scan.held >= backlog.count && backlog.checksum.is_some_and(|it| it != scan.checksum);
+        let missing = backlog.count.saturating_sub(scan.held);
+        let duplicates = if is_hidden { scan.held - backlog.count } else { 0 };
+        scan.is_complete().then_some(Self {
+            skipped: missing.saturating_add(scan.drilled).max(u64::from(is_hidden && duplicates == 0)),
+            replayed: scan.replayed + duplicates,
+            first_removed: scan.first_removed,
+        })
     }
 
     /// Whether a move skips and replays nothing.
@@ -124,6 +134,34 @@ mod tests {
 
     fn candidate(local: ConsumerAtSite, source: ConsumerAtSite) -> PromotionCandidate {
         PromotionCandidate { local, source, is_shared: true, is_source_current: true }
+    }
+
+    fn count(count: u64) -> Backlog {
+        Backlog { count, checksum: None }
+    }
+
+    fn difference(skipped: u64, replayed: u64) -> BacklogDifference {
+        BacklogDifference { skipped, replayed, first_removed: None }
+    }
+
+    #[test]
+    fn equal_counts_of_other_messages_are_a_difference() {
+        let scan = |sequences: &[u64]| {
+            let mut scan = BacklogScan::new(Vec::new(), 10, 1, 20);
+            (1..).zip(sequences).for_each(|(seq, source)| scan.visit(seq, b"a", At(*source)));
+            scan.finish(sequences.len() as u64);
+            scan
+        };
+        let backlog = Backlog { count: 2, checksum: Some(scan(&[11, 14]).checksum) };
+        for (held, expected) in [
+            (&[14, 11][..], difference(0, 0)),
+            (&[12, 13], difference(1, 0)),
+            (&[11, 11], difference(1, 0)),
+            (&[11, 14, 14], difference(0, 1)),
+        ] {
+            assert_eq!(scan(held).is_identical(backlog), expected.holds(), "{held:?}");
+            assert_eq!(BacklogDifference::of(&scan(held), backlog), Some(expected), "{held:?}");
+        }
     }
 
     #[test]
@@ -155,9 +193,9 @@ mod tests {
         for (seq, location) in (1..).zip([At(9), At(12), Absent, At(13), At(14)]) {
             scan.visit(seq, b"a", location);
         }
-        assert_eq!(BacklogDifference::of(&scan, 3), None);
+        assert_eq!(BacklogDifference::of(&scan, count(3)), None);
         scan.finish(5);
-        assert_eq!(BacklogDifference::of(&scan, 3), Some(BacklogDifference { skipped: 1, replayed: 1 }));
+        assert_eq!(BacklogDifference::of(&scan, count(3)), Some(difference(1, 1)));
     }
 
     #[test]
@@ -168,7 +206,7 @@ mod tests {
             scan.visit(seq, b"a", location);
         }
         scan.finish(5);
-        assert_eq!(BacklogDifference::of(&scan, 2), Some(BacklogDifference { skipped: 3, replayed: 0 }));
+        assert_eq!(BacklogDifference::of(&scan, count(2)), Some(difference(3, 0)));
     }
 
     #[test]
@@ -178,6 +216,6 @@ mod tests {
         scan.visit(1, b"a", At(11));
         scan.visit(2, b"a", At(12));
         scan.finish(2);
-        assert_eq!(BacklogDifference::of(&scan, 2), Some(BacklogDifference { skipped: 1, replayed: 1 }));
+        assert_eq!(BacklogDifference::of(&scan, count(2)), Some(difference(1, 1)));
     }
 }

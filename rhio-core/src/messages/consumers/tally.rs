@@ -3,8 +3,38 @@
 //! A planned promotion runs this before it activates the consumer. A *drill* is an earlier failover test, in which this site
 //! consumed messages while the source stayed active.
 
+use serde::{Deserialize, Serialize};
+
 use super::cursor::{DestinationVisitor, Location, is_selected};
 use crate::subject::Filter;
+
+/// Identifies a set of source sequences, in whatever order they are added.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checksum(u64);
+
+impl Checksum {
+    /// Adds the sequence's SplitMix64 hash. Peers compare the result, so this must not change.
+    pub fn insert(&mut self, seq: u64) {
+        let mut hash = seq.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        hash = (hash ^ (hash >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        hash = (hash ^ (hash >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        self.0 = self.0.wrapping_add(hash ^ (hash >> 31));
+    }
+
+    /// The checksum of two disjoint sets together.
+    #[must_use]
+    pub fn union(self, other: Self) -> Self {
+        Self(self.0.wrapping_add(other.0))
+    }
+}
+
+/// The messages that a consumer has yet to process at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    pub count: u64,
+    /// `None` if the source has not sent one.
+    pub checksum: Option<Checksum>,
+}
 
 /// One consumer's scan from its position to the end of the destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -13,8 +43,12 @@ pub struct BacklogScan {
     pub base: u64,
     /// Messages of the source's backlog that it would deliver.
     pub held: u64,
-    /// Messages that it would deliver although they are acknowledged.
+    /// Their source sequences.
+    pub checksum: Checksum,
+    /// Messages that it would deliver although the source has acknowledged or removed them.
     pub replayed: u64,
+    /// The local sequence of the first one that the source has removed.
+    pub first_removed: Option<u64>,
     /// Messages that a drill has consumed, and that were not in the source's backlog yet.
     pub drilled: u64,
     filters: Vec<Filter>,
@@ -49,6 +83,17 @@ impl BacklogScan {
     pub fn limit_in_flight(&mut self, delivered: u64, in_flight: u64) {
         self.delivered = delivered;
         self.in_flight = in_flight;
+    }
+
+    /// Whether it has found exactly the source's messages. Equal counts alone do not show that: messages that the source
+    /// has removed since it sent them can hide as many missing ones.
+    pub fn is_identical(&self, backlog: Backlog) -> bool {
+        self.held == backlog.count && backlog.checksum == Some(self.checksum)
+    }
+
+    /// Whether no message of the source's backlog can be missing, whichever they are.
+    pub fn covers(&self, backlog: Backlog) -> bool {
+        backlog.count == 0 || self.held == self.through.saturating_sub(self.floor)
     }
 
     /// Whether its counts are final.
@@ -89,6 +134,11 @@ impl DestinationVisitor for BacklogScan {
             Location::At(source) if source > self.floor && (source > self.delivered || self.in_flight > 0) => {
                 self.in_flight -= u64::from(source <= self.delivered);
                 self.held += 1;
+                self.checksum.insert(source);
+            }
+            Location::Dropped => {
+                self.replayed += 1;
+                self.first_removed.get_or_insert(seq);
             }
             _ => self.replayed += 1,
         }

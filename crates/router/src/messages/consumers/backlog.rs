@@ -1,4 +1,4 @@
-//! Both sides of the `consumer-backlog` request: how many messages in a range of a published stream match a consumer.
+//! Both sides of the `consumer-backlog` request: which messages in a range of a published stream match a consumer.
 //!
 //! Before `rhio promote` moves a consumer to this site, it checks that the source's whole backlog is here. The consumer's
 //! `num_pending` cannot show that while producers run, because it refers to no known last sequence.
@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
 use rhio_core::messages::consumers::cursor::is_selected;
+use rhio_core::messages::consumers::tally::{Backlog, Checksum};
 use rhio_core::settings::streams::is_jetstream_name;
 use rhio_core::subject::Filter;
 use rhio_nats::consumers::{self, ConsumerSnapshot};
@@ -37,6 +38,9 @@ struct Request {
 #[derive(Serialize, Deserialize)]
 struct Response {
     count: u64,
+    /// Of the counted sequences. rhio 0.5 does not send it.
+    #[serde(default)]
+    checksum: Option<Checksum>,
     /// The last sequence that `count` includes. The requester continues after it.
     through: u64,
 }
@@ -48,23 +52,24 @@ pub async fn count(
     stream: &DescribedStream,
     source: &ConsumerSnapshot,
     deadline: Instant,
-) -> Result<u64> {
+) -> Result<Backlog> {
     let mut request = Request {
         stream: stream.name.clone(),
         consumer: source.name.clone(),
         after: source.floor(),
         through: stream.last_seq,
     };
-    let mut count = 0_u64;
+    let mut backlog = Backlog { count: 0, checksum: Some(Checksum::default()) };
     while request.after < request.through {
         let body = serde_json::to_vec(&request)?;
         let reply = timeout_at(deadline, Box::pin(services::request(&cx.replication, peer, BACKLOG, &body))).await;
         let response: Response = serde_json::from_slice(&reply.context("the source is still counting")??)?;
         ensure!(response.through > request.after, "the source's count made no progress");
-        count = count.saturating_add(response.count);
+        backlog.count = backlog.count.saturating_add(response.count);
+        backlog.checksum = backlog.checksum.zip(response.checksum).map(|(earlier, page)| earlier.union(page));
         request.after = response.through;
     }
-    Ok(count)
+    Ok(backlog)
 }
 
 /// Responds only to a peer that may read a publication whose `consumers` setting selects the consumer.
@@ -94,11 +99,15 @@ async fn respond(cx: &Context, peer: &PublicKey, request: &Request) -> Result<Re
     // `true` reads only the headers. With several filters, all subjects are read, and `is_selected` matches them here.
     let mut walk = stream.read_range(&read_filter, (request.after.saturating_add(1), request.through), true);
     let mut count = 0;
+    let mut checksum = Checksum::default();
     while let Some(message) = walk.next().await? {
-        count += u64::from(is_selected(&filters, &message.subject));
+        if is_selected(&filters, &message.subject) {
+            count += 1;
+            checksum.insert(message.seq);
+        }
         if started.elapsed() >= WORK_BUDGET {
-            return Ok(Response { count, through: message.seq });
+            return Ok(Response { count, checksum: Some(checksum), through: message.seq });
         }
     }
-    Ok(Response { count, through: request.through })
+    Ok(Response { count, checksum: Some(checksum), through: request.through })
 }

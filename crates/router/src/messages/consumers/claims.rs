@@ -66,9 +66,10 @@ fn claim(destination: &mut Destination<'_>, cache: &RoundCache, name: String) ->
         // It does not exist here, and the source has at most a copy, which must not bring back a deleted consumer.
         ConsumerAction::Ignore => return None,
         ConsumerAction::Taken if source.is_none() => return None,
-        ConsumerAction::Taken => {
-            (ConsumerRole::Local, other_owner.map(|other_owner| format!("it belongs to subscription '{other_owner}'")))
-        }
+        ConsumerAction::Taken => (
+            ConsumerRole::Local,
+            other_owner.as_ref().map(|it| format!("it belongs to subscription '{}'", it.display_name())),
+        ),
         ConsumerAction::Deleted => {
             let reason = "it was promoted and then deleted here; run 'rhio demote NAME' here to follow it again";
             (ConsumerRole::Unsupported, Some(reason.to_owned()))
@@ -91,8 +92,22 @@ fn claim(destination: &mut Destination<'_>, cache: &RoundCache, name: String) ->
             config::starts_at_end(&source.consumer.config) && check_copyable(destination, cache, source).is_ok()
         });
     let has_other_owner = claim == ConsumerAction::Taken;
+    let subscription = destination.subscription;
+    let has_name_clash = has_other_owner
+        && other_owner
+            .is_some_and(|it| it.author != subscription.author || it.source_stream != subscription.source_stream);
     let is_copy = local == Some(Role::Copy);
-    Some(Outcome { name, role, reason, source, has_other_owner, is_copy, starts_at_end, ..Outcome::default() })
+    Some(Outcome {
+        name,
+        role,
+        reason,
+        source,
+        has_other_owner,
+        has_name_clash,
+        is_copy,
+        starts_at_end,
+        ..Outcome::default()
+    })
 }
 
 /// Whether rhio has paused the local consumer, and a promotion may resume it. A copy may not be resumed if a local
@@ -128,7 +143,7 @@ fn check_copyable(destination: &Destination<'_>, cache: &RoundCache, source: &So
     ensure!(with_name == 1, "several source streams have a consumer of this name");
     ensure!(!source.stream(cache)?.is_queue(), "the source stream's retention is not 'limits'");
     destination.check_retention()?;
-    destination.wanted_config(&source.consumer)?;
+    destination.check_threshold(&destination.wanted_config(&source.consumer)?)?;
     let capturing = capturing_stream(cache, source);
     ensure!(capturing.is_none(), "local stream '{}' captures its delivery subject", capturing.unwrap_or_default());
     Ok(())

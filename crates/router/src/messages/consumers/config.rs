@@ -47,6 +47,9 @@ const COPIED: &[&str] = &[
     "sample_freq",
 ];
 
+/// The settings that need not be equal at both sites.
+const SITE_SPECIFIC: &[&str] = &["durable_name", "name", "num_replicas", "pause_until"];
+
 /// The copied settings, without the server's own metadata.
 pub fn portable(config: &Config) -> Config {
     let mut config = config.clone();
@@ -58,6 +61,40 @@ pub fn portable(config: &Config) -> Config {
         }
     }
     config
+}
+
+/// The first setting in which the `local` consumer differs from the `source`'s, whose copy should be as `wanted`. That
+/// includes those that rhio does not know.
+pub fn differing_setting(source: &Config, wanted: &Config, local: &Config) -> Option<String> {
+    let comparable = |copied: &Config, others: &Config| {
+        let mut config = others.clone();
+        config.retain(|key, _| !COPIED.contains(&key.as_str()) && !SITE_SPECIFIC.contains(&key.as_str()));
+        config.extend(portable(copied));
+        config.retain(|_, value| !is_zero(value));
+        config
+    };
+    let expected = comparable(wanted, source);
+    let found = comparable(local, local);
+    expected.keys().chain(found.keys()).find(|key| expected.get(*key) != found.get(*key)).cloned()
+}
+
+/// Whether a value means the same as an absent one.
+fn is_zero(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(flag) => !flag,
+        Value::Number(number) => number.as_u64() == Some(0),
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.is_empty(),
+    }
+}
+
+/// Whether a copy needs an update to be as `wanted`, in a stream with this number of `replicas`.
+pub fn is_outdated(local: &Config, wanted: &Config, replicas: u64) -> bool {
+    let replicas_of =
+        |it: &Config| it.get("num_replicas").and_then(Value::as_u64).filter(|n| *n > 0).unwrap_or(replicas);
+    portable(local) != portable(wanted) || replicas_of(local) != replicas_of(wanted)
 }
 
 /// The sorted filters; empty for all subjects.

@@ -5,6 +5,7 @@
 //! rhio's state stream has each consumer's subscription, role and *term*, a number that grows with each promotion.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -13,9 +14,10 @@ use rhio_api::model::Move;
 use rhio_core::messages::consumers::ownership::{Entry, MAX_ENTRIES, Ownership};
 use rhio_core::messages::consumers::promotion::PromotionCandidate;
 use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role};
-use rhio_nats::consumers::{self, Change, ConsumerSnapshot, MINIMUM_VERSION, Mode};
+use rhio_nats::consumers::{self, Change, ConsumerSnapshot, MINIMUM_VERSION, Mode, THRESHOLD};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::RecordGuard;
+use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::config::{self, Config};
@@ -95,15 +97,41 @@ impl<'a> Destination<'a> {
     /// The configuration of a copy of the source's consumer.
     pub fn wanted_config(&self, source: &ConsumerSnapshot) -> Result<Config> {
         let subscription = self.subscription;
-        config::derive(source, &subscription.filter, &subscription.subjects, self.stream.info().replicas)
+        let replicas = self.stream.info().replicas;
+        let mut config = config::derive(source, &subscription.filter, &subscription.subjects, replicas)?;
+        // NATS would add it.
+        if let Some(limit) = self.threshold_limit() {
+            config.entry(THRESHOLD).or_insert(consumers::nanos(limit).into());
+        }
+        Ok(config)
     }
 
-    /// The name of another subscription that owns the consumer and still selects it.
-    pub fn other_owner(&self, name: &str) -> Option<String> {
+    /// The `inactive_threshold` of the stream's `consumer_limits`.
+    fn threshold_limit(&self) -> Option<Duration> {
+        self.stream.info().consumer_inactive_threshold
+    }
+
+    /// The stream's limit in nanoseconds, if the configuration's `inactive_threshold` exceeds it.
+    fn exceeded_limit(&self, config: &Config) -> Option<u64> {
+        let threshold = config.get(THRESHOLD).and_then(Value::as_u64)?;
+        self.threshold_limit().map(consumers::nanos).filter(|limit| threshold > *limit)
+    }
+
+    /// Fails if NATS would accept the paused copy, but not its threshold at the promotion.
+    pub fn check_threshold(&self, config: &Config) -> Result<()> {
+        ensure!(
+            self.exceeded_limit(config).is_none(),
+            "its '{THRESHOLD}' exceeds the local stream's 'consumer_limits'"
+        );
+        Ok(())
+    }
+
+    /// Another subscription that owns the consumer and still selects it.
+    pub fn other_owner(&self, name: &str) -> Option<Arc<Subscription>> {
         let entry = self.ownership.entries.get(name).filter(|entry| entry.owner != self.key)?;
         let subscriptions = self.cx.registry.subscriptions();
         let owner = subscriptions.iter().find(|other| other.status.state_key() == entry.owner)?;
-        owner.consumers().matches(name).then(|| owner.display_name())
+        owner.consumers().matches(name).then(|| Arc::clone(owner))
     }
 
     /// Fails if a reset would strand or delete the stream's messages.
@@ -148,8 +176,20 @@ impl<'a> Destination<'a> {
         let Some(local) = self.consumers.get(name).filter(|local| local.is_standby && !local.is_in(mode)) else {
             return Ok(());
         };
-        let config = local.config.clone();
+        let mut config = local.config.clone();
+        // Only a forced promotion gets here with such a threshold.
+        config.extend(self.exceeded_limit(&config).map(|limit| (THRESHOLD.to_owned(), limit.into())));
         self.configure(name, &config, mode).await
+    }
+
+    /// Restarts the timer of a paused consumer's stand-in threshold.
+    pub async fn renew(&mut self, name: &str) -> Result<()> {
+        let Some(config) = self.consumers.get(name).map(|local| local.config.clone()) else { return Ok(()) };
+        match self.site(name).map(|site| site.role) {
+            Some(Role::Demoted) => self.apply(name, Change::Update(&config, Mode::Demoted)).await,
+            Some(Role::Copy) => self.apply(name, Change::Update(&config, Mode::Copy)).await,
+            Some(Role::Active) | None => Ok(()),
+        }
     }
 
     /// Creates or updates a paused consumer, or re-creates it if NATS cannot update it. After a crash in between, the
@@ -175,7 +215,9 @@ impl<'a> Destination<'a> {
             ensure!(consumers::info(client, stream, name).await?.is_standby, "it is no longer paused");
         }
         self.check_lease()?;
-        consumers::apply(client, stream, name, change).await?;
+        let current = self.consumers.get(name).and_then(|local| local.stand_in);
+        let stand_in = self.threshold_limit().map(|limit| consumers::next_stand_in(limit, current));
+        consumers::apply(client, stream, name, change, stand_in).await?;
         if matches!(change, Change::Delete) {
             self.consumers.remove(name);
             return Ok(());

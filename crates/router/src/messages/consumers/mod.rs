@@ -2,7 +2,7 @@
 //!
 //! A standby site keeps a paused copy of each selected durable consumer of the source stream. A message has another
 //! sequence at each site, so [`run`] periodically translates each source consumer's ack floor into a local sequence,
-//! and moves the copy there. In a failover, [`demote`] pauses the consumers at the old site, and [`promote`] resumes
+//! and moves the copy there. In a failover, a [`Demotion`] pauses the consumers at the old site, and a [`Promotion`] resumes
 //! the copies at the new one.
 
 pub mod backlog;
@@ -21,6 +21,6 @@ mod view;
 mod worker;
 
 pub use batch::Batch;
-pub use demotion::demote;
-pub use promotion::{PromoteOptions, promote, verify_backlog};
+pub use demotion::Demotion;
+pub use promotion::{PromoteOptions, Promotion, verify_backlog};
 pub use worker::run;

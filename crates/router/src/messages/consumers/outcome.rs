@@ -28,6 +28,11 @@ impl SourceConsumer {
     }
 }
 
+/// The sequence up to which a source consumer delivers nothing more. Its ack floor can lie before the stream's start.
+pub fn effective_floor(stream: &DescribedStream, consumer: &ConsumerSnapshot) -> u64 {
+    consumer.floor().max(stream.first_seq.saturating_sub(1))
+}
+
 #[derive(Default)]
 pub struct Outcome {
     pub name: String,
@@ -35,6 +40,10 @@ pub struct Outcome {
     pub reason: Option<String>,
     /// Another subscription manages the consumer.
     pub has_other_owner: bool,
+    /// The other subscription reads another source, so it does not move this source's consumer.
+    pub has_name_clash: bool,
+    /// A setting of the source's consumer that it would not have after a promotion.
+    pub differing_setting: Option<String>,
     /// It is paused at a position that rhio took from the other site, not where a local application left it.
     pub is_copy: bool,
     /// Its deliver policy is `new`, so it cannot be kept as a copy. A promotion can create it at the end of the stream.

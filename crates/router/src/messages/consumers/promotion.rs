@@ -8,6 +8,7 @@
 //! or if neither follows the other. The rest need no proof: either the source's is paused and follows this one, so that
 //! the newest position is here, or both are active, and a planned promotion leaves them as they are.
 
+mod decision;
 mod drain;
 mod proof;
 mod report;
@@ -16,15 +17,15 @@ mod verdict;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use rhio_api::CommandError;
 use rhio_api::model::{ConsumerRole, Move, Verification};
 use rhio_core::messages::consumers::promotion::PromotionPlan;
 use rhio_core::messages::consumers::roles::{Role, SiteRelation};
-use rhio_nats::consumers::{Change, ConsumerSnapshot, Mode};
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
+use self::decision::{Changes, Decision};
 use self::drain::QuietPeriod;
 use self::proof::BacklogSource;
 use self::report::Reporter;
@@ -67,7 +68,8 @@ pub struct PromoteOptions {
     pub is_alone: bool,
 }
 
-struct Promotion<'a> {
+/// One subscription's promotion: [`Self::prove`], [`Self::confirm`], then [`Self::activate`]. Each is safe to cancel.
+pub struct Promotion<'a> {
     cx: &'a Context,
     subscription: &'a Subscription,
     options: &'a PromoteOptions,
@@ -82,26 +84,17 @@ struct Promotion<'a> {
     demoted: BTreeSet<String>,
     /// An error that ends the command at once.
     fatal_error: Option<CommandError>,
-    /// An attempt has stored the promotion. Its report stands, even if it then failed to resume a consumer.
-    is_committed: bool,
+    /// No other subscription is waited for, so an attempt that finds no blocker activates the consumers itself.
+    is_released: bool,
+    /// The result of the last proof, until it is carried out or no longer holds.
+    decision: Option<Decision>,
+    /// Once they are stored, the report stands, even if a consumer then fails to resume.
+    changes: Changes,
     /// Each copy that lacks part of its source's backlog, and how much.
     shortfalls: Vec<(String, u64)>,
     /// Why the last attempt has not compared every copy's backlog.
     not_compared: Option<String>,
     report: Move,
-}
-
-/// Safe to cancel and to repeat.
-pub async fn promote(
-    cx: &Context,
-    subscription: &Subscription,
-    options: PromoteOptions,
-    batch: &Batch,
-    progress: &Progress,
-) -> Result<Move, CommandError> {
-    let mut promotion = Promotion::new(cx, subscription, &options, batch)?;
-    Box::pin(promotion.run(progress)).await?;
-    Ok(promotion.report)
 }
 
 /// Adds to the result of `rhio verify` the missing messages that a consumer still needs, even if the destination's
@@ -118,7 +111,7 @@ pub async fn verify_backlog(
     let Ok(mut promotion) = Promotion::new(cx, subscription, &options, &batch) else { return verification };
     if cx.replication.links.get(&subscription.author).is_some() {
         // Only the shortfalls matter here. Other blockers are not differences between the streams.
-        let _ = Box::pin(promotion.run(progress)).await;
+        let _ = Box::pin(promotion.prove(progress)).await;
     } else {
         promotion.not_compared = Some("the source is not connected".to_owned());
     }
@@ -139,7 +132,7 @@ fn list(blockers: &[Blocker]) -> String {
 }
 
 impl<'a> Promotion<'a> {
-    fn new(
+    pub fn new(
         cx: &'a Context,
         subscription: &'a Subscription,
         options: &'a PromoteOptions,
@@ -156,14 +149,53 @@ impl<'a> Promotion<'a> {
             quiet: QuietPeriod::default(),
             demoted: BTreeSet::new(),
             fatal_error: None,
-            is_committed: false,
+            is_released: options.force,
+            decision: None,
+            changes: Changes::default(),
             shortfalls: Vec::new(),
             not_compared: None,
             report: Move { dry_run: options.dry_run, ..begin_move(cx, subscription)? },
         })
     }
 
-    async fn run(&mut self, progress: &Progress) -> Result<(), CommandError> {
+    pub fn into_report(self) -> Move {
+        self.report
+    }
+
+    /// What it has changed, for the error of a promotion that has not completed.
+    pub fn changes(&self) -> Option<String> {
+        self.changes.describe()
+    }
+
+    /// Returns whether the proof still holds. If not, [`Self::prove`] has to run again.
+    pub async fn confirm(&mut self, progress: &Progress) -> Result<bool, CommandError> {
+        let Some(decision) = self.decision.take() else { return Ok(false) };
+        progress.phase("confirming that nothing has changed", None);
+        match Box::pin(self.recheck(&decision)).await {
+            Ok(()) => self.decision = Some(decision),
+            Err(error) if Instant::now() >= self.deadline => return Err(self.timed_out(&error.to_string())),
+            Err(_) => {}
+        }
+        Ok(self.decision.is_some())
+    }
+
+    /// Carries out the decision. After a failure it proves and retries on its own, since others may be active already.
+    pub async fn activate(&mut self, progress: &Progress) -> Result<(), CommandError> {
+        self.is_released = true;
+        progress.phase("activating the consumers", None);
+        if let Some(decision) = self.decision.take()
+            && (decision.is_empty() || Box::pin(self.lock_and_commit(&decision)).await.is_ok())
+        {
+            return Ok(());
+        }
+        self.prove(progress).await
+    }
+
+    /// Retries until nothing blocks the promotion. A planned one then changes no role, and a forced one is complete.
+    pub async fn prove(&mut self, progress: &Progress) -> Result<(), CommandError> {
+        if self.decision.is_some() {
+            return Ok(());
+        }
         progress.phase("reading the source's consumers", None);
         let mut attempts = 0;
         let mut refusals = 0;
@@ -192,9 +224,7 @@ impl<'a> Promotion<'a> {
                         return Err(CommandError::conflict(format!("{verdict}: {}", list(&blockers))));
                     }
                     if is_last {
-                        let seconds = self.options.timeout.as_secs();
-                        let message = format!("not promoted within {seconds} s: {}", list(&blockers));
-                        return Err(CommandError::conflict(message));
+                        return Err(self.timed_out(&list(&blockers)));
                     }
                     list(&blockers)
                 }
@@ -209,7 +239,11 @@ impl<'a> Promotion<'a> {
         }
     }
 
-    /// Promotes, or returns what prevents it. A final blocker is one that retrying cannot remove: a refusal.
+    fn timed_out(&self, reason: &str) -> CommandError {
+        CommandError::conflict(format!("not promoted within {} s: {reason}", self.options.timeout.as_secs()))
+    }
+
+    /// Decides, or returns what prevents that. A final blocker is one that retrying cannot remove: a refusal.
     async fn attempt(&mut self) -> Result<Vec<Blocker>> {
         let PromoteOptions { dry_run, force, .. } = *self.options;
         let only = self.options.consumer.as_deref();
@@ -244,7 +278,7 @@ impl<'a> Promotion<'a> {
         let mut checks: Vec<ConsumerCheck<'_>> =
             outcomes.iter().map(|outcome| check_consumer(&destination, &cache, outcome)).collect();
         if is_drained || force {
-            Box::pin(self.prove(&destination, &mut cache, &mut checks, source_replied)).await?;
+            Box::pin(self.compare_backlogs(&destination, &mut cache, &mut checks, source_replied)).await?;
         }
         let fatal_error = self.fatal_error.take().or_else(|| self.cancellation(&outcomes));
         self.fatal_error = fatal_error.or_else(|| self.nothing_to_do(&checks, &unmatched));
@@ -254,7 +288,7 @@ impl<'a> Promotion<'a> {
             Some(drain_blockers.first().cloned().unwrap_or_else(|| format!("consumer '{name}' is not ready")))
         });
         let mut blockers = self.blockers(&checks, &drain_blockers, leaderless);
-        if !self.is_committed {
+        if !self.changes.is_stored {
             let reporter = Reporter { destination: &destination, cache: &cache, source_replied, dry_run, force };
             Box::pin(reporter.fill(&mut self.report, &checks)).await;
             if force {
@@ -270,20 +304,67 @@ impl<'a> Promotion<'a> {
                 self.report.notes.push(text);
             }
         }
-        let needs_recheck = !force && !dry_run && blockers.is_empty() && checks.iter().any(needs_drain);
-        let actions: Vec<Action> = checks.iter().map(|check| check.action(force)).collect();
-        if needs_recheck {
-            // The source may have moved during the scan.
-            let unreachable = self.refresh(&mut cache).await?;
-            let moved = unreachable.or_else(|| self.quiet.observe(&cache, only));
-            blockers.extend(moved.map(|text| Blocker { text, is_final: false }));
-        }
         self.report.ready = blockers.is_empty();
         self.report.drained = !force && blockers.is_empty();
-        if blockers.is_empty() && !dry_run && self.fatal_error.is_none() {
-            Box::pin(self.commit(&mut destination, outcomes, actions)).await?;
+        if !blockers.is_empty() || dry_run || self.fatal_error.is_some() {
+            return Ok(blockers);
         }
+        let decision = Decision::new(&destination, &checks, decision::sources(&cache, only), force);
+        if !self.is_released {
+            self.decision = Some(decision);
+            return Ok(blockers);
+        }
+        if !force {
+            Box::pin(self.recheck_source(&decision, &mut cache)).await?;
+        }
+        Box::pin(self.commit(&decision, &mut destination, &mut cache)).await?;
         Ok(blockers)
+    }
+
+    /// Fails if either site has changed since the decision.
+    async fn recheck(&mut self, decision: &Decision) -> Result<()> {
+        let follower = self.cx.consumers.follower(self.subscription.status.id());
+        let record = self.cx.consumers.record(&self.subscription.stream);
+        let mut cache = follower.cache.lock().await;
+        let _permit = self.batch.permit().await;
+        // The wait for other subscriptions does not count against the source.
+        self.replied_at = Instant::now();
+        if !decision.is_empty() {
+            decision.check_local(&Box::pin(Destination::lock(self.cx, self.subscription, &record)).await?)?;
+        }
+        Box::pin(self.recheck_source(decision, &mut cache)).await
+    }
+
+    async fn recheck_source(&mut self, decision: &Decision, cache: &mut RoundCache) -> Result<()> {
+        let only = self.options.consumer.as_deref();
+        let unreachable = self.refresh(cache).await?;
+        let problem = unreachable.or_else(|| leaderless(cache));
+        if let Some(reason) = problem.or_else(|| decision.needs_drain.then(|| self.quiet.observe(cache, only))?) {
+            bail!(reason);
+        }
+        decision.check_sources(&decision::sources(cache, only))
+    }
+
+    async fn lock_and_commit(&mut self, decision: &Decision) -> Result<()> {
+        let follower = self.cx.consumers.follower(self.subscription.status.id());
+        let record = self.cx.consumers.record(&self.subscription.stream);
+        let mut cache = follower.cache.lock().await;
+        let _permit = self.batch.permit().await;
+        let mut destination = Box::pin(Destination::lock(self.cx, self.subscription, &record)).await?;
+        decision.check_local(&destination)?;
+        Box::pin(self.commit(decision, &mut destination, &mut cache)).await
+    }
+
+    async fn commit(
+        &mut self,
+        decision: &Decision,
+        destination: &mut Destination<'_>,
+        cache: &mut RoundCache,
+    ) -> Result<()> {
+        decision.commit(destination, cache, &mut self.changes).await?;
+        let force = self.options.force;
+        info!(parent: self.subscription.status.span(), code = "consumers_promoted", force, "resumed the consumers; they no longer follow the source");
+        Ok(())
     }
 
     /// The time until the deadline, but at least `SCAN_BUDGET`, for which a routine round scans the stream.
@@ -330,21 +411,18 @@ impl<'a> Promotion<'a> {
 
     /// Compares both sites' backlogs, except where the source's consumer follows this site's (`Leads`). If a copy would
     /// skip messages, the whole local stream is searched for them before they count as a shortfall.
-    async fn prove(
+    async fn compare_backlogs(
         &mut self,
         destination: &Destination<'_>,
         cache: &mut RoundCache,
         checks: &mut [ConsumerCheck<'_>],
         source_replied: bool,
     ) -> Result<()> {
-        let PromoteOptions { ref consumer, dry_run, force, .. } = *self.options;
-        // `Reported` uses the snapshot's counts. They are exact only for an idle source, which a planned move of all
-        // consumers waits for. `Counted` asks the source to count, and `PreferCounted` may fall back to the snapshot.
-        let backlog = match consumer {
-            _ if !source_replied => BacklogSource::Reported,
-            _ if dry_run || force => BacklogSource::PreferCounted,
-            Some(_) => BacklogSource::Counted,
-            None => BacklogSource::Reported,
+        let force = self.options.force;
+        let backlog = match source_replied {
+            false => BacklogSource::Reported,
+            true if force => BacklogSource::PreferCounted,
+            true => BacklogSource::Counted,
         };
         let is_compared = |check: &&ConsumerCheck<'_>| {
             check.plan().is_some() && check.outcome.relation() != Some(SiteRelation::Leads)
@@ -370,7 +448,7 @@ impl<'a> Promotion<'a> {
 
     /// The error of a planned move whose source has been activated again while it waited.
     fn cancellation(&mut self, outcomes: &[Outcome]) -> Option<CommandError> {
-        let is_planned = !self.options.force && !self.options.dry_run && !self.is_committed;
+        let is_planned = !self.options.force && !self.options.dry_run && !self.changes.is_stored;
         for outcome in outcomes.iter().filter(|_| is_planned) {
             let name = &outcome.name;
             match outcome.source.as_ref().map(|source| source.site.role) {
@@ -402,7 +480,7 @@ impl<'a> Promotion<'a> {
             _ if self.options.is_alone && checks.iter().all(|check| check.outcome.has_other_owner) => {
                 "every selected consumer belongs to another subscription; promote that one, or use --all".to_owned()
             }
-            _ if force || self.is_committed || !checks.iter().all(is_left) => return None,
+            _ if force || self.changes.is_stored || !checks.iter().all(is_left) => return None,
             // Nothing would move. If a consumer has a blocker, as when both sites are active, that reports the cause.
             _ if checks.iter().any(|check| check.blocker(dry_run).is_some()) => return None,
             _ if self.is_expanded && !was_forced => return None,
@@ -428,50 +506,16 @@ impl<'a> Promotion<'a> {
         // A stream without consumers, such as a KV bucket, moves with its site, so its data must be here.
         let is_data_only = checks.is_empty() && self.options.consumer.is_none();
         // A consumer without a leader is missing from the snapshot, so no check shows that it needs a drain.
-        let awaited =
-            if is_data_only || checks.iter().any(needs_drain) { drain_blockers } else { leaderless.as_slice() };
+        let awaited = if is_data_only || checks.iter().any(ConsumerCheck::needs_drain) {
+            drain_blockers
+        } else {
+            leaderless.as_slice()
+        };
         let mut blockers: Vec<_> = awaited.iter().map(|text| Blocker { text: text.clone(), is_final: false }).collect();
         let is_decidable =
             |check: &&ConsumerCheck<'_>| drain_blockers.is_empty() || check.plan() != Some(PromotionPlan::Prove);
         blockers.extend(checks.iter().filter(is_decidable).filter_map(|check| check.blocker(self.options.dry_run)));
         blockers
-    }
-
-    /// Stores the promotion, then resumes the consumers. After a crash in between, the periodic update resumes them.
-    async fn commit(
-        &mut self,
-        destination: &mut Destination<'_>,
-        mut outcomes: Vec<Outcome>,
-        actions: Vec<Action>,
-    ) -> Result<()> {
-        for (outcome, action) in outcomes.iter_mut().zip(&actions) {
-            let name = outcome.name.as_str();
-            match (*action, &outcome.source) {
-                (Action::Activate(kind), source) => {
-                    // This also restarts the timer of `inactive_threshold`.
-                    Box::pin(destination.set_mode(name, Mode::Live)).await?;
-                    let position = destination.consumers.get(name).map_or(0, ConsumerSnapshot::position);
-                    // `kind` records whether the promotion was planned or forced. `None` gives it no new precedence.
-                    destination.own(name)?.promote(kind, source.as_ref().map(|source| source.site), position);
-                    outcome.role = ConsumerRole::Promoted;
-                }
-                // A consumer with deliver policy `new` can have no paused copy, so it is created now, at the end.
-                (Action::Create, Some(source)) => {
-                    let config = destination.wanted_config(&source.consumer)?;
-                    destination.apply(name, Change::CreateActive(&config)).await?;
-                }
-                _ => {}
-            }
-        }
-        destination.save().await?;
-        self.is_committed = true;
-        round::resume_promoted(destination, &outcomes).await?;
-        for (outcome, _) in outcomes.iter().zip(&actions).filter(|(_, action)| matches!(action, Action::Activate(_))) {
-            view::show_moved(destination, &outcome.name, ConsumerRole::Promoted);
-        }
-        let force = self.options.force;
-        info!(parent: self.subscription.status.span(), code = "consumers_promoted", force, "resumed the consumers; they no longer follow the source");
-        Ok(())
     }
 }
 
@@ -481,11 +525,6 @@ fn leaderless(cache: &RoundCache) -> Option<String> {
     Some(format!("consumer '{name}' has no leader at the source, so its position is unknown"))
 }
 
-/// Whether the consumer may move only while the source is idle. `starts_at_end` means deliver policy `new`.
-fn needs_drain(check: &ConsumerCheck<'_>) -> bool {
-    check.plan() == Some(PromotionPlan::Prove) || check.outcome.starts_at_end
-}
-
 /// The source's consumer is idle if it has delivered nothing beyond the ack floor that the copy last followed.
 fn check_consumer<'a>(destination: &'a Destination<'_>, cache: &RoundCache, outcome: &'a Outcome) -> ConsumerCheck<'a> {
     let followed = destination.ownership.entries.get(&outcome.name).and_then(|entry| entry.source.as_ref());
@@ -493,5 +532,6 @@ fn check_consumer<'a>(destination: &'a Destination<'_>, cache: &RoundCache, outc
         source.stream(cache).is_ok_and(|it| it.incarnation == *incarnation) && *floor == source.consumer.delivered
     });
     let local = destination.consumers.get(&outcome.name);
-    ConsumerCheck { outcome, local, is_source_idle, proof: None, is_searching: false }
+    let is_shared = destination.shares(&outcome.name);
+    ConsumerCheck { outcome, local, is_source_idle, is_shared, proof: None, is_searching: false }
 }

@@ -6,6 +6,7 @@
 //! demotion. A *drill* is a forced promotion that was only a test. A `floor` is an ack floor, a `candidate` pairs a
 //! local consumer with the source's, and `has_other_owner` means that another subscription manages the consumer.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -16,7 +17,7 @@ use rhio_nats::consumers::{Change, Mode};
 use tokio::time::Instant;
 
 use super::destination::Destination;
-use super::outcome::{Outcome, SourceConsumer};
+use super::outcome::{Outcome, SourceConsumer, effective_floor};
 use super::scan::Scanner;
 use super::{claims, config, view};
 use crate::messages::consumer_state::{BackwardScan, RoundCache};
@@ -51,7 +52,9 @@ pub async fn run(
     let mut outcomes = claims::claim_all(destination, cache).await;
     record_later_terms(destination, &outcomes)?;
     destination.save().await?;
-    resume_promoted(destination, &outcomes).await?;
+    let promoted = outcomes.iter().filter(|it| it.role == ConsumerRole::Promoted).map(|it| it.name.as_str()).collect();
+    resume(destination, promoted).await?;
+    Box::pin(renew(destination, &mut cache.renewals, &mut outcomes)).await;
     // Taken, so that a cancelled round leaves no result that it has not applied.
     let mut backward_scans = std::mem::take(&mut cache.backward_scans);
     let deadline = Instant::now() + options.budget;
@@ -84,6 +87,7 @@ pub async fn run(
         }
         let source = outcome.source.as_ref();
         outcome.candidate = source.and_then(|it| destination.candidate(&outcome.name, it.site, options.source_replied));
+        outcome.differing_setting = differing_setting(destination, outcome);
     }
     destination.save().await?;
     cache.cursors = outcomes.iter().filter_map(|it| Some((it.name.clone(), it.cursor.clone()?))).collect();
@@ -108,14 +112,39 @@ fn record_later_terms(destination: &mut Destination<'_>, outcomes: &[Outcome]) -
     Ok(())
 }
 
-/// Resumes the promoted consumers that are still paused. Their role must be stored already.
-pub async fn resume_promoted(destination: &mut Destination<'_>, outcomes: &[Outcome]) -> Result<()> {
-    for Outcome { name, role, .. } in outcomes {
-        if *role == ConsumerRole::Promoted && destination.consumers.get(name).is_some_and(|local| local.is_standby) {
+/// Resumes those of these promoted consumers that are still paused. Their role must be stored already.
+pub async fn resume(destination: &mut Destination<'_>, names: Vec<&str>) -> Result<()> {
+    for name in names {
+        if destination.consumers.get(name).is_some_and(|local| local.is_standby) {
             destination.apply(name, Change::Resume).await?;
         }
     }
     Ok(())
+}
+
+/// Renews each stand-in threshold once a quarter of it has passed.
+async fn renew(destination: &mut Destination<'_>, renewals: &mut HashMap<String, Instant>, outcomes: &mut [Outcome]) {
+    let mut earlier = std::mem::take(renewals);
+    for outcome in outcomes.iter_mut().filter(|it| !it.has_other_owner) {
+        let Some(stand_in) = destination.consumers.get(&outcome.name).and_then(|it| it.stand_in) else { continue };
+        let now = Instant::now();
+        let mut due = earlier.remove(&outcome.name).unwrap_or(now);
+        if due <= now {
+            match destination.renew(&outcome.name).await {
+                Ok(()) => due = now + stand_in / 4,
+                Err(error) => outcome.reason = Some(error.to_string()),
+            }
+        }
+        renewals.insert(outcome.name.clone(), due);
+    }
+}
+
+/// Compares the source's consumer with the local one, or with the one that a promotion would create.
+fn differing_setting(destination: &Destination<'_>, outcome: &Outcome) -> Option<String> {
+    let source = outcome.source.as_ref().filter(|it| it.site.role != Role::Copy && !outcome.has_other_owner)?;
+    let wanted = destination.wanted_config(&source.consumer).ok()?;
+    let local = destination.consumers.get(&outcome.name).map_or(&wanted, |local| &local.config);
+    config::differing_setting(&source.consumer.config, &wanted, local)
 }
 
 /// Returns where the forward scan starts, and the backward scan that must be done before it. `None` if the consumer keeps
@@ -129,7 +158,7 @@ async fn start(
     deadline: Instant,
 ) -> Result<Option<(ConsumerCursor, Option<BackwardScan>)>> {
     let name = source.consumer.name.as_str();
-    let floor = source.consumer.floor();
+    let floor = effective_floor(stream, &source.consumer);
     let had_own_position = destination.own(name)?.is_demoted;
     // A local consumer takes the source's position if it `Follows`, as a copy does, or a demoted one with a successor.
     // A promotion can also make a demoted one give up its position (`yields`), for example after a drill.
@@ -193,6 +222,7 @@ async fn prepare(
     let wanted = destination.wanted_config(source)?;
     let filters = config::filters(&wanted)?;
     let last = destination.stream.extent().last;
+    let replicas = destination.stream.info().replicas;
     let entry = destination.own(name)?;
     // `base` is the sequence up to which this site has acknowledged. It is void if the stream now ends before it.
     if entry.base > last {
@@ -208,7 +238,7 @@ async fn prepare(
         let is_refiltered = config::filters(&local.config)? != filters;
         ensure!(source_replied || !is_refiltered, "its filter differs from the source's");
         needs_reset = is_refiltered || is_rewound || local.floor() > last;
-        needs_config = source_replied && config::portable(&local.config) != config::portable(&wanted);
+        needs_config = source_replied && config::is_outdated(&local.config, &wanted, replicas);
         next = if needs_reset { next.min(local.position()) } else { local.position() };
     }
     // Rewind before the update: a crash in between must not leave the new filter at the old position.
@@ -222,7 +252,7 @@ async fn prepare(
         destination.own(name)?.source =
             (site.role == Role::Active).then(|| (stream.incarnation.clone(), source.floor()));
     }
-    let mut cursor = ConsumerCursor::new(filters, source.floor(), next);
+    let mut cursor = ConsumerCursor::new(filters, effective_floor(stream, source), next);
     cursor.base = base;
     Ok((cursor, needs_reset || needs_config))
 }

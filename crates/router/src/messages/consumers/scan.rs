@@ -43,6 +43,8 @@ pub struct Scanner<'a> {
     comparable_after: u64,
     /// The id of the source's current signed log, for locate requests. `None` if the source is unreachable.
     log: Option<LogId>,
+    /// The source is also asked whether it still has the messages whose headers give their sequence.
+    confirms_headers: bool,
 }
 
 struct Message {
@@ -51,6 +53,8 @@ struct Message {
     location: Location,
     /// The request that can resolve an unknown location.
     query: Option<Query>,
+    /// Its header shows that the source has had it.
+    is_from_source: bool,
 }
 
 impl<'a> Scanner<'a> {
@@ -63,7 +67,13 @@ impl<'a> Scanner<'a> {
             author: destination.subscription.author.to_string(),
             comparable_after: comparable_after(destination.subscription, &source.incarnation, &live),
             log: live.first().copied().filter(|_| source_replied),
+            confirms_headers: false,
         }
+    }
+
+    /// A slower scanner, which notices the messages that the source has removed since it sent them.
+    pub fn confirming(self) -> Self {
+        Self { confirms_headers: true, ..self }
     }
 
     /// Scans for about `budget`. Each group of nearby cursors gets a share, so that a distant one delays no other.
@@ -161,14 +171,15 @@ impl<'a> Scanner<'a> {
         let mut bytes = 0;
         while batch.len() < len && bytes < MAX_SUBJECT_BYTES {
             let Some(message) = walk.next().await? else { break };
-            let (location, query) = match self.sequence_in_header(&message) {
-                Some(seq) => (Location::At(seq), None),
-                None => self.query(&message).map_or((Location::Absent, None), |query| (Location::Unknown, Some(query))),
+            let in_header = self.sequence_in_header(&message);
+            let (location, query) = match in_header {
+                Some(seq) if !self.confirms_headers || seq > self.source.last_seq => (Location::At(seq), None),
+                _ => self.query(&message).map_or((Location::Absent, None), |query| (Location::Unknown, Some(query))),
             };
             bytes += message.subject.len().max(query.as_ref().map_or(0, |query| query.subject.len()));
             // A copy, so that the batch does not keep the read buffers alive.
             let subject = Bytes::copy_from_slice(&message.subject);
-            batch.push(Message { seq: message.seq, subject, location, query });
+            batch.push(Message { seq: message.seq, subject, location, query, is_from_source: in_header.is_some() });
         }
         Ok(batch)
     }
@@ -201,13 +212,14 @@ impl<'a> Scanner<'a> {
                 && cursors.iter().any(|cursor| cursor.wants(message.seq, &message.subject))
             {
                 queries.push(query);
-                slots.push(&mut message.location);
+                slots.push(message);
             }
         }
         let Some(log) = self.log.filter(|_| !queries.is_empty()) else { return };
         let located = locate::request(self.destination.cx, &self.destination.subscription.author, log, queries).await;
-        for (slot, location) in slots.into_iter().zip(located.unwrap_or_default()) {
-            *slot = location;
+        for (message, location) in slots.into_iter().zip(located.unwrap_or_default()) {
+            let is_removed = message.is_from_source && location == Location::Absent;
+            message.location = if is_removed { Location::Dropped } else { location };
         }
     }
 }

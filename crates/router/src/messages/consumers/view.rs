@@ -96,6 +96,9 @@ impl Round<'_> {
             Some(count @ 1..) => {
                 Some(format!("this site lacks {} still pending at the source", counted(count, "message")))
             }
+            _ if outcome.cursor.is_some() && outcome.differing_setting.is_some() => {
+                outcome.differing_setting.as_ref().map(|key| format!("its setting '{key}' differs from the source's"))
+            }
             _ => self.standby_problem(outcome, active).map(str::to_owned),
         };
         let ready = match outcome.role {

@@ -85,7 +85,9 @@ async fn follow(cx: &Context, subscription: Arc<Subscription>, permits: &Permits
             if subscription.stop.run_until_cancelled(round).await != Some(true) {
                 backoff.touch();
             }
+            let renewal = follower.cache.try_lock().map_or(Some(started), |it| it.renewals.values().min().copied());
             due = started + backoff.current().min(MAX_ROUND_INTERVAL);
+            due = renewal.map_or(due, |renewal| renewal.min(due));
         }
         sleep_until(next).await;
         if subscription.stop.is_cancelled() || subscription.consumers().is_empty() {

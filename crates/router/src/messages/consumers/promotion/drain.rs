@@ -8,7 +8,7 @@ use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role};
 use tokio::time::Instant;
 
 use crate::messages::consumer_state::RoundCache;
-use crate::messages::consumers::config;
+use crate::messages::consumers::config::{self, Config};
 use crate::messages::{Context, Subscription, describe};
 
 /// How long the source must be unchanged to count as drained.
@@ -19,9 +19,19 @@ const QUIET_PERIOD: Duration = Duration::from_secs(2);
 struct Activity {
     /// The last published sequence of each stream.
     published: Vec<u64>,
-    /// The name, role, ack floor and last delivered sequence of each consumer that could move: it is durable, has
-    /// deliver policy `all`, and is not itself a paused copy of another site's.
-    consumers: Vec<(String, ConsumerAtSite, u64, u64)>,
+    /// Each consumer that could move, and that is not itself a paused copy of another site's.
+    consumers: Vec<ConsumerActivity>,
+}
+
+#[derive(PartialEq)]
+struct ConsumerActivity {
+    name: String,
+    site: ConsumerAtSite,
+    config: Config,
+    floor: u64,
+    delivered: u64,
+    /// It is not demoted, and an application is connected to it.
+    is_in_use: bool,
 }
 
 impl Activity {
@@ -35,8 +45,17 @@ impl Activity {
             }
             for consumer in stream.consumers.iter().filter(|it| only.is_none_or(|only| only == it.name)) {
                 let site = stream.site(consumer);
-                if site.role != Role::Copy && config::check_movable(&consumer.config).is_ok() {
-                    activity.consumers.push((consumer.name.clone(), site, consumer.floor(), consumer.delivered));
+                let can_move =
+                    config::check_movable(&consumer.config).is_ok() || config::starts_at_end(&consumer.config);
+                if site.role != Role::Copy && can_move {
+                    activity.consumers.push(ConsumerActivity {
+                        name: consumer.name.clone(),
+                        site,
+                        config: config::portable(&consumer.config),
+                        floor: consumer.floor(),
+                        delivered: consumer.delivered,
+                        is_in_use: site.role == Role::Active && consumer.is_attached(),
+                    });
                 }
             }
         }
@@ -60,7 +79,7 @@ impl QuietPeriod {
             Some((last, ..)) if last.published != activity.published => {
                 "the source stream is still growing; stop its producers"
             }
-            Some(_) => "consumers are still active at the source; stop their applications",
+            Some(_) => "consumers are still active at the source; demote them, and stop their applications",
         };
         self.0 = Some((activity, Instant::now(), blocker));
         Some(blocker.to_owned())

@@ -1,19 +1,20 @@
 //! Compares a consumer's backlog at the source site with that of its paused local copy, for `rhio promote`.
 //!
-//! It scans the local stream from the copy's position and looks up each message at the source. The result (a *proof*)
-//! counts the messages that a promotion would skip or replay. An `Outcome` is the latest state of one copied consumer.
+//! It scans the local stream from the copy's position, and compares a checksum of the messages' source sequences with the
+//! source's. If they differ, or the source sends none, a second scan has the source locate each message. The result (a
+//! *proof*) counts the messages that a promotion would skip or replay.
 
 use std::collections::HashMap;
 
 use anyhow::{Result, anyhow};
 use rhio_core::messages::consumers::cursor::ConsumerCursor;
 use rhio_core::messages::consumers::promotion::BacklogDifference;
-use rhio_core::messages::consumers::tally::BacklogScan;
+use rhio_core::messages::consumers::tally::{Backlog, BacklogScan};
 use tokio::time::Instant;
 
 use crate::messages::consumer_state::{BackwardScan, RoundCache};
 use crate::messages::consumers::destination::Destination;
-use crate::messages::consumers::outcome::{Outcome, SourceConsumer};
+use crate::messages::consumers::outcome::{Outcome, SourceConsumer, effective_floor};
 use crate::messages::consumers::scan::Scanner;
 use crate::messages::consumers::{backlog, config};
 use crate::messages::description::DescribedStream;
@@ -21,57 +22,84 @@ use crate::messages::description::DescribedStream;
 /// Where the size of the source's backlog comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum BacklogSource {
-    /// The counts in the last snapshot of the source's consumers. They are exact if the source is idle.
+    /// The counts in the last snapshot of the source's consumers, because the source is unreachable.
     Reported,
     /// A `consumer-backlog` request to the source, with the snapshot as a fallback.
     PreferCounted,
-    /// The source must count it, because producers may be running.
+    /// The source must count it.
     Counted,
 }
 
+/// One consumer's backlog at the source, and the local scan for it.
+struct Comparison<'a> {
+    name: &'a str,
+    backlog: Backlog,
+    scan: BacklogScan,
+}
+
 /// A proof for each of these consumers whose scan is complete by the `deadline`. The source gets half of the time to
-/// count. Unless it has just replied (`source_replied`), the scan relies on message headers and sends it no lookups.
+/// count. Without the source, the scan relies on message headers, and gives no proof where those leave a doubt.
 pub async fn measure(
     destination: &Destination<'_>,
     cache: &RoundCache,
     outcomes: &[&Outcome],
-    backlog: BacklogSource,
+    origin: BacklogSource,
     deadline: Instant,
 ) -> Result<HashMap<String, BacklogDifference>> {
     let mut proofs = HashMap::new();
+    let source_replied = origin != BacklogSource::Reported;
     let count_by = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 2;
     for (index, stream) in cache.streams().iter().enumerate() {
-        let mut scans = Vec::new();
-        let mut source_replied = false;
+        let mut comparisons = Vec::new();
         for outcome in outcomes {
             let Some(source) = outcome.source.as_ref().filter(|source| source.stream == index) else { continue };
             let Some(local) = destination.consumers.get(&outcome.name) else { continue };
-            source_replied = outcome.candidate.is_some_and(|candidate| candidate.is_source_current);
-            let counted = Box::pin(counted(destination, stream, source, backlog, count_by)).await?;
+            let counted = Box::pin(counted(destination, stream, source, origin, count_by)).await?;
             let filters = config::filters(&local.config)?;
             // Start after the copy's last delivery, not at its ack floor: it may have acknowledged messages above that.
             let next = local.delivered.saturating_add(1);
-            let mut tally = BacklogScan::new(filters, source.consumer.floor(), next, stream.last_seq);
+            let mut scan = BacklogScan::new(filters, effective_floor(stream, &source.consumer), next, stream.last_seq);
             // If the consumer has run here before, `base` is the local sequence up to which it has acknowledged. After
             // a drill (a forced promotion that was only a test), the scan also covers what the drill consumed.
             if let Some(entry) = destination.ownership.entries.get(&outcome.name) {
-                tally.base = entry.base;
-                tally.include_drill(entry.drill_start());
+                scan.base = entry.base;
+                scan.include_drill(entry.drill_start());
             }
             // The snapshot's count omits messages acknowledged above the floor, so the scan must omit them too.
             if counted.is_none() {
-                tally.limit_in_flight(source.consumer.delivered, source.consumer.ack_pending);
+                scan.limit_in_flight(source.consumer.delivered, source.consumer.ack_pending);
             }
-            scans.push((outcome.name.clone(), counted.unwrap_or(source.consumer.backlog()), tally));
+            let backlog = counted.unwrap_or(Backlog { count: source.consumer.backlog(), checksum: None });
+            comparisons.push(Comparison { name: &outcome.name, backlog, scan });
         }
-        let tallies = scans.iter_mut().map(|(.., tally)| tally).collect();
         let scanner = Scanner::new(destination, stream, source_replied);
-        Box::pin(scanner.advance(tallies, deadline.saturating_duration_since(Instant::now()))).await?;
-        for (name, expected, scan) in scans {
-            proofs.extend(BacklogDifference::of(&scan, expected).map(|proof| (name, proof)));
+        if source_replied {
+            Box::pin(scan_by_identity(scanner, &mut comparisons, deadline)).await?;
+        } else {
+            let scans = comparisons.iter_mut().map(|it| &mut it.scan).collect();
+            Box::pin(scanner.advance(scans, deadline.saturating_duration_since(Instant::now()))).await?;
+        }
+        for Comparison { name, backlog, scan } in comparisons {
+            let is_known = |proof: &BacklogDifference| source_replied || proof.skipped > 0 || scan.covers(backlog);
+            proofs.extend(BacklogDifference::of(&scan, backlog).filter(is_known).map(|proof| (name.to_owned(), proof)));
         }
     }
     Ok(proofs)
+}
+
+/// Runs each scan by the headers, and again with the source's confirmation unless that has found the same messages.
+async fn scan_by_identity(scanner: Scanner<'_>, comparisons: &mut [Comparison<'_>], deadline: Instant) -> Result<()> {
+    let unstarted: Vec<BacklogScan> = comparisons.iter().map(|it| it.scan.clone()).collect();
+    let scans = comparisons.iter_mut().filter(|it| it.backlog.checksum.is_some()).map(|it| &mut it.scan).collect();
+    Box::pin(scanner.advance(scans, deadline.saturating_duration_since(Instant::now()))).await?;
+    let mut scans = Vec::new();
+    for (comparison, unstarted) in comparisons.iter_mut().zip(unstarted) {
+        if !comparison.scan.is_identical(comparison.backlog) {
+            comparison.scan = unstarted;
+            scans.push(&mut comparison.scan);
+        }
+    }
+    Box::pin(scanner.confirming().advance(scans, deadline.saturating_duration_since(Instant::now()))).await
 }
 
 /// Has the source count the consumer's backlog. `None` if the snapshot's count is to be used.
@@ -79,15 +107,15 @@ async fn counted(
     destination: &Destination<'_>,
     stream: &DescribedStream,
     SourceConsumer { consumer, site, .. }: &SourceConsumer,
-    backlog: BacklogSource,
+    origin: BacklogSource,
     deadline: Instant,
-) -> Result<Option<u64>> {
+) -> Result<Option<Backlog>> {
     // rhio 0.4, which sends no term (the number of the consumer's last promotion), does not support the request.
-    if backlog == BacklogSource::Reported || site.term.is_none() {
+    if origin == BacklogSource::Reported || site.term.is_none() {
         return Ok(None);
     }
     match backlog::count(destination.cx, &destination.subscription.author, stream, consumer, deadline).await {
-        Err(_) if backlog == BacklogSource::PreferCounted => Ok(None),
+        Err(_) if origin == BacklogSource::PreferCounted => Ok(None),
         counted => counted.map(Some).map_err(|error| anyhow!("failed to count the source's backlog: {error}")),
     }
 }

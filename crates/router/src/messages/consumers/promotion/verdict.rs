@@ -36,6 +36,8 @@ pub struct ConsumerCheck<'a> {
     pub local: Option<&'a ConsumerSnapshot>,
     /// The source's consumer is where it was when the local one last followed it.
     pub is_source_idle: bool,
+    /// This site publishes the consumer too, so the source is set up to be demoted.
+    pub is_shared: bool,
     /// The comparison of the two backlogs. It `holds` if no message would be skipped or replayed.
     pub proof: Option<BacklogDifference>,
     /// `proof` is provisional: a scan is still looking before the local position for the messages it counts as skipped.
@@ -90,18 +92,61 @@ impl ConsumerCheck<'_> {
 
     /// Why a planned promotion could skip or repeat messages. In a dry run, the application may still be running.
     pub fn blocker(&self, dry_run: bool) -> Option<Blocker> {
-        let Outcome { name, role, candidate, .. } = self.outcome;
-        let blocker = match (self.plan(), candidate) {
+        let blocker = self.position_blocker(dry_run).or_else(|| self.differing_setting());
+        let blocker = blocker.or_else(|| self.unfenced().filter(|_| !dry_run))?;
+        Some(Blocker { text: format!("consumer '{}' {}", self.outcome.name, blocker.text), ..blocker })
+    }
+
+    fn position_blocker(&self, dry_run: bool) -> Option<Blocker> {
+        let Outcome { role, candidate, .. } = self.outcome;
+        match (self.plan(), candidate) {
             (Some(PromotionPlan::RefuseBothActive), Some(candidate)) => {
-                refuse(format!("is already active here and at the source; {}", both_active_remedy(candidate)))
+                Some(refuse(format!("is already active here and at the source; {}", both_active_remedy(candidate))))
             }
-            (Some(PromotionPlan::Prove), Some(candidate)) => self.unproven(candidate, dry_run)?,
-            (Some(_), _) => return None,
-            (None, _) if *role == ConsumerRole::Unsupported => self.unsupported(dry_run)?,
-            (None, _) if *role == ConsumerRole::Following => self.unpaired(dry_run)?,
-            (None, _) => return None,
+            (Some(PromotionPlan::Prove), Some(candidate)) => self.unproven(candidate, dry_run),
+            (Some(_), _) => None,
+            (None, _) if self.outcome.has_name_clash => self.name_clash(),
+            (None, _) if *role == ConsumerRole::Unsupported => self.unsupported(dry_run),
+            (None, _) if *role == ConsumerRole::Following => self.unpaired(dry_run),
+            (None, _) => None,
+        }
+    }
+
+    /// Whether it takes over from the source's consumer, so that the source must be idle.
+    pub fn needs_drain(&self) -> bool {
+        self.plan() == Some(PromotionPlan::Prove) || self.outcome.starts_at_end
+    }
+
+    fn differing_setting(&self) -> Option<Blocker> {
+        let key = self.outcome.differing_setting.as_ref().filter(|_| self.needs_drain())?;
+        Some(refuse(format!(
+            "would not have the source's setting '{key}' here; change it at the source, leave the consumer out of \
+             'consumers', or use --force"
+        )))
+    }
+
+    /// The blocker of a consumer that the source can still deliver from. An application that polls does not show as
+    /// attached, so that has to be enough only where the source cannot be demoted.
+    fn unfenced(&self) -> Option<Blocker> {
+        let moves = self.plan().is_some() || self.outcome.starts_at_end;
+        let source = &self.outcome.source.as_ref().filter(|it| moves && it.site.role == Role::Active)?.consumer;
+        let is_paused = config::paused_until(source).is_some();
+        let text = if self.is_shared && self.plan() == Some(PromotionPlan::Prove) && !is_paused {
+            "is still active at the source; run 'rhio demote NAME' there, or else pause it"
+        } else if source.is_attached() {
+            "is still active at the source, with a connected application; stop that application"
+        } else if source.is_bound.is_none() && config::target(&source.config).is_some() && !is_paused {
+            "is still active at the source, which is too old to report its application; pause the consumer there"
+        } else {
+            return None;
         };
-        Some(Blocker { text: format!("consumer '{name}' {}", blocker.text), ..blocker })
+        Some(wait(text.to_owned()))
+    }
+
+    /// The blocker of a source's consumer whose name is taken here by another source's.
+    fn name_clash(&self) -> Option<Blocker> {
+        self.outcome.source.as_ref().filter(|source| source.site.role != Role::Copy)?;
+        Some(refuse(format!("cannot move, because {}; leave it out of one 'consumers' list", self.reason())))
     }
 
     fn reason(&self) -> &str {
@@ -129,6 +174,13 @@ impl ConsumerCheck<'_> {
                 "has unacknowledged messages at the source ({in_flight}); let the application acknowledge them, or use \
                  --force"
             )),
+            BacklogDifference { first_removed: Some(seq), replayed: count, .. } if self.outcome.reason.is_none() => {
+                wait(format!(
+                    "would deliver {} that the source has removed or processed; delete the removed ones here, starting \
+                     at sequence {seq}, or use --force",
+                    counted(count, "message")
+                ))
+            }
             BacklogDifference { replayed: count @ 1.., .. } => wait(match &self.outcome.reason {
                 Some(reason) => {
                     format!(
@@ -222,7 +274,7 @@ fn wait(text: String) -> Blocker {
 fn diverged(candidate: &PromotionCandidate, proof: Option<BacklogDifference>) -> String {
     let PromotionCandidate { local, source, .. } = *candidate;
     let cost = match proof.filter(|proof| !proof.holds()) {
-        Some(BacklogDifference { skipped, replayed }) => {
+        Some(BacklogDifference { skipped, replayed, .. }) => {
             format!(", which would skip {} and replay {replayed}", counted(skipped, "message"))
         }
         None => String::new(),

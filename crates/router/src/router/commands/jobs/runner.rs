@@ -3,11 +3,14 @@
 //! `promote` and `demote` move JetStream consumers between sites in a failover. `verify` compares a destination with
 //! its source. `resync --prune` re-fetches what a KV bucket lacks, and then removes the keys that the source no longer
 //! has.
+//!
+//! A planned promotion and a demotion decide for all subscriptions before they change any.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rhio_api::CommandError;
 use rhio_api::model::{Job, Move, Pruned, Verification};
@@ -19,7 +22,7 @@ use super::refresh::{self, FORCED_TIMEOUT};
 use super::report::conclude;
 use super::scope::{Refreshed, Scope, inapplicable};
 use super::{Admission, JobEntry, JobKind, JobPart, MAX_WAIT};
-use crate::messages::consumers::{self, Batch, PromoteOptions};
+use crate::messages::consumers::{self, Batch, Demotion, PromoteOptions, Promotion};
 use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::router::Router;
 use crate::router::commands::resync::{describe_unrestored, request_resync, resync_result};
@@ -41,6 +44,8 @@ const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STOPPING: &str = "the node is stopping or failing over; repeat the command";
+const NOTHING_PROMOTED: &str = "no consumer was promoted";
+const NOTHING_DEMOTED: &str = "no consumer was demoted";
 
 /// Starts a job, or joins an equal one that is running. Returns it once it has ended, or after `wait`.
 pub async fn start(router: &Router, name: &str, kind: JobKind, wait: Duration) -> Result<Job, CommandError> {
@@ -73,7 +78,6 @@ pub async fn start(router: &Router, name: &str, kind: JobKind, wait: Duration) -
 }
 
 enum Output {
-    Moved(Move),
     Verified(Verification),
     Pruned(Pruned),
 }
@@ -94,40 +98,189 @@ struct Runner {
 
 impl Runner {
     async fn run(self, name: String, mut scope: Scope) {
-        let mut running: Vec<BoxFuture<'_, Result<Output, String>>> = Vec::new();
-        for (target, part) in scope.targets.iter().zip(&self.entry.parts) {
-            running.push(Box::pin(self.run_part(target, part)));
-        }
-        let mut job = Job::default();
-        for result in join_all(running).await {
-            match result {
-                Ok(Output::Moved(moved)) => job.moves.push(moved),
-                Ok(Output::Verified(verification)) => job.verifications.push(verification),
-                Ok(Output::Pruned(pruned)) => job.pruned.push(pruned),
-                Err(error) => job.errors.push(error),
-            }
-        }
         let kind = &self.entry.kind;
-        if job.errors.is_empty() && self.needs_recheck(&scope) {
-            let refreshing = Box::pin(refresh::run(&self.listings, &self.reconciler, &name, kind));
-            match self.stop.run_until_cancelled(refreshing).await {
-                Some(refreshed) => {
-                    scope.add_later_gaps(Scope::of(&self.contexts, &self.reconciler, &name, kind, &refreshed))
+        let mut job = match *kind {
+            JobKind::Demote { ref consumer } => Box::pin(self.demote(&mut scope, consumer.as_deref())).await,
+            JobKind::Promote { ref consumer, dry_run, force, timeout } => {
+                let is_alone = self.entry.parts.len() == 1;
+                let options = PromoteOptions { consumer: consumer.clone(), dry_run, force, timeout, is_alone };
+                if dry_run || force {
+                    Box::pin(self.promote_each(&name, &mut scope, &options)).await
+                } else {
+                    Box::pin(self.promote_all(&name, &mut scope, &options)).await
                 }
-                None => scope.gaps.push(STOPPING.to_owned()),
             }
-        }
+            JobKind::Verify { .. } | JobKind::Prune => Box::pin(self.scan_each(&name, &mut scope)).await,
+        };
         if !kind.needs_source() {
             scope.notes.append(&mut scope.gaps);
         }
         job.errors.extend(scope.nothing_compared(&job));
-        job.errors.extend(scope.nothing_moved(kind, &job));
+        // A promotion that a gap has stopped reports no move.
+        if !job.moves.is_empty() {
+            job.errors.extend(scope.nothing_moved(kind, &job));
+        }
         job.errors.splice(..0, scope.gaps);
         self.forget_stopped();
         self.entry.finish(conclude(kind, job, &self.entry.parts, &scope.notes));
     }
 
-    /// Whether the scope is determined again at the end. An author that has failed is reported, and not awaited twice.
+    async fn scan_each(&self, name: &str, scope: &mut Scope) -> Job {
+        let mut running: Vec<BoxFuture<'_, Result<Output, String>>> = Vec::new();
+        for (target, part) in scope.targets.iter().zip(&self.entry.parts) {
+            running.push(Box::pin(self.run_part(part, self.scan(target, &part.progress))));
+        }
+        let mut job = Job::default();
+        for result in join_all(running).await {
+            match result {
+                Ok(Output::Verified(verification)) => job.verifications.push(verification),
+                Ok(Output::Pruned(pruned)) => job.pruned.push(pruned),
+                Err(error) => job.errors.push(error),
+            }
+        }
+        if job.errors.is_empty() {
+            self.collect_gaps(name, scope).await;
+        }
+        job
+    }
+
+    /// A dry run, or a forced promotion, which moves what it can. No subscription waits for another.
+    async fn promote_each(&self, name: &str, scope: &mut Scope, options: &PromoteOptions) -> Job {
+        let mut running: Vec<BoxFuture<'_, Result<Move, String>>> = Vec::new();
+        for ((entry, target), part) in streams(scope).into_iter().zip(&scope.targets).zip(&self.entry.parts) {
+            running.push(Box::pin(async move {
+                self.run_part(part, self.await_start(target, &part.progress).map(Ok)).await?;
+                let promotion = Promotion::new(&self.contexts.messages, &entry, options, &self.batch);
+                let mut promotion = promotion.map_err(|error| part_error(part, &error.reason))?;
+                let result = self.run_part(part, promotion.prove(&part.progress)).await;
+                result.map_err(|error| with_changes(error, promotion.changes()))?;
+                Ok(promotion.into_report())
+            }));
+        }
+        let mut job = Job::default();
+        for result in join_all(running).await {
+            match result {
+                Ok(moved) => job.moves.push(moved),
+                Err(error) => job.errors.push(error),
+            }
+        }
+        if job.errors.is_empty() {
+            self.collect_gaps(name, scope).await;
+        }
+        job
+    }
+
+    /// A planned promotion. It activates no consumer unless every subscription is proven and the scope has no gap.
+    async fn promote_all(&self, name: &str, scope: &mut Scope, options: &PromoteOptions) -> Job {
+        if let Err(errors) = self.await_starts(scope).await {
+            return refused(scope, NOTHING_PROMOTED, errors);
+        }
+        let streams = streams(scope);
+        let mut promotions = Vec::new();
+        for entry in &streams {
+            promotions.push(Promotion::new(&self.contexts.messages, entry, options, &self.batch));
+        }
+        let mut promotions = match self.all_parts(promotions) {
+            Ok(promotions) => promotions,
+            Err(errors) => return refused(scope, NOTHING_PROMOTED, errors),
+        };
+        if let Err(errors) = Box::pin(self.decide(name, scope, &mut promotions)).await {
+            return refused(scope, NOTHING_PROMOTED, errors);
+        }
+        let mut running: Vec<BoxFuture<'_, _>> = Vec::new();
+        for (promotion, part) in promotions.iter_mut().zip(&self.entry.parts) {
+            running.push(Box::pin(self.run_part(part, promotion.activate(&part.progress))));
+        }
+        let results = join_all(running).await;
+        let mut job = Job::default();
+        for (promotion, result) in promotions.into_iter().zip(results) {
+            match result {
+                Ok(()) => job.moves.push(promotion.into_report()),
+                Err(error) => job.errors.push(with_changes(error, promotion.changes())),
+            }
+        }
+        job
+    }
+
+    /// Proves every subscription, collects the scope's gaps, and confirms that the proofs still hold. It fails with the
+    /// subscriptions' errors, of which there are none if the scope has a gap.
+    async fn decide(&self, name: &str, scope: &mut Scope, promotions: &mut [Promotion<'_>]) -> Result<(), Vec<String>> {
+        loop {
+            let mut proving: Vec<BoxFuture<'_, _>> = Vec::new();
+            for (promotion, part) in promotions.iter_mut().zip(&self.entry.parts) {
+                proving.push(Box::pin(self.run_part(part, promotion.prove(&part.progress))));
+            }
+            all(join_all(proving).await)?;
+            self.collect_gaps(name, scope).await;
+            if !scope.gaps.is_empty() {
+                return Err(Vec::new());
+            }
+            let mut confirming: Vec<BoxFuture<'_, _>> = Vec::new();
+            for (promotion, part) in promotions.iter_mut().zip(&self.entry.parts) {
+                confirming.push(Box::pin(self.run_part(part, promotion.confirm(&part.progress))));
+            }
+            if all(join_all(confirming).await)?.into_iter().all(|holds| holds) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Pauses no consumer unless every subscription can be demoted.
+    async fn demote(&self, scope: &mut Scope, only: Option<&str>) -> Job {
+        let streams = streams(scope);
+        let mut demotions = Vec::new();
+        for entry in &streams {
+            demotions.push(Demotion::new(&self.contexts.messages, entry, only, &self.batch));
+        }
+        let mut demotions = match self.all_parts(demotions) {
+            Ok(demotions) => demotions,
+            Err(errors) => return refused(scope, NOTHING_DEMOTED, errors),
+        };
+        let mut checking: Vec<BoxFuture<'_, _>> = Vec::new();
+        for (demotion, part) in demotions.iter_mut().zip(&self.entry.parts) {
+            checking.push(Box::pin(self.run_part(part, demotion.check())));
+        }
+        if let Err(errors) = all(join_all(checking).await) {
+            return refused(scope, NOTHING_DEMOTED, errors);
+        }
+        let mut running: Vec<BoxFuture<'_, _>> = Vec::new();
+        for (demotion, part) in demotions.iter_mut().zip(&self.entry.parts) {
+            running.push(Box::pin(self.run_part(part, demotion.pause())));
+        }
+        let results = join_all(running).await;
+        let mut job = Job::default();
+        for (demotion, result) in demotions.into_iter().zip(results) {
+            match result {
+                Ok(()) => job.moves.push(demotion.into_report()),
+                Err(error) => job.errors.push(with_changes(error, demotion.changes())),
+            }
+        }
+        job
+    }
+
+    /// Determines the scope again, and adds the gaps that it has now. A planned promotion does this between proving and
+    /// acting, and other jobs at their end.
+    async fn collect_gaps(&self, name: &str, scope: &mut Scope) {
+        if !self.needs_recheck(scope) {
+            return;
+        }
+        let kind = &self.entry.kind;
+        let refreshing = Box::pin(refresh::run(&self.listings, &self.reconciler, name, kind));
+        match self.stop.run_until_cancelled(refreshing).await {
+            Some(refreshed) => {
+                scope.add_later_gaps(Scope::of(&self.contexts, &self.reconciler, name, kind, &refreshed))
+            }
+            None => scope.gaps.push(STOPPING.to_owned()),
+        }
+    }
+
+    /// One value for each part, or the errors.
+    fn all_parts<T>(&self, results: Vec<Result<T, CommandError>>) -> Result<Vec<T>, Vec<String>> {
+        let titled = results.into_iter().zip(&self.entry.parts);
+        all(titled.map(|(result, part)| result.map_err(|error| part_error(part, &error.reason))).collect())
+    }
+
+    /// Whether the scope is determined again. An author that has failed is reported, and not awaited twice.
     fn needs_recheck(&self, scope: &Scope) -> bool {
         let is_needed = match self.entry.kind {
             JobKind::Demote { .. } => false,
@@ -135,6 +288,14 @@ impl Runner {
             JobKind::Verify { .. } | JobKind::Prune => scope.has_whole_pattern,
         };
         is_needed && self.refreshed.values().all(Result::is_ok)
+    }
+
+    async fn await_starts(&self, scope: &Scope) -> Result<(), Vec<String>> {
+        let mut waiting: Vec<BoxFuture<'_, _>> = Vec::new();
+        for (target, part) in scope.targets.iter().zip(&self.entry.parts) {
+            waiting.push(Box::pin(self.run_part(part, self.await_start(target, &part.progress).map(Ok))));
+        }
+        all(join_all(waiting).await).map(drop)
     }
 
     /// Waits while a pattern's entry is starting. After a timeout, the work itself reports what the entry lacks.
@@ -165,30 +326,27 @@ impl Runner {
         }
     }
 
-    async fn run_part(&self, target: &Target, part: &JobPart) -> Result<Output, String> {
+    /// Runs one step of a part, until the job is cancelled.
+    async fn run_part<T>(
+        &self,
+        part: &JobPart,
+        work: impl Future<Output = Result<T, CommandError>>,
+    ) -> Result<T, String> {
         let result = tokio::select! {
             biased;
             () = self.stop.cancelled() => Err(STOPPING.to_owned()),
             reason = self.entry.cancelled() => Err(reason.to_owned()),
-            result = self.execute(target, &part.progress) => result.map_err(|error| error.reason),
+            result = work => result.map_err(|error| error.reason),
         };
         part.progress.phase("", None);
-        result.map_err(|reason| format!("{}: {reason}", part.title))
+        result.map_err(|reason| part_error(part, &reason))
     }
 
-    /// Runs the job on one subscription. `annotate` adds warnings about items that the author does not publish.
-    async fn execute(&self, target: &Target, progress: &Progress) -> Result<Output, CommandError> {
+    /// Verifies or prunes one subscription. `annotate` adds warnings about items that the author does not publish.
+    async fn scan(&self, target: &Target, progress: &Progress) -> Result<Output, CommandError> {
         self.await_start(target, progress).await;
         let cx = &*self.contexts.messages;
         match (&self.entry.kind, target) {
-            (&JobKind::Promote { ref consumer, dry_run, force, timeout }, Target::Stream(entry)) => {
-                let is_alone = self.entry.parts.len() == 1;
-                let options = PromoteOptions { consumer: consumer.clone(), dry_run, force, timeout, is_alone };
-                Box::pin(consumers::promote(cx, entry, options, &self.batch, progress)).await.map(Output::Moved)
-            }
-            (JobKind::Demote { consumer }, Target::Stream(entry)) => {
-                Box::pin(consumers::demote(cx, entry, consumer.as_deref(), &self.batch)).await.map(Output::Moved)
-            }
             (&JobKind::Verify { deep }, Target::Stream(entry)) => {
                 let _guard = self.lock_scans(progress).await;
                 let verification = Box::pin(messages::verify::run(cx, entry, deep, self.allows_empty, progress)).await;
@@ -215,7 +373,7 @@ impl Runner {
                 pruned.notes.extend(describe_unrestored(report));
                 Ok(Output::Pruned(pruned))
             }
-            (kind, Target::Bucket(_)) => Err(inapplicable(kind)),
+            (kind, _) => Err(inapplicable(kind)),
         }
     }
 
@@ -225,6 +383,38 @@ impl Runner {
         progress.phase("starting", None);
         guard
     }
+}
+
+/// The targets of a move, which are all streams.
+fn streams(scope: &Scope) -> Vec<Arc<Subscription>> {
+    let stream = |target: &Target| match target {
+        Target::Stream(entry) => Some(Arc::clone(entry)),
+        Target::Bucket(_) => None,
+    };
+    scope.targets.iter().filter_map(stream).collect()
+}
+
+/// All values, or else all errors.
+fn all<T>(results: Vec<Result<T, String>>) -> Result<Vec<T>, Vec<String>> {
+    let errors: Vec<String> = results.iter().filter_map(|result| result.as_ref().err().cloned()).collect();
+    if errors.is_empty() { Ok(results.into_iter().flatten().collect()) } else { Err(errors) }
+}
+
+fn part_error(part: &JobPart, reason: &str) -> String {
+    format!("{}: {reason}", part.title)
+}
+
+fn with_changes(error: String, changes: Option<String>) -> String {
+    match changes {
+        Some(changes) => format!("{error} ({changes})"),
+        None => error,
+    }
+}
+
+/// The result of a move that has changed nothing.
+fn refused(scope: &mut Scope, note: &str, errors: Vec<String>) -> Job {
+    scope.notes.push(note.to_owned());
+    Job { errors, ..Job::default() }
 }
 
 async fn resync(contexts: &Contexts, subscription: &Subscription) -> Result<ResyncReport, CommandError> {
