@@ -50,6 +50,9 @@ pub mod ranges;
 mod ranges;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
+pub mod readiness;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod receipts;
 pub mod secret;
 #[cfg(feature = "unstable")]

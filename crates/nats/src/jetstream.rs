@@ -26,6 +26,7 @@ mod error;
 pub mod facts;
 pub mod limits;
 mod raw;
+pub(crate) mod settings;
 mod stream;
 pub(crate) mod stream_info;
 pub(crate) mod subjects;

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rhio_core::patterns::{LocalStream, StreamKind};
+use rhio_core::readiness::settings::StreamSettings;
 use rhio_core::subject::Filter;
 use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 
 use crate::client::Client;
-use crate::jetstream::Error;
+use crate::jetstream::{Error, settings};
 
 /// A cluster waits 4 s for the streams that are offline before it responds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
@@ -24,30 +26,56 @@ struct Page<T> {
 
 #[derive(Deserialize)]
 struct Info {
-    config: Config,
+    config: Map<String, Value>,
     created: String,
+    state: State,
 }
 
 #[derive(Deserialize)]
-struct Config {
-    name: String,
-    retention: String,
-    subjects: Option<Vec<String>>,
-    mirror: Option<IgnoredAny>,
-    sources: Option<Vec<IgnoredAny>>,
-    subject_transform: Option<IgnoredAny>,
+struct State {
+    messages: u64,
+    last_seq: u64,
+    consumer_count: u64,
 }
 
-impl Config {
-    fn kind(&self) -> StreamKind {
-        if self.mirror.is_some() {
+impl Info {
+    fn text(&self, setting: &str) -> &str {
+        self.config.get(setting).and_then(Value::as_str).unwrap_or_default()
+    }
+
+    fn list(&self, setting: &str) -> &[Value] {
+        self.config.get(setting).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+    }
+
+    fn local_stream(&self) -> LocalStream {
+        let settings = settings::settings(&self.config);
+        let kind = if settings.has("mirror") {
             StreamKind::Mirror
-        } else if self.subject_transform.is_some() || self.sources.as_ref().is_some_and(|all| !all.is_empty()) {
+        } else if settings.has("subject_transform") || settings.has("sources") {
             StreamKind::Derived
-        } else if self.retention == "limits" {
-            StreamKind::Plain
-        } else {
+        } else if settings.has("retention") {
             StreamKind::Queue
+        } else {
+            StreamKind::Plain
+        };
+        let local_name = |upstream: &Value| {
+            let is_local = upstream.get("external").is_none_or(Value::is_null);
+            upstream.get("name").and_then(Value::as_str).filter(|_| is_local).map(str::to_owned)
+        };
+        let mirror = self.config.get("mirror").filter(|mirror| !mirror.is_null());
+        LocalStream {
+            kind,
+            subjects: self
+                .list("subjects")
+                .iter()
+                .filter_map(|subject| Filter::parse(subject.as_str()?).ok())
+                .collect(),
+            created_at: Some(self.created.clone()),
+            settings,
+            republished: settings::republished(&self.config),
+            upstreams: mirror.into_iter().chain(self.list("sources")).map(local_name).collect(),
+            has_no_consumers: false,
+            has_whole_history: self.state.messages == self.state.last_seq,
         }
     }
 }
@@ -61,9 +89,10 @@ pub async fn names(client: &Client) -> Result<BTreeSet<String>, Error> {
 pub async fn streams(client: &Client) -> Result<BTreeMap<String, LocalStream>, Error> {
     let before = names(client).await?;
     let mut streams = BTreeMap::new();
-    for Info { config, created } in all_pages(client, "STREAM.LIST").await? {
-        let subjects = config.subjects.iter().flatten().filter_map(|subject| Filter::parse(subject).ok()).collect();
-        streams.insert(config.name.clone(), LocalStream { kind: config.kind(), subjects, created_at: Some(created) });
+    for info in all_pages::<Info>(client, "STREAM.LIST").await? {
+        let mut stream = info.local_stream();
+        stream.has_no_consumers = !stream.upstreams.is_empty() && has_no_durable_consumer(client, &info).await;
+        streams.insert(info.text("name").to_owned(), stream);
     }
     if before.iter().any(|name| !streams.contains_key(name)) {
         for name in before.intersection(&names(client).await?) {
@@ -71,6 +100,26 @@ pub async fn streams(client: &Client) -> Result<BTreeMap<String, LocalStream>, E
         }
     }
     Ok(streams)
+}
+
+/// One stream's settings.
+pub async fn settings(client: &Client, stream: &str) -> Result<StreamSettings, Error> {
+    let mut pooled = client.pool.checkout().await?;
+    let config = client.jetstream.over(&mut pooled, REQUEST_TIMEOUT).stream_config(stream).await?;
+    Ok(settings::settings(&config))
+}
+
+/// `false` if that cannot be shown, as without the permission to list consumers.
+async fn has_no_durable_consumer(client: &Client, info: &Info) -> bool {
+    if info.state.consumer_count == 0 {
+        return true;
+    }
+    let Ok(mut pooled) = client.pool.checkout().await else { return false };
+    let page = client.jetstream.over(&mut pooled, REQUEST_TIMEOUT).list_consumers(info.text("name")).await;
+    page.is_ok_and(|page| {
+        let consumers = page.consumers.unwrap_or_default();
+        consumers.len() >= page.total && !consumers.iter().any(|consumer| consumer.config.contains_key("durable_name"))
+    })
 }
 
 async fn all_pages<T: DeserializeOwned>(client: &Client, request: &str) -> Result<Vec<T>, Error> {

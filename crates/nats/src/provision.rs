@@ -30,6 +30,8 @@ pub struct SourceState {
     pub created: u64,
     /// The settings that a destination copies.
     pub config: Map<String, Value>,
+    /// The further settings that the copy of a whole stream gets.
+    pub whole_config: Map<String, Value>,
     /// The subjects that it captures.
     pub subjects: Vec<Filter>,
     pub first_seq: u64,
@@ -62,9 +64,11 @@ async fn read_state(jetstream: &JetStream, name: &str) -> Result<SourceState, je
     let mut stream = jetstream.get_stream(name).await?;
     Box::pin(leader::confirm(&mut stream)).await?;
     let info = stream.cached_info();
+    let config = serde_json::to_value(&info.config)?;
     Ok(SourceState {
         created: stream.created(),
-        config: serde_json::to_value(&info.config)?.as_object().map(plan::copied).unwrap_or_default(),
+        config: config.as_object().map(plan::copied).unwrap_or_default(),
+        whole_config: config.as_object().map(plan::copied_whole).unwrap_or_default(),
         subjects: info.config.subjects.iter().filter_map(|subject| Filter::parse(subject).ok()).collect(),
         first_seq: info.state.first_sequence,
         last_seq: info.state.last_sequence,

@@ -1,6 +1,8 @@
 //! Derives the subjects of a destination stream that rhio creates from the filters of the subscriptions that write to
 //! it. It refuses those through which the publishing node (the author) could reach an API of NATS or rhio.
 
+use std::collections::BTreeMap;
+
 use thiserror::Error;
 
 use crate::subject::Filter;
@@ -55,6 +57,15 @@ pub fn derive(stream: &str, filters: &[Filter], inbox_prefix: &str) -> Result<Ve
         }
     }
     Ok(subjects)
+}
+
+/// Puts a copy's subjects in the order of its source's, and the others last. NATS refuses an application's create call if
+/// only that order differs.
+pub fn in_order_of(source: &[Filter], subjects: &[Filter]) -> Vec<Filter> {
+    let positions: BTreeMap<&Filter, usize> = source.iter().zip(0..).collect();
+    let mut ordered = subjects.to_vec();
+    ordered.sort_by_key(|subject| positions.get(subject).copied().unwrap_or(usize::MAX));
+    ordered
 }
 
 /// The subjects that clients expect of a KV bucket or object store; empty for another stream.

@@ -46,5 +46,6 @@ pub fn kept(cx: &Context, id: &SourceId) -> Option<Vec<Filter>> {
         return None;
     }
     let others = current.iter().filter(|subject| !stored.dropped.contains(subject));
-    merge(cx, &id.name, &others.chain(wanted).cloned().collect::<Vec<_>>())
+    let merged = merge(cx, &id.name, &others.chain(wanted).cloned().collect::<Vec<_>>())?;
+    Some(capture::in_order_of(wanted, &merged))
 }

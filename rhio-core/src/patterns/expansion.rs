@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::{Input, Record, SourceId};
 use super::listing::{
-    Cause, ListedSubject, Listing, MAX_NAME_LEN, MAX_SOURCES, Omission, ReadablePatterns, Source, SourceKind,
+    Cause, Inventory, ListedSubject, Listing, MAX_NAME_LEN, MAX_SOURCES, Omission, ReadablePatterns, Source, SourceKind,
 };
 use super::report::Report;
 use crate::id::PublicKey;
 use crate::peers::grant::Offer;
+use crate::readiness::settings::StreamSettings;
 use crate::settings::patterns::matches;
 use crate::settings::router::{DesiredEntries, Node, PeerRef, Publish, SubscribeBucket, SubscribeSubject};
 use crate::subject::Filter;
@@ -23,7 +24,7 @@ pub struct Expansion {
     pub authors: BTreeSet<PublicKey>,
     /// The records that should be stored, and no others.
     pub records: BTreeMap<SourceId, Record>,
-    /// The created streams that lack a subject of their source, each with all that it should capture.
+    /// The created streams that lack a subject of their source or its order, each with all that it should capture.
     pub new_subjects: BTreeMap<String, Vec<Filter>>,
     /// The copies with a subject that has moved to another source, each with what it should capture once it has caught up.
     pub releases: BTreeMap<String, Vec<Filter>>,
@@ -34,10 +35,21 @@ pub struct Expansion {
     pub(super) whole_streams: BTreeMap<String, Source>,
     /// The origin of each local bucket that is a copy.
     pub(super) bucket_origins: BTreeMap<String, PublicKey>,
-    /// The sources with data of their own that a pattern selects but does not publish.
-    pub(super) omitted: BTreeMap<(SourceKind, String), Cause>,
+    /// Everything that a publishing pattern selects.
+    pub(super) selected: BTreeMap<(SourceKind, String), Selected>,
+    /// Those of `whole_streams`.
+    pub(super) settings: BTreeMap<String, StreamSettings>,
     /// What the publishing patterns lack.
     pub(super) unlisted: BTreeSet<Input>,
+}
+
+/// What a pattern's reader learns about a stream or bucket that is not published to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Selected {
+    pub cause: Cause,
+    pub copy_of: Option<PublicKey>,
+    /// The local streams from which NATS could fill it again, if that would lose nothing.
+    pub upstreams: Option<Vec<String>>,
 }
 
 impl Expansion {
@@ -81,7 +93,7 @@ impl Expansion {
         let streams: Vec<_> = publish.streams.iter().filter(|it| admits(&it.allow)).map(|it| &it.selector).collect();
         let buckets: Vec<_> =
             publish.bucket_patterns.iter().filter(|it| admits(&it.allow)).map(|it| it.bucket.clone()).collect();
-        self.add_omissions(&mut listing, |kind, name| match kind {
+        self.add_inventory(&mut listing, |kind, name| match kind {
             SourceKind::Stream => streams.iter().any(|selector| selector.selects(name)),
             SourceKind::Bucket => buckets.iter().any(|pattern| matches(pattern, name)),
         });
@@ -89,17 +101,27 @@ impl Expansion {
         Listing { patterns: Some(ReadablePatterns { streams, buckets }), ..listing }
     }
 
-    fn add_omissions(&self, listing: &mut Listing, is_readable: impl Fn(SourceKind, &str) -> bool) {
-        for (&(kind, ref name), &cause) in &self.omitted {
-            if !is_readable(kind, name) || listing.sources(kind).iter().any(|source| source.name == *name) {
-                continue;
-            }
-            if listing.omitted.len() < MAX_SOURCES {
-                listing.omitted.push(Omission { kind, name: plain(name).chars().take(MAX_NAME_LEN).collect(), cause });
+    fn add_inventory(&self, listing: &mut Listing, is_readable: impl Fn(SourceKind, &str) -> bool) {
+        let listed: BTreeSet<_> = [SourceKind::Stream, SourceKind::Bucket]
+            .into_iter()
+            .flat_map(|kind| listing.sources(kind).iter().map(move |source| (kind, source.name.clone())))
+            .collect();
+        let is_listed = |stream: &String| listed.contains(&(SourceKind::Stream, stream.clone()));
+        let mut inventory = Inventory { settings: self.settings.clone(), ..Inventory::default() };
+        inventory.settings.retain(|stream, _| is_listed(stream));
+        for (id, selected) in self.selected.iter().filter(|(id, _)| !listed.contains(*id) && is_readable(id.0, &id.1)) {
+            let (kind, name) = id;
+            let upstreams = selected.upstreams.as_ref().filter(|all| all.iter().all(is_listed));
+            if let Some(upstreams) = upstreams.filter(|_| inventory.derived.len() < MAX_SOURCES) {
+                inventory.derived.insert(name.clone(), upstreams.clone());
+            } else if listing.omitted.len() < MAX_SOURCES {
+                let name = plain(name).chars().take(MAX_NAME_LEN).collect();
+                listing.omitted.push(Omission { kind: *kind, name, cause: selected.cause, copy_of: selected.copy_of });
             } else {
-                listing.has_all_streams &= kind != SourceKind::Stream;
-                listing.has_all_buckets &= kind != SourceKind::Bucket;
+                listing.has_all_streams &= *kind != SourceKind::Stream;
+                listing.has_all_buckets &= *kind != SourceKind::Bucket;
             }
         }
+        listing.inventory = Some(inventory);
     }
 }

@@ -5,14 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::listing::{Listing, Omission, Source, SourceKind};
+use super::listing::{Inventory, Listing, Omission, Source, SourceKind};
 use crate::id::PublicKey;
+use crate::readiness::settings::StreamSettings;
 use crate::settings::patterns::{is_pattern, matches};
 use crate::settings::router::{DesiredEntries, Node, PeerRef};
 use crate::subject::Filter;
 
-/// The streams of collections, and those of NATS's MQTT sessions.
-const INTERNAL_PREFIXES: [&str; 4] = ["RHIO_DELTAS_", "RHIO_INDEX_", "KV_rhio_", "$MQTT_"];
+/// The streams of a collection.
+const DELTAS_PREFIX: &str = "RHIO_DELTAS_";
+const INDEX_PREFIX: &str = "RHIO_INDEX_";
+const VIEW_PREFIX: &str = "KV_rhio_";
+/// The streams of NATS's MQTT sessions.
+const MQTT_PREFIX: &str = "$MQTT_";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
@@ -50,6 +55,15 @@ pub struct LocalStream {
     pub subjects: Vec<Filter>,
     /// Its `Created` time; `None` while it is offline.
     pub created_at: Option<String>,
+    pub settings: StreamSettings,
+    /// The subjects on which NATS publishes its messages again.
+    pub republished: Option<Filter>,
+    /// The streams that NATS fills it from. `None` stands for one in another account or domain.
+    pub upstreams: Vec<Option<String>>,
+    /// Whether it is known to have no durable consumer. Only a stream with upstreams is checked.
+    pub has_no_consumers: bool,
+    /// It holds every message that it has ever stored.
+    pub has_whole_history: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -157,6 +171,10 @@ impl<'a> Context<'a> {
         all.filter(|omission| omission.kind == kind).collect()
     }
 
+    pub fn inventory(&self, author: PublicKey) -> Option<&'a Inventory> {
+        self.facts.listings.get(&author)?.inventory.as_ref()
+    }
+
     /// The selected sources of these peers, from their listings and the records. Those with a record come first, so
     /// that a new one cannot displace them.
     pub fn sources(
@@ -232,11 +250,19 @@ impl Facts {
         self.streams.as_ref()?.get(name)
     }
 
-    /// Whether a stream holds the state of rhio or NATS. That includes other nodes' state streams.
-    pub(super) fn is_internal(&self, name: &str) -> bool {
+    /// Whether a stream holds the state of a node or a collection, which no standby needs a copy of.
+    pub(super) fn is_rhio_state(&self, name: &str) -> bool {
         let mut subjects = self.stream(name).into_iter().flat_map(|stream| &stream.subjects);
+        let has_deltas = |collection: &str| self.stream(&format!("{DELTAS_PREFIX}{collection}")).is_some();
         name == self.state_stream
-            || INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            || name.starts_with(DELTAS_PREFIX)
+            || name.starts_with(INDEX_PREFIX)
+            || name.strip_prefix(VIEW_PREFIX).is_some_and(has_deltas)
             || subjects.any(|subject| subject.as_str().starts_with("$RHIO."))
+    }
+
+    /// Whether a name is reserved for the state of rhio or NATS.
+    pub(super) fn is_internal(&self, name: &str) -> bool {
+        self.is_rhio_state(name) || name.starts_with(VIEW_PREFIX) || name.starts_with(MQTT_PREFIX)
     }
 }

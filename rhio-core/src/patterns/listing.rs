@@ -1,8 +1,11 @@
 //! What an author publishes to one peer. It travels as JSON, and unknown fields are ignored.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::id::PublicKey;
+use crate::readiness::settings::StreamSettings;
 use crate::settings::patterns::{is_bucket_name, overlap};
 use crate::settings::streams::is_jetstream_name;
 use crate::subject::Filter;
@@ -29,6 +32,27 @@ pub struct Listing {
     pub omitted: Vec<Omission>,
     /// `None` from an older release.
     pub patterns: Option<ReadablePatterns>,
+    /// `None` from rhio 0.5, whose `omitted` is incomplete.
+    pub inventory: Option<Inventory>,
+}
+
+/// With this, a listing names everything that the author's readable patterns select: as a source, in `omitted`, or in
+/// `derived`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inventory {
+    /// Those of each whole stream.
+    pub settings: BTreeMap<String, StreamSettings>,
+    /// The streams that NATS can fill again from whole streams, each with the names of those.
+    pub derived: BTreeMap<String, Vec<String>>,
+}
+
+impl Inventory {
+    fn is_valid(&self) -> bool {
+        self.settings.len().max(self.derived.len()) <= MAX_SOURCES
+            && self.settings.values().all(StreamSettings::is_valid)
+            && self.derived.keys().chain(self.derived.values().flatten()).all(|name| is_jetstream_name(name))
+    }
 }
 
 /// The author's patterns that the peer may read, whether or not they match anything.
@@ -38,13 +62,15 @@ pub struct ReadablePatterns {
     pub buckets: Vec<String>,
 }
 
-/// A source with data of its own that one of those patterns selects, but does not publish.
+/// A stream or bucket that one of those patterns selects, but does not publish to the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Omission {
     pub kind: SourceKind,
     /// Only for display and matching. It may be invalid as the name of a stream or bucket.
     pub name: String,
     pub cause: Cause,
+    /// As in [`Source`].
+    pub copy_of: Option<PublicKey>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -52,6 +78,10 @@ pub struct Omission {
 pub enum Cause {
     Queue,
     Derived,
+    Mirror,
+    Reserved,
+    /// An entry that names it decides its readers.
+    Named,
     #[serde(other)]
     Other,
 }
@@ -97,6 +127,7 @@ impl Listing {
             && self.streams.iter().all(is_stream)
             && self.subjects.iter().all(|entry| is_jetstream_name(&entry.stream))
             && self.buckets.iter().all(|bucket| is_bucket_name(&bucket.name) && bucket.subjects.is_empty())
+            && self.inventory.as_ref().is_none_or(Inventory::is_valid)
     }
 
     pub fn sources(&self, kind: SourceKind) -> &[Source] {

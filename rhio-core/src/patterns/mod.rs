@@ -7,6 +7,8 @@ mod buckets;
 mod dropped;
 mod expansion;
 mod facts;
+mod gaps;
+mod inventory;
 mod listing;
 mod nodes;
 mod publish;
@@ -18,8 +20,10 @@ mod unsubscribed;
 
 pub use expansion::Expansion;
 pub use facts::{Facts, Input, LocalStream, Record, SourceId, StreamKind};
+pub use gaps::Purpose;
 pub use listing::{ListedSubject, Listing, MAX_SOURCES, Source, SourceKind};
-pub use report::{Match, Outcome, Reason, Report};
+pub use publish::STREAMS as PUBLISH_STREAMS;
+pub use report::{Gap, GapCause, Match, Outcome, Reason, Report};
 pub use unsubscribed::unsubscribed;
 
 use crate::id::PublicKey;
@@ -34,6 +38,7 @@ pub fn expand(configured: &DesiredEntries, nodes: &[Node], me: PublicKey, facts:
     nodes::expand(&cx, &mut expansion);
     streams::expand(&cx, &mut expansion);
     buckets::expand(&cx, &mut expansion);
-    publish::omissions(&cx, &mut expansion);
+    inventory::take(&cx, &mut expansion);
+    gaps::find(&cx, &mut expansion);
     expansion
 }

@@ -2,7 +2,7 @@
 
 use super::expansion::Expansion;
 use super::facts::{Context, Input, LocalStream, Record, StreamKind};
-use super::listing::{Cause, MAX_SOURCES, MAX_SUBJECT_BYTES, MAX_SUBJECTS, Source, SourceKind, subject_bytes};
+use super::listing::{MAX_SOURCES, MAX_SUBJECT_BYTES, MAX_SUBJECTS, Source, SourceKind, subject_bytes};
 use super::report::{Outcome, Reason, Report};
 use crate::settings::patterns::{is_bucket_name, matches};
 use crate::settings::router::{PeerRef, PublishBucket, PublishStreams, PublishSubject};
@@ -10,8 +10,8 @@ use crate::settings::streams::is_jetstream_name;
 use crate::sources::fan_out::DEFAULT_MAX_DIRECT;
 use crate::subject::Filter;
 
-const STREAMS: &str = "publish.streams";
-const BUCKETS: &str = "publish.s3_buckets";
+pub const STREAMS: &str = "publish.streams";
+pub const BUCKETS: &str = "publish.s3_buckets";
 
 pub fn streams(cx: &Context, expansion: &mut Expansion) {
     let copies = cx.facts.copies();
@@ -21,7 +21,7 @@ pub fn streams(cx: &Context, expansion: &mut Expansion) {
         report.missing.extend(cx.facts.missing(SourceKind::Stream));
         expansion.unlisted.extend(report.missing.clone());
         for (name, stream) in cx.facts.streams.iter().flatten().filter(|(name, _)| selector.selects(name)) {
-            if cx.facts.is_internal(name) && !selector.is_exact() {
+            if cx.facts.is_rhio_state(name) && !selector.is_exact() {
                 continue;
             }
             if let Err(outcome) = check(cx, expansion, entry, name, stream) {
@@ -43,6 +43,7 @@ pub fn streams(cx: &Context, expansion: &mut Expansion) {
         if selector.is_exact() && report.matches.is_empty() && report.missing.is_empty() {
             report.add(None, &selector.pattern, Outcome::Refused(Reason::Missing));
         }
+        report.check_excludes(selector);
         expansion.reports.push(report);
     }
 }
@@ -142,44 +143,4 @@ pub fn buckets(cx: &Context, expansion: &mut Expansion) {
         }
         expansion.reports.push(report);
     }
-}
-
-/// Finds the data that the publishing patterns leave out. The subscriptions must be expanded, to recognise copies.
-pub fn omissions(cx: &Context, expansion: &mut Expansion) {
-    let copies = cx.facts.copies();
-    for report in &expansion.reports {
-        let kind = match report.section {
-            STREAMS => SourceKind::Stream,
-            BUCKETS => SourceKind::Bucket,
-            _ => continue,
-        };
-        for found in &report.matches {
-            let (Outcome::Skipped(reason) | Outcome::Refused(reason)) = &found.outcome else { continue };
-            let cause = match reason {
-                Reason::Queue => Cause::Queue,
-                Reason::Derived => Cause::Derived,
-                Reason::BucketName | Reason::Invalid(_) | Reason::Limit(..) => Cause::Other,
-                _ => continue,
-            };
-            let name = &found.source;
-            let has_own_data = match kind {
-                SourceKind::Stream => !copies.contains_key(name) && has_own_subjects(cx, expansion, name),
-                SourceKind::Bucket => !expansion.bucket_origins.contains_key(name),
-            };
-            if has_own_data {
-                expansion.omitted.insert((kind, name.clone()), cause);
-            }
-        }
-    }
-}
-
-/// Whether a stream captures a subject that no subscription fills. One that only has sources captures none.
-fn has_own_subjects(cx: &Context, expansion: &Expansion, name: &str) -> bool {
-    let mut received = Vec::new();
-    for entry in expansion.entries.subscribe.nats_subjects.iter().filter(|entry| entry.stream == name) {
-        received.push(entry.local_subject());
-        received.extend(entry.create.iter().filter_map(|create| create.shared_filter.clone()));
-    }
-    let mut subjects = cx.facts.stream(name).into_iter().flat_map(|stream| &stream.subjects);
-    subjects.any(|subject| !received.iter().any(|filter| filter.covers(subject)))
 }

@@ -1,13 +1,15 @@
 //! What each pattern has selected, and why it leaves something out.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use thiserror::Error;
 
 use super::facts::{Author, Input};
 use super::listing::{Cause, SourceKind};
 use crate::id::PublicKey;
-use crate::settings::patterns::is_pattern;
+use crate::readiness::settings::Differences;
+use crate::settings::patterns::{Selector, is_pattern, matches};
 use crate::settings::router::{ConsumerPatterns, PeerRef};
 use crate::subject::Filter;
 
@@ -27,12 +29,17 @@ pub struct Report {
     pub listings: Vec<(PublicKey, SourceKind)>,
     /// The consumers that its subscriptions follow.
     pub consumers: ConsumerPatterns,
+    /// The matches that are not proven to be at this node.
+    pub gaps: Vec<Gap>,
+    /// Probable mistakes in the entry.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Match {
     pub source: String,
     pub node: Option<String>,
+    pub author: Option<PublicKey>,
     pub outcome: Outcome,
 }
 
@@ -52,6 +59,10 @@ pub enum Reason {
     Internal,
     #[error("it is a mirror; replicate its origin")]
     Mirror,
+    #[error("NATS fills it from streams that are replicated; create it here when applications need it")]
+    Rebuildable,
+    #[error("its original at this site is sealed or a counter, and cannot take what is written to the copy")]
+    ReadOnly,
     #[error("it has sources or a subject transform; list its subjects under nats_subjects")]
     Derived,
     #[error("replication removes messages from a work queue or interest stream, so only its exact name selects it")]
@@ -67,11 +78,17 @@ pub enum Reason {
     Missing,
     #[error("the author does not publish it to this node under publish.streams")]
     NotPublished,
-    #[error("the author publishes it by subject; subscribe to it under nats_subjects")]
+    #[error(
+        "the author publishes it by subject; publish it under 'streams' there, or subscribe to it under 'nats_subjects' \
+         and add it to 'exclude'"
+    )]
     BySubject,
     #[error("another entry replicates it")]
     OtherEntry,
-    #[error("it is only a copy; to get what is written to it, create its destination yourself")]
+    #[error(
+        "it is a copy whose original this site lacks; restore the original (docs/operations/disaster-recovery.md), or \
+         delete the copy"
+    )]
     Copy,
     #[error("a local stream of this name was not created for this source; to write into it, give its exact name")]
     Exists,
@@ -94,12 +111,24 @@ pub enum Reason {
 fn advice(cause: Cause) -> &'static str {
     match cause {
         Cause::Queue => {
-            "it is a work queue or interest stream; add an entry with its exact name to 'streams' at both sites, or add \
-             it to 'exclude'"
+            "it is a work queue or interest stream, which cannot have a standby; let its workers finish, and add it to \
+             'exclude' (an entry with its exact name would take its messages away from them, and lock out a work \
+             queue's)"
         }
         Cause::Derived => {
-            "it has sources or a subject transform; list its subjects under 'nats_subjects' at both sites, or add it to \
-             'exclude'"
+            "it has sources or a subject transform, which a copy cannot have; add it to 'exclude', and list its subjects \
+             under 'nats_subjects' at both sites to replicate its messages and consumers"
+        }
+        Cause::Mirror => {
+            "it is a mirror with consumers, or with messages that no replicated stream holds; add it to 'exclude', and \
+             list its subjects under 'nats_subjects' at both sites to replicate its messages and consumers"
+        }
+        Cause::Reserved => {
+            "its name is reserved for rhio's collections or NATS's MQTT; rename it, or add it to 'exclude'"
+        }
+        Cause::Named => {
+            "the author publishes it in an entry of its own, and not to this node; add this node to that entry's 'allow', \
+             or leave it out of the pattern"
         }
         Cause::Other => {
             "the author cannot publish it; remove the cause that `rhio status` gives there, or leave it out of the pattern"
@@ -107,11 +136,47 @@ fn advice(cause: Cause) -> &'static str {
     }
 }
 
-impl Match {
-    /// Whether it is skipped although it has data of its own, so that the pattern's copies are not the whole.
-    pub fn is_omitted(&self) -> bool {
-        matches!(self.outcome, Outcome::Skipped(Reason::Omitted(_)))
+/// A stream or bucket of the author that this node cannot stand in for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    pub source: String,
+    pub node: Option<String>,
+    pub cause: GapCause,
+    /// The source is a copy of this node's stream or bucket, so the gap concerns only a move back.
+    pub is_own_original: bool,
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let verdict = match self.cause {
+            GapCause::Refused(_) => "refused",
+            GapCause::Skipped(_) | GapCause::OtherEntry => "incomplete without",
+            _ => "no standby for",
+        };
+        let node = self.node.as_ref().map(|node| format!(" of {node}")).unwrap_or_default();
+        write!(f, "{verdict} '{}'{node}: {}", self.source, self.cause)
     }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum GapCause {
+    #[error(transparent)]
+    Refused(Reason),
+    #[error(transparent)]
+    Skipped(Reason),
+    #[error("the author no longer publishes it; delete its copy, or add it to 'exclude' here")]
+    Gone,
+    #[error("another entry replicates it, but not as a whole stream with these 'consumers'; add it to 'exclude'")]
+    OtherEntry,
+    #[error("{0}")]
+    Settings(Differences),
+    #[error(
+        "its copy republishes into the stream '{0}', which then gets each message twice; remove 'republish' from the \
+         copy, and add the stream to 'exclude'"
+    )]
+    Republished(String),
+    #[error("the author's release cannot list all of its streams and their settings; upgrade it")]
+    OlderRelease,
 }
 
 impl Report {
@@ -128,11 +193,26 @@ impl Report {
             missing: BTreeSet::new(),
             listings: Vec::new(),
             consumers: ConsumerPatterns::default(),
+            gaps: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 
     pub(super) fn add(&mut self, author: Option<Author>, source: &str, outcome: Outcome) {
-        self.matches.push(Match { source: source.to_owned(), node: author.map(|author| author.title()), outcome });
+        let node = author.map(|author| author.title());
+        self.matches.push(Match { source: source.to_owned(), node, author: author.map(|author| author.key), outcome });
+    }
+
+    /// Warns of an `exclude` that has the name of a selected KV bucket or object store, and not that of its stream.
+    pub(super) fn check_excludes(&mut self, selector: &Selector) {
+        for Match { source, .. } in self.matches.iter().filter(|found| found.outcome == Outcome::Matched) {
+            let Some(store) = source.strip_prefix("KV_").or_else(|| source.strip_prefix("OBJ_")) else { continue };
+            if let Some(excluded) = selector.exclude.iter().find(|excluded| matches(excluded, store)) {
+                self.warnings.push(format!(
+                    "'{source}' is replicated although 'exclude' has '{excluded}'; 'exclude' takes the name of its stream"
+                ));
+            }
+        }
     }
 
     /// The name of an expanded entry, such as `all:orders`. It leaves out what the pattern's name already determines.

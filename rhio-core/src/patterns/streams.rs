@@ -15,6 +15,8 @@ use crate::messages::capture::{self, SubjectsError};
 use crate::settings::router::{CreateStream, PeerRef, SubscribeStreams, SubscribeSubject};
 use crate::subject::Filter;
 
+pub const SECTION: &str = "subscribe.streams";
+
 pub fn expand(cx: &Context, expansion: &mut Expansion) {
     // A copy keeps its record without an entry, so that it is recognised when the entry returns.
     let may_exist = |name: &str| cx.facts.streams.is_none() || cx.facts.stream(name).is_some();
@@ -50,7 +52,7 @@ impl Planner<'_> {
     fn expand(&mut self, entry: &SubscribeStreams) {
         let cx = self.cx;
         let SubscribeStreams { name, selector, author: peer, .. } = entry;
-        let mut report = Report::new("subscribe.streams", name.as_deref(), &selector.pattern, Some(peer));
+        let mut report = Report::new(SECTION, name.as_deref(), &selector.pattern, Some(peer));
         report.consumers = entry.consumers.clone();
         report.missing.extend(cx.missing_listings(peer, SourceKind::Stream));
         report.missing.extend(cx.facts.missing(SourceKind::Stream));
@@ -109,6 +111,7 @@ impl Planner<'_> {
             report.listings.push((author.key, SourceKind::Stream));
             self.report_unlisted(entry, author, &mut report);
         }
+        report.check_excludes(selector);
         self.expansion.reports.push(report);
     }
 
@@ -137,25 +140,30 @@ impl Planner<'_> {
         for listed in listing.subjects.iter().filter(|listed| !whole.contains(listed.stream.as_str())) {
             partial.entry(&listed.stream).or_default().push(listed.subject.clone());
         }
+        let mut unlisted = BTreeMap::from_iter(partial.keys().map(|name| (*name, Reason::BySubject)));
         for omission in self.cx.omissions(author, SourceKind::Stream) {
-            let subjects = partial.remove(omission.name.as_str()).unwrap_or_default();
-            if entry.selector.selects(&omission.name) {
-                report.add(Some(author), &omission.name, self.omit(author.key, &subjects, omission.cause));
+            if omission.cause != Cause::Named || !partial.contains_key(omission.name.as_str()) {
+                unlisted.insert(&omission.name, Reason::Omitted(omission.cause));
             }
         }
-        for name in partial.into_keys().filter(|name| entry.selector.selects(name)) {
-            report.add(Some(author), name, Outcome::Skipped(Reason::BySubject));
+        for (name, upstreams) in self.cx.inventory(author.key).into_iter().flat_map(|inventory| &inventory.derived) {
+            let is_covered = upstreams.iter().all(|upstream| entry.selector.selects(upstream));
+            unlisted.insert(name, if is_covered { Reason::Rebuildable } else { Reason::Omitted(Cause::Derived) });
+        }
+        for (name, reason) in unlisted.into_iter().filter(|(name, _)| entry.selector.selects(name)) {
+            let subjects = partial.remove(name).unwrap_or_default();
+            report.add(Some(author), name, self.omit(author.key, &subjects, reason));
         }
     }
 
     /// The outcome for a stream that a wildcard cannot replicate, given the subjects of it that the author publishes.
-    fn omit(&self, author: PublicKey, published: &[Filter], cause: Cause) -> Outcome {
+    fn omit(&self, author: PublicKey, published: &[Filter], reason: Reason) -> Outcome {
         let is_subscribed = self.expansion.entries.subscribe.nats_subjects.iter().any(|entry| {
             entry.source_stream.is_none()
                 && published.iter().any(|subject| subject.overlaps(&entry.subject))
                 && entry.author.resolve(self.cx.nodes) == Some(author)
         });
-        Outcome::Skipped(if is_subscribed { Reason::OtherEntry } else { Reason::Omitted(cause) })
+        Outcome::Skipped(if is_subscribed { Reason::OtherEntry } else { reason })
     }
 
     /// Checks a subscription against the others into its stream.
@@ -182,10 +190,11 @@ impl Planner<'_> {
             return Err(Outcome::Refused(Reason::Internal));
         }
         if record.source.is_queue && !is_exact {
-            return Err(match record.source.copy_of {
-                Some(_) => Outcome::Skipped(Reason::Queue),
-                None => self.omit(record.author, &record.source.subjects, Cause::Queue),
-            });
+            return Err(self.omit(record.author, &record.source.subjects, Reason::Omitted(Cause::Queue)));
+        }
+        let is_read_only = self.cx.facts.stream(&name).is_some_and(|local| local.settings.is_read_only());
+        if is_read_only && record.source.copy_of == Some(self.cx.me) {
+            return Err(Outcome::Skipped(Reason::ReadOnly));
         }
         if !exists && self.has_better_source(&record) {
             return Err(Outcome::Skipped(Reason::Copy));
@@ -247,14 +256,18 @@ impl Planner<'_> {
     /// Reserves a source's subjects for its copy, and returns them.
     fn capture(&mut self, record: &Record) -> Result<Vec<Filter>, Reason> {
         let name = record.source.name.as_str();
-        let wanted = self.permitted(name, &record.source.subjects)?;
+        let in_order = |subjects: &[Filter]| capture::in_order_of(&record.source.subjects, subjects);
+        let wanted = in_order(&self.permitted(name, &record.source.subjects)?);
         let local = self.cx.facts.stream(name);
         let current = local.map_or(&[][..], |stream| &stream.subjects);
         let is_offline = local.is_some_and(|stream| stream.kind == StreamKind::Offline);
         if is_offline || wanted.iter().all(|subject| current.iter().any(|it| it.covers(subject))) {
+            if in_order(current) != current {
+                self.expansion.new_subjects.insert(name.to_owned(), in_order(current));
+            }
             return Ok(wanted);
         }
-        let all = self.permitted(name, &[current, &wanted].concat())?;
+        let all = in_order(&self.permitted(name, &[current, &wanted].concat())?);
         if subject_bytes(&all) > MAX_SUBJECT_BYTES {
             return Err(Reason::Limit(MAX_SUBJECT_BYTES, "bytes of subjects"));
         }

@@ -62,8 +62,10 @@ impl Site {
     }
 
     fn with(mut self, name: &str, subjects: &str, kind: StreamKind) -> Self {
-        self.streams()
-            .insert(name.into(), LocalStream { kind, subjects: filters(subjects), created_at: Some("1".into()) });
+        self.streams().insert(
+            name.into(),
+            LocalStream { kind, subjects: filters(subjects), created_at: Some("1".into()), ..LocalStream::default() },
+        );
         self
     }
 
@@ -96,6 +98,7 @@ impl Site {
                         kind: StreamKind::Plain,
                         subjects: create.subjects.clone(),
                         created_at: Some("2".into()),
+                        ..LocalStream::default()
                     };
                     self.streams().entry(entry.stream.clone()).or_insert(created);
                 }
@@ -132,7 +135,7 @@ fn a_peer_is_listed_only_the_streams_that_it_may_read() {
     let names = |peer| site.listing_for(key(peer)).streams.into_iter().map(|it| it.name).collect::<Vec<_>>().join(" ");
     assert_eq!([2, 3, 4].map(names), ["S T", "S", ""]);
     let omitted = |peer| site.listing_for(key(peer)).omitted.into_iter().map(|it| it.name).collect::<String>();
-    assert_eq!([2, 3, 4].map(omitted), ["JOBS", "", ""]);
+    assert_eq!([2, 3, 4].map(omitted), ["JOBSM", "", ""]);
     assert_eq!([2, 3, 4].map(|peer| site.listing_for(key(peer)).denies(SourceKind::Stream, "X*")), [false, true, true]);
 }
 
@@ -317,4 +320,58 @@ fn the_stored_format_is_pinned() {
     let record = site.facts.records.into_values().next().unwrap();
     assert_eq!(serde_json::to_string(&record).unwrap(), json);
     assert_eq!(serde_json::from_str::<Record>(&json).unwrap(), record);
+}
+
+/// The gaps of the last entry that count for a purpose.
+fn gaps(site: &mut Site, purpose: Purpose) -> Vec<String> {
+    site.settle().reports.pop().unwrap().gaps_for(purpose).map(|gap| gap.source.clone()).collect()
+}
+
+fn standby(number: u8) -> Site {
+    let mut site = two_way(number);
+    site.configured.subscribe.streams[0].author = PeerRef::Name(format!("n{}", 3 - number));
+    site.configured.subscribe.streams[0].consumers.0.push("*".into());
+    site
+}
+
+#[test]
+fn every_selected_stream_is_proven_or_a_gap() {
+    for kind in [StreamKind::Queue, StreamKind::Mirror, StreamKind::Derived] {
+        let author = author().with("X", "x", kind).with("KV_rhio_app", "$KV.rhio_app.>", StreamKind::Plain);
+        let mut site = standby(2);
+        site.fetch(&author);
+        for purpose in [Purpose::Verify, Purpose::Move, Purpose::Health] {
+            assert_eq!(gaps(&mut site, purpose), ["KV_rhio_app", "X"], "{kind:?} {purpose:?}");
+        }
+        site.configured.subscribe.streams[0].selector.exclude = vec!["X".into(), "KV_rhio_*".into()];
+        assert_eq!(gaps(&mut site, Purpose::Move), [""; 0]);
+    }
+}
+
+#[test]
+fn a_lost_original_prevents_only_the_move_back() {
+    let mut first = standby(1).with("S", "s", StreamKind::Plain);
+    let mut second = standby(2);
+    second.fetch(&first);
+    first.streams().clear();
+    first.fetch(&second);
+    assert_eq!(gaps(&mut first, Purpose::Move), ["S"]);
+    assert_eq!(gaps(&mut first, Purpose::Health), [""; 0]);
+}
+
+#[test]
+fn an_author_without_an_inventory_proves_no_standby() {
+    for (mut site, expected) in [(standby(2), 1), (two_way(2), 0)] {
+        site.facts.listings.insert(key(1), Listing { inventory: None, ..author().listing_for(site.me) });
+        assert_eq!([Purpose::Verify, Purpose::Health].map(|it| gaps(&mut site, it).len()), [expected, 0]);
+    }
+}
+
+#[test]
+fn a_copy_takes_the_order_of_its_sources_subjects() {
+    let mut site = two_way(2);
+    for subjects in ["z a", "a z", "m z a"] {
+        site.fetch(&two_way(1).with("S", subjects, StreamKind::Plain));
+        assert_eq!(site.streams()["S"].subjects, filters(subjects));
+    }
 }

@@ -10,6 +10,7 @@ use testkit::{Cluster, NatsOptions, eventually};
 
 mod all_or_nothing;
 mod coverage;
+mod inventory;
 
 const TOKEN: &str = "api: { token: sesame-0123456789 }\n";
 const CONSUMERS: &str = "consumers: ['*']";
@@ -194,7 +195,7 @@ async fn a_forced_promotion_reaches_the_copies_of_lost_streams() {
     expect_soon(&b, "status", 0, "gone 'S0'").await;
     b.rhio.restart().await;
     expect_soon(&b, "verify all", 1, "pattern 'all' matches nothing").await;
-    expect(&b, "promote --all", 1, "pattern 'all' matches nothing").await;
+    expect(&b, "promote --all", 1, "no standby for 'S0'").await;
     expect(&b, "promote --all --force", 0, "promoted 1 consumer").await;
     consume(&b, 1, "2").await;
     expect(&b, "demote all:S0", 0, "demoted 1 consumer").await;

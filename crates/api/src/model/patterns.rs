@@ -22,7 +22,7 @@ pub struct Pattern {
     pub code: Option<String>,
     /// Everything that it selects, whether or not that is replicated.
     pub matches: Vec<PatternMatch>,
-    /// What needs attention but does not degrade health, such as a name in `consumers` that matches nothing.
+    /// What needs attention, such as a stream that prevents a move, or a name in `consumers` that matches nothing.
     #[serde(default)]
     pub warnings: Vec<String>,
 }

@@ -2,12 +2,14 @@
 //! publishing node) has sent, and from the subscription's `create` overrides. No IO.
 
 use rhio_core::messages::capture::{self, SubjectsError};
+use rhio_core::readiness::settings::MESSAGE_HEADROOM;
 use rhio_core::settings::router::CreateStream;
 use rhio_core::subject::Filter;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
 use crate::jetstream::limits::MESSAGE_OVERHEAD;
+use crate::jetstream::settings::application_metadata;
 use crate::jetstream::types::{DiscardPolicy, RetentionPolicy, StreamConfig};
 
 /// The settings that are copied. Others route messages, depend on the site, or would reject rhio's writes.
@@ -34,13 +36,14 @@ const COPIED: [&str; 20] = [
     "allow_msg_schedules",
 ];
 
+/// The settings that only the copy of a whole stream gets too, so that an application's create call fits it.
+const COPIED_WHOLE: [&str; 4] = ["description", "metadata", "first_seq", "consumer_limits"];
+
 /// The JetStream API level of NATS 2.12, which added `allow_atomic` and `allow_msg_schedules`.
 const ATOMIC_LEVEL: u32 = 2;
 /// The JetStream API level of NATS 2.14, which added `allow_batched`.
 const FAST_INGEST_LEVEL: u32 = 4;
 
-/// Headroom for rhio's headers, and for escaped ones, in the largest message.
-const MESSAGE_HEADROOM: i32 = 1024;
 /// What NATS counts for a message besides its subject, headers and payload, in a file stream and in a memory stream.
 const FILE_FRAMING: u64 = 30;
 const MEMORY_FRAMING: u64 = 16;
@@ -78,6 +81,8 @@ pub struct Plan<'a> {
     pub is_exclusive: bool,
     /// Whether subscriptions to several source streams write to it.
     pub is_shared: bool,
+    /// Whether it is the copy of a whole stream.
+    pub is_whole: bool,
 }
 
 /// The settings that cross the link. Both ends apply this allowlist.
@@ -85,10 +90,18 @@ pub(super) fn copied(config: &Map<String, Value>) -> Map<String, Value> {
     COPIED.into_iter().filter_map(|name| Some((name.to_owned(), config.get(name)?.clone()))).collect()
 }
 
+pub(super) fn copied_whole(config: &Map<String, Value>) -> Map<String, Value> {
+    let copy = |name: &str, value: &Value| if name == "metadata" { application_metadata(value) } else { value.clone() };
+    COPIED_WHOLE.into_iter().filter_map(|name| Some((name.to_owned(), copy(name, config.get(name)?)))).collect()
+}
+
 impl Plan<'_> {
     /// The configuration for a server with this JetStream API level. `num_replicas` is 0 unless overridden.
     pub(super) fn config(&self, api_level: u32, inbox_prefix: &str) -> Result<StreamConfig, PlanError> {
         let mut settings = copied(self.source);
+        if self.is_whole {
+            settings.extend(copied_whole(self.source));
+        }
         settings.insert("name".to_owned(), self.stream.into());
         settings.insert("num_replicas".to_owned(), 0.into());
         for (name, value) in &self.create.overrides {
@@ -253,6 +266,7 @@ mod tests {
             create: &create,
             is_exclusive: false,
             is_shared,
+            is_whole: false,
         };
         plan.config(api_level, "_INBOX")
     }

@@ -71,6 +71,11 @@ impl SourceStream {
         Ok((extent(&info), info.state.deleted.unwrap_or_default()))
     }
 
+    /// How many subjects had a message when it was opened.
+    pub fn subject_count(&self) -> u64 {
+        self.stream.cached_info().state.subjects_count
+    }
+
     /// The oldest message under a filter.
     pub async fn first_under(&self, filter: &Filter) -> Result<Option<ScannedMessage>, SourceError> {
         let request = GetRequest { seq: 1, filter: Some(filter.as_str()) };

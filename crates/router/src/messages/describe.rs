@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::messages::consumers::roles::{Role, Term};
@@ -26,6 +26,7 @@ use super::offers::{self, Offers};
 use super::publication::Publication;
 use super::publication::live_log::LiveLog;
 use super::subscription::Subscription;
+use super::summary;
 use crate::replication::services;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 
@@ -48,6 +49,8 @@ struct Request {
     /// Also list consumers that are not durable. rhio 0.4 does not set this, and would copy them.
     #[serde(default)]
     with_ephemeral: bool,
+    #[serde(default)]
+    with_summary: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -61,17 +64,34 @@ enum Response {
 
 /// Requests the description of a subscription's source streams from its author.
 pub async fn fetch(cx: &Context, subscription: &Subscription, with_consumers: bool) -> Result<Description, Diagnostic> {
+    let patterns = if with_consumers { subscription.consumers() } else { ConsumerPatterns::default() };
+    send(cx, subscription, Request::new(subscription, patterns)).await
+}
+
+/// Like [`fetch`], with each stream's summary in place of its consumers.
+pub async fn fetch_summaries(cx: &Context, subscription: &Subscription) -> anyhow::Result<Description> {
+    let request = Request { with_summary: true, ..Request::new(subscription, ConsumerPatterns::default()) };
+    send(cx, subscription, request).await.map_err(|error| anyhow!("{error}"))
+}
+
+impl Request {
+    fn new(subscription: &Subscription, consumers: ConsumerPatterns) -> Self {
+        Self {
+            filter: subscription.filter.to_string(),
+            stream: subscription.source_stream.clone(),
+            consumers: consumers.0,
+            with_ephemeral: true,
+            with_summary: false,
+        }
+    }
+}
+
+async fn send(cx: &Context, subscription: &Subscription, request: Request) -> Result<Description, Diagnostic> {
     let Subscription { author, filter, .. } = subscription;
     let failed = |code: ErrorCode, why: &str| {
         Diagnostic::new(code, format!("author {} did not describe '{filter}': {why}", author.short()))
     };
-    let patterns = if with_consumers { subscription.consumers() } else { ConsumerPatterns::default() };
-    let request = Request {
-        filter: filter.to_string(),
-        stream: subscription.source_stream.clone(),
-        consumers: patterns.0.clone(),
-        with_ephemeral: true,
-    };
+    let patterns = ConsumerPatterns(request.consumers.clone());
     let request =
         serde_json::to_vec(&request).map_err(|error| failed(ErrorCode::SourceUnavailable, &error.to_string()))?;
     let body = services::request(&cx.replication, author, DESCRIBE, &request)
@@ -139,6 +159,7 @@ struct Query {
     stream: Option<String>,
     consumers: ConsumerPatterns,
     with_ephemeral: bool,
+    with_summary: bool,
     catch_up_by: Instant,
 }
 
@@ -151,14 +172,22 @@ impl Query {
 
     fn parse(peer: PublicKey, body: &[u8]) -> anyhow::Result<Self> {
         ensure!(body.len() <= MAX_REQUEST_BYTES, "the request is too large");
-        let Request { filter, stream, consumers, with_ephemeral } =
+        let Request { filter, stream, consumers, with_ephemeral, with_summary } =
             serde_json::from_slice(body).context("the request is malformed")?;
         let is_valid =
             consumers.len() <= ConsumerPatterns::MAX && consumers.iter().all(|it| ConsumerPatterns::is_valid(it));
         ensure!(is_valid, "the consumer patterns are invalid");
         let filter = Filter::parse(&filter).context("the filter is invalid")?;
         let catch_up_by = Instant::now() + CATCH_UP_TIMEOUT;
-        Ok(Self { peer, filter, stream, consumers: ConsumerPatterns(consumers), with_ephemeral, catch_up_by })
+        Ok(Self {
+            peer,
+            filter,
+            stream,
+            consumers: ConsumerPatterns(consumers),
+            with_ephemeral,
+            with_summary,
+            catch_up_by,
+        })
     }
 }
 
@@ -239,6 +268,12 @@ async fn add_state(
     publications: &[Arc<Publication>],
     stream: &mut DescribedStream,
 ) -> anyhow::Result<()> {
+    let is_whole = query.stream.is_some() && publications.iter().any(|it| it.filter == Filter::all());
+    stream.summary = match query.with_summary {
+        true if is_whole => Some(Box::pin(summary::of_whole_stream(cx, &stream.name)).await?),
+        true => Some(summary::of_subjects(cx, &stream.name).await?),
+        false => None,
+    };
     let state = provision::inspect(&cx.client, &stream.name).await?;
     let mut is_signed = true;
     let mut logs = Vec::new();
@@ -262,6 +297,10 @@ async fn add_state(
     stream.unsigned = is_signed.then_some(0);
     (stream.first_seq, stream.last_seq) = (state.first_seq, state.last_seq);
     (stream.config, stream.average_size) = (state.config, state.average_size);
+    // They can be large, and only the creation of a copy needs them.
+    if is_whole && query.consumers.is_empty() {
+        stream.config.extend(state.whole_config);
+    }
     Ok(())
 }
 

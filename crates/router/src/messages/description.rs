@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 
 use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role, Term};
+use rhio_core::readiness::contents::Contents;
+use rhio_core::readiness::settings::StreamSettings;
 use rhio_core::settings::streams::is_jetstream_name;
 use rhio_core::subject::Filter;
 use rhio_core::wire::MAX_LOGS;
@@ -36,6 +38,9 @@ pub struct DescribedStream {
     pub config: Map<String, Value>,
     /// Stored bytes per message; `None` if it is empty.
     pub average_size: Option<u64>,
+    /// Only on request, and from rhio 0.6 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<Summary>,
     pub first_seq: u64,
     pub last_seq: u64,
     /// The last sequence whose subject is both published and subscribed. It can exceed `last_seq` on a busy stream.
@@ -59,6 +64,14 @@ pub struct DescribedStream {
     pub is_truncated: bool,
 }
 
+/// What a planned move compares of a stream.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Summary {
+    pub settings: StreamSettings,
+    /// Only of a whole stream.
+    pub contents: Option<Contents>,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct DescribedLog {
     pub id: String,
@@ -78,6 +91,11 @@ impl DescribedStream {
     /// Whether its retention is work-queue or interest, so that it removes the messages that are replicated.
     pub fn is_queue(&self) -> bool {
         self.config.get("retention").and_then(Value::as_str).is_some_and(|kind| kind != "limits")
+    }
+
+    /// One of its limits; `None` is unlimited.
+    pub fn limit(&self, name: &str) -> Option<u64> {
+        self.config.get(name).and_then(Value::as_u64).filter(|limit| *limit > 0)
     }
 
     pub fn consumer(&self, name: &str) -> Option<&ConsumerSnapshot> {
@@ -102,6 +120,7 @@ impl DescribedStream {
             && is_jetstream_name(&self.incarnation)
             && are_filters(&self.filters)
             && are_filters(&self.subjects)
+            && self.summary.as_ref().is_none_or(|summary| summary.settings.is_valid())
             && self.logs.len() <= MAX_LOGS
             && self.demoted.len() <= MAX_CONSUMERS
             && self.terms.as_ref().is_none_or(|terms| terms.len() <= MAX_CONSUMERS)

@@ -22,12 +22,14 @@ mod provenance;
 pub mod prune_guard;
 pub mod publication;
 pub mod publisher;
+pub mod readiness;
 pub mod receipts;
 pub mod records;
 pub mod state_owners;
 pub mod stream_subjects;
 pub mod subscriber;
 pub mod subscription;
+pub mod summary;
 pub mod verify;
 
 pub use context::Context;

@@ -37,5 +37,6 @@ pub mod selection;
 pub mod server;
 pub mod services;
 pub mod session_error;
+pub mod verify;
 
 pub use receipts::audit_queue;

@@ -110,6 +110,7 @@ async fn check(env: &Environment, expanded: &Expanded, report: &Report) -> Check
         Some(_) => {}
     }
     results.extend(left_out(report));
+    results.extend(report.warnings.iter().map(|warning| CheckResult::warn(warning.clone(), "correct 'exclude'")));
     if report.missing.iter().any(|input| matches!(input, Input::Listing(_) | Input::Node(_))) {
         results.push(from_daemon(env, report).await);
     }

@@ -21,7 +21,8 @@ async fn assert_paused(site: &Cluster, expected: bool) {
 
 #[tokio::test]
 async fn a_gap_or_a_refused_subscription_leaves_every_consumer_paused() {
-    let (a, b) = failover_sites(STREAMS).await;
+    let (a, mut b) = failover_sites(STREAMS).await;
+    b.rhio.allow_event("standby-incomplete");
     a.create_stream_with("JOBS", &["jobs"], json!({ "retention": "workqueue" })).await;
     expect(&a, "demote --all", 0, "demoted").await;
     expect(&b, "promote --all", 1, "'JOBS'").await;

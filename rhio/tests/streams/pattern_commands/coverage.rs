@@ -83,13 +83,14 @@ async fn a_stream_that_appears_during_a_promotion_fails_it() {
 }
 
 #[tokio::test]
-async fn a_skipped_stream_with_its_own_data_has_to_be_named_or_excluded() {
+async fn a_skipped_stream_with_its_own_data_has_to_be_excluded() {
     let (mut a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     let published = json!({ "match": "*", "exclude": ["SECRET"], "consumers": ["*"] });
     let all =
-        |node, exclude| json!({ "name": "all", "node": node, "match": "*", "exclude": [exclude], "consumers": ["*"] });
-    set_streams(&mut a, &b, json!([published]), json!([all("b", "NONE")]));
-    set_streams(&mut b, &a, json!([published]), json!([all("a", "NONE")]));
+        |node, exclude| json!({ "name": "all", "node": node, "match": "*", "exclude": exclude, "consumers": ["*"] });
+    set_streams(&mut a, &b, json!([published]), json!([all("b", json!([]))]));
+    set_streams(&mut b, &a, json!([published]), json!([all("a", json!([]))]));
+    b.rhio.allow_event("standby-incomplete");
     add_stream(&context(&a).await, 0).await;
     add_consumer(&a, "S0", "app").await;
     a.create_stream_with("SECRET", &["secret"], json!({ "retention": "workqueue" })).await;
@@ -106,30 +107,34 @@ async fn a_skipped_stream_with_its_own_data_has_to_be_named_or_excluded() {
     }
     expect(&b, "status", 0, "incomplete without 'JOBS'").await;
     assert!(!b.rhio.get("/api/v1/status").await.body.contains("SECRET"));
-    wait_for_health(&b, "Running").await;
+    wait_for_health(&b, "Degraded").await;
 
     // Its name at one site is not enough.
-    set_streams(&mut a, &b, json!([published, "JOBS"]), json!([all("b", "NONE")]));
+    set_streams(&mut a, &b, json!([published, "JOBS"]), json!([all("b", json!([]))]));
     a.rhio.reload();
     a.rhio.wait_for_event("config_reloaded", SOON).await;
     expect(&b, "verify all", 1, lacks_jobs).await;
     let jobs = json!({ "node": "a", "match": "JOBS" });
-    set_streams(&mut b, &a, json!([published]), json!([all("a", "NONE"), jobs]));
+    set_streams(&mut b, &a, json!([published]), json!([all("a", json!([])), jobs]));
     b.rhio.reload();
     wait_for_state(&b, "active", 2).await;
     eventually!(SOON, "the job", b.stream_len("JOBS").await == 1);
+    expect(&b, "promote --all --dry-run", 1, "'JOBS' of a: another entry replicates it").await;
 
     a.create_stream_with("RENAMED", &["old"], json!({ "subject_transform": { "src": "old", "dest": "new" } })).await;
     expect(&a, "demote --all", 0, "demoted 1 consumer").await;
     expect(&b, "promote --all", 1, "incomplete without 'RENAMED'").await;
-    set_streams(&mut b, &a, json!([published]), json!([all("a", "RENAMED"), jobs]));
+    set_streams(&mut b, &a, json!([published]), json!([all("a", json!(["JOBS", "RENAMED"])), jobs]));
     b.rhio.reload();
     expect_soon(&b, "promote --all", 0, "promoted 1 consumer").await;
 
-    // The other direction skips the queue's copy.
+    // The job would stay in the queue's copy.
     wait_for_match(&b, "publish.streams", "JOBS", Some("skipped")).await;
     expect(&b, "demote --all", 0, "demoted 1 consumer").await;
-    expect(&a, "promote --all", 0, "promoted 1 consumer").await;
+    expect(&a, "promote --all", 1, "incomplete without 'JOBS' of b").await;
+    set_streams(&mut a, &b, json!([published, "JOBS"]), json!([all("b", json!(["JOBS"]))]));
+    a.rhio.reload();
+    expect_soon(&a, "promote --all", 0, "promoted 1 consumer").await;
     finish(a, b).await;
 }
 

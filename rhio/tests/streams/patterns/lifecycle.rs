@@ -137,7 +137,7 @@ async fn a_subject_moves_to_another_copy_after_its_backlog_and_moves_back() {
     b.rhio.cli_ok(&["resume", "all:S"]).await;
     super::holds(&b, "T", &["moved"]).await;
     super::holds(&b, "S", &["1", "backlog"]).await;
-    assert_eq!(info(&b, "S").await["config"]["subjects"], json!(["local", "s"]));
+    assert_eq!(info(&b, "S").await["config"]["subjects"], json!(["s", "local"]));
     b.rhio.cli_ok(&["verify", "all"]).await;
 
     update_stream(&a, "T", json!({"subjects": ["t"]})).await;

@@ -239,6 +239,12 @@ impl<'a> Promotion<'a> {
         }
     }
 
+    /// Whether proven promotions only resume consumers that were demoted here, and take none from the other site.
+    pub fn cancel_a_move(all: &[Self]) -> bool {
+        let decisions = || all.iter().filter_map(|promotion| promotion.decision.as_ref());
+        decisions().any(Decision::resumes_demoted) && !decisions().any(|decision| decision.needs_drain)
+    }
+
     fn timed_out(&self, reason: &str) -> CommandError {
         CommandError::conflict(format!("not promoted within {} s: {reason}", self.options.timeout.as_secs()))
     }

@@ -71,6 +71,7 @@ async fn create(cx: &Context, subscription: &Subscription, settings: &CreateStre
         create: settings,
         is_exclusive: subscription.writes.exclusive,
         is_shared: false,
+        is_whole: subscription.source_stream.is_some(),
     };
     // A size or age limit that is copied from one source is refused if other source streams write here too.
     plan.is_shared = !shared.is_empty()

@@ -11,26 +11,26 @@ use rhio_nats::source::SourceStream;
 use super::{destination_pass, source, source_pass};
 use crate::messages::description::DescribedStream;
 use crate::messages::{Context, Subscription};
+use crate::replication::verify::Empty;
 use crate::runtime::progress::Progress;
 
 /// Compares what the source holds when the call starts. Writes nothing. Without `deep`, payloads are compared by size.
-/// With `allows_empty`, a whole stream that has nothing to replicate is equal.
 pub async fn run(
     cx: &Context,
     subscription: &Subscription,
     deep: bool,
-    allows_empty: bool,
+    empty: Empty,
     progress: &Progress,
 ) -> Verification {
     let mut report = Verification::new(subscription.display_name(), deep);
-    let outcome = Box::pin(compare(cx, subscription, allows_empty, &mut report, progress)).await;
+    let outcome = Box::pin(compare(cx, subscription, empty, &mut report, progress)).await;
     report.finish(outcome.err().map(|error| error.to_string()))
 }
 
 async fn compare(
     cx: &Context,
     subscription: &Subscription,
-    allows_empty: bool,
+    empty: Empty,
     report: &mut Verification,
     progress: &Progress,
 ) -> Result<()> {
@@ -73,7 +73,11 @@ async fn compare(
         "the subscription is {state} (messages not replicated yet: {}); see 'rhio status'",
         report.in_flight
     );
-    let is_empty = allows_empty && sources.iter().all(|source| is_empty(cx, subscription, &source.stream));
+    let is_empty = match empty {
+        Empty::Fails => false,
+        Empty::IsEqualIfWhole => sources.iter().all(|source| is_empty(cx, subscription, &source.stream)),
+        Empty::IsEqual => true,
+    };
     if report.compared + report.difference_count() == 0 && !is_empty {
         // Under a small limit, continuous writes can replace every message during the comparison.
         let has_newer_messages = sources.iter().any(|source| source.has_newer_messages(&streams));

@@ -12,6 +12,7 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::verify::content::{has_ttl, is_tombstone, is_versioned};
 use rhio_core::messages::verify::matches::{MatchedSequences, OrderCheck};
 use rhio_core::messages::verify::wire::MAX_BATCH;
+use rhio_core::readiness::contents::MAX_CLOCK_SKEW;
 use rhio_core::subject::Filter;
 use rhio_nats::read::ScannedMessage;
 use rhio_nats::source::SourceStream;
@@ -24,9 +25,6 @@ use crate::messages::provenance::source_position;
 use crate::messages::subscriber::superseded::{is_local_write, literal_filter};
 use crate::runtime::clock::now_nanos;
 use crate::runtime::progress::Progress;
-
-/// How far the source's clock may be ahead when it expires a key.
-const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
 /// An unmatched message that has to be checked with the author.
 struct Suspect {
@@ -208,19 +206,15 @@ impl Pass<'_> {
         }
     }
 
-    fn limit(&self, name: &str) -> Option<u64> {
-        self.current.config.get(name).and_then(Value::as_u64).filter(|limit| *limit > 0)
-    }
-
     /// Whether newer messages remove older ones from within the source stream.
     fn replaces(&self) -> bool {
-        self.limit("max_msgs_per_subject").is_some()
+        self.current.limit("max_msgs_per_subject").is_some()
             || self.current.config.get("allow_rollup_hdrs") == Some(&Value::Bool(true))
     }
 
     fn has_expired(&self, position: Position) -> bool {
         let age = Duration::from_nanos(now_nanos().saturating_sub(position.time)) + MAX_CLOCK_SKEW;
-        self.limit("max_age").is_some_and(|max| age >= Duration::from_nanos(max))
+        self.current.limit("max_age").is_some_and(|max| age >= Duration::from_nanos(max))
     }
 
     /// Checks the suspects with the author. One that the source still holds is a duplicate, as the first pass matched

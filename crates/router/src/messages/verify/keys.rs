@@ -2,7 +2,7 @@
 //! `rhio verify` reports them, and `rhio resync --prune` removes them. A [`Source`] queries the publishing node.
 
 use anyhow::Result;
-use rhio_core::messages::verify::content::{is_kv_key, is_tombstone};
+use rhio_core::messages::verify::content::{is_tombstone, is_versioned};
 use rhio_core::subject::Filter;
 use rhio_nats::read::ScannedMessage;
 
@@ -26,10 +26,10 @@ pub async fn is_current(source: &Source<'_>, key: &Filter, seq: u64) -> Result<b
 }
 
 impl Revision {
-    /// `None` unless the message is a value that came from a KV bucket at `source`.
+    /// `None` unless the message is a KV value or an object's metadata that came from `source`.
     pub fn of(source: &Source<'_>, message: &ScannedMessage) -> Option<Self> {
         let source_key = source.subscription.subjects.to_source(&message.subject)?;
-        let is_value = is_kv_key(&source_key) && is_kv_key(&message.subject) && !is_tombstone(&message.headers);
+        let is_value = is_versioned(&source_key) && is_versioned(&message.subject) && !is_tombstone(&message.headers);
         if !is_value || !source.owns_value(message) {
             return None;
         }

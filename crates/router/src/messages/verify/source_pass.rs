@@ -15,6 +15,7 @@ use rhio_core::messages::subscriber::original;
 use rhio_core::messages::verify::content::{Fingerprinter, is_versioned};
 use rhio_core::messages::verify::matches::MatchedSequences;
 use rhio_core::messages::verify::wire::{FingerprintEntry, MAX_BATCH};
+use rhio_core::readiness::settings::overrides_retention;
 use rhio_nats::jetstream::facts::StreamFacts;
 use rhio_nats::read::ScannedMessage;
 use rhio_nats::source::SourceStream;
@@ -202,9 +203,19 @@ struct Retention<'a> {
 }
 
 impl Retention<'_> {
+    /// Whether the destination is the copy of a whole stream, and is meant to keep whatever its source keeps.
+    fn has_sources_limits(&self) -> bool {
+        let subscription = self.source.subscription;
+        subscription.source_stream.is_some() && subscription.create().is_some_and(|it| !overrides_retention(&it))
+    }
+
     /// The source timestamp before which the stream's age, count and byte limits have removed messages.
     async fn not_before(&mut self) -> Result<u64> {
         let source = self.source;
+        if self.has_sources_limits() {
+            let max_age = source.stream.limit("max_age").unwrap_or(u64::MAX);
+            return Ok(now_nanos().saturating_sub(max_age));
+        }
         let stream = SourceStream::open(&source.cx.client, &self.limits.name, &source.local_filter).await?;
         let mut walk = stream.read_range(&source.local_filter, (self.first, stream.extent().last), true);
         let mut oldest = u64::MAX;
@@ -228,6 +239,10 @@ impl Retention<'_> {
             // as one with a tombstone.
             let last = client.last_stored(stream, filter.as_str()).await?;
             return Ok(last.map_or(is_tombstone, |last| source_position(&last).time >= position.time));
+        }
+        let per_subject = self.source.stream.limit("max_msgs_per_subject").unwrap_or(u64::MAX);
+        if self.has_sources_limits() && self.limits.max_messages_per_subject.is_some_and(|own| own < per_subject) {
+            return Ok(false);
         }
         let precedes = |first: &ScannedMessage| self.source.is_origin_of(first) && source_position(first) < position;
         Ok(is_evicted(self.source.cx, &self.limits, &filter, &precedes).await?)

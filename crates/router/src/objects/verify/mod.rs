@@ -29,6 +29,7 @@ use super::subscription::BucketSubscription;
 use super::subscription::keys::KeyMap;
 use super::writer::same_bucket;
 use crate::replication::client::log_watch::LogWatch;
+use crate::replication::verify::Empty;
 use crate::runtime::progress::Progress;
 use check::{Checker, has_earlier_deletes};
 use report::{Finding, Report};
@@ -45,13 +46,12 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Compares a subscription's destination with its source. `deep` rehashes every copy. With `allows_empty`, a whole
-/// bucket that has nothing to replicate is equal.
+/// Compares a subscription's destination with its source. `deep` rehashes every copy.
 pub async fn run(
     cx: &Context,
     subscription: &BucketSubscription,
     deep: bool,
-    allows_empty: bool,
+    empty: Empty,
     progress: &Progress,
 ) -> Verification {
     let name = subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned());
@@ -59,7 +59,8 @@ pub async fn run(
     if let Err(error) = Box::pin(compare(cx, subscription, &mut report, progress)).await {
         report.abort(&error);
     }
-    report.finish(subscription.control.is_paused(), allows_empty && subscription.keys.prefix.is_empty())
+    let is_part = empty == Empty::IsEqualIfWhole && !subscription.keys.prefix.is_empty();
+    report.finish(subscription.control.is_paused(), if is_part { Empty::Fails } else { empty })
 }
 
 async fn compare(

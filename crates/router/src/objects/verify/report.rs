@@ -4,6 +4,8 @@ use anyhow::{Result, bail};
 use rhio_api::model::{Difference, DifferenceKind, Verification};
 use rhio_core::object::ObjectKey;
 
+use crate::replication::verify::Empty;
+
 /// After this many failed checks, the bucket is taken to be unavailable.
 const MAX_ERRORS: u64 = 25;
 
@@ -83,9 +85,14 @@ impl Report {
         }
     }
 
-    pub fn finish(mut self, is_paused: bool, allows_empty: bool) -> Verification {
-        let is_empty =
-            allows_empty && self.is_catalog_current && self.verification.excused + self.verification.in_flight == 0;
+    pub fn finish(mut self, is_paused: bool, empty: Empty) -> Verification {
+        let is_empty = match empty {
+            Empty::Fails => false,
+            Empty::IsEqualIfWhole => {
+                self.is_catalog_current && self.verification.excused + self.verification.in_flight == 0
+            }
+            Empty::IsEqual => true,
+        };
         let behind = self.behind;
         let kept = self.kept;
         self.verification.in_flight += behind;

@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use rhio_api::model::{MatchState, Pattern, PatternMatch};
-use rhio_core::patterns::{Input, Match, Outcome, Report};
+use rhio_core::patterns::{Gap, GapCause, Input, Match, Outcome, Purpose, Report};
 use rhio_core::settings::router::PeerRef;
 
 use super::names;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
 use crate::status::summarize;
+
+/// The most gaps in a pattern's status, and the most other warnings.
+const MAX_WARNINGS: usize = 10;
 
 /// Why inputs are missing. One without an entry is still expected.
 pub type Failures = BTreeMap<Input, Diagnostic>;
@@ -31,21 +34,21 @@ pub fn describe(report: &Report, failures: &Failures) -> Pattern {
         error: failure.as_ref().map(Diagnostic::to_string).or(waiting.map(str::to_owned)),
         code: failure.map(|failure| failure.code().to_owned()),
         matches: report.matches.iter().map(describe_match).collect(),
-        warnings: Vec::from_iter(omissions(report, |it| format!("'{}', so `verify` and `promote` fail", it.source))),
+        warnings: warnings(report),
     }
 }
 
-/// Describes the first source whose data a pattern lacks, and counts the others.
-pub fn omissions(report: &Report, text: fn(&PatternMatch) -> String) -> Option<String> {
-    let mut omitted = report.matches.iter().filter(|found| found.is_omitted());
-    let first = format!("incomplete without {}", text(&describe_match(omitted.next()?)));
-    Some(match omitted.count() {
-        0 => first,
-        more => format!("{first} (and {more} more; see `rhio status --all`)"),
-    })
+fn warnings(report: &Report) -> Vec<String> {
+    // The status lists the refusals apart.
+    let mut gaps = report.gaps_for(Purpose::Move).filter(|gap| !matches!(gap.cause, GapCause::Refused(_)));
+    let mut all: Vec<String> = gaps.by_ref().take(MAX_WARNINGS).map(Gap::to_string).collect();
+    let more = gaps.count();
+    all.extend((more > 0).then(|| format!("and {more} more; `rhio promote --all --dry-run` lists them")));
+    all.extend(report.warnings.iter().take(MAX_WARNINGS).cloned());
+    all
 }
 
-fn describe_match(Match { source, node, outcome }: &Match) -> PatternMatch {
+fn describe_match(Match { source, node, outcome, .. }: &Match) -> PatternMatch {
     let (state, reason) = match outcome {
         Outcome::Matched => (MatchState::Matched, None),
         Outcome::Skipped(reason) => (MatchState::Skipped, Some(reason.to_string())),
@@ -58,12 +61,15 @@ fn describe_match(Match { source, node, outcome }: &Match) -> PatternMatch {
 /// At most one for each error code.
 pub fn conditions(report: &Report, failures: &Failures) -> Vec<(String, Diagnostic)> {
     let mut all = failures_of(report, failures);
-    for Match { source, node, outcome } in &report.matches {
+    for Match { source, node, outcome, .. } in &report.matches {
         if let Outcome::Refused(reason) = outcome {
             let from = node.as_ref().map(|node| format!(" from {node}")).unwrap_or_default();
             all.push(Diagnostic::new(ErrorCode::PatternRefused, format!("refused '{source}'{from}: {reason}")));
         }
     }
+    all.extend(
+        report.gaps_for(Purpose::Health).map(|gap| Diagnostic::new(ErrorCode::StandbyIncomplete, gap.to_string())),
+    );
     let what = format!("pattern '{}' in {}", report.name, report.section);
     summarize(all.iter()).into_iter().map(|condition| (what.clone(), condition)).collect()
 }

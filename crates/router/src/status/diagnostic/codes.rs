@@ -304,6 +304,9 @@ error_codes! {
     PatternRefused: "pattern-refused" =>
         "A pattern selects a stream, bucket or node that it cannot replicate.",
         "`rhio status` gives the reason for each; remove the cause, or leave it out with 'exclude' or a narrower pattern";
+    StandbyIncomplete: "standby-incomplete" =>
+        "A pattern with `consumers` selects a stream that this site lacks, or whose copy has other settings.",
+        "`rhio status` names each stream with its remedy; if a move does not need one, add it to 'exclude'";
     SubscriptionOverlaps: "subscription-overlaps" =>
         "Two subscriptions into one stream conflict in subject, start or local_subject, and name the same author once by name and once by key.",
         "remove one of them, or make their subjects disjoint";

@@ -63,6 +63,10 @@ impl Decision {
         self.steps.is_empty()
     }
 
+    pub fn resumes_demoted(&self) -> bool {
+        self.steps.iter().any(|step| step.local.as_ref().is_some_and(|local| local.role == Role::Demoted))
+    }
+
     /// Fails if the source's consumers, or their roles, are no longer the same.
     pub fn check_sources(&self, sources: &[(String, ConsumerAtSite)]) -> Result<()> {
         ensure!(self.sources == sources, "the source's consumers have changed");

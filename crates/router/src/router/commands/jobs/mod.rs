@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::replies::MAX_LISTED;
 use crate::runtime::progress::Progress;
 
+mod readiness;
 mod refresh;
 mod report;
 pub mod runner;

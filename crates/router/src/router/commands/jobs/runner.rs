@@ -21,9 +21,10 @@ use tokio_util::sync::CancellationToken;
 use super::refresh::{self, FORCED_TIMEOUT};
 use super::report::conclude;
 use super::scope::{Refreshed, Scope, inapplicable};
-use super::{Admission, JobEntry, JobKind, JobPart, MAX_WAIT};
+use super::{Admission, JobEntry, JobKind, JobPart, MAX_WAIT, readiness};
 use crate::messages::consumers::{self, Batch, Demotion, PromoteOptions, Promotion};
 use crate::messages::subscription::{ResyncReport, Subscription};
+use crate::replication::verify::Empty;
 use crate::router::Router;
 use crate::router::commands::resync::{describe_unrestored, request_resync, resync_result};
 use crate::router::commands::selection::Target;
@@ -66,7 +67,7 @@ pub async fn start(router: &Router, name: &str, kind: JobKind, wait: Duration) -
             reconciler: Arc::clone(reconciler),
             listings: Arc::clone(listings),
             refreshed,
-            allows_empty: scope.has_whole_pattern,
+            empty: if scope.has_whole_pattern { Empty::IsEqualIfWhole } else { Empty::Fails },
             scan_lock: Arc::clone(&jobs.scan_lock),
             batch: Batch::default(),
             entry,
@@ -89,7 +90,7 @@ struct Runner {
     /// From the start of the job.
     refreshed: Refreshed,
     /// Some of a pattern's sources may be empty, as long as the verification compares anything.
-    allows_empty: bool,
+    empty: Empty,
     scan_lock: Arc<Mutex<()>>,
     batch: Batch,
     entry: Arc<JobEntry>,
@@ -211,7 +212,11 @@ impl Runner {
                 proving.push(Box::pin(self.run_part(part, promotion.prove(&part.progress))));
             }
             all(join_all(proving).await)?;
-            self.collect_gaps(name, scope).await;
+            if Promotion::cancel_a_move(promotions) {
+                scope.notes.append(&mut scope.gaps);
+            } else {
+                self.collect_gaps(name, scope).await;
+            }
             if !scope.gaps.is_empty() {
                 return Err(Vec::new());
             }
@@ -258,13 +263,18 @@ impl Runner {
         job
     }
 
-    /// Determines the scope again, and adds the gaps that it has now. A planned promotion does this between proving and
-    /// acting, and other jobs at their end.
+    /// Adds the gaps in a planned move's data, and those that the scope has by now. A planned promotion does this between
+    /// proving and acting, and other jobs at their end.
     async fn collect_gaps(&self, name: &str, scope: &mut Scope) {
         if !self.needs_recheck(scope) {
             return;
         }
         let kind = &self.entry.kind;
+        if let (JobKind::Promote { force: false, .. }, Some(part)) = (kind, self.entry.parts.first()) {
+            let comparing = Box::pin(readiness::gaps(&self.contexts, scope, &part.progress)).map(Ok);
+            let found = self.run_part(part, comparing).await;
+            scope.gaps.extend(found.unwrap_or_else(|error| vec![error]));
+        }
         let refreshing = Box::pin(refresh::run(&self.listings, &self.reconciler, name, kind));
         match self.stop.run_until_cancelled(refreshing).await {
             Some(refreshed) => {
@@ -349,7 +359,7 @@ impl Runner {
         match (&self.entry.kind, target) {
             (&JobKind::Verify { deep }, Target::Stream(entry)) => {
                 let _guard = self.lock_scans(progress).await;
-                let verification = Box::pin(messages::verify::run(cx, entry, deep, self.allows_empty, progress)).await;
+                let verification = Box::pin(messages::verify::run(cx, entry, deep, self.empty, progress)).await;
                 let verification = Box::pin(consumers::verify_backlog(cx, entry, verification, progress)).await;
                 let annotating = Box::pin(annotate(&self.contexts, entry.author, stream_scope(entry), verification));
                 Ok(Output::Verified(annotating.await))
@@ -357,8 +367,7 @@ impl Runner {
             (&JobKind::Verify { deep }, Target::Bucket(entry)) => {
                 let _guard = self.lock_scans(progress).await;
                 let verification =
-                    Box::pin(objects::verify::run(&self.contexts.objects, entry, deep, self.allows_empty, progress))
-                        .await;
+                    Box::pin(objects::verify::run(&self.contexts.objects, entry, deep, self.empty, progress)).await;
                 let annotating = Box::pin(annotate(&self.contexts, entry.author, bucket_scope(entry), verification));
                 Ok(Output::Verified(annotating.await))
             }

@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rhio_api::CommandError;
-use rhio_api::model::{
-    self, Comparison, ConsumerRole, Job, MatchState, MovedConsumer, Pattern, PatternMatch, Verification,
-};
+use rhio_api::model::{self, Comparison, ConsumerRole, Job, MatchState, MovedConsumer, Pattern, Verification};
 use rhio_core::id::PublicKey;
-use rhio_core::patterns::{Match, Report};
+use rhio_core::patterns::{Outcome, PUBLISH_STREAMS, Purpose, Reason, Report};
 use rhio_core::settings::patterns::matches;
 
 use super::report::is_already_active;
@@ -15,7 +13,7 @@ use super::{JobKind, JobPart};
 use crate::messages::consumer_state;
 use crate::router::commands::selection::{Selection, Target};
 use crate::router::contexts::Contexts;
-use crate::router::reconcile::{Reconciled, Reconciler, reports};
+use crate::router::reconcile::{Reconciled, Reconciler};
 use crate::runtime::progress::Progress;
 use crate::status::Diagnostic;
 
@@ -24,12 +22,14 @@ pub type Refreshed = BTreeMap<PublicKey, Result<(), Diagnostic>>;
 
 pub struct Scope {
     pub targets: Vec<Target>,
-    /// Why the targets do not cover the selected patterns. Each fails a job that needs the source, which still runs on
-    /// the targets.
+    /// In a planned move of a site, the other subscriptions to the targets' authors. They have no consumers to move.
+    pub companions: Vec<Target>,
+    /// Why the targets do not cover the selected patterns. Each fails a job that needs the source.
     pub gaps: Vec<String>,
     /// What the selected patterns leave out without failing the job.
     pub notes: Vec<String>,
     pub has_whole_pattern: bool,
+    pub is_of_one_consumer: bool,
 }
 
 impl Scope {
@@ -41,28 +41,8 @@ impl Scope {
         kind: &JobKind,
         refreshed: &Refreshed,
     ) -> Result<Self, CommandError> {
-        let mut scope = reconciler.with_reconciled(|reconciled| {
-            let mut all = Selection::all(contexts, reconciled);
-            if !kind.needs_source() {
-                all.add_retired(reconciled);
-            }
-            let Selection { targets, .. } = if selects_all(name, kind) { all } else { all.named(name)? };
-            let mut scope = Self { targets, gaps: Vec::new(), notes: Vec::new(), has_whole_pattern: false };
-            for (pattern, report) in reconciled.patterns.iter().zip(&reconciled.expansion.reports) {
-                if selects(name, kind, report) {
-                    scope.has_whole_pattern = true;
-                    scope.gaps.extend(gaps(pattern, report, reconciled, refreshed));
-                    scope.notes.extend(notes(pattern, report));
-                }
-            }
-            Ok::<_, CommandError>(scope)
-        })?;
-        scope.targets.retain(|target| match (kind, target) {
-            (JobKind::Verify { .. }, _) => true,
-            (_, Target::Bucket(_)) => false,
-            (JobKind::Prune, Target::Stream(entry)) => entry.stream.starts_with("KV_"),
-            (_, Target::Stream(entry)) => !entry.consumers().is_empty(),
-        });
+        let mut scope =
+            reconciler.with_reconciled(|reconciled| Self::select(contexts, reconciled, name, kind, refreshed))?;
         if scope.targets.is_empty() {
             let gaps = scope.gaps.join("; ");
             return Err(if gaps.is_empty() { inapplicable(kind) } else { CommandError::conflict(gaps) });
@@ -72,6 +52,60 @@ impl Scope {
         if scope.targets.is_empty() {
             let reason = format!("no selected subscription has 'consumers' that match '{consumer}'");
             return Err(CommandError::conflict(reason));
+        }
+        Ok(scope)
+    }
+
+    fn select(
+        contexts: &Contexts,
+        reconciled: &Reconciled,
+        name: &str,
+        kind: &JobKind,
+        refreshed: &Refreshed,
+    ) -> Result<Self, CommandError> {
+        let all = || {
+            let mut all = Selection::all(contexts, reconciled);
+            if !kind.needs_source() {
+                all.add_retired(reconciled);
+            }
+            all
+        };
+        let reports = &reconciled.expansion.reports;
+        let named = if selects_all(name, kind) { all() } else { all().named(name)? };
+        let named: BTreeSet<&str> = named.targets.iter().map(|target| target.status().id()).collect();
+        let standbys: Vec<_> = reports.iter().filter(|it| it.is_standby() && selects(name, kind, it)).collect();
+        let is_selected = |target: &Target| {
+            named.contains(target.status().id()) || standbys.iter().any(|report| stands_in(target, report))
+        };
+        let (targets, mut companions): (Vec<_>, Vec<_>) =
+            all().targets.into_iter().partition(|target| is_selected(target) && applies_to(kind, target));
+        let authors: BTreeSet<PublicKey> = targets.iter().map(Target::author).collect();
+        let is_site_move = moves_site(name, kind, reports);
+        companions.retain(|it| is_site_move && authors.contains(&it.author()) && !it.status().is_collection());
+
+        let mut scope = Self {
+            targets,
+            companions,
+            gaps: Vec::new(),
+            notes: Vec::new(),
+            has_whole_pattern: false,
+            is_of_one_consumer: kind.consumer().is_some(),
+        };
+        let purpose = if kind.is_scan() { Purpose::Verify } else { Purpose::Move };
+        for (pattern, report) in reconciled.patterns.iter().zip(reports) {
+            if selects(name, kind, report) {
+                scope.has_whole_pattern = true;
+                scope.gaps.extend(gaps(pattern, report, purpose, reconciled, refreshed));
+                scope.notes.extend(notes(pattern, report, purpose));
+                if scope.gaps.is_empty() && pattern.in_state(MatchState::Matched).next().is_none() {
+                    scope.gaps.push(format!("pattern '{}' matches nothing", pattern.name));
+                }
+            } else if is_site_move && report.listings.iter().any(|(author, _)| authors.contains(author)) {
+                scope.gaps.extend(gaps(pattern, report, purpose, reconciled, refreshed));
+            }
+        }
+        if matches!(kind, JobKind::Demote { .. }) && !standbys.is_empty() {
+            scope.notes.extend(left_active(reconciled, &standbys, &scope.targets));
         }
         Ok(scope)
     }
@@ -166,6 +200,44 @@ fn selects_all(name: &str, kind: &JobKind) -> bool {
     name == "*" && !kind.is_scan()
 }
 
+fn applies_to(kind: &JobKind, target: &Target) -> bool {
+    match (kind, target) {
+        (JobKind::Verify { .. }, _) => true,
+        (_, Target::Bucket(_)) => false,
+        (JobKind::Prune, Target::Stream(entry)) => entry.stream.starts_with("KV_"),
+        (_, Target::Stream(entry)) => !entry.consumers().is_empty(),
+    }
+}
+
+/// Whether an entry with an exact name replicates a stream that a pattern selects.
+fn stands_in(target: &Target, report: &Report) -> bool {
+    let Target::Stream(entry) = target else { return false };
+    !entry.consumers().is_empty()
+        && report.matches.iter().any(|found| {
+            found.outcome == Outcome::Skipped(Reason::OtherEntry)
+                && found.author == Some(entry.author)
+                && entry.source_stream.as_ref() == Some(&found.source)
+        })
+}
+
+/// Names the local streams that these patterns match but have no entry for, so that a demotion cannot reach them.
+fn left_active(reconciled: &Reconciled, standbys: &[&Report], targets: &[Target]) -> Option<String> {
+    let reached: BTreeSet<String> = targets.iter().map(Target::destination).collect();
+    let published = reconciled.expansion.reports.iter().filter(|report| report.section == PUBLISH_STREAMS);
+    let mut names: BTreeSet<&str> = published.flat_map(|report| &report.matches).map(|it| it.source.as_str()).collect();
+    names.retain(|name| !reached.contains(*name) && standbys.iter().any(|report| matches(&report.selects, name)));
+    let first = names.first()?;
+    let more = if names.len() > 1 { format!(" (and {} more)", names.len() - 1) } else { String::new() };
+    Some(format!("the other site replicates no copy of stream '{first}'{more} back, so its consumers stay active"))
+}
+
+/// Whether it is a planned move of all consumers, which needs all that their authors publish to this node.
+pub fn moves_site(name: &str, kind: &JobKind, reports: &[Report]) -> bool {
+    matches!(kind, JobKind::Promote { force: false, consumer: None, .. })
+        && (selects_all(name, kind)
+            || reports.iter().any(|report| report.selects == "*" && selects(name, kind, report)))
+}
+
 /// Whether a job covers a pattern as a whole.
 pub fn selects(name: &str, kind: &JobKind, report: &Report) -> bool {
     report.node.is_some()
@@ -173,31 +245,35 @@ pub fn selects(name: &str, kind: &JobKind, report: &Report) -> bool {
         && (kind.is_scan() || !report.consumers.is_empty())
 }
 
-fn notes(pattern: &Pattern, report: &Report) -> Vec<String> {
-    // The gap of an omission already refers to the skipped sources.
-    let skipped = summarize(pattern, MatchState::Skipped).filter(|_| !report.matches.iter().any(Match::is_omitted));
-    [skipped, summarize(pattern, MatchState::Gone)].into_iter().flatten().collect()
+fn notes(pattern: &Pattern, report: &Report, purpose: Purpose) -> Vec<String> {
+    let gaps: BTreeSet<&String> = report.gaps_for(purpose).map(|gap| &gap.source).collect();
+    let summaries = [MatchState::Skipped, MatchState::Gone].map(|state| summarize(pattern, state, &gaps));
+    let warnings = report.warnings.iter().map(|warning| format!("pattern '{}': {warning}", pattern.name));
+    summaries.into_iter().flatten().chain(warnings).collect()
 }
 
-fn gaps(pattern: &Pattern, report: &Report, reconciled: &Reconciled, refreshed: &Refreshed) -> Vec<String> {
+/// The gaps of a pattern, which include that its list is not current.
+fn gaps(
+    pattern: &Pattern,
+    report: &Report,
+    purpose: Purpose,
+    reconciled: &Reconciled,
+    refreshed: &Refreshed,
+) -> Vec<String> {
     let name = &pattern.name;
-    let mut gaps = Vec::from_iter(summarize(pattern, MatchState::Refused));
-    let omissions = reports::omissions(report, PatternMatch::summary);
-    gaps.extend(omissions.map(|omissions| format!("pattern '{name}' is {omissions}")));
+    let mut gaps: Vec<String> = report.gaps_for(purpose).map(|gap| format!("pattern '{name}': {gap}")).collect();
     let failure = report.listings.iter().find_map(|it| refreshed.get(&it.0)?.as_ref().err());
     if let Some(reason) = failure.map(Diagnostic::to_string).or_else(|| pattern.error.clone()) {
         gaps.push(format!("pattern '{name}' is not current, so its list may be incomplete: {reason}"));
-    } else if gaps.is_empty() && pattern.in_state(MatchState::Matched).next().is_none() {
-        gaps.push(format!("pattern '{name}' matches nothing"));
     }
     let blocked = reconciled.placeholders.iter().find(|entry| entry.status.pattern().as_ref() == Some(name));
     gaps.extend(blocked.map(|entry| format!("pattern '{name}': the {} is not running", entry.status.name())));
     gaps
 }
 
-/// The first match in a state, and the number of further ones.
-fn summarize(pattern: &Pattern, state: MatchState) -> Option<String> {
-    let mut found = pattern.in_state(state);
+/// The first match in a state that is no gap, and the number of further ones.
+fn summarize(pattern: &Pattern, state: MatchState, gaps: &BTreeSet<&String>) -> Option<String> {
+    let mut found = pattern.in_state(state).filter(|found| !gaps.contains(&found.source));
     let first = format!("pattern '{}': {} {}", pattern.name, state.as_str(), found.next()?.summary());
     Some(match found.count() {
         0 => first,

@@ -121,6 +121,7 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
         subscriptions::add_bucket(&mut builder, &entry);
     }
     let mut status = builder.status;
+    patterns::mark_unready(&mut status.subscriptions, reconciled);
     for (pattern, conditions) in &builder.by_pattern {
         let summaries = summarize(conditions.iter()).into_iter();
         status.conditions.extend(summaries.map(|summary| (format!("pattern '{pattern}'"), summary)));

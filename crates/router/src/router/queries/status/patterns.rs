@@ -1,7 +1,7 @@
 //! Builds the API's status of each pattern.
 
-use rhio_api::model::Pattern;
-use rhio_core::patterns::Report;
+use rhio_api::model::{Pattern, Subscription};
+use rhio_core::patterns::{Purpose, Report};
 
 use crate::messages::{Context, consumer_state};
 use crate::router::reconcile::Reconciled;
@@ -12,6 +12,15 @@ pub(super) fn list(cx: &Context, reconciled: &Reconciled) -> Vec<Pattern> {
         pattern.warnings.extend(unmatched_consumers(cx, report));
     }
     patterns
+}
+
+/// A site with a gap cannot take over, even if each of its consumers is ready.
+pub(super) fn mark_unready(subscriptions: &mut [Subscription], reconciled: &Reconciled) {
+    for report in reconciled.expansion.reports.iter().filter(|it| it.gaps_for(Purpose::Move).next().is_some()) {
+        for entry in subscriptions.iter_mut().filter(|entry| entry.pattern.as_ref() == Some(&report.name)) {
+            entry.standby_ready = entry.standby_ready.map(|_| false);
+        }
+    }
 }
 
 /// Reports the names in `consumers` that match nothing in any of the pattern's streams.

@@ -1,0 +1,126 @@
+//! Gathers the evidence that a subscription's destination can stand in for its source in a planned move. The rules are
+//! in [`rhio_core::readiness`]. Each function fails with the gap that it finds.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use rhio_api::model::{Comparison as Outcome, Verification};
+use rhio_core::readiness::contents::{Pair, Side};
+use rhio_core::readiness::settings::{Comparison, CopyAt, Coverage};
+use rhio_core::shell;
+use rhio_nats::listing;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::description::{DescribedStream, Summary};
+use super::summary::{self, origin_time};
+use super::{Context, Subscription, describe, verify};
+use crate::replication::verify::Empty;
+use crate::runtime::clock::now_nanos;
+use crate::runtime::progress::Progress;
+
+/// How often the sizes are compared before a difference counts. Writes and expiries can be in flight.
+const ATTEMPTS: usize = 3;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Waits for the messages that the source holds now, and returns its streams as they were then.
+pub async fn catch_up(cx: &Context, subscription: &Subscription) -> Result<Vec<DescribedStream>> {
+    let deadline = Instant::now() + REPLICATION_TIMEOUT;
+    loop {
+        let description = Box::pin(describe::fetch_summaries(cx, subscription)).await?;
+        if describe::wait_until_applied(subscription, &description, deadline).await {
+            return Ok(description.streams);
+        }
+        ensure!(!subscription.control.is_paused(), "the subscription is paused and lacks messages");
+        ensure!(Instant::now() < deadline, "the subscription is still replicating; repeat the command");
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+/// For a subscription by subject. A pattern compares the settings of whole streams itself.
+pub async fn compare_settings(cx: &Context, subscription: &Subscription) -> Result<()> {
+    let description = Box::pin(describe::fetch_summaries(cx, subscription)).await?;
+    let mut local = listing::settings(&cx.client, &subscription.stream).await?;
+    let create = subscription.create();
+    create.iter().for_each(|create| local.mark_overridden(create));
+    let coverage = if create.is_some() { Coverage::CreatedForSubjects } else { Coverage::Subjects };
+    // A release before 0.6 sends no summary.
+    for Summary { settings: source, .. } in description.streams.iter().filter_map(|stream| stream.summary.as_ref()) {
+        let differences = Comparison { source, local: &local, copy_at: CopyAt::Unknown, coverage }.differences();
+        ensure!(differences.is_empty(), "stream '{}' differs from its source: {differences}", subscription.stream);
+    }
+    Ok(())
+}
+
+/// For a whole stream. `scans` admits one comparison of all messages at a time, which bounds their memory.
+pub async fn compare_contents(
+    cx: &Context,
+    subscription: &Subscription,
+    scans: &Mutex<()>,
+    progress: &Progress,
+) -> Result<()> {
+    let name = &subscription.stream;
+    let mut imbalance = None;
+    let mut is_proven = false;
+    for attempt in 1..=ATTEMPTS {
+        let source = summary_in(catch_up(cx, subscription).await?)?;
+        let local = Box::pin(summary::of_whole_stream(cx, name)).await?;
+        let pair = Pair {
+            source: side(&source)?,
+            local: side(&local)?,
+            copy_at: if subscription.create().is_some() { CopyAt::Here } else { CopyAt::Source },
+            is_store: name.starts_with("KV_") || name.starts_with("OBJ_"),
+        };
+        is_proven = match pair.expected_start() {
+            Some(seq) => origin_time(cx, name, seq).await? == pair.source.contents.first_time,
+            None => false,
+        };
+        imbalance = pair.imbalance(now_nanos());
+        if imbalance.is_none() {
+            break;
+        }
+        // The sizes of a stream that is being written say nothing.
+        let later = summary_in(Box::pin(describe::fetch_summaries(cx, subscription)).await?.streams)?;
+        if later.contents != source.contents {
+            imbalance = None;
+        } else if attempt < ATTEMPTS {
+            sleep(RETRY_DELAY).await;
+        }
+    }
+    if !is_proven {
+        let _scan = scans.lock().await;
+        require_equal(&Box::pin(verify::run(cx, subscription, false, Empty::IsEqual, progress)).await)?;
+    }
+    imbalance.map_or(Ok(()), |imbalance| bail!("the messages of stream '{name}' differ: {imbalance}"))
+}
+
+/// Fails unless a comparison has found a stream or bucket equal to its source.
+pub fn require_equal(found: &Verification) -> Result<()> {
+    let example = found.differences.first().and_then(|difference| difference.name.as_ref());
+    match found.result {
+        Outcome::Equal => Ok(()),
+        Outcome::Unknown => {
+            bail!("it cannot be compared with its source: {}", found.reason.as_deref().unwrap_or_default())
+        }
+        Outcome::Different => bail!(
+            "it differs from its source ({} missing, {} extra, {} altered, {} out of order){}; for the list, run: rhio \
+             verify {}",
+            found.missing,
+            found.extra,
+            found.altered,
+            found.out_of_order,
+            example.map(|name| format!(", first at '{name}'")).unwrap_or_default(),
+            shell::operand(&found.subscription)
+        ),
+    }
+}
+
+fn summary_in(mut streams: Vec<DescribedStream>) -> Result<Summary> {
+    streams.pop().and_then(|stream| stream.summary).context("the author's release cannot summarize it; upgrade it")
+}
+
+fn side(summary: &Summary) -> Result<Side<'_>> {
+    let contents = summary.contents.context("the author does not publish it whole")?;
+    Ok(Side { contents, settings: &summary.settings })
+}
