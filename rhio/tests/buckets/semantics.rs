@@ -9,6 +9,8 @@ use common::{SOON, counted, finish, start};
 use testkit::{Cluster, Headers, eventually};
 use time::format_description::well_known::Rfc2822;
 
+mod renames;
+
 async fn an_overwrite_arrives(kind: Kind) {
     let (mut a, mut b) = bucket_pair(kind).await;
     put(&a, "out", "k", "first").await;

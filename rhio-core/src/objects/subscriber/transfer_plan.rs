@@ -352,6 +352,7 @@ impl TransferPlan {
                 self.prune(slot);
             }
         }
+        self.find_all_moved();
     }
 
     /// Reports what the received entries lack. Deletes wait for further entries, which may copy their objects.

@@ -26,20 +26,23 @@ pub struct UnconfirmedDeletes {
 
 impl TransferPlan {
     /// The pending deletes, if they need a confirmation: together with those applied in the minute before, they are more than
-    /// [`MASS_DELETE_THRESHOLD`] and more than a fifth of the objects. A restart forgets what was confirmed.
+    /// [`MASS_DELETE_THRESHOLD`] and more than a fifth of the objects. The deletes of renamed objects do not count. A restart
+    /// forgets what was confirmed.
     pub fn deletes_held(&self) -> Option<UnconfirmedDeletes> {
         let count = self.unconfirmed;
         let of = self.stored_objects();
-        if count == 0 {
+        let lost = count.saturating_sub(self.renames.moved.len());
+        if lost == 0 {
             return None;
         }
         let applied = self.recent_deletes.count();
-        is_mass_delete(count + applied, of + applied).then_some(UnconfirmedDeletes { count, of })
+        is_mass_delete(lost + applied, of + applied).then_some(UnconfirmedDeletes { count, of })
     }
 
     /// Confirms the deletes that are pending now. Later ones are counted separately.
     pub fn confirm_deletes(&mut self) {
         self.recent_deletes.clear();
+        self.renames.moved.clear();
         if std::mem::take(&mut self.unconfirmed) == 0 {
             return;
         }

@@ -1,5 +1,8 @@
 //! A rename is a put and a delete, in either order. The deleted object is the source of a local copy, so it is removed after
 //! the copy, and remembered if it is kept.
+//!
+//! Its delete loses no content, and so is no part of a mass delete. That follows from the rows with this content alone, so a
+//! restart finds the same renames.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,12 +10,15 @@ use super::TransferPlan;
 use super::state::{Change, ChangeKind, Object};
 use crate::id::BlobHash;
 use crate::object::ObjectKey;
+use crate::objects::ObjectVersion;
 use crate::objects::index::{Index, ObjectTable, Row, Set, TableState, hash_prefix, repr, tables};
 
 /// The most kept objects that are remembered. Beyond that, each replaces an arbitrary one.
 const MAX_KEPT: usize = 100_000;
 /// How many objects with the same content are examined for one put. One source is enough.
 const MAX_CANDIDATES: usize = 16;
+/// Content that is stored under more keys than this is too common to show a rename.
+const MAX_IDENTICAL: usize = 32;
 
 /// The content of an object that the author has deleted and the destination keeps.
 #[derive(Debug, Serialize, Deserialize)]
@@ -20,13 +26,22 @@ struct Kept(#[serde(with = "repr")] BlobHash);
 
 impl Row for Kept {}
 
-/// All by the prefix of the content's hash.
+/// An object whose delete is not confirmed.
+struct Deleted {
+    slot: usize,
+    /// `None` if its last put is in an older epoch.
+    put_entry: Option<u64>,
+    awaits_copy: bool,
+}
+
 #[derive(Debug)]
 pub struct Renames {
-    /// Puts whose content is stored under another key, until their first attempt ends.
+    /// Puts whose content is stored under another key, until their first attempt ends. By the prefix of the content's hash.
     copies: Set<(u64, usize)>,
     /// Deletes that wait for one of those. A slot may have another change by now.
     sources: Set<(u64, usize)>,
+    /// The slots of the unconfirmed deletes that are part of a rename.
+    pub moved: Set<usize>,
     /// The latest key for each content.
     kept: ObjectTable<Kept>,
 }
@@ -38,7 +53,7 @@ impl Renames {
 
     pub fn restore(index: &Index, state: TableState) -> Self {
         let kept = ObjectTable::restore(index, tables::KEPT, state);
-        Self { copies: Set::scratch(index), sources: Set::scratch(index), kept }
+        Self { copies: Set::scratch(index), sources: Set::scratch(index), moved: Set::scratch(index), kept }
     }
 
     #[cfg(feature = "unstable")]
@@ -121,9 +136,67 @@ impl TransferPlan {
         }
     }
 
+    /// Repeats [`find_moved`](Self::find_moved) for every pending delete.
+    pub(super) fn find_all_moved(&mut self) {
+        if self.unconfirmed == 0 {
+            return;
+        }
+        self.for_each_busy(|plan, slot| {
+            if plan.change(slot).is_some_and(Change::is_delete) {
+                plan.find_moved_for(slot);
+            }
+        });
+    }
+
+    /// Repeats [`find_moved`](Self::find_moved) for the content that a slot has, and for the content that it is to get.
+    pub(super) fn find_moved_for(&mut self, slot: usize) {
+        let Some((_, object)) = self.objects.get(slot) else { return };
+        let wanted = match object.change().map(|change| &change.kind) {
+            Some(ChangeKind::Put(version)) => Some(version),
+            _ => None,
+        };
+        let hashes = [object.counted(), wanted].map(|version| version.map(ObjectVersion::hash));
+        hashes.iter().flatten().for_each(|hash| self.find_moved(hash));
+    }
+
+    /// Decides which of the deletes of this content are renames. Each of them needs a newer key of its own, which has the
+    /// content or is about to copy it.
+    pub(super) fn find_moved(&mut self, hash: &BlobHash) {
+        if self.unconfirmed == 0 || self.replaying {
+            return;
+        }
+        let mut deletes = Vec::new();
+        let mut remaining = Vec::new();
+        let mut identical = 0;
+        for row in self.objects.candidates(hash).take(MAX_IDENTICAL + 1) {
+            identical += 1;
+            let object = &row.value;
+            if object.counted().is_none_or(|stored| stored.hash() != *hash) {
+                continue;
+            }
+            match object.change() {
+                Some(change) if change.is_delete() && !change.confirmed => {
+                    deletes.push(Deleted { slot: row.slot, put_entry: object.entry, awaits_copy: change.is_gated });
+                }
+                None if object.epoch == self.epoch && object.is_certain(false) => remaining.push(object.entry),
+                _ => {}
+            }
+        }
+        let copies = self.renames.copies.group(hash_prefix(hash)).take(deletes.len()).count();
+        for delete in &deletes {
+            let newer = remaining.iter().filter(|entry| **entry > delete.put_entry).count();
+            let expected = if delete.awaits_copy { copies } else { 0 };
+            if identical <= MAX_IDENTICAL && newer + expected >= deletes.len() {
+                self.renames.moved.insert(delete.slot);
+            } else {
+                self.renames.moved.remove(&delete.slot);
+            }
+        }
+    }
+
     /// A put has been attempted or withdrawn. Even after a failure its sources go: the bucket may need their space.
-    pub(super) fn unpair(&mut self, slot: usize, hash: &BlobHash) {
-        let hash = hash_prefix(hash);
+    pub(super) fn unpair(&mut self, slot: usize, content: &BlobHash) {
+        let hash = hash_prefix(content);
         if !self.renames.copies.remove(&(hash, slot)) {
             return;
         }
@@ -136,5 +209,6 @@ impl TransferPlan {
                 self.enqueue(source);
             }
         }
+        self.find_moved(content);
     }
 }

@@ -31,6 +31,7 @@ impl TransferPlan {
         });
         // An interrupted copy needs its source again.
         aborted.into_iter().for_each(|slot| self.pair(slot));
+        self.find_all_moved();
     }
 
     /// Whether a `_SUCCESS` may have been deleted and written again. A process that starts from an earlier checkpoint

@@ -64,6 +64,7 @@ impl TransferPlan {
         let Some((slot, in_flight)) = self.take_current(key, entry, outcome == Outcome::Done) else { return };
         self.mark_seen(slot);
         self.clear_refusal(slot, outcome == Outcome::Done);
+        let is_moved = self.renames.moved.contains(&slot);
         match (in_flight.version, outcome) {
             (Some(stored), Outcome::Done) => self.set_stored(slot, Some(stored), Certainty::Certain),
             // The key no longer holds a copy of the author's object.
@@ -77,9 +78,10 @@ impl TransferPlan {
         } else if self.was_rewritten(slot) {
             self.advance(slot);
             self.retry(slot, 0, |_| ());
-        } else if self.settle_change(slot).is_some_and(|change| change.is_delete() && !change.confirmed) {
+        } else if self.settle_change(slot).is_some_and(|change| change.is_delete() && !change.confirmed && !is_moved) {
             self.recent_deletes.add();
         }
+        self.find_moved_for(slot);
         self.prune_horizon(slot);
         self.prune(slot);
         if let Some((entry, put)) = self.withdrawals.take_successor(key) {

@@ -351,6 +351,7 @@ impl TransferPlan {
         object.work.get_or_insert_default().change = Some(change);
         self.enqueue(slot);
         self.pair(slot);
+        self.find_moved_for(slot);
     }
 
     /// Queues a key's change, unless it is gated or a task is in flight.
@@ -388,6 +389,7 @@ impl TransferPlan {
             ChangeKind::Delete => {
                 self.lag.removals -= 1;
                 self.unconfirmed -= usize::from(!change.confirmed);
+                self.renames.moved.remove(&slot);
             }
             ChangeKind::Unread(size, _) => {
                 self.unreadable.remove(&slot);

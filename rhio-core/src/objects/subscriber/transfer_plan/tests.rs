@@ -9,6 +9,7 @@ mod epochs;
 mod expectation;
 mod pipelines;
 mod refused;
+mod renames;
 mod restart;
 #[cfg(feature = "unstable")]
 mod screening;

@@ -101,6 +101,9 @@ impl TransferPlan {
         let Some(change) = change.filter(|change| change.is_delete()) else { return false };
         // The marker returns, so its delete is no part of a mass delete.
         self.unconfirmed -= usize::from(!std::mem::replace(&mut change.confirmed, true));
+        if let Some(slot) = slot {
+            self.renames.moved.remove(&slot);
+        }
         self.withdrawals.successors.insert(put.key.clone(), (index, put.clone()));
         true
     }
