@@ -1,4 +1,4 @@
-//! Places where tests kill the process. Release builds have none.
+//! Places where tests kill or stall the process. Release builds have none.
 //!
 //! `RHIO_FAILPOINTS=name:3,other:1` kills the process, as `kill -9` would, when it passes `name` for the third time or
 //! `other` for the first. `name:3:panic` panics there instead.
@@ -28,6 +28,24 @@ pub fn live_setting(name: &str) -> Option<i64> {
 pub fn live_setting(_name: &str) -> Option<i64> {
     None
 }
+
+/// Blocks the thread, as a slow disk would, while the file that this variable names exists. Writes `stalled` into it, so
+/// that a test can wait for that.
+#[cfg(debug_assertions)]
+pub fn stall(name: &str) {
+    use std::io::Write;
+
+    let Some(path) = std::env::var_os(name) else { return };
+    let Ok(mut file) = std::fs::File::options().write(true).open(&path) else { return };
+    let _ = file.write_all(b"stalled");
+    while std::fs::exists(&path).unwrap_or(false) {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+}
+
+/// Blocks when asked to: never in a release build.
+#[cfg(not(debug_assertions))]
+pub fn stall(_name: &str) {}
 
 /// Dies here when asked to.
 #[cfg(debug_assertions)]

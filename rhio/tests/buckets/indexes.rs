@@ -11,6 +11,8 @@ use testkit::{Cluster, LogEvent, eventually};
 
 use crate::failures::Mount;
 
+mod slow_disk;
+
 fn index_dir(cluster: &Cluster) -> PathBuf {
     Path::new(cluster.rhio.config.blobs_dir.as_ref().unwrap()).join("index")
 }

@@ -16,6 +16,7 @@ use rhio_nats::state::StateStore;
 use tokio::sync::{Mutex, watch};
 
 use super::blob_requests::BlobRequests;
+use super::inventory_counts::InventoryCounts;
 use super::partial_readers::PartialReaders;
 use super::publication::BucketPublication;
 use super::shard_copies::ShardCopies;
@@ -62,6 +63,7 @@ impl Context {
 pub struct Registry {
     publications: watch::Sender<Vec<Arc<BucketPublication>>>,
     subscriptions: watch::Sender<Vec<Arc<BucketSubscription>>>,
+    pub counts: InventoryCounts,
     /// Held while a subscription selects the numbered slot under which its checkpoints are stored.
     pub slots: Mutex<()>,
     /// Held while a subscription creates its bucket.

@@ -18,6 +18,7 @@ pub mod forwarder;
 pub mod import;
 pub mod index;
 pub mod integrity;
+pub mod inventory_counts;
 pub mod partial_readers;
 pub mod publication;
 pub mod publisher;

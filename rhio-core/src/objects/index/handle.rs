@@ -5,7 +5,7 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -23,8 +23,12 @@ const CACHE_ROWS: usize = 4096;
 /// A scan reads batches of growing size, because most callers want only the first record.
 const MAX_BATCH: usize = 256;
 
+/// Runs a closure that may block its thread for long.
+pub type RunBlocking = fn(&mut dyn FnMut());
+
 struct Shared {
     store: Mutex<Box<dyn Store>>,
+    run_blocking: RunBlocking,
     failure: OnceLock<StoreError>,
     cache_rows: usize,
     next_spilled: AtomicU32,
@@ -53,10 +57,21 @@ impl Index {
         Self::with_cache_rows(store, CACHE_ROWS)
     }
 
+    /// For a store that may wait for a disk. Other threads wait for their turn within `run_blocking`.
+    #[cfg(feature = "unstable")]
+    pub fn on_disk(store: Box<dyn Store>, run_blocking: RunBlocking) -> Self {
+        Self::with_settings(store, CACHE_ROWS, run_blocking)
+    }
+
     /// With a small cache, a test reaches the store with few objects.
     pub fn with_cache_rows(store: Box<dyn Store>, cache_rows: usize) -> Self {
+        Self::with_settings(store, cache_rows, |wait| wait())
+    }
+
+    fn with_settings(store: Box<dyn Store>, cache_rows: usize, run_blocking: RunBlocking) -> Self {
         Self(Arc::new(Shared {
             store: Mutex::new(store),
+            run_blocking,
             failure: OnceLock::new(),
             cache_rows,
             next_spilled: AtomicU32::new(tables::FIRST_SPILLED),
@@ -94,8 +109,17 @@ impl Index {
         self.0.next_spilled.fetch_add(count, Ordering::Relaxed)
     }
 
+    fn lock(&self) -> MutexGuard<'_, Box<dyn Store>> {
+        let lock = || self.0.store.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut store = self.0.store.try_lock().ok();
+        if store.is_none() {
+            (self.0.run_blocking)(&mut || store = Some(lock()));
+        }
+        store.unwrap_or_else(lock)
+    }
+
     fn call<T: Default>(&self, call: impl FnOnce(&mut dyn Store) -> Result<T, StoreError>) -> T {
-        let mut store = self.0.store.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut store = self.lock();
         if self.is_failed() {
             return T::default();
         }

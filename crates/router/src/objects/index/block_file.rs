@@ -190,7 +190,7 @@ impl BlockFile {
 
     fn sync(&self) -> Result<(), StoreError> {
         if self.is_durable.load(Relaxed) && self.needs_sync.swap(false, Relaxed) {
-            blocking(|| self.file.file.sync_data()).map_err(|error| self.file.unavailable(&error))?;
+            self.file.file.sync_data().map_err(|error| self.file.unavailable(&error))?;
         }
         Ok(())
     }
@@ -210,17 +210,24 @@ fn position(block: u64) -> u64 {
 pub(super) struct Backend(pub Arc<BlockFile>);
 
 impl Backend {
+    fn check_open(&self) -> Result<(), BackendError> {
+        if self.0.is_frozen.load(Relaxed) { Err(io::Error::other("the index is closed").into()) } else { Ok(()) }
+    }
+
+    /// Any read or write may wait for the disk, as a sync does.
     fn access<T>(&self, action: impl FnOnce(&BlockFile) -> Result<T, StoreError>) -> Result<T, BackendError> {
-        if self.0.is_frozen.load(Relaxed) {
-            return Err(io::Error::other("the index is closed").into());
-        }
-        action(&self.0).map_err(|error| io::Error::other(self.0.failure.get_or_init(|| error).clone()).into())
+        self.check_open()?;
+        let result = blocking(|| {
+            failpoint::stall("RHIO_TEST_INDEX_STALL_FILE");
+            action(&self.0)
+        });
+        result.map_err(|error| io::Error::other(self.0.failure.get_or_init(|| error).clone()).into())
     }
 }
 
 impl StorageBackend for Backend {
     fn len(&self) -> Result<u64, BackendError> {
-        self.access(|file| Ok(file.len.load(Relaxed)))
+        self.check_open().map(|()| self.0.len.load(Relaxed))
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {

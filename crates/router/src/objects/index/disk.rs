@@ -94,7 +94,7 @@ impl DiskStore {
     }
 
     fn unlink_on_error<T>(&mut self, action: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
-        action(self).inspect_err(|_| self.file.file.unlink())
+        action(self).inspect_err(|_| blocking(|| self.file.file.unlink()))
     }
 
     fn with<T>(&mut self, action: impl FnOnce(&mut Session) -> Result<T, redb::Error>) -> Result<T, StoreError> {

@@ -130,17 +130,17 @@ impl EntryIndex {
     /// The saved index, as of its last commit. `None` if there is none, it is unusable, or it is still open. If another
     /// worker has it open, this first waits for that one to stop.
     pub fn open(&self) -> Option<Index> {
-        self.open_store().map(Index::new)
+        self.open_store().map(index_of)
     }
 
     /// An empty index, which replaces the saved one. Handles to that one keep working.
     pub fn create(&self) -> Index {
-        Index::new(self.create_store())
+        index_of(self.create_store())
     }
 
     /// An empty index that is never opened again.
     pub fn scratch(&self) -> Index {
-        Index::new(self.scratch_store())
+        index_of(self.scratch_store())
     }
 
     pub(super) fn open_store(&self) -> Option<Box<dyn Store>> {
@@ -212,6 +212,10 @@ impl EntryIndex {
             self.state.lock().on_failure(error);
         }
     }
+}
+
+fn index_of(store: Box<dyn Store>) -> Index {
+    Index::on_disk(store, |wait| blocking(wait))
 }
 
 impl Observer for EntryIndex {

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use futures_util::{StreamExt, stream};
 use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::bucket::{Bucket, Listed, Page, Unfit};
@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use crate::objects::bucket::origin_hash;
 use crate::objects::bucket::probe::is_probe;
 use crate::objects::context::Context;
+use crate::objects::inventory_counts::Counts;
 use crate::objects::publication::{BucketPublication, CatalogEnd};
 use crate::objects::writer::inspect::has_content;
 use crate::replication::receipts::audit::Audits;
@@ -376,10 +377,11 @@ impl BucketWait {
 /// What `nodes` lack of a whole publication, by counting. A receipt has exactly the current objects at its head, so the
 /// counts are exact once that is the catalog's head, and otherwise estimates.
 pub async fn lacking(cx: &Context, publication: &BucketPublication, nodes: &[PublicKey]) -> Result<MissingItems> {
-    let view = publication.view().borrow().clone().context("the publication is not active")?;
+    let snapshot = cx.registry.counts.get(publication);
+    ensure!(!snapshot.is_outdated(), "the bucket's index is busy, or waiting for its disk");
+    let view = snapshot.view.context("the publication is not active")?;
     let pending = view.pending.context("the bucket has not been listed yet")?;
-    let counts = |inventory: &Inventory| (inventory.len() as u64, inventory.unread() as u64);
-    let (objects, unread) = publication.read_inventory(counts).context(LOADING)?;
+    let Counts { objects, unread, .. } = snapshot.counts.context(LOADING)?;
     // `false` says that the log is not closed. In the tally, the node index `None` stands for every node.
     let receipts = ChainCheck::default().receipts(&cx.replication, view.log, view.head, false, |_| true).await?;
     let mut tally = MissingItems::default();

@@ -12,7 +12,7 @@ use rhio_core::objects::subscriber::transfer_plan::{Outcome, Task, TransferPlan}
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use crate::objects::failures::{MAX_FAILURES, ObjectFailures};
+use crate::objects::failures::{MAX_FAILURES, ObjectFailure, ObjectFailures};
 use crate::objects::subscription::BucketSubscription;
 use crate::objects::transfer::error::TransferError;
 use crate::status::Count;
@@ -214,7 +214,12 @@ pub fn apply_entry(subscription: &BucketSubscription, entry: &CatalogEntry, plan
                 let is_unread = subscription.selects(key.as_str()) && plan.unread_reason(&key).is_some();
                 is_unread || plan.wanted(&key).is_some() || plan.failures(&key) > 0 || plan.failure().is_some()
             };
-            failures.retain(|name| name == AT_AUTHOR || ObjectKey::new(name).is_ok_and(is_outstanding));
+            // The status reads the failures, so they are not locked while the plan may wait for its disk.
+            for ObjectFailure { name, .. } in failures.list(None, MAX_FAILURES) {
+                if name != AT_AUTHOR && !ObjectKey::new(name.as_str()).is_ok_and(is_outstanding) {
+                    failures.clear(&name);
+                }
+            }
         }
     }
 }

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use parking_lot::MutexGuard;
 use rhio_core::id::{BlobHash, LogId};
 use rhio_core::log::operation::Head;
 use rhio_core::object::ObjectKey;
@@ -17,7 +18,8 @@ use rhio_core::ranges::Ranges;
 use rhio_nats::state::RecordHandle;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 
-use super::losses::{Keys, Losses};
+use super::losses::Losses;
+use crate::objects::index::blocking;
 
 const QUEUE_LEN: usize = 4;
 
@@ -68,24 +70,43 @@ impl Default for QueryHandle {
     }
 }
 
+/// Forgets the losses whose objects the author has replaced or deleted. It holds no lock while it reads the plan.
+fn forget_replaced(losses: &Losses, plan: &TransferPlan) {
+    let lost = losses.keys.lock().lost.clone();
+    for (key, hash) in lost {
+        let current = plan.live_object(&key).and_then(|object| object.known).map(ObjectVersion::hash);
+        if current != Some(hash) && plan.failure().is_none() {
+            let lost = &mut losses.keys.lock().lost;
+            if lost.get(&key) == Some(&hash) {
+                lost.remove(&key);
+            }
+        }
+    }
+}
+
 impl QueryHandle {
+    /// A query holds this lock while it reads the index.
+    fn parked(&self) -> MutexGuard<'_, Option<CatalogReplica<RecordHandle>>> {
+        self.parked.try_lock().unwrap_or_else(|| blocking(|| self.parked.lock()))
+    }
+
     /// Responds from this catalog until it is taken back. The worker must not hold the receiver.
     pub fn park(&self, catalog: CatalogReplica<RecordHandle>) {
-        *self.parked.lock() = Some(catalog);
+        *self.parked() = Some(catalog);
         self.respond_if_parked();
     }
 
     pub fn is_parked(&self) -> bool {
-        self.parked.lock().is_some()
+        self.parked().is_some()
     }
 
     /// Takes the parked catalog back. Queries wait until the worker responds to them or parks it again.
     pub fn unpark(&self) -> Option<CatalogReplica<RecordHandle>> {
-        self.parked.lock().take()
+        self.parked().take()
     }
 
     fn respond_if_parked(&self) {
-        if let Some(catalog) = &mut *self.parked.lock()
+        if let Some(catalog) = &mut *self.parked()
             && let Ok(mut receiver) = self.receiver.try_lock()
         {
             // After a failure, the other queries wait for the next load.
@@ -145,20 +166,20 @@ impl QueryHandle {
         let query = move |catalog: &mut CatalogReplica<RecordHandle>| {
             let plan = &catalog.plan;
             let log = catalog.copy()?.log();
-            let Keys { lost, further, .. } = &mut *losses.keys.lock();
-            let hash = |object: &LiveObject| object.known.map(ObjectVersion::hash);
             if plan.is_complete() {
-                lost.retain(|key, lost| {
-                    plan.live_object(key).is_some_and(|object| hash(&object) == Some(*lost)) || plan.failure().is_some()
-                });
+                forget_replaced(&losses, plan);
             }
-            let Some(further) = further.of(log) else {
+            let mut keys = losses.keys.lock();
+            let lost = keys.lost.clone();
+            let Some(further) = keys.further.of(log).cloned() else {
                 losses.changed.notify_one();
                 return None;
             };
-            let mut entries = catalog.plan.stored_entries(lost);
+            // The plan may wait for its disk.
+            drop(keys);
+            let mut entries = catalog.plan.stored_entries(&lost);
             if !further.is_empty() {
-                entries = entries.minus(further);
+                entries = entries.minus(&further);
             }
             Some(StoredEntries { log, head: catalog.stored_head()?, entries })
         };

@@ -11,6 +11,7 @@ use rhio_core::subject::Filter;
 
 use crate::messages::publication::Publication;
 use crate::messages::subscription::Subscription;
+use crate::objects::inventory_counts::Snapshot;
 use crate::objects::publication::BucketPublication;
 use crate::objects::subscription::BucketSubscription;
 use crate::replication::notices::format::{Notices, Scope, Skipped};
@@ -69,7 +70,8 @@ pub fn refresh(contexts: &Contexts) {
     let subscriptions = contexts.objects.registry.subscriptions();
     for publication in contexts.objects.registry.publications() {
         let writers = subscriptions.iter().filter(|of| of.bucket.name() == publication.bucket.name());
-        let skipped = of_bucket(&publication, writers.map(|of| &**of));
+        let snapshot = contexts.objects.registry.counts.get(&publication);
+        let skipped = of_bucket(&publication, &snapshot, writers.map(|of| &**of));
         let scope =
             || Scope::Bucket { name: publication.bucket.name().to_owned(), prefix: publication.filter.prefix.clone() };
         let waiting = publication.status.has_outage().then(scope).into_iter().collect();
@@ -124,14 +126,13 @@ fn has_replicated(subscription: &Subscription, local: &Filter) -> bool {
 
 fn of_bucket<'a>(
     publication: &BucketPublication,
+    snapshot: &Snapshot,
     subscriptions: impl Iterator<Item = &'a BucketSubscription>,
 ) -> Vec<Skipped> {
     // `pending` is `None` until the bucket is listed. `unread` counts the objects that could not be read.
-    let is_listed = publication.view().borrow().as_ref().is_some_and(|view| view.pending.is_some());
-    let is_empty = publication.read_inventory(|inventory| {
-        (inventory.foreign_count() > 0).then(|| is_listed && inventory.is_empty() && inventory.unread() == 0)
-    });
-    let Some(is_empty) = is_empty.flatten() else { return Vec::new() };
+    let is_listed = snapshot.view.as_ref().is_some_and(|view| view.pending.is_some());
+    let Some(counts) = snapshot.counts.filter(|counts| counts.foreign > 0) else { return Vec::new() };
+    let is_empty = is_listed && counts.objects == 0 && counts.unread == 0;
     let local = |prefix: String| Scope::Bucket { name: publication.bucket.name().to_owned(), prefix };
     let published = &publication.filter.prefix;
     let whole = local(published.clone());

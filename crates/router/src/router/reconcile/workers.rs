@@ -201,6 +201,7 @@ fn reconcile_objects(cx: &Arc<objects::context::Context>, tasks: &Tasks, gate: &
             (publication.filter, publication.commit_markers) = (entry.filter.clone(), entry.commit_markers.clone());
             update(&publication, entry);
             let publication = Arc::new(publication);
+            tasks.tracker.spawn(cx.registry.counts.follow(Arc::clone(&publication)));
             let worker = objects::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication), requests);
             let issuer = objects::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
             spawn_publisher(tasks, gate, &*publication, worker, issuer);

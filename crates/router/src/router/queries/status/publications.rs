@@ -11,6 +11,7 @@ use rhio_core::peers::grant::Offer;
 
 use super::{BucketStats, Builder, add_failures, expiry, non_empty};
 use crate::messages::publication::Publication;
+use crate::objects::inventory_counts::Snapshot;
 use crate::objects::publication::BucketPublication;
 use crate::status::{Diagnostic, ErrorCode, LogEnd, api};
 
@@ -47,6 +48,8 @@ pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
 pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication) {
     let BucketPublication { status, readership, failures, filter, .. } = publication;
     builder.degrade(status, [status.conditions(), failures.conditions()].concat());
+    let snapshot = builder.contexts.objects.registry.counts.get(publication);
+    let unmatched_prefix = |publication| unmatched_prefix(publication, &snapshot);
     let skipped = builder.notices.of_publication(status.id(), readership);
     let mut notices = builder.add_skip_warnings(status, &skipped);
     notices.extend(unmatched_prefix(publication));
@@ -55,31 +58,28 @@ pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication)
     let cx = &builder.contexts.replication;
     let bucket = publication.bucket.name();
     let grant = cx.grants.get(cx.me, Offer::Bucket(bucket.to_owned()).name());
-    let view = publication.view().borrow().clone();
-    let end = view.as_ref().map(|view| LogEnd {
+    let end = snapshot.view.as_ref().map(|view| LogEnd {
         log: view.log,
         head: view.head,
         total: Totals { messages: view.total.items, bytes: view.total.bytes },
         source: None,
     });
-    let counts = publication.read_inventory(|inventory| {
-        (Totals { messages: inventory.len() as u64, bytes: inventory.bytes() }, inventory.unread() as u64)
-    });
-    let pending = view.and_then(|view| view.pending).filter(|_| counts.is_some());
-    let unreadable = counts.as_ref().map_or(0, |(_, unreadable)| *unreadable);
+    let unpublished = snapshot.unpublished();
+    let pending = unpublished.and(snapshot.view.as_ref()).and_then(|view| view.pending);
     let mut described = model::Publication {
         bucket: Some(bucket.to_owned()),
         prefix: non_empty(&filter.prefix),
         exclude: filter.exclude.patterns().to_vec(),
         position: end.map(api::position),
-        lag: Lag { objects: pending.map(|pending| pending + unreadable), ..size_and_age(pending) },
+        lag: Lag { objects: unpublished, ..size_and_age(pending) },
         readers: builder.readers(readership),
         forwardable_until: grant.and_then(|grant| expiry(grant.statement().until)),
         notices,
         ..api::publication(status, Kind::Bucket, bucket.to_owned())
     };
     add_failures(&mut described.errors, failures);
-    if let Some((objects, _)) = counts {
+    if let Some(counts) = snapshot.counts {
+        let objects = Totals { messages: counts.objects, bytes: counts.bytes };
         builder.status.buckets.insert(described.id.clone(), BucketStats { objects, ..BucketStats::default() });
     }
     builder.status.publications.push(described);
@@ -92,10 +92,11 @@ fn size_and_age(pending: Option<u64>) -> Lag {
 }
 
 /// A notice while the listing of a published prefix is complete and empty.
-fn unmatched_prefix(publication: &BucketPublication) -> Option<Obstacle> {
+fn unmatched_prefix(publication: &BucketPublication, snapshot: &Snapshot) -> Option<Obstacle> {
     let prefix = &publication.filter.prefix;
-    let view = publication.view().borrow().clone().filter(|view| view.pending == Some(0) && !prefix.is_empty())?;
-    if publication.read_inventory(|inventory| inventory.len() + inventory.unread() + inventory.foreign_count())? > 0 {
+    let view = snapshot.view.as_ref().filter(|view| view.pending == Some(0) && !prefix.is_empty())?;
+    let counts = snapshot.counts?;
+    if counts.objects + counts.unread + counts.foreign > 0 {
         return None;
     }
     let message = format!("no published object in bucket '{}' has the prefix '{prefix}'", publication.bucket.name());

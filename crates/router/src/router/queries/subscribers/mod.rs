@@ -87,16 +87,15 @@ impl Published {
         Self { source: Source { logs, unsigned: progress.unsigned(), objects: None }, live: Some(live), ..inactive }
     }
 
-    fn bucket(publication: &BucketPublication) -> Self {
+    fn bucket(cx: &Contexts, publication: &BucketPublication) -> Self {
         let bucket = publication.bucket.name();
         let inactive = Self::new(&publication.status, bucket, &publication.readership);
-        let counts = publication.read_inventory(|inventory| (inventory.len() as u64, inventory.unread() as u64));
-        let view = publication.view().borrow().clone();
-        let Some((view, (objects, unreadable))) = view.zip(counts) else { return inactive };
+        let snapshot = cx.objects.registry.counts.get(publication);
+        let Some((view, counts)) = snapshot.view.as_ref().zip(snapshot.counts) else { return inactive };
         let source = Source {
             logs: vec![Log { id: view.log, head: view.head, items: view.total.items, is_obsolete: false }],
-            unsigned: view.pending.map(|pending| pending + unreadable),
-            objects: Some(objects),
+            unsigned: snapshot.unpublished(),
+            objects: Some(counts.objects),
         };
         Self { source, bucket: Some(bucket.to_owned()), ..inactive }
     }
@@ -131,7 +130,7 @@ impl<'a> Snapshot<'a> {
             }
         }
         let streams = cx.messages.registry.publications().into_iter().map(|entry| Published::stream(&entry));
-        let buckets = cx.objects.registry.publications().into_iter().map(|entry| Published::bucket(&entry));
+        let buckets = cx.objects.registry.publications().into_iter().map(|entry| Published::bucket(cx, &entry));
         Self { cx, publications: streams.chain(buckets).collect(), receipts, signed_at, now: now_millis() }
     }
 
