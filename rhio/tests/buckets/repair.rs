@@ -12,6 +12,8 @@ use common::{SOON, expect_nats_outage, finish, start};
 use serde_json::Value;
 use testkit::{Cluster, LogEvent, eventually};
 
+mod wipes;
+
 /// Puts the same content again, a second later, because S3 times have whole seconds.
 async fn put_again(a: &Cluster, key: &str, bytes: &[u8]) {
     if let Some(weed) = &a.weed {

@@ -48,7 +48,7 @@ use crate::runtime::supervisor::Supervised;
 use crate::status::{Count, EntryStatus};
 use handover::Handover;
 use keys::KeyMap;
-use losses::Losses;
+use losses::{EMPTIED_NOTICE, Losses};
 use pins::Pins;
 use queries::QueryHandle;
 use selection::Selection;
@@ -267,8 +267,9 @@ impl BucketSubscription {
         Candidate::of(self.author, &self.remote, put, is_stored.then(local))
     }
 
+    /// Whether a mass delete awaits confirmation: the author's, or one in the destination.
     pub fn holds_deletes(&self) -> bool {
-        self.snapshot.lock().holds_deletes
+        self.notices.get(EMPTIED_NOTICE).is_some() || self.snapshot.lock().holds_deletes
     }
 
     pub fn catalog(&self) -> Option<LogId> {

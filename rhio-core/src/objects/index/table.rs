@@ -127,6 +127,12 @@ impl<V: Row> ObjectTable<V> {
         self.len
     }
 
+    /// Every slot is below this.
+    #[cfg(feature = "unstable")]
+    pub fn slot_end(&self) -> usize {
+        self.len + self.free.len()
+    }
+
     fn decode(&self, key: impl FnOnce() -> Option<ObjectKey>, record: &[u8]) -> Option<View<'_, V>> {
         let (slot, rest) = self.index.require(postcard::take_from_bytes::<usize>(record).ok())?;
         if let Some(cached) = self.cache.get(&slot) {

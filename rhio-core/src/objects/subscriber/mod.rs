@@ -3,6 +3,9 @@
 #[cfg(feature = "unstable")]
 pub mod churn;
 pub mod concurrency;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+pub mod presence;
 pub mod replica;
 #[cfg(feature = "unstable")]
 pub mod slots;

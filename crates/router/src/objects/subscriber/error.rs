@@ -49,6 +49,8 @@ pub enum SubscribeError {
     /// The pins, the key prefixes that an on-demand subscription stores, have changed.
     #[error("the pins have changed; reloading the subscription's state")]
     Reselected,
+    #[error("the destination bucket has lost its objects; replicating them again")]
+    Wiped,
     #[error("replication stalled for {} s although the peer has more catalog entries; reconnecting", STALL_TIMEOUT.as_secs())]
     Stalled,
 }
@@ -78,6 +80,7 @@ impl From<&SubscribeError> for ErrorCode {
             SubscribeError::Violation(..) => Self::Violation,
             SubscribeError::Write(error) => error.into(),
             SubscribeError::Reload => Self::PrivateKeyInUse,
+            SubscribeError::Wiped => Self::BucketMissing,
             SubscribeError::NoCatalog => Self::PeerUnavailable,
             SubscribeError::Reselected | SubscribeError::Stalled | SubscribeError::PeerTimeout(PeerTimeout) => {
                 Self::NoProgress

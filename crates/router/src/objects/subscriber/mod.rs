@@ -7,6 +7,7 @@ pub mod error;
 mod lost_pins;
 pub mod missing;
 pub mod replicas;
+mod sampler;
 pub mod scheduler;
 mod session;
 pub mod standby;

@@ -428,7 +428,9 @@ impl<'a> Session<'a> {
     }
 
     fn confirm_deletes(&mut self) {
-        let Some(held) = self.catalog.plan.deletes_held() else { return };
+        let Some(held) = self.catalog.plan.deletes_held() else {
+            return self.subscription.losses.confirmed.notify_one();
+        };
         info!(
             parent: self.subscription.status.span(),
             code = "deletes_confirmed",

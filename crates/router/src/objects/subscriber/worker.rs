@@ -26,6 +26,7 @@ use tracing::debug;
 
 use super::checkpoint::{LocalCatalog, bind_generation, open, publish_progress, recover, reset};
 use super::error::{SubscribeError, check_index};
+use super::sampler::Sampler;
 use super::scheduler::abort_obsolete_uploads;
 use super::session::Session;
 use super::{creation, lost_pins, missing, replicas, suspect_lookup};
@@ -54,11 +55,17 @@ pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTask
     Box::pin(async move {
         let replication = Arc::clone(&cx.replication);
         let destination = Arc::new(Destination::new(cx, Arc::clone(&subscription)));
-        let subscriber =
-            BucketSubscriber { subscription, destination: Arc::clone(&destination), generation: Mutex::default() };
+        let sampler = Sampler::new(&destination);
+        let subscriber = BucketSubscriber {
+            subscription,
+            destination: Arc::clone(&destination),
+            generation: Mutex::default(),
+            sampler: &sampler,
+        };
         tokio::select! {
             () = supervisor::run(Subscriber::new(replication, subscriber)) => {}
             never = persist_denials(&destination.cx.state, &destination.subscription.status) => match never {},
+            never = Box::pin(sampler.run()) => match never {},
             never = lost_pins::run(&destination) => match never {},
             never = suspect_lookup::run(&destination) => match never {},
             never = shards::worker::run(&destination, handover_start) => match never {},
@@ -103,14 +110,15 @@ struct Recovered {
     opened: Option<JournalVersion>,
 }
 
-struct BucketSubscriber {
+struct BucketSubscriber<'a> {
     subscription: Arc<BucketSubscription>,
     destination: Arc<Destination>,
     /// The bucket's generation, which changes when it is re-created, as of the last check.
     generation: Mutex<Option<String>>,
+    sampler: &'a Sampler<'a>,
 }
 
-impl BucketSubscriber {
+impl BucketSubscriber<'_> {
     /// Checks the destination bucket. One whose generation differs from the stored one was re-created, so it loses its
     /// checkpoints and counts as missing once.
     async fn check_bucket(&self) -> Result<(), SubscribeError> {
@@ -144,12 +152,21 @@ impl BucketSubscriber {
         load_denial(&destination.cx.state, &subscription.status).await?;
         let is_new = open(destination).await?;
         let mut outcome = self.check_bucket().await;
-        if matches!(outcome, Err(SubscribeError::Bucket(BucketError::Missing(_)) | SubscribeError::NotCreated(_))) {
+        if let Err(SubscribeError::Bucket(_)) = outcome {
+            self.sampler.on_outage();
+        }
+        let is_missing =
+            matches!(outcome, Err(SubscribeError::Bucket(BucketError::Missing(_)) | SubscribeError::NotCreated(_)));
+        if is_missing || self.sampler.is_wiped() {
             reset(destination).await?;
+            self.sampler.on_reset();
         }
         // Reads on demand need the catalog even while the bucket fails.
         let (mut catalog, opened) = recover(destination, is_new).await?;
         subscription.queries.notify();
+        if outcome.is_ok() {
+            outcome = Box::pin(self.sampler.check_recovered(&mut catalog.plan)).await;
+        }
         if outcome.is_ok() {
             outcome = self.abort_uploads(&catalog).await;
         }
@@ -167,7 +184,8 @@ impl BucketSubscriber {
         Ok(Recovered { catalog, opened })
     }
 
-    /// Answers queries until the catalog has to be loaded again: its pins are outdated, or its index has failed.
+    /// Answers queries until the catalog has to be loaded again: its pins are outdated, its index has failed, or the
+    /// bucket was wiped.
     async fn respond(&self, catalog: &mut LocalCatalog) {
         let subscription = &self.subscription;
         let mut queries = subscription.queries.receiver.lock().await;
@@ -176,6 +194,7 @@ impl BucketSubscriber {
         while catalog.plan.failure().is_none() {
             tokio::select! {
                 Some(query) = queries.recv() => query(catalog),
+                () = self.sampler.wiped() => return,
                 Ok(()) = pins.changed() => {
                     if subscription.is_outdated(&catalog.plan) {
                         return;
@@ -186,7 +205,7 @@ impl BucketSubscriber {
     }
 }
 
-impl LogConsumer for BucketSubscriber {
+impl LogConsumer for BucketSubscriber<'_> {
     type Failure = SubscribeError;
     /// `None` while [`idle`](Self::idle) loads the catalog again.
     type Recovered = Option<Recovered>;
@@ -225,6 +244,7 @@ impl LogConsumer for BucketSubscriber {
             self.abandon(recovered.take());
             match self.prepare().await {
                 Ok(reloaded) => *recovered = reloaded,
+                Err(SubscribeError::Wiped) => {}
                 Err(error) => {
                     self.subscription.status.report_error(&Diagnostic::from(&error));
                     tokio::time::sleep(backoff.next_delay()).await;
@@ -281,6 +301,7 @@ impl LogConsumer for BucketSubscriber {
             never = replicas::run(cx, subscription, provider) => match never {},
             never = rechecking => match never {},
             error = deleted(cx, subscription, generation) => Err(error.into()),
+            () = self.sampler.wiped() => Err(SubscribeError::Wiped),
         };
         let catalog = session.close().await;
         // The next attempt reports a failed index, unless this one does.
@@ -297,7 +318,7 @@ impl LogConsumer for BucketSubscriber {
             SubscribeError::Stream(error) => Fault::Stream(error),
             SubscribeError::State(error) => Fault::State(error),
             SubscribeError::Violation(why, _) => Fault::Violation(*why, CloseCode::Unverified),
-            SubscribeError::Reselected => Fault::Restart,
+            SubscribeError::Reselected | SubscribeError::Wiped => Fault::Restart,
             SubscribeError::Stalled => Fault::Stalled,
             SubscribeError::NoCatalog => Fault::Unavailable,
             SubscribeError::Write(TransferError::Fetch(_) | TransferError::Stream(_)) | SubscribeError::Reload => {

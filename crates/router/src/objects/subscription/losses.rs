@@ -12,6 +12,8 @@ use tokio::sync::Notify;
 
 use crate::replication::audit_queue::AuditQueue;
 
+/// The name of the notice that most copies have vanished from the destination.
+pub const EMPTIED_NOTICE: &str = "destination";
 const MAX_SUSPECTS: usize = 1024;
 /// Further losses are kept as the numbers of their catalog entries.
 pub const MAX_LOST_KEYS: usize = 4096;
@@ -95,6 +97,8 @@ pub struct Keys {
     /// Each with the hash of the lost content.
     pub lost: BTreeMap<ObjectKey, BlobHash>,
     pub further: LostEntries,
+    /// What the last sample has found missing. It is not recorded, because each start takes a sample.
+    pub sampled: BTreeMap<ObjectKey, BlobHash>,
     /// A read has failed, and no check has started.
     pub suspects: BTreeSet<ObjectKey>,
     /// A check is in flight, and nothing was replicated to the key since it started.
@@ -107,6 +111,8 @@ pub struct Losses {
     pub audits: AuditQueue,
     /// Signalled when an audit is requested, a key becomes a suspect, or the last loss is repaired.
     pub changed: Notify,
+    /// Signalled when the operator confirms that the copies were deleted on purpose.
+    pub confirmed: Notify,
 }
 
 impl Losses {
@@ -119,10 +125,17 @@ impl Losses {
         }
     }
 
+    /// Returns whether they differ from the previous sample's.
+    pub fn set_sampled(&self, missing: BTreeMap<ObjectKey, BlobHash>) -> bool {
+        let sampled = &mut self.keys.lock().sampled;
+        std::mem::replace(sampled, missing) != *sampled
+    }
+
     /// The object of this catalog entry has been written or found in the destination.
     pub fn replicated(&self, key: &ObjectKey, entry: u64) {
         let mut keys = self.keys.lock();
         keys.checking.remove(key);
+        keys.sampled.remove(key);
         keys.further.remove(entry);
         if keys.lost.remove(key).is_some() && keys.lost.is_empty() {
             self.changed.notify_one();

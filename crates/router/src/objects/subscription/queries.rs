@@ -170,7 +170,8 @@ impl QueryHandle {
                 forget_replaced(&losses, plan);
             }
             let mut keys = losses.keys.lock();
-            let lost = keys.lost.clone();
+            let mut lost = keys.lost.clone();
+            lost.extend(keys.sampled.clone());
             let Some(further) = keys.further.of(log).cloned() else {
                 losses.changed.notify_one();
                 return None;

@@ -29,6 +29,8 @@ pub struct LiveObject<'a> {
 
 /// How many objects with the same content are examined for a stored one.
 const MAX_CANDIDATES: usize = 1024;
+/// How many rows are examined for each object of a sample.
+const MAX_SKIPPED: usize = 32;
 
 impl LiveObject<'_> {
     fn has_content(&self, hash: &BlobHash) -> bool {
@@ -95,6 +97,23 @@ impl TransferPlan {
     pub fn first_stored(&self) -> Option<LiveObject<'_>> {
         let mut rows = self.objects.scan_slots(0).take(MAX_CANDIDATES).take_while(|_| self.stored.objects > 0);
         rows.find_map(|row| self.pin_if(row, |object| object.is_stored))
+    }
+
+    /// Up to `max` selected objects that are stored, spread evenly from the first that was received to the last. Folder
+    /// markers are left out, because some servers do not keep them.
+    pub fn sample_stored(&self, max: usize) -> Vec<(ObjectKey, BlobHash)> {
+        let end = self.objects.slot_end();
+        let parts = max.min(end);
+        let first_in = |part: usize| {
+            let slots = part * end / parts..(part + 1) * end / parts;
+            let rows = self.objects.scan_slots(slots.start).take_while(|row| slots.contains(&row.slot));
+            rows.take(MAX_SKIPPED).find_map(|row| {
+                let object = self.live(&row.key, &row.value).filter(|object| object.is_stored)?;
+                let hash = object.known?.hash();
+                (!row.key.as_str().ends_with('/')).then(|| (row.key.clone(), hash))
+            })
+        };
+        (0..parts).filter_map(first_in).collect()
     }
 
     /// What a receipt covers: the entries of the selected live objects that are stored, unless their content is `lost`.
