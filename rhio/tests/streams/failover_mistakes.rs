@@ -62,7 +62,9 @@ async fn continues_with(site: &Cluster, expected: &[&str]) {
 #[tokio::test]
 async fn a_standby_that_lacks_part_of_the_backlog_is_refused() {
     let (a, b) = following_sites().await;
-    update_stream(&b, "S", json!({ "max_msgs": 2 })).await;
+    for limit in [2, -1] {
+        update_stream(&b, "S", json!({ "max_msgs": limit })).await;
+    }
     shows(&b, json!({ "name": "billing", "missing": 2, "ready": false })).await;
     reports(&b, "consumer-backlog-missing").await;
     fails(&b, "verify orders", "2 messages that consumer 'billing' has yet to process").await;

@@ -37,7 +37,9 @@ async fn a_message_that_the_source_has_removed_does_not_hide_a_missing_one() {
 async fn a_copy_passes_the_messages_that_have_expired_at_the_source() {
     let (a, b) = following_sites().await;
     holds(&b, 0..6).await;
-    update_stream(&a, "S", json!({ "max_msgs": 2 })).await;
+    for limit in [2, -1] {
+        update_stream(&a, "S", json!({ "max_msgs": limit })).await;
+    }
     job(&a.rhio, "demote orders").await;
     job(&b.rhio, "promote orders").await;
     continues_with(&b, &["4", "5"]).await;
