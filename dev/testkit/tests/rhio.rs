@@ -5,8 +5,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
-use testkit::{NatsOptions, NatsServer, Rhio, RhioBuilder};
+use testkit::{NatsOptions, NatsServer, Rhio, RhioBuilder, eventually};
 
 const SOON: Duration = Duration::from_secs(10);
 
@@ -17,6 +18,8 @@ trap 'say INFO "reloaded"' HUP
 trap 'say INFO "bye"; exit 0' TERM
 say INFO "started with $* and $(env | grep -c ^RHIO_) variables: $RHIO_FAILPOINTS"
 if [ -n "$FAKE_WARNING" ]; then say WARN "$FAKE_WARNING"; fi
+if [ -n "$FAKE_LINE" ]; then echo "$FAKE_LINE"; fi
+if [ -n "$FAKE_STOP" ]; then trap 'exit "$FAKE_STOP"' TERM; fi
 if [ -n "$FAKE_EXIT" ]; then echo "cannot start" >&2; exit "$FAKE_EXIT"; fi
 say INFO "rhio is running"
 while :; do sleep 0.05; done
@@ -111,4 +114,51 @@ async fn warnings_that_are_allowed_are_fine() {
 async fn warnings_that_are_not_allowed_fail_the_test() {
     let (_folder, builder) = fake("a");
     builder.env("FAKE_WARNING", "the disk is slow").start().await;
+}
+
+/// A rhio that something other than the test has killed.
+async fn killed_from_outside(builder: RhioBuilder) -> Rhio {
+    let mut rhio = builder.allow_any_log().start().await;
+    let pid = Pid::from_raw(rhio.process_id().cast_signed()).expect("a PID");
+    kill_process(pid, Signal::KILL).expect("it is signalled");
+    eventually!(SOON, "its exit", !rhio.is_running());
+    rhio
+}
+
+#[tokio::test]
+#[should_panic(expected = "rhio a exited unexpectedly (signal: 9")]
+async fn finish_fails_for_a_node_that_was_killed_unexpectedly() {
+    let (_folder, builder) = fake("a");
+    killed_from_outside(builder).await.finish().await;
+}
+
+#[tokio::test]
+#[should_panic(expected = "rhio a exited unexpectedly (signal: 9")]
+async fn a_restart_does_not_hide_an_unexpected_exit() {
+    let (_folder, builder) = fake("a");
+    let mut rhio = killed_from_outside(builder).await;
+    rhio.restart().await;
+    rhio.kill();
+}
+
+#[tokio::test]
+#[should_panic(expected = "rhio a exited unexpectedly (exit status: 3)")]
+async fn a_failure_during_a_graceful_stop_fails_the_test() {
+    let (_folder, builder) = fake("a");
+    builder.env("FAKE_STOP", "3").start().await.terminate().await;
+}
+
+#[tokio::test]
+#[should_panic(expected = "rhio panicked and is exiting")]
+async fn finish_fails_for_a_panic_although_any_log_is_allowed() {
+    let (_folder, builder) = fake("a");
+    let line = r#"{"level":"ERROR","code":"panic","message":"rhio panicked and is exiting: overflow"}"#;
+    builder.env("FAKE_LINE", line).allow_any_log().start().await.finish().await;
+}
+
+#[tokio::test]
+#[should_panic(expected = "panicked at src/main.rs")]
+async fn a_panic_that_is_not_a_log_record_cannot_be_allowed_either() {
+    let (_folder, builder) = fake("a");
+    builder.env("FAKE_LINE", "thread 'main' panicked at src/main.rs:1:1:").allow_any_log().start().await;
 }

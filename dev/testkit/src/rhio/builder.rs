@@ -196,7 +196,7 @@ impl RhioBuilder {
         self
     }
 
-    /// Allows every log line.
+    /// Allows every warning and error, for benchmarks, the demo and released versions that log no codes.
     pub fn allow_any_log(self) -> Self {
         // Every line contains the empty string.
         self.allow_text("")
@@ -234,6 +234,7 @@ impl RhioBuilder {
             ready_log: self.ready_log,
             site: self.site,
             process: None,
+            unexpected_exits: Vec::new(),
             started_at: 0,
             allowed: self.allowed,
         };

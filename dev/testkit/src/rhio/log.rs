@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+/// What Rust's runtime and rhio's text format print for a panic.
+const PANIC_TEXTS: [&str; 3] = ["panicked at", "overflowed its stack", "rhio panicked"];
+
 /// One line of a log.
 #[derive(Debug, Clone)]
 pub struct LogLine {
@@ -52,8 +55,15 @@ impl LogLine {
 
     /// Whether it is a warning, an error or a panic.
     pub fn is_loud(&self) -> bool {
-        matches!(self.level.as_str(), "WARN" | "ERROR")
-            || (self.json.is_null() && (self.raw.contains("panicked at") || self.raw.contains("overflowed its stack")))
+        matches!(self.level.as_str(), "WARN" | "ERROR") || self.is_panic()
+    }
+
+    /// Whether it reports a panic, except one that the test injected with a fail point.
+    pub fn is_panic(&self) -> bool {
+        if self.json.is_null() {
+            return PANIC_TEXTS.iter().any(|text| self.raw.contains(text));
+        }
+        self.code() == "panic" && !self.message.contains(": fail point ")
     }
 }
 

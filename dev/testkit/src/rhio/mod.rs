@@ -9,6 +9,7 @@ mod log;
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::Ipv4Addr;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output};
 use std::time::Duration;
@@ -54,8 +55,9 @@ fn built_rhio() -> anyhow::Result<PathBuf> {
 
 /// A rhio with a key, a port and a folder of its own, which it keeps over restarts.
 ///
-/// When the test is over, [`finish`](Self::finish) or dropping it fails the test if the log holds a warning, an error
-/// or a panic that the test did not [allow](Self::allow_event).
+/// When the test is over, [`finish`](Self::finish) or dropping it fails the test if the log holds a warning or an error
+/// that the test did not [allow](Self::allow_event). A panic always fails it, and so does an exit that the test neither
+/// caused nor [waited for](Self::wait_exit).
 #[derive(Debug)]
 pub struct Rhio {
     name: String,
@@ -74,6 +76,7 @@ pub struct Rhio {
     ready_log: String,
     site: Option<Site>,
     process: Option<Process>,
+    unexpected_exits: Vec<ExitStatus>,
     log: LogFile,
     /// Where the log of the present start begins.
     started_at: u64,
@@ -101,8 +104,7 @@ impl Rhio {
         self.spawn()?;
         let mut poll = Poll::new(READY_WITHIN);
         while !self.has_text(&self.ready_log) {
-            if let Some(status) = self.process.as_mut().and_then(Process::ended) {
-                self.process = None;
+            if let Some(status) = self.take_exit() {
                 bail!("rhio {} ended at its start ({status}):\n{}", self.name, tail(&self.log.path, 20));
             }
             if poll.is_over() {
@@ -117,6 +119,7 @@ impl Rhio {
     /// Writes the configuration and starts the process, without waiting for anything.
     pub fn spawn(&mut self) -> anyhow::Result<()> {
         assert!(!self.is_running(), "rhio {} runs already", self.name);
+        self.reap();
         self.write_config();
         let mut command = self.command();
         command.args(&self.arguments);
@@ -152,17 +155,36 @@ impl Rhio {
 
     /// Kills it with SIGKILL.
     pub fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            process.kill();
-        }
+        self.reap();
+        let status = self.process.take().map(|mut process| process.kill());
+        self.unexpected_exits.extend(status.filter(|status| status.signal() != Some(Signal::KILL.as_raw())));
+    }
+
+    /// The exit status, if it has ended by itself. The caller then answers for that exit.
+    pub fn take_exit(&mut self) -> Option<ExitStatus> {
+        let status = self.process.as_mut().and_then(Process::ended)?;
+        self.process = None;
+        Some(status)
+    }
+
+    /// Records the exit of a process that has ended while the test believed it to run.
+    fn reap(&mut self) {
+        let status = self.take_exit();
+        self.unexpected_exits.extend(status);
     }
 
     /// Sends SIGTERM and waits for the exit.
     pub async fn terminate(&mut self) -> Ended {
+        self.reap();
+        self.assert_no_unexpected_exit();
         let process = self.process.as_mut().expect("a running rhio");
         let ended = process.terminate(ENDED_WITHIN).await;
         let ended = ended.unwrap_or_else(|| panic!("rhio {} did not end within {ENDED_WITHIN:?}", self.name));
         self.process = None;
+        // The signal ends a process that has not installed its handler yet.
+        if !ended.status.success() && ended.signal() != Some(Signal::TERM.as_raw()) {
+            self.unexpected_exits.push(ended.status);
+        }
         ended
     }
 
@@ -412,10 +434,10 @@ impl Rhio {
         self.allow_event(LogEvent::containing(text));
     }
 
-    /// The warnings, errors and panics that were not allowed.
+    /// The panics, and the warnings and errors that were not allowed.
     pub fn loud_lines(&self) -> Vec<LogLine> {
         let allowed = |line: &LogLine| self.allowed.iter().any(|event| event.matches(line));
-        self.logs().into_iter().filter(|line| line.is_loud() && !allowed(line)).collect()
+        self.logs().into_iter().filter(|line| line.is_panic() || line.is_loud() && !allowed(line)).collect()
     }
 
     /// Stops it gracefully. Fails the test unless it exits with 0 within 10 s and logged nothing unexpected.
@@ -426,7 +448,13 @@ impl Rhio {
             let allowed = Duration::from_secs(10);
             assert!(ended.took <= allowed, "rhio {} took {:?} to end", self.name, ended.took);
         }
-        // `Drop` checks the log.
+        // `Drop` checks the log and earlier exits.
+    }
+
+    fn assert_no_unexpected_exit(&self) {
+        if let Some(status) = self.unexpected_exits.first() {
+            panic!("rhio {} exited unexpectedly ({status}):\n{}", self.name, self.log_tail(20));
+        }
     }
 
     fn assert_quiet(&self) {
@@ -448,6 +476,7 @@ impl Drop for Rhio {
             print_tail(&format!("rhio {}", self.name), &self.log.path);
         } else {
             self.assert_quiet();
+            self.assert_no_unexpected_exit();
         }
     }
 }

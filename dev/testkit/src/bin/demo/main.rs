@@ -87,6 +87,9 @@ async fn run(screen: Screen, once: bool) -> anyhow::Result<()> {
     for cluster in [&mut a, &mut b] {
         if cluster.rhio.is_running() {
             cluster.rhio.terminate().await;
+        } else if !once {
+            // The user is invited to kill it.
+            cluster.rhio.take_exit();
         }
         cluster.nats.stop().await;
         // Dropping the cluster stops the rest; the data is disposable.
@@ -358,7 +361,7 @@ async fn revive(screen: Screen, rhio: &mut Rhio, down: &mut u32) -> anyhow::Resu
         return Ok(());
     }
     *down += 1;
-    if *down == 1 {
+    if rhio.take_exit().is_some() {
         screen.bad(format_args!("rhio {} is gone", rhio.name()));
     } else if *down > DOWN_FOR_TICKS {
         *down = 0;
