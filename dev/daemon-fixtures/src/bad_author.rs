@@ -38,9 +38,11 @@ impl Scene {
             });
         });
         b.rhio.set_env("RHIO_TEST_STALL_SECONDS", "2");
-        // Allow any event about the bad author; the good one's entry must be quiet.
-        b.rhio.allow_event(LogEvent::subscription().field("bucket", "wares"));
-        b.rhio.allow_event("peer_connect_failed");
+        // The good author's entry must be quiet.
+        crate::expect_faulty_peer(&mut b, "bucket", LOCAL);
+        // A transfer that ends early fails the write that it feeds.
+        let failed_writes = ["object-changing", "object-content-failed"];
+        b.rhio.allow_events(failed_writes.map(|code| LogEvent::code(code).field("bucket", LOCAL)));
         super::start(&mut a, &mut b).await;
         Self { a, b, bad }
     }

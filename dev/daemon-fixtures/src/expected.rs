@@ -1,41 +1,48 @@
-//! The warnings that each kind of fault causes. Each set includes the one before it.
+//! The warnings that each kind of fault causes. From departures to takeovers, each set includes the one before it.
 //!
-//! No set has a code that reports lost, repeated or reordered data. A test that expects one allows it by name.
+//! None of those has a code that reports a stall, or lost, repeated or reordered data. A test that expects one says so.
 
-use testkit::{Cluster, LogEvent};
+use testkit::{Cluster, LogEvent, Rhio};
+
+const DEPARTURES: [LogEvent<'static>; 5] = [
+    LogEvent::code("peer_connect_failed").or_released("can't reach node"),
+    LogEvent::code("peer-not-connected").or_released("not connected to"),
+    LogEvent::code("peer-no-address"),
+    LogEvent::subscription().text("has no newer").or_released("has no more of them than there are here"),
+    LogEvent::subscription().text("is falling behind the author").or_released("does not keep up with the author"),
+];
+
+/// The codes of a subscription that makes no progress.
+pub const STALLS: [&str; 2] = ["no-progress", "replication_stalled"];
 
 /// Allows the events that a subscriber logs when its author stops first.
 pub fn expect_departures(cluster: &mut Cluster) {
-    cluster.rhio.allow_events([
-        LogEvent::code("peer_connect_failed").or_released("can't reach node"),
-        LogEvent::code("peer-not-connected").or_released("not connected to"),
-        LogEvent::code("peer-no-address"),
-        LogEvent::subscription().text("has no newer").or_released("has no more of them than there are here"),
-        LogEvent::subscription().text("is falling behind the author").or_released("does not keep up with the author"),
-    ]);
+    cluster.rhio.allow_events(DEPARTURES);
 }
 
 /// Allows the events that a node logs while a peer restarts, or is not ready yet.
 pub fn expect_restarts(cluster: &mut Cluster) {
-    expect_departures(cluster);
-    cluster.rhio.allow_events([
-        "author-publishes-nothing",
-        "held-by-nobody",
-        "no-progress",
-        "peer-connection-lost",
-        "replication_stalled",
-        "source-unavailable",
-    ]);
+    expect_restarts_at(&mut cluster.rhio);
+}
+
+fn expect_restarts_at(rhio: &mut Rhio) {
+    rhio.allow_events(DEPARTURES);
+    rhio.allow_events(["author-publishes-nothing", "held-by-nobody", "peer-connection-lost", "source-unavailable"]);
     // The oldest releases log no codes, so their entries' warnings cannot be told apart.
-    cluster.rhio.allow_events(
+    rhio.allow_events(
         ["subscription to '", "publication of '"].map(|text| LogEvent::code("peer-unavailable").or_released(text)),
     );
 }
 
 /// Allows the events that a node logs while NATS is down, frozen or cut off, at its own site or its author's.
 pub fn expect_nats_outage(cluster: &mut Cluster) {
-    expect_restarts(cluster);
-    cluster.rhio.allow_events([
+    expect_nats_outage_at(&mut cluster.rhio);
+}
+
+/// The same for a node that uses another node's cluster. It may outlive that cluster when the test ends.
+pub fn expect_nats_outage_at(rhio: &mut Rhio) {
+    expect_restarts_at(rhio);
+    rhio.allow_events([
         LogEvent::code("nats_connect_failed").or_released("no connection to NATS"),
         LogEvent::code("nats_disconnected").or_released("lost the connection to NATS"),
         LogEvent::code("nats_server_error").or_released("NATS says"),
@@ -45,7 +52,7 @@ pub fn expect_nats_outage(cluster: &mut Cluster) {
         LogEvent::containing("did not acknowledge a message"),
         LogEvent::containing("state stream RHIO: "),
     ]);
-    cluster.rhio.allow_events([
+    rhio.allow_events([
         "jetstream-disabled",
         "log_restarted_unconfirmed",
         "nats-lost",
@@ -65,4 +72,48 @@ pub fn expect_nats_outage(cluster: &mut Cluster) {
 pub fn expect_elections(cluster: &mut Cluster) {
     expect_nats_outage(cluster);
     cluster.rhio.allow_events(["nats-overrun", "state-replicas", "stream-does-not-capture", "stream-refuses"]);
+}
+
+/// Allows the events that a node logs while one process takes over from another with the same key, at its own site or a peer's.
+pub fn expect_takeovers(cluster: &mut Cluster) {
+    expect_elections(cluster);
+    cluster.rhio.allow_events([
+        "background_task_failed",
+        "collection_interrupted",
+        "forwarding_unavailable",
+        "leader_unreachable",
+        "leadership_lost",
+        "lease_release_failed",
+        "lease_unavailable",
+        "nats_slow_consumer",
+        "router_drain_timeout",
+        "same-key-twice",
+        "shutdown_timeout",
+        "standby_index_failed",
+        "stream-full-consumers",
+    ]);
+}
+
+/// Allows stalls. Only for a fault that can keep a subscription from progressing for 20 s while its peer is connected.
+pub fn expect_stalls(cluster: &mut Cluster) {
+    cluster.rhio.allow_events(STALLS);
+}
+
+/// Allows the events of the subscription with this `field`, whose provider is a script that breaks the protocol. A script
+/// answers only the requests that its test needs, so the others time out.
+pub fn expect_faulty_peer(cluster: &mut Cluster, field: &'static str, value: &'static str) {
+    let codes = [
+        "author-publishes-nothing",
+        "held-by-nobody",
+        "no-progress",
+        "peer-connection-lost",
+        "peer-no-address",
+        "peer-not-connected",
+        "peer-unavailable",
+        "peer-violation",
+        "peer_content_rejected",
+        "peer_data_rejected",
+    ];
+    cluster.rhio.allow_events(codes.map(|code| LogEvent::code(code).field(field, value)));
+    cluster.rhio.allow_event("peer_connect_failed");
 }

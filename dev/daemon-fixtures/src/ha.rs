@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use testkit::checker::Running;
-use testkit::{Cluster, Gate, LogEvent, Node, Rhio, RhioConfig, eventually};
+use testkit::{Cluster, Gate, Node, Rhio, RhioConfig, eventually};
 
 /// The timeout for a failover, far above its budget.
 pub const FAILOVER: Duration = Duration::from_secs(90);
@@ -61,6 +61,10 @@ impl Replica {
     /// Applies a fault. For `Terminate`, waits for a clean exit.
     pub async fn inject(&mut self, fault: Fault) {
         self.fault = Some(fault);
+        if matches!(fault, Fault::Freeze | Fault::Cut) {
+            // Its timers run on, and the fault lasts until a successor has fenced it.
+            self.rhio.allow_events(crate::STALLS);
+        }
         match fault {
             Fault::Kill => self.rhio.kill(),
             Fault::Terminate => assert_eq!(self.rhio.terminate().await.code(), Some(0)),
@@ -113,10 +117,9 @@ impl Deref for Site {
 }
 
 impl Site {
-    /// Copies a configured cluster's rhio. Warnings are allowed; errors and panics fail the test.
+    /// Copies a configured cluster's rhio. The warnings of takeovers are allowed.
     pub async fn new(mut cluster: Cluster, count: usize) -> Self {
-        cluster.rhio.allow_event(LogEvent::containing("").field("level", "WARN"));
-        crate::expect_elections(&mut cluster);
+        crate::expect_takeovers(&mut cluster);
         let mut replicas = Vec::new();
         for index in 0..count {
             let mut gates = Vec::new();
@@ -206,8 +209,7 @@ impl Site {
 pub async fn site(cluster: Cluster, count: usize, peer: &mut Cluster) -> Site {
     let site = Site::new(cluster, count).await;
     peer.rhio.rewrite_config(|config| site.list_in(config));
-    peer.rhio.allow_event(LogEvent::containing("").field("level", "WARN"));
-    crate::expect_departures(peer);
+    crate::expect_takeovers(peer);
     site
 }
 
@@ -241,7 +243,8 @@ pub async fn upgrade_to_replicas(pair: (Cluster, Cluster), binary: Option<&Path>
     let (mut a, mut b) = sites(pair, 1).await;
     let [mut old_a, mut old_b] = [&a, &b].map(|site| {
         let builder = site.rhio.replica(&format!("old-{}", site.rhio.name()));
-        binary.into_iter().fold(builder, testkit::RhioBuilder::binary).build()
+        // Releases without a lease log no codes.
+        binary.into_iter().fold(builder, |builder, path| builder.binary(path).allow_any_log()).build()
     });
     let nodes = [(&a, &old_a), (&b, &old_b)].map(|(site, old)| Node {
         public_key: old.public_key(),

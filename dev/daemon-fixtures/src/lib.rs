@@ -16,7 +16,10 @@ pub mod peer;
 pub mod queues;
 pub mod s3_proxy;
 
-pub use expected::{expect_departures, expect_elections, expect_nats_outage, expect_restarts};
+pub use expected::{
+    STALLS, expect_departures, expect_elections, expect_faulty_peer, expect_nats_outage, expect_nats_outage_at,
+    expect_restarts, expect_stalls, expect_takeovers,
+};
 
 use std::time::Duration;
 

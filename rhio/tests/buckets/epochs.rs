@@ -209,7 +209,9 @@ async fn erase_a_second_process(has_own_epoch: bool) {
     if has_own_epoch {
         a.nats.restart().await;
     }
-    let mut second = a.rhio.replica("second").allow_any_log().start().await;
+    let mut second = a.rhio.replica("second").build();
+    second.allow_event("same-key-twice");
+    second.start().await;
     b.rhio.rewrite_config(|config| config.nodes = vec![second.as_node()]);
     b.start().await;
     put(&a, "out", "erased", "erased").await;

@@ -351,7 +351,7 @@ fn invalid_listings() -> [(&'static str, String); 6] {
 #[tokio::test]
 async fn an_invalid_listing_deletes_nothing() {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, Some("follow")).await;
-    a.rhio.allow_event(LogEvent::waiting());
+    a.rhio.allow_event("bucket-unavailable");
     let proxy = S3Proxy::of(&mut a).await;
     for key in ["one", "two", "three"] {
         put(&a, "out", key, key).await;

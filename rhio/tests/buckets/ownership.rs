@@ -40,7 +40,16 @@ fn second_node(site: &Cluster, author: &mut Cluster) -> Rhio {
     let name = format!("{}-subscriber", site.rhio.name());
     let node = Rhio::builder(&name).nats(&site.nats).s3(testkit::S3Section::folder(site.folder()));
     let node = node.node(author.rhio.as_node()).subscribe_bucket("both", "both", &author.rhio.public_key());
-    let mut node = node.allow_any_log().build();
+    let mut node = node.build();
+    common::expect_nats_outage_at(&mut node);
+    node.allow_events([
+        "bucket-missing",
+        "bucket-root",
+        "object-changing",
+        "object-key-taken",
+        "object-missed",
+        "object-unread",
+    ]);
     node.rewrite_config(|config| config.subscribe_buckets[0].deletes = Some("follow".into()));
     author.rhio.rewrite_config(|config| config.nodes.push(node.as_node()));
     node

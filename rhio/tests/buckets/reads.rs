@@ -196,7 +196,7 @@ async fn a_listing_that_repeats_its_token_continues_after_its_last_key() {
 #[tokio::test]
 async fn the_lag_is_unknown_while_the_author_cannot_list() {
     let (mut a, mut b, proxy) = proxied_source(Kind::Folder).await;
-    a.rhio.allow_event(LogEvent::waiting());
+    a.rhio.allow_event("s3-permission");
     b.rhio.set_env("RHIO_TEST_LISTING_SECONDS", "1");
     let deny = |asked: &Asked| if asked.is_listing() { Fate::refusal(403, "AccessDenied") } else { Fate::Pass };
     let is_unknown = |entry: &Value| {

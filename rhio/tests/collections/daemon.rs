@@ -3,7 +3,7 @@
 use common::ha::{self, Fault};
 use common::{SOON, counted};
 use serde_json::{Value, json};
-use testkit::{LogEvent, Rhio, eventually};
+use testkit::{Rhio, eventually};
 
 use crate::sites::{Site, TOKEN, finish, sites, start, try_send};
 
@@ -136,7 +136,8 @@ async fn a_blocked_collection_a_known_non_member_and_a_wrong_server_are_refused(
     let [mut a, mut b] = sites(["a", "b"]).await;
     b.create_stream("COPY", &["rhio-deltas.users.>"]).await;
     b.subscribe("rhio-deltas.users.>", "COPY", &a);
-    b.rhio.allow_event(LogEvent::subscription());
+    common::expect_restarts(&mut b);
+    b.rhio.allow_event("not-published-for-us");
     a.nodes[0]["endpoints"] = json!([]);
     a.create_stream("OTHER", &["rhio-deltas.taken.>"]).await;
     a.configure(json!({"collections": [{"name": "users"}, {"name": "taken"}]}));
@@ -145,7 +146,8 @@ async fn a_blocked_collection_a_known_non_member_and_a_wrong_server_are_refused(
     assert!(status == Some(1) && failed.len() == 1 && failed[0]["name"] == "taken", "{findings:#?}");
     assert!(failed[0]["detail"].as_str().unwrap().contains("'OTHER' already captures"), "{findings:#?}");
 
-    a.rhio.allow_text("taken");
+    // The collection and its publication wait for the delta stream.
+    a.rhio.allow_events(["collection_interrupted", "stream-missing"]);
     a.start().await;
     let status = a.wait_for("/status", |status| status["health"]["ready"] == true).await;
     assert_eq!(named(&status["health"]["problems"], "code", "collection-failed")["what"], "collection 'taken'");

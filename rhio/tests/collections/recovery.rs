@@ -150,7 +150,6 @@ async fn unresolved_names_and_refused_subscriptions_get_remedies_for_a_collectio
     b.rhio.kill();
     common::delete_stream(&b, DELTAS).await;
     b.create_stream("OTHER", &["rhio-deltas.c.>"]).await;
-    b.rhio.allow_text(DELTAS);
     b.rhio.allow_event("collection_interrupted");
     b.start().await;
     let status = b.wait_for("/status", |status| problem(status, "stream-missing").is_object()).await;

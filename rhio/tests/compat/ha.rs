@@ -13,7 +13,7 @@ async fn replicas_stay_standby_beside_a_released_process_and_then_take_over() {
 
 async fn replicates_with_a_released_peer(old: Version, is_only_through_a_standby: bool) {
     let (mut a, mut b) = replicating_pair().await;
-    b.rhio = b.rhio.replica("released").binary(old.binary()).build();
+    b.rhio = b.rhio.replica("released").binary(old.binary()).allow_any_log().build();
     a.rhio.config.nodes = vec![if is_only_through_a_standby { common::by_key(&b) } else { b.rhio.as_node() }];
     tokio::join!(a.create_stream("T", &["t.>"]), b.create_stream("T", &["t.>"]));
     b.publish("t.>", "T");

@@ -179,6 +179,7 @@ async fn a_message_that_the_log_passed_over_stays_in_the_queue_and_is_reported()
             LogEvent::code("messages-lost").text("not replicable"),
         ]);
     }
+    a.rhio.allow_event("queue-stranded");
     a.rhio.set_env("RHIO_PUBLISH__NATS_SUBJECTS", r#"[{"subject": "s.>", "stream": "S", "signatures": "require"}]"#);
     publish(&a, "s.x", &[], "unsigned").await;
     let folder = tempfile::tempdir().unwrap();

@@ -93,6 +93,8 @@ async fn linked_world() -> World {
     b.publish("s.>", "S");
     a.subscribe("s.>", "S", &b);
     b.subscribe("s.>", "S", &a);
+    // Faults follow each other without a pause, so a request can go unanswered for 20 s.
+    [&mut a, &mut b].into_iter().for_each(|cluster| cluster.rhio.allow_event("no-progress"));
     expect_crashes([&mut a, &mut b]);
     World { clusters: [a, b], links, down: Vec::new() }
 }

@@ -28,6 +28,7 @@ async fn queue() -> (Cluster, Cluster) {
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
     expect_crashes([&mut a, &mut b]);
+    a.rhio.allow_event("queue-stranded");
     (a, b)
 }
 

@@ -11,26 +11,23 @@ use testkit::{Cluster, LogEvent};
 /// How long everything may take to arrive after the last crash.
 pub const SETTLED: Duration = Duration::from_secs(40);
 
-/// Log events that crashes may cause. Any other warning or error fails the test.
+/// What crashes may cause besides the events of a NATS outage. Any other warning or error fails the test.
 const EXPECTED: &[LogEvent<'static>] = &[
-    LogEvent::code("peer_connect_failed"),
-    LogEvent::code("peer-not-connected"),
-    LogEvent::code("peer-no-address"),
-    LogEvent::waiting(),
-    LogEvent::code("author-publishes-nothing"),
-    LogEvent::containing("lost the connection to the destination NATS server"),
-    LogEvent::code("nats_disconnected"),
-    // A subscriber was down for longer than the publisher waits for it.
-    LogEvent::code("log_restarted_unconfirmed"),
-    LogEvent::code("nats_connect_failed"),
+    // The server has not yet noticed that the previous process is gone.
+    LogEvent::code("same-key-twice"),
+    LogEvent::code("stream-full-consumers"),
+    // The server is shutting down, or has not yet loaded its streams.
+    LogEvent::code("stream-does-not-capture"),
+    LogEvent::code("stream-refuses"),
+    LogEvent::code("queue-held-up"),
     LogEvent::code("background_task_failed"),
-    LogEvent::code("nats_service_failed"),
     LogEvent::startup_retry(),
 ];
 
 /// Allows those events on both nodes.
 pub fn expect_crashes(clusters: [&mut Cluster; 2]) {
     for cluster in clusters {
+        common::expect_nats_outage(cluster);
         cluster.rhio.allow_events(EXPECTED.iter().copied());
     }
 }

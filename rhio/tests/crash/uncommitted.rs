@@ -220,7 +220,7 @@ async fn a_purge_while_checkpoints_are_refused_repeats_no_message() {
 async fn a_purge_that_frees_full_storage_repeats_no_message() {
     let (mut a, mut b) = pair(NatsOptions::new().jetstream("  max_file_store: 3000000"), json!({})).await;
     b.rhio.rewrite_config(|config| config.log_level = Some("DEBUG".into()));
-    b.rhio.allow_text("");
+    b.rhio.allow_event("nats-storage-full");
     let mut publisher = a.publisher(&["s.x"]).await.size(100_000);
     publisher.publish(40).await;
     start(&mut a, &mut b).await;

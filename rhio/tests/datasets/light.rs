@@ -104,7 +104,8 @@ async fn a_denied_subscriber_reports_the_denial() {
     testkit::link(&mut a, &mut c);
     subscribe(&mut c, &a, "fetch: on_demand");
     c.rhio.allow_event("not-published-for-us");
-    a.rhio.allow_text("");
+    common::expect_departures(&mut a);
+    a.rhio.allow_events(["bucket_subscription_denied", "config_empty"]);
     tokio::join!(a.start(), c.start());
     eventually!(SOON, "a refusal", list(&c, "bucket=out").await.is_err_and(|error| error.starts_with("403")));
 }

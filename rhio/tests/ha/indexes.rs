@@ -103,6 +103,7 @@ async fn a_standby_follows_reloads_and_without_a_disk_is_ready_and_takes_over() 
     a.create_bucket("more").await;
     let mut a = site(a, 3, &mut b).await;
     a.replicas[1].set_env(PAUSE, "100");
+    a.replicas[2].allow_event("index-disk");
     let blocked = index_dir(&a.replicas[2]);
     std::fs::create_dir_all(blocked.parent().unwrap()).unwrap();
     std::fs::write(blocked, "not a folder").unwrap();

@@ -96,6 +96,7 @@ async fn cut_off_and_rejoin(site: &mut Site) -> usize {
 async fn a_cut_off_leader_steps_down_first_and_rejoins_with_the_released_nats_permissions() {
     let (mut a, mut b) = replicating_pair().await;
     tokio::join!(restrict(&mut a), restrict(&mut b));
+    [&mut a, &mut b].into_iter().for_each(|site| site.rhio.allow_event("nats-permission"));
     let (mut a, mut b) = sites((a, b), 2).await;
     tokio::join!(a.start(), b.start());
     let load = a.publisher(&["s.x"]).await.run(20);
@@ -194,7 +195,10 @@ async fn full_state_stream(is_full_at_first: bool) {
     let (a, mut b) = replicating_pair().await;
     limit_state(&a).await;
     let mut a = site(a, 2, &mut b).await;
-    a.replicas.iter_mut().for_each(|replica| replica.allow_text("maximum bytes exceeded"));
+    for replica in &mut a.replicas {
+        replica.allow_text("maximum bytes exceeded");
+        replica.allow_events(["lease_unrecorded", "state-full"]);
+    }
     let client = a.client().await;
     if is_full_at_first {
         fill(&client).await;
@@ -230,6 +234,14 @@ async fn the_lease_works_when_the_state_stream_was_full_before_the_first_electio
 #[tokio::test]
 async fn one_leader_remains_after_the_state_stream_is_deleted() {
     let (mut a, mut b) = sites(replicating_pair().await, 2).await;
+    for replica in a.replicas.iter_mut().chain(&mut b.replicas) {
+        replica.allow_events([
+            "log_entries_recovered",
+            "log_recovered",
+            "state_stream_recreated",
+            "subscriber_log_mismatch",
+        ]);
+    }
     tokio::join!(a.start(), b.start());
     send(&a, 0..10).await;
     holds(&b, 0..10).await;
@@ -268,7 +280,7 @@ async fn rotated_credentials_cause_no_failover_and_a_standby_keeps_its_reloaded_
     let password = b.rhio.folder().join("password");
     std::fs::write(&password, "first").unwrap();
     b.rhio.config.nats_lines = format!("  credentials: {{ username: rhio, password_file: {} }}\n", json!(password));
-    b.rhio.allow_events(["nats_login_failed", "nats-credentials"]);
+    b.rhio.allow_events(["config_reload_pending", "nats_login_failed", "nats-credentials"]);
     let mut b = site(b, 2, &mut a).await;
     tokio::join!(a.start(), b.start());
     let load = a.publisher(&["s.x"]).await.run(20);
@@ -310,6 +322,7 @@ async fn joined_peers_and_pauses_survive_a_failover() {
     a.rhio.config.nodes.clear();
     b.rhio.config.nodes.clear();
     b.rhio.config.extra = "subscribe:\n  nats_subjects: [{ subject: 's.>', stream: S, node: berlin }]\n".into();
+    b.rhio.allow_event("peer-not-joined");
     let (mut a, mut b) = tokio::join!(Site::new(a, 2), Site::new(b, 2));
     // The standbys start before the join and the pause, so they must read both when they take over.
     let (inviter, joiner) = tokio::join!(a.start(), b.start());

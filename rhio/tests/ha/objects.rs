@@ -22,6 +22,8 @@ use tokio_util::sync::CancellationToken;
 async fn proxied() -> (Cluster, Site, S3Proxy) {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
     let proxy = S3Proxy::of(&mut b).await;
+    // Requests of former leaders are held, and arrive late.
+    b.rhio.allow_events(["bucket-unavailable", "object-changing", "object-key-taken", "object_repaired"]);
     let b = site(b, 2, &mut a).await;
     (a, b, proxy)
 }

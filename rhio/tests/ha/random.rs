@@ -59,6 +59,18 @@ struct Gap {
 
 async fn cluster(name: &str, is_author: bool) -> Cluster {
     let mut cluster = Cluster::of_three(name, NatsOptions::new().no_advertise(), |rhio| rhio).await;
+    // An outage lasts up to 18 s, and the fencing follows.
+    common::expect_stalls(&mut cluster);
+    // A request of a former leader may arrive late, and an object may change while it is read.
+    cluster.rhio.allow_events([
+        "object_repaired",
+        "object_hash_mismatch",
+        "object-changing",
+        "object-missed",
+        "object-unread",
+        "bucket-unavailable",
+        "object-content-failed",
+    ]);
     cluster.keep_in(ObjectServer::versity(&[]).await);
     cluster.create_bucket("files").await;
     cluster.rhio.config.nats_lines.push_str("  state: { replicas: 3 }\n");

@@ -37,6 +37,8 @@ impl Sites {
         let (mut a, mut b) = pair_with_buckets(&wan).await;
         expect_restarts(&mut a);
         expect_restarts(&mut b);
+        // Outages follow each other, and a slow link carries little between them.
+        [&mut a, &mut b].into_iter().for_each(common::expect_stalls);
         Self { a, b, wan }
     }
 

@@ -148,6 +148,8 @@ mod release {
         let wan = Wan::new(2);
         let (edge, mut hub) = publishing_edge_and_hub(&wan).await;
         common::expect_restarts(&mut hub);
+        // A metered connection outlives its link by over a minute.
+        common::expect_stalls(&mut hub);
         wan.cut(0, 1, true);
         // The documented times, plus 5 s for a slow machine.
         let detect = async |cluster: &Cluster, seconds: u64| {

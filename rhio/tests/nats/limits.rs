@@ -7,7 +7,7 @@ use async_nats::jetstream;
 use common::{SOON, expect_nats_outage, finish, publish, start, texts, wait_for_records};
 use serde_json::{Value, json};
 use testkit::checker::Witness;
-use testkit::{Cluster, LogEvent, NatsOptions, eventually, link};
+use testkit::{Cluster, NatsOptions, eventually, link};
 
 /// Enough to need several requests and a catch-up.
 const MESSAGES: usize = 300;
@@ -205,7 +205,9 @@ async fn overrun(server: NatsOptions, destination: Value, count: u64) {
     link(&mut a, &mut b);
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
-    b.rhio.allow_event(LogEvent::waiting());
+    common::expect_nats_outage(&mut b);
+    // An overloaded server is slow to release the claim of a closed connection.
+    b.rhio.allow_events(["nats-overrun", "same-key-twice"]);
     let mut publisher = a.publisher(&["s.a", "s.b"]).await;
     publisher.publish(count).await;
     let witness = Witness::of(&b.client().await, "S");
@@ -218,7 +220,7 @@ async fn overrun(server: NatsOptions, destination: Value, count: u64) {
     let last = common::stream(&b, "S").await.cached_info().state.last_sequence;
     assert_eq!(last, count, "nothing was taken out and written again");
     assert_eq!(witness.until(count as usize, SOON).await.len() as u64, count);
-    let loud = b.rhio.loud_lines().len();
+    let loud = b.rhio.logs().iter().filter(|line| line.is_loud()).count();
     assert!(loud < 20, "{loud} loud lines");
     finish(a, b).await;
 }
@@ -245,7 +247,9 @@ async fn share_a_stream(server: NatsOptions, subscriptions: usize) -> usize {
         b.subscribe(subject, "S", &a);
     }
     // Probing the ingest queue may cost another subscription a write to the state stream.
-    b.rhio.allow_event(LogEvent::waiting());
+    common::expect_nats_outage(&mut b);
+    // An overloaded server is slow to release the claim of a closed connection.
+    b.rhio.allow_events(["nats-overrun", "same-key-twice"]);
     a.publisher(&subjects.iter().map(String::as_str).collect::<Vec<_>>()).await.publish(COUNT).await;
     start(&mut a, &mut b).await;
     eventually!(3 * SOON, "all of them to arrive", b.stream_len("S").await >= COUNT);

@@ -400,7 +400,15 @@ async fn messages_received_from_an_earlier_log_are_not_lost() {
     publish_numbers(&a, 20).await;
     let context = jetstream::new(a.client().await);
     context.delete_stream("RHIO").await.expect("it is deleted");
-    a.rhio.allow_text("");
+    a.rhio.allow_events([
+        "log_entries_recovered",
+        "log_recovered",
+        "log_restarted_unconfirmed",
+        "messages-lost",
+        "state_stream_recreated",
+        "subscriber_log_mismatch",
+    ]);
+    common::expect_departures(&mut a);
     a.rhio.start().await;
     wait_for_records(&b, "S", 60).await;
     assert_eq!(losses(&a, &b).await[1], [0; 3]);

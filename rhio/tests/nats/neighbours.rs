@@ -194,6 +194,8 @@ async fn replicated(settings: Value) {
     b.rhio.rewrite_config(|config| config.nats_endpoint = address);
     expect_elections(&mut a);
     expect_elections(&mut b);
+    // An election takes up to 9 s, and more than one may be due.
+    common::expect_stalls(&mut b);
     let client = b.client().await;
     eventually!(2 * SOON, "rhio's server to lead", {
         let is_leader = b.leader(&client, "S").await == Some(0);

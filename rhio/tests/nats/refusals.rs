@@ -166,7 +166,8 @@ async fn a_full_subject_at_the_destination_blocks_later_messages() {
 async fn a_full_account_is_reported_and_recovers() {
     let server = NatsOptions::new().jetstream("  max_file_store: 3000000");
     let (mut a, mut b) = pair(json!({}), server, json!({})).await;
-    b.rhio.allow_text("");
+    common::expect_nats_outage(&mut b);
+    b.rhio.allow_event("nats-storage-full");
     b.rhio.rewrite_config(|config| {
         config.log_level = Some("DEBUG".into());
         // In file storage, a checkpoint could be the first write that the server refuses.

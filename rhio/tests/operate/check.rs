@@ -165,7 +165,7 @@ async fn nats_unreachable_or_refusing() {
     let public_key = "ea4a6c63e29c520abef5507b132ec5f9954776aebebe7b92421eea691446d22c".to_owned();
     let node = Node { public_key, endpoints: Vec::new() };
     cluster.rhio.rewrite_config(|config| config.nodes.push(node));
-    cluster.rhio.allow_text("");
+    cluster.rhio.allow_events(["nats-credentials", "nats_connect_failed", "nats_login_failed", "nats_server_error"]);
     cluster.rhio.spawn().expect("it starts");
     cluster.rhio.wait_for_event("nats-credentials", SOON).await;
     expect(&findings(&cluster).await.0, "node", "warn", &["skipped: not connected to NATS"]);

@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tempfile::TempDir;
 use testkit::checker::Running;
-use testkit::{Cluster, LogEvent, NatsOptions, eventually};
+use testkit::{Cluster, NatsOptions, eventually};
 
 use super::reload::{PENDING, RESTARTING, count, flows, wait_for_pending, wait_until_healthy};
 
@@ -198,7 +198,8 @@ async fn s3_keys_rotate_during_a_transfer_whether_the_files_or_the_server_change
         config.s3 = None;
         config.extra = format!("s3: {}", json!({"endpoint": endpoint, "credentials": files}));
     });
-    b.rhio.allow_events([LogEvent::code(PENDING), LogEvent::subscription()]);
+    common::expect_restarts(&mut b);
+    b.rhio.allow_events([PENDING, "bucket-unavailable", "s3-credentials", "s3-refuses"]);
     // The transfer outlasts the rotation, until the rate limit is lifted.
     a.rhio.rewrite_config(|config| config.extra = "network: { max_rate: 1MB/s }".into());
     let large = content(1, 40 << 20);

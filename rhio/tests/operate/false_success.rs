@@ -6,7 +6,7 @@ use std::process::{Output, Stdio};
 
 use common::{SOON, by_key, expect_departures, pair};
 use serde_json::Value;
-use testkit::{Cluster, LogEvent, Rhio, eventually, find_rhio};
+use testkit::{Cluster, Rhio, eventually, find_rhio};
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -114,7 +114,6 @@ async fn an_invite_needs_addresses_that_a_peer_can_dial() {
 async fn check_fails_for_an_author_that_discovery_has_not_found() {
     let (a, mut b) = pair().await;
     expect_departures(&mut b);
-    b.rhio.allow_event(LogEvent::subscription());
     b.subscribe("s.>", "S", &a);
     b.rhio.rewrite_config(|config| {
         config.nodes = vec![by_key(&a)];
@@ -148,7 +147,7 @@ async fn check_reports_the_problems_of_the_running_daemon() {
 async fn check_fails_while_a_subscription_waits() {
     let (mut a, mut b) = common::replicating_pair().await;
     common::update_stream(&b, "S", serde_json::json!({"max_msgs": 1, "discard": "new"})).await;
-    b.rhio.allow_event(LogEvent::subscription());
+    b.rhio.allow_event("stream-full-messages");
     a.publisher(&["s.x"]).await.publish(3).await;
     common::start(&mut a, &mut b).await;
     eventually!(SOON, "the full destination", finding(&b.rhio, "daemon", "fail", "subscription to 's.>'").await);

@@ -1,7 +1,7 @@
 //! The subscriptions that `rhio join` and `rhio peers show` suggest.
 
-use common::{SOON, expect_departures, finish, start};
-use testkit::{Cluster, LogEvent, eventually};
+use common::{SOON, finish, start};
+use testkit::{Cluster, eventually};
 
 #[tokio::test]
 async fn only_missing_subscriptions_are_suggested() {
@@ -17,8 +17,16 @@ subscribe:
 ";
     a.rhio.rewrite_config(|config| config.extra = publish.to_owned());
     b.rhio.rewrite_config(|config| config.extra = subscribe.to_owned());
-    b.rhio.allow_event(LogEvent::waiting());
-    expect_departures(&mut b);
+    common::expect_restarts(&mut b);
+    b.rhio.allow_events([
+        "bucket-missing",
+        "bucket-not-created",
+        "not-published-for-us",
+        "peer-not-joined",
+        "peer-refuses-us",
+        "stream-missing",
+        "stream-not-created",
+    ]);
     start(&mut a, &mut b).await;
     eventually!(SOON, "the publications", a.rhio.get("/api/v1/status").await.json()["publications"][2].is_object());
 

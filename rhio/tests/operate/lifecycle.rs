@@ -185,7 +185,9 @@ async fn the_subscribers_nats_may_be_killed() {
 
 #[tokio::test]
 async fn the_authors_nats_may_freeze_for_a_while() {
-    survives(async |a, _| {
+    survives(async |a, b| {
+        // The freeze and the reconnect can add up to 20 s.
+        common::expect_stalls(b);
         a.nats.pause();
         // Longer than the request timeout.
         tokio::time::sleep(Duration::from_secs(16)).await;
@@ -197,6 +199,8 @@ async fn the_authors_nats_may_freeze_for_a_while() {
 #[tokio::test]
 async fn the_subscribers_nats_may_freeze_for_a_while() {
     survives(async |_, b| {
+        // The freeze and the reconnect can add up to 20 s.
+        common::expect_stalls(b);
         b.nats.pause();
         // Longer than the ack timeout.
         tokio::time::sleep(Duration::from_secs(16)).await;

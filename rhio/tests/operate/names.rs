@@ -100,7 +100,8 @@ async fn an_unknown_name_in_allow_admits_nobody_even_with_open_access() {
     let (mut a, mut b) = sites().await;
     a.rhio.rewrite_config(|config| config.access = Some("open".into()));
     a.rhio.allow_event("subject_subscription_denied");
-    b.rhio.allow_event(LogEvent::subscription());
+    common::expect_restarts(&mut b);
+    b.rhio.allow_events(["not-published-for-us", "peer-refuses-us"]);
     configure(&mut a, "publish: { nats_subjects: [{ subject: 's.>', stream: S, allow: [hamburg] }] }");
     // A peer's name for itself means nothing to the author.
     let subscribe = "name: hamburg\nsubscribe: { nats_subjects: [{ subject: 's.>', stream: S, node: berlin }] }";
@@ -123,7 +124,8 @@ async fn conflicts_between_the_configuration_and_joined_peers_are_reported() {
     let (mut a, mut b) = sites().await;
     a.rhio.allow_events(["peer-name-conflict", "peer_unknown"]);
     b.rhio.allow_events(["subscription-overlaps", "peer_rejected_this_node"]);
-    b.rhio.allow_event(LogEvent::subscription());
+    common::expect_restarts(&mut b);
+    b.rhio.allow_events(["not-published-for-us", "peer-refuses-us"]);
     a.publish("s.>", "S");
     start(&mut a, &mut b).await;
     link(&a, &b).await;

@@ -43,7 +43,7 @@ fn a_quoted_value_survives_a_terminal_and_a_shell() {
 async fn the_command_for_a_missing_stream_has_its_name() {
     let mut a = Cluster::new("a").await;
     a.publish("s.>", "R&D");
-    a.rhio.allow_text("R&D");
+    a.rhio.allow_event("stream-missing");
     a.start().await;
     let remedy = eventually!(SOON, "the remedy", {
         let health = a.rhio.get("/health").await.json();

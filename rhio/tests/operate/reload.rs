@@ -130,7 +130,8 @@ async fn a_removed_publication_stops_alone_and_resumes() {
     add_streams(&a, &b).await;
     a.publish("other.>", "OTHER");
     b.subscribe("other.>", "OTHER", &a);
-    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    common::expect_restarts(&mut b);
+    b.rhio.allow_event("not-published-for-us");
     start(&mut a, &mut b).await;
     let mut publisher = a.publisher(&["s.x"]).await;
     publisher.publish(50).await;
@@ -157,7 +158,8 @@ async fn a_removed_publication_stops_alone_and_resumes() {
 async fn a_widened_publication_backfills_without_duplicates() {
     let (mut a, mut b) = replicating_pair().await;
     a.rhio.rewrite_config(|config| config.publish[0].subject = "s.narrow.*".into());
-    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    common::expect_restarts(&mut b);
+    b.rhio.allow_event("not-published-for-us");
     start(&mut a, &mut b).await;
     for subject in ["s.narrow.1", "s.other.1", "s.narrow.2"] {
         publish(&a, subject, &[], "x").await;
@@ -176,7 +178,8 @@ async fn a_widened_publication_backfills_without_duplicates() {
 async fn a_wider_publication_beside_a_narrow_one_takes_over_and_sends_nothing_twice() {
     let (mut a, mut b) = replicating_pair().await;
     a.rhio.rewrite_config(|config| config.publish[0].subject = "s.narrow.*".into());
-    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    common::expect_restarts(&mut b);
+    b.rhio.allow_event("not-published-for-us");
     start(&mut a, &mut b).await;
     publish(&a, "s.narrow.1", &[], "x").await;
     wait_for_records(&b, "S", 1).await;

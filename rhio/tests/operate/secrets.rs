@@ -122,7 +122,16 @@ fn mistakes_on_the_command_line() {
 #[tokio::test]
 async fn a_running_node_and_its_check_show_no_credentials() {
     let mut a = Cluster::new("a").await;
-    a.rhio.allow_text("");
+    a.rhio.allow_events([
+        "bucket-missing",
+        "bucket-unavailable",
+        "config_reload_failed",
+        "config_warning",
+        "s3-permission",
+        "s3-refuses",
+    ]);
+    // At this level libraries warn too, without a code.
+    a.rhio.allow_event(testkit::LogEvent::code(""));
     // The node's own HTTP port stands in for S3 and for a relay.
     let own = format!("127.0.0.1:{}", a.rhio.config.http_bind_port);
     a.rhio.set_env(

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use common::{SOON, expect_departures, finish, pair, publish, replicating_pair, start, wait_for_records};
 use rhio_api::model::{NodeStatus, Verdict};
-use testkit::{Cluster, LogEvent, eventually};
+use testkit::{Cluster, eventually};
 
 fn command(cluster: &Cluster, arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rhio"));
@@ -93,8 +93,7 @@ async fn healthy_and_unhealthy_nodes() {
     assert!(shown.starts_with("Degraded, ready: 1 problem\n  configuration: "), "{shown}");
 
     common::delete_stream(&b, "S").await;
-    b.rhio.allow_text("destination stream 'S'");
-    b.rhio.allow_event(LogEvent::subscription());
+    b.rhio.allow_events(["stream-changed", "stream-failed", "stream-missing"]);
     let broken = eventually!(Duration::from_secs(60), "the problem", {
         let output = status(&b, &[]).await;
         let found = text(&output.stdout).contains("stream 'S': stream not found");
@@ -117,7 +116,8 @@ async fn a_status_too_large_for_nats_omits_failed_objects() {
         std::os::unix::fs::symlink("/nowhere", link).expect("a link");
     }
     cluster.publish_bucket("out");
-    cluster.rhio.allow_event(LogEvent::publication().has("bucket"));
+    // The catalog entries of the links exceed this `max_payload` too.
+    cluster.rhio.allow_events(["not-an-object", "state-message-size"]);
     cluster.start().await;
     let entry = async |way: &[&str]| {
         let json: serde_json::Value = serde_json::from_slice(&status(&cluster, way).await.stdout).unwrap_or_default();

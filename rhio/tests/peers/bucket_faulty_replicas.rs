@@ -44,8 +44,8 @@ impl Scene {
                 deletes: Some("follow".into()),
             });
         });
-        reader.rhio.allow_event(LogEvent::subscription().has("bucket"));
-        reader.rhio.allow_event("peer_connect_failed");
+        common::expect_faulty_peer(&mut reader, "bucket", LOCAL);
+        reader.rhio.allow_events(["object-changing", "object-content-failed"]);
         reader.start().await;
         Self { reader, replica, log: CatalogLog::of(&author, REMOTE) }
     }

@@ -71,7 +71,8 @@ async fn one_failing_publication_of_two_degrades_their_subscriber() {
         publish(&a, subject, &[], "first").await;
     }
     b.subscribe("s.>", "S", &a);
-    a.rhio.allow_event(LogEvent::publication().field("stream", "TWO"));
+    let codes = ["nats-silent", "stream-failed", "stream-missing", "stream-refuses"];
+    a.rhio.allow_events(codes.map(|code| LogEvent::code(code).field("stream", "TWO")));
     expect_departures(&mut b);
     common::start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 2).await;

@@ -16,7 +16,7 @@ use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant};
 use rhio_core::wire::{Absent, CloseCode, Frame, encode_batch};
 use rhio_net::connection::Connection;
 use rhio_net::stream::{FrameReader, FrameWriter};
-use testkit::{Cluster, LogEvent, Subscribe, eventually};
+use testkit::{Cluster, Subscribe, eventually};
 
 /// A timestamp in the far future.
 const LATER: u64 = 9_000_000_000_000;
@@ -41,7 +41,7 @@ impl Scene {
             config.nodes.push(node);
             config.subscribe.push(Subscribe::new("s.>", "S", public_key));
         });
-        reader.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+        common::expect_faulty_peer(&mut reader, "subject", "s.>");
         let mut log = Log::of(&author);
         let mut next = |text: &str| {
             let record = log.record("s.x", text);
@@ -175,6 +175,7 @@ async fn a_replica_cannot_declare_records_gone_or_trimmed() {
 #[tokio::test]
 async fn gone_counts_when_the_author_signed_it() {
     let mut scene = Scene::new().await;
+    scene.reader.rhio.allow_event("messages-lost");
     let held = scene.second.1.position.seq;
     let grant = scene.grant(|grant| grant.logs[0].trimmed.from = held);
     let gone = encode_batch(scene.first.0.raw(), std::iter::once(Err(Absent::Gone)));

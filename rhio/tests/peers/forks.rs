@@ -14,7 +14,7 @@ use rhio_core::log::operation::Operation;
 use rhio_core::peers::grant::{Admission, Grant, LogTerms, Offer, SignedGrant};
 use rhio_core::wire::{CloseCode, Frame};
 use rhio_net::stream::{self, FrameReader, FrameWriter};
-use testkit::{Cluster, LogEvent, Subscribe, eventually};
+use testkit::{Cluster, Subscribe, eventually};
 
 /// Waits until the node has a fork proof against this author, and verifies it independently.
 async fn proof(cluster: &Cluster, author: &str) -> Fork {
@@ -100,8 +100,8 @@ async fn reader() -> (Cluster, Peer) {
         config.nodes.push(node);
         config.subscribe.push(Subscribe::new("s.>", "S", public_key));
     });
-    reader.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
-    reader.rhio.allow_event("peer_connect_failed");
+    common::expect_faulty_peer(&mut reader, "subject", "s.>");
+    reader.rhio.allow_event("author-forked");
     reader.start().await;
     (reader, author)
 }
@@ -162,6 +162,7 @@ async fn a_version_that_is_shorter() {
 #[tokio::test]
 async fn two_versions_of_a_catalog() {
     let mut scene = Scene::new().await;
+    scene.b.rhio.allow_event("author-forked");
     let (one, other) = (Blob::new(b"one".to_vec()).await, Blob::new(b"other".to_vec()).await);
     let (mut first, mut second) = (scene.log(), scene.log());
     first.add(vec![one.put("one")]);

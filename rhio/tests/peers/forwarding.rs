@@ -284,7 +284,8 @@ async fn a_refused_replica_serves_nothing_until_it_is_readmitted() {
             LogEvent::code("peer_rejected_this_node"),
             LogEvent::containing("access denied"),
         ]);
-        cluster.rhio.allow_event(LogEvent::subscription().has("subject"));
+        common::expect_restarts(cluster);
+        cluster.rhio.allow_events(["not-published-for-us", "peer-refuses-us"]);
     }
     publish(&a, "s.x", &[], "before").await;
     tokio::join!(a.start(), b.start(), c.start());

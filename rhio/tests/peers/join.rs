@@ -257,7 +257,8 @@ async fn a_join_that_kill_9_interrupts_on_either_side_is_repeated_by_its_joiner_
 async fn removal_ends_access_at_once_and_survives_kill_9_until_a_new_invite() {
     let (mut a, mut b) = sites().await;
     a.rhio.allow_events(REFUSALS);
-    b.rhio.allow_event(LogEvent::subscription());
+    common::expect_restarts(&mut b);
+    b.rhio.allow_events([NOT_JOINED, "not-published-for-us"]);
     b.rhio.allow_events(REFUSALS);
     let token = invite(&a, "hamburg", &[]).await;
     b.rhio.cli_ok(&["join", &token, "--name", "berlin"]).await;

@@ -2,7 +2,7 @@
 
 use common::{SOON, wait_for_commits, wait_for_records};
 use futures_util::StreamExt;
-use testkit::{Cluster, LogEvent, eventually};
+use testkit::{Cluster, eventually};
 
 use super::forwarding::{chain, finish, wait_for_grant};
 
@@ -48,7 +48,7 @@ async fn forwardable_until(reader: &Cluster) -> Option<String> {
 async fn a_replica_forwards_in_the_authors_order() {
     let [mut a, mut b, mut c] = chain().await;
     a.rhio.rewrite_config(|config| config.publish[0].subject = "s.narrow".into());
-    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    common::expect_restarts(&mut b);
     // More than one operation holds, so that other messages lie between its records.
     a.publisher(&["s.narrow", "s.other"]).await.publish(3_000).await;
     common::start(&mut a, &mut b).await;

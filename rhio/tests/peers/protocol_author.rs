@@ -41,9 +41,8 @@ async fn scene() -> Scene {
         config.nodes.push(node);
         config.subscribe.push(testkit::Subscribe::new("s.>", "S", public_key));
     });
-    // Allow any event about the bad author; the good one's entry must be quiet.
-    b.rhio.allow_event(LogEvent::subscription().field("stream", "S"));
-    b.rhio.allow_event("peer_connect_failed");
+    // The good author's entry must be quiet.
+    common::expect_faulty_peer(&mut b, "stream", "S");
     common::start(&mut a, &mut b).await;
     Scene { a, b, bad }
 }
@@ -253,7 +252,8 @@ async fn a_batch_without_its_records() {
 
 /// Sends one valid operation and then an invalid one. Asserts that only the first is stored.
 async fn refuses_after_a_good_one(reason: &str, code: CloseCode, next: impl Fn(&mut Log) -> Bytes + 'static) {
-    let Scene { a, b, mut bad } = scene().await;
+    let Scene { a, mut b, mut bad } = scene().await;
+    b.rhio.allow_event("author-forked");
     let connection = bad.accept().await;
     let mut log = Log::of(&bad.key);
     let answer: Answer = Box::new(move |log| {
@@ -313,7 +313,8 @@ async fn a_log_pruned_to_before_the_subscribers_position() {
 
 #[tokio::test]
 async fn a_stalled_author_is_dropped_and_redialled() {
-    let Scene { a, b, mut bad } = scene().await;
+    let Scene { a, mut b, mut bad } = scene().await;
+    b.rhio.allow_event(LogEvent::code("replication_stalled").field("stream", "S"));
     let mut promised = Log::of(&bad.key);
     let record = promised.record("s.x", "never sent");
     promised.sign(&record);

@@ -168,7 +168,8 @@ async fn message_data_in_place_of_a_catalog() {
 
 #[tokio::test]
 async fn operations_that_break_the_chain() {
-    let scene = Scene::new().await;
+    let mut scene = Scene::new().await;
+    scene.b.rhio.allow_event("author-forked");
     let blob = Blob::new(b"honest".to_vec()).await;
     let mut log = scene.log();
     let mut fork = log.clone();
@@ -197,7 +198,8 @@ async fn operations_that_break_the_chain() {
 
 #[tokio::test]
 async fn a_stalled_author_is_dropped_and_redialled() {
-    let Scene { a, b, mut bad } = Scene::new().await;
+    let Scene { a, mut b, mut bad } = Scene::new().await;
+    b.rhio.allow_event(testkit::LogEvent::code("replication_stalled").field("bucket", LOCAL));
     let blob = Blob::new(b"promised".to_vec()).await;
     let mut log = CatalogLog::of(&bad.key, REMOTE);
     log.add(vec![blob.put("k")]);

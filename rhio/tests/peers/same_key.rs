@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use common::ha::{self, Fault};
 use common::{SOON, finish, publish, replicating_pair, texts, wait_for_records};
-use testkit::{Cluster, LogEvent, NatsOptions, Node, Rhio, eventually};
+use testkit::{Cluster, NatsOptions, Node, Rhio, eventually};
 
 /// The error code on either side.
 const STANDS_BACK: &str = "same-key-twice";
@@ -16,25 +16,17 @@ const DETECTION_TIME: Duration = Duration::from_secs(8);
 
 /// Another process with the key, the NATS and the configuration of a cluster's rhio.
 fn twin(cluster: &Cluster) -> Rhio {
-    let config = cluster.rhio.config.clone();
-    Rhio::builder("twin")
-        .signing_key(cluster.rhio.signing_key().clone())
-        .configure(|own| {
-            let port = own.bind_port;
-            *own = config;
-            own.bind_port = port;
-        })
-        .allow_any_log()
-        .build()
+    cluster.rhio.replica("twin").build()
 }
 
 #[tokio::test]
 async fn a_second_author_waits_and_takes_over() {
     let (mut a, mut b) = replicating_pair().await;
-    a.rhio.allow_event(LogEvent::publication().field("subject", "s.>"));
-    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    [&mut a, &mut b].into_iter().for_each(common::expect_takeovers);
+    a.rhio.allow_events(["log_entries_recovered", "subscriber_log_mismatch"]);
     b.rhio.allow_event(DUPLICATED);
-    common::expect_departures(&mut b);
+    // Each process may yield to the other in turn, for ten seconds at a time.
+    common::expect_stalls(&mut b);
     let mut other = twin(&a);
     let endpoint = other.endpoint();
     b.rhio.rewrite_config(|config| config.nodes[0].endpoints.push(endpoint));
@@ -71,8 +63,7 @@ async fn a_wildcard_listener_neither_fakes_nor_hides_a_second_subscriber() {
 
 async fn one_of_two_subscribers_writes(mut a: Cluster, mut b: Cluster) {
     a.rhio.allow_event(DUPLICATED);
-    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
-    common::expect_departures(&mut b);
+    common::expect_takeovers(&mut b);
     common::start(&mut a, &mut b).await;
     let running = a.publisher(&["s.x"]).await.run(100);
     let check = a.check("S", "s.>", &b, "S").await;
@@ -142,8 +133,7 @@ async fn a_restart_and_a_restore_are_not_reported_as_two_nodes() {
     let (mut a, mut b) = replicating_pair().await;
     let mut restored = clone_of(&a).await;
     b.rhio.rewrite_config(|config| config.nodes[0].endpoints.push(restored.rhio.endpoint()));
-    b.rhio.allow_event(LogEvent::subscription());
-    common::expect_departures(&mut b);
+    common::expect_restarts(&mut b);
     publish(&a, "s.x", &[], "started").await;
     common::start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 1).await;
@@ -154,7 +144,13 @@ async fn a_restart_and_a_restore_are_not_reported_as_two_nodes() {
     a.start().await;
     wait_for_records(&b, "S", 2).await;
     a.rhio.kill();
-    restored.rhio.allow_event(LogEvent::publication());
+    restored.rhio.allow_events([
+        "log_entries_recovered",
+        "log_recovered",
+        "log_restarted_unconfirmed",
+        "source_lost_messages",
+        "subscriber_log_mismatch",
+    ]);
     restored.start().await;
     publish(&restored, "s.x", &[], "restored").await;
     assert_eq!(texts(&wait_for_records(&b, "S", 3).await), ["started", "restarted", "restored"]);

@@ -13,7 +13,7 @@ use rhio_nats::client::Client;
 use rhio_nats::client::connect::{ConnectSettings, connect};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
-use testkit::{Cluster, LogEvent, eventually};
+use testkit::{Cluster, eventually};
 
 async fn client(cluster: &Cluster) -> (Client, Nats) {
     let endpoint = Endpoint { host: "127.0.0.1".into(), port: cluster.nats.port(), ..Endpoint::default() };
@@ -58,7 +58,7 @@ async fn an_altered_message_blocks_replication_until_it_is_deleted() {
     }
     sign_another(&a).await;
     a.rhio.allow_event("stream-altered");
-    b.rhio.allow_event(LogEvent::waiting());
+    common::expect_restarts(&mut b);
     start(&mut a, &mut b).await;
 
     let line = a.rhio.wait_for_event("stream-altered", SOON).await;

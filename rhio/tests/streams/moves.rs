@@ -26,11 +26,20 @@ async fn sites(published: &[&str]) -> Sites {
     let (a, mut b) = tokio::join!(Cluster::new("a"), Cluster::new("b"));
     tokio::join!(a.create_stream("S", &[ALL]), b.create_stream("S", &[ALL]));
     expect_restarts(&mut b);
-    let mut second = Rhio::builder("second").nats(&b.nats).allow_any_log().build();
+    let mut second = Rhio::builder("second").nats(&b.nats).build();
+    common::expect_nats_outage_at(&mut second);
     let mut authors = Vec::new();
     for (number, filter) in published.iter().enumerate() {
-        let author = Rhio::builder(&format!("author{number}")).nats(&a.nats).publish(filter, "S").allow_any_log();
-        let author = author.node(b.rhio.as_node()).node(second.as_node()).start().await;
+        let author = Rhio::builder(&format!("author{number}")).nats(&a.nats).publish(filter, "S");
+        let mut author = author.node(b.rhio.as_node()).node(second.as_node()).start().await;
+        common::expect_nats_outage_at(&mut author);
+        author.allow_events([
+            "log_entries_recovered",
+            "log_recovered",
+            "queue-held-up",
+            "source_lost_messages",
+            "subscriber_log_mismatch",
+        ]);
         for subscriber in [&mut b.rhio, &mut second] {
             subscriber.rewrite_config(|config| config.nodes.push(author.as_node()));
         }

@@ -315,7 +315,9 @@ mod release {
     #[ignore = "slow: make test-release"]
     async fn commands_cover_a_thousand_streams() {
         let streams = 1000;
-        let (mut a, b) = failover_sites(streams).await;
+        let (mut a, mut b) = failover_sites(streams).await;
+        // A thousand sessions share the CPUs, so one can wait 20 s for its turn.
+        [&mut a, &mut b].into_iter().for_each(common::expect_stalls);
         operate(&b, streams).await;
         move_and_back(&a, &b, streams).await;
         a.rhio.pause();

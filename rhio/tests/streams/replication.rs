@@ -162,7 +162,6 @@ async fn a_triangle_of_clusters_has_no_loop() {
     for cluster in [&mut a, &mut b, &mut c] {
         common::expect_departures(cluster);
     }
-    c.rhio.allow_text("replication stalled for 20 s");
     tokio::join!(finish(a, b), c.rhio.finish());
 }
 
@@ -215,6 +214,8 @@ async fn a_subscriber_that_is_frozen_costs_the_others_and_the_author_nothing() {
     let to_c = a.check("S", "s.>", &c, "S").await;
     let _ = to_c.until_clean(SOON).await;
 
+    // Its timers run on while it is frozen, which can take 20 s on a busy machine.
+    common::expect_stalls(&mut c);
     c.rhio.pause();
     let before = a.rhio.rss_bytes();
     // 32 MiB, more than the windows of a connection.

@@ -25,7 +25,8 @@ async fn with_max_msg_size(max: usize, grace_seconds: &str) -> (Cluster, Cluster
     let (a, mut b) = replicating_pair().await;
     common::update_stream(&b, "S", serde_json::json!({"max_msg_size": max})).await;
     b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", grace_seconds);
-    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    b.rhio.allow_events(["message-not-replicable", "message-too-large", "messages-lost"]);
+    common::expect_departures(&mut b);
     (a, b)
 }
 
@@ -104,7 +105,7 @@ async fn an_oversized_message_waits_until_the_limit_is_raised() {
 async fn a_message_that_stays_oversized_is_skipped_and_reported() {
     let (mut a, mut b) = with_payloads(4 * MIB, MIB).await;
     b.rhio.set_env("RHIO_TEST_TOO_LARGE_SECONDS", "1");
-    b.rhio.allow_event(LogEvent::subscription().field("subject", "w.>"));
+    b.rhio.allow_events(["message-not-replicable", "message-too-large", "messages-lost"]);
     common::expect_departures(&mut b);
     publish(&a, "w.small", &[], "before").await;
     publish(&a, "w.large", &[], body(2 * MIB)).await;

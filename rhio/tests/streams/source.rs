@@ -331,7 +331,8 @@ async fn a_publication_of_a_queue_can_be_widened() {
     for retention in ["workqueue", "interest"] {
         let (mut a, mut b) = queue_pair(retention).await;
         a.rhio.rewrite_config(|config| config.publish[0].subject = "q.a.*".into());
-        b.rhio.allow_event(LogEvent::subscription().field("subject", "q.>"));
+        common::expect_restarts(&mut b);
+        b.rhio.allow_event("not-published-for-us");
         a.rhio.allow_text("failed to create a consumer");
         start(&mut a, &mut b).await;
         // The stream has no interest until rhio's consumer exists.

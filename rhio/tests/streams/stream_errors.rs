@@ -153,7 +153,8 @@ async fn a_recreated_destination_is_refilled() {
 async fn a_recreated_source_replicates_its_new_messages() {
     let (mut a, mut b) = replicating_pair().await;
     add_bystander(&mut a, &mut b).await;
-    a.rhio.allow_events([LogEvent::publication().field("stream", "S"), LogEvent::containing("stream 'S'")]);
+    let codes = ["nats-silent", "source_lost_messages", "stream-failed", "stream-missing", "stream-refuses"];
+    a.rhio.allow_events(codes.map(|code| LogEvent::code(code).field("stream", "S")));
     b.rhio.allow_text("closed by the peer: temporarily unavailable");
     start(&mut a, &mut b).await;
     let mut publisher = a.publisher(&["s.x"]).await;
@@ -194,8 +195,9 @@ async fn a_source_recreated_while_the_author_is_down_is_a_new_stream() {
 async fn a_deleted_source_is_reported_and_blocks_no_other_entry() {
     let (mut a, mut b) = replicating_pair().await;
     add_bystander(&mut a, &mut b).await;
-    a.rhio.allow_events([LogEvent::publication().field("stream", "S"), LogEvent::containing("stream 'S'")]);
-    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    let codes = ["nats-silent", "source_lost_messages", "stream-failed", "stream-missing", "stream-refuses"];
+    a.rhio.allow_events(codes.map(|code| LogEvent::code(code).field("stream", "S")));
+    common::expect_restarts(&mut b);
     publish(&a, "s.x", &[], "one").await;
     start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 1).await;

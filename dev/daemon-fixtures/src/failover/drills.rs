@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde_json::Value;
 use testkit::checker::Running;
-use testkit::{Cluster, LogEvent, eventually};
+use testkit::{Cluster, eventually};
 
 use super::app::App;
 use super::runbook::{self, wait_for_role};
@@ -35,7 +35,17 @@ pub async fn planned(mut a: Cluster, mut b: Cluster) {
 /// A forced move after the primary is killed, its return, and a planned move back.
 pub async fn primary_killed(mut a: Cluster, mut b: Cluster) {
     for site in [&mut a, &mut b] {
-        site.rhio.allow_event(LogEvent::containing("").field("level", "WARN"));
+        crate::expect_elections(site);
+        // A killed cluster has to elect its leaders again, and both sites may be active until the runbook has run.
+        site.rhio.allow_events([
+            "background_task_failed",
+            "consumers-behind",
+            "consumers-both-active",
+            "consumers-not-active",
+        ]);
+        if site.servers() > 1 {
+            crate::expect_stalls(site);
+        }
     }
     let workload = prepare(&mut a, &mut b).await;
     let (before, unreplicated) = kill(workload, &mut a).await;

@@ -121,7 +121,9 @@ async fn join(author: &Cluster, subscriber: &Cluster) {
         .replica("joiner")
         .nats(&nats)
         .configure(|config| (config.nodes, config.extra) = Default::default());
-    let mut joiner = bare.allow_any_log().start().await;
+    let mut joiner = bare.build();
+    joiner.allow_events(["config_empty", "peer_rejected_this_node"]);
+    joiner.start().await;
     let token = author.rhio.cli_ok(&["invite", "--name", "subscriber", "--endpoint", &author.rhio.endpoint()]).await;
     joiner.cli_ok(&["join", token.trim(), "--name", "author"]).await;
     joiner.terminate().await;

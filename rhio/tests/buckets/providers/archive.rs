@@ -83,7 +83,8 @@ mod release {
             [("object-landed", 10), ("part-noted", LARGE), ("upload-completed", LARGE), ("object-landed", LARGE)];
         for (point, len) in points {
             let (mut a, mut b, _proxy) = pair(|_, _| {}).await;
-            b.rhio.allow_events([LogEvent::waiting(), LogEvent::startup_retry()]);
+            common::expect_restarts(&mut b);
+            b.rhio.allow_events([LogEvent::code("same-key-twice"), LogEvent::startup_retry()]);
             put(&a, "out", "object", content(1, len)).await;
             b.rhio.set_env("RHIO_FAILPOINTS", &format!("{point}:1"));
             a.start().await;

@@ -13,26 +13,22 @@ pub const SETTLED: Duration = Duration::from_secs(60);
 /// The part size, in bytes.
 pub const PART: usize = 8 * 1024 * 1024;
 
-/// Log events that crashes may cause.
+/// What crashes may cause besides the events of a NATS outage.
 const EXPECTED: &[LogEvent<'static>] = &[
-    LogEvent::code("peer_connect_failed"),
-    LogEvent::code("peer-not-connected"),
-    LogEvent::code("peer-no-address"),
-    LogEvent::waiting(),
-    LogEvent::containing("lost the connection to the destination NATS server"),
-    LogEvent::code("nats_disconnected"),
-    LogEvent::code("nats_connect_failed"),
+    LogEvent::code("same-key-twice"),
+    LogEvent::code("bucket-unavailable"),
+    // A server that has just started may not know its buckets or its users yet.
+    LogEvent::code("bucket-missing"),
+    LogEvent::code("s3-credentials"),
+    LogEvent::code("object-content-failed"),
     LogEvent::containing("failed to replicate '"),
     LogEvent::containing("failed to verify '"),
     LogEvent::containing("failed to read"),
     LogEvent::containing("the author cannot read '"),
     LogEvent::containing("object temporarily unreadable"),
     LogEvent::code("object_hash_mismatch"),
-    LogEvent::code("replication_stalled"),
-    LogEvent::subscription().text("replication stalled for"),
     LogEvent::containing("timed out without progress"),
     LogEvent::code("background_task_failed"),
-    LogEvent::code("nats_service_failed"),
     LogEvent::startup_retry(),
     LogEvent::containing("failed to abort incomplete multipart uploads"),
     LogEvent::code("import_cleanup_failed"),
@@ -41,6 +37,7 @@ const EXPECTED: &[LogEvent<'static>] = &[
 /// Allows those events on both nodes.
 pub fn expect_crashes(clusters: [&mut Cluster; 2]) {
     for cluster in clusters {
+        common::expect_nats_outage(cluster);
         cluster.rhio.allow_events(EXPECTED.iter().copied());
     }
 }

@@ -65,6 +65,8 @@ pub fn expect_cuts(a: &mut Cluster, b: &mut Cluster) {
             LogEvent::code("source_lost_messages"),
             LogEvent::code("log_restarted_unconfirmed"),
             LogEvent::code("subscriber_log_mismatch").field("reason", "ahead of this node"),
+            // The author ends the session of a subscriber that is ahead of it.
+            LogEvent::code("peer-violation"),
             LogEvent::code("state_stream_recreated"),
             LogEvent::code("messages-lost"),
         ]);

@@ -82,6 +82,8 @@ async fn random_power_cuts_lose_and_duplicate_nothing() {
     println!("RHIO_CRASH_SEED={seed} RHIO_CRASH_SECONDS={seconds}");
     let mut dice = Dice(seed);
     let (mut a, mut b) = replicating_pair().await;
+    // Faults follow each other without a pause, so a request can go unanswered for 20 s.
+    b.rhio.allow_event("no-progress");
     expect_cuts(&mut a, &mut b);
     b.rhio.allow_event("messages_reordering");
     tokio::join!(a.start(), b.start());

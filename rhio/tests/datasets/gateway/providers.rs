@@ -69,7 +69,16 @@ async fn a_missing_catalog_is_unavailable_and_a_replica_serves_only_verified_con
     assert_body(response, 200, &intact).await;
 
     // The replica reports the damage, and then that it cannot repair it.
-    replica.rhio.allow_text("");
+    common::expect_restarts(&mut replica);
+    replica.rhio.allow_events([
+        "object_hash_mismatch",
+        "object_rehash_failed",
+        "object-changing",
+        "object-content-failed",
+        "object-key-taken",
+        "object-not-kept",
+        "object-unread",
+    ]);
     damage(&replica, "inbox/damaged", 150_000, &damaged);
     assert!(damaged.starts_with(&read_until_failure(&lake, "damaged").await));
     lake.finish().await;

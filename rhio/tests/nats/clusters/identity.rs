@@ -19,6 +19,8 @@ async fn replicated_streams_that_are_restored_and_edited_deliver_each_message_on
     b.subscribe("s.>", "S", &a);
     // A restore with three replicas can take seconds.
     b.rhio.allow_event("stream-missing");
+    // An election takes up to 9 s, and more than one may be due.
+    common::expect_stalls(&mut b);
     start(&mut a, &mut b).await;
     send(&a, 0..100).await;
     let older = backup(&a, "S").await;

@@ -34,6 +34,8 @@ mod release {
             ..Default::default()
         };
         stream(&a, "S").await.create_consumer(config).await.unwrap();
+        // An election takes up to 9 s, and more than one may be due.
+        common::expect_stalls(&mut b);
         start(&mut a, &mut b).await;
         runbook::wait_for_role(&b.rhio, "following", None).await;
         common::admin::holds(&b, 0..1).await;

@@ -30,6 +30,8 @@ async fn step_down(listened: Option<&'static str>) {
     };
     let witness = Witness::of(&client, "S");
     common::expect_elections(&mut a);
+    // An election takes up to 9 s, and more than one may be due.
+    common::expect_stalls(&mut b);
     start(&mut a, &mut b).await;
     let running = a.publisher(&["s.a", "s.b"]).await.run(PER_SECOND);
     let mut steps = 0;

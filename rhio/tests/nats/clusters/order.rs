@@ -31,6 +31,8 @@ async fn batched_and_exclusive_streams_survive_step_downs_and_a_leader_kill() {
     }
     link(&mut a, &mut b);
     expect_elections(&mut a);
+    // An election takes up to 9 s, and more than one may be due.
+    common::expect_stalls(&mut b);
     start(&mut a, &mut b).await;
     let (client, names) = (b.client().await, STREAMS.map(|(stream, _)| stream));
     let running = a.publisher(&STREAMS.map(|(_, subject)| subject)).await.run(600);

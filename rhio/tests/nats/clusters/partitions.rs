@@ -16,6 +16,9 @@ async fn sites(state_replicas: u8) -> (Cluster, Cluster) {
     clustered.rhio.rewrite_config(|config| config.nats_lines.push_str(&state));
     expect_elections(&mut single);
     expect_elections(&mut clustered);
+    // A deposed leader keeps responding for up to 20 s, and rhio pauses its streams meanwhile.
+    common::expect_stalls(&mut single);
+    common::expect_stalls(&mut clustered);
     (single, clustered)
 }
 

@@ -44,6 +44,8 @@ async fn default_settings_survive_the_loss_of_the_state_streams_server() {
     expect_elections(&mut b);
     connect(&mut a, &mut b, json!({})).await;
     let planned = finding(&a, "state_stream").await;
+    // An election takes up to 9 s, and more than one may be due.
+    common::expect_stalls(&mut b);
     start(&mut a, &mut b).await;
     assert_replicas(&a, &OWN, 3).await;
     assert!(planned["detail"].to_string().contains("3 replicas"), "{planned}");

@@ -38,6 +38,8 @@ async fn leaders_are_killed_in_turn_and_a_listed_server_is_down_at_startup() {
     let (mut a, mut b) = tokio::join!(three("a"), three("b"));
     connect(&mut a, &mut b, json!({})).await;
     let witness = Witness::of(&b.client().await, "S");
+    // An election takes up to 9 s, and more than one may be due.
+    common::expect_stalls(&mut b);
     start(&mut a, &mut b).await;
     let running = a.publisher(&["s.a", "s.b"]).await.run(300);
     wait_for_some(&b).await;
@@ -66,6 +68,8 @@ async fn discovered_servers_replace_the_only_listed_one() {
     let listed = b.nats.address();
     b.rhio.rewrite_config(|config| config.nats_endpoint = listed);
     let witness = Witness::of(&b.client().await, "S");
+    // An election takes up to 9 s, and more than one may be due.
+    common::expect_stalls(&mut b);
     start(&mut a, &mut b).await;
     let running = a.publisher(&["s.a", "s.b"]).await.run(300);
     wait_for_some(&b).await;
@@ -87,6 +91,8 @@ async fn restarting_the_only_replica_leaves_no_gap() {
     connect(&mut a, &mut b, json!({"num_replicas": 1})).await;
     let client = b.client().await;
     let witness = Witness::of(&client, "S");
+    // An election takes up to 9 s, and more than one may be due.
+    common::expect_stalls(&mut b);
     start(&mut a, &mut b).await;
     let running = a.publisher(&["s.a", "s.b"]).await.run(300);
     wait_for_some(&b).await;
@@ -110,6 +116,8 @@ async fn a_leader_that_is_cut_off_from_the_others_keeps_nothing_to_itself() {
     connect(&mut a, &mut b, json!({})).await;
     let client = b.client().await;
     let witness = Witness::of(&client, "S");
+    // An election takes up to 9 s, and more than one may be due.
+    common::expect_stalls(&mut b);
     start(&mut a, &mut b).await;
     let running = a.publisher(&["s.a", "s.b"]).await.run(300);
     wait_for_some(&b).await;
@@ -139,6 +147,8 @@ async fn a_stream_is_scaled_and_moved_while_it_is_written_to() {
     connect(&mut a, &mut b, json!({})).await;
     let client = b.client().await;
     let witness = Witness::of(&client, "S");
+    // An election takes up to 9 s, and more than one may be due.
+    common::expect_stalls(&mut b);
     start(&mut a, &mut b).await;
     let running = a.publisher(&["s.a", "s.b"]).await.run(300);
     wait_for_some(&b).await;
@@ -167,6 +177,8 @@ mod release {
         testkit::link(&mut a, &mut late);
         late.subscribe("s.>", "S", &a);
         let witness = Witness::of(&b.client().await, "S");
+        // An election takes up to 9 s, and more than one may be due.
+        common::expect_stalls(&mut b);
         start(&mut a, &mut b).await;
         let running = a.publisher(&["s.a", "s.b"]).await.run(300);
         wait_for_some(&b).await;
@@ -197,6 +209,8 @@ mod release {
         let subjects = ["s.0", "s.1", "s.2", "s.3", "s.4", "s.5", "s.6", "s.7", "s.8"];
         subjects.iter().for_each(|subject| a.publish(subject, "S"));
         b.subscribe("s.>", "S", &a);
+        // An election takes up to 9 s, and more than one may be due.
+        common::expect_stalls(&mut b);
         start(&mut a, &mut b).await;
         a.publisher(&subjects).await.publish(9).await;
         eventually!(SETTLED, "the first messages", b.stream_len("S").await == 9);

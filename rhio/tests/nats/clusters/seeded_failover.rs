@@ -45,7 +45,7 @@ use testkit::failover::{
     Active, CONSUMERS, Command, Consumer, Hold, Id, Moved, Problem, Site, Sites, Status, Verb, subject,
 };
 use testkit::wan::{self, Wan};
-use testkit::{Cluster, LogEvent, NatsOptions, eventually};
+use testkit::{Cluster, NatsOptions, eventually};
 
 use super::support::{SETTLED, STREAMS};
 
@@ -90,8 +90,18 @@ async fn three(name: &str, site: &wan::Site) -> Cluster {
     let replicated = |config: &mut testkit::RhioConfig| config.nats_lines.push_str("  state: { replicas: 3 }\n");
     let nats = NatsOptions::new().at(site);
     let mut cluster = Cluster::of_three(name, nats, |rhio| rhio.at(site).configure(replicated)).await;
-    // Outages and conflicts are the subject. An error or a panic still fails the test.
-    cluster.rhio.allow_event(LogEvent::containing("").field("level", "WARN"));
+    common::expect_takeovers(&mut cluster);
+    // A site or the link stays down for many steps.
+    common::expect_stalls(&mut cluster);
+    cluster.rhio.allow_events([
+        "consumer-backlog-missing",
+        "consumers-behind",
+        "consumers-both-active",
+        "consumers-diverged",
+        "consumers-not-active",
+    ]);
+    // The script evicts messages, also before they are replicated.
+    cluster.rhio.allow_events(["messages-lost", "stream-not-created"]);
     cluster
 }
 

@@ -16,6 +16,8 @@ async fn under_load(replicas: u32) -> (Cluster, Cluster, Running, Witness) {
     let (mut a, mut b) = tokio::join!(three("a"), three("b"));
     connect(&mut a, &mut b, json!({"num_replicas": replicas})).await;
     let witness = Witness::of(&b.client().await, "S");
+    // An election takes up to 9 s, and more than one may be due.
+    common::expect_stalls(&mut b);
     start(&mut a, &mut b).await;
     let running = a.publisher(&["s.a", "s.b"]).await.run(PER_SECOND);
     eventually!(SOON, "the first messages", b.stream_len("S").await > 100);

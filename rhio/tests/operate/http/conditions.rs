@@ -49,7 +49,8 @@ async fn a_configuration_that_is_not_in_effect_degrades_health() {
 #[tokio::test]
 async fn an_object_whose_key_is_taken_degrades_health_until_it_is_stored_or_not_wanted() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
-    b.rhio.allow_event(LogEvent::subscription());
+    common::expect_restarts(&mut b);
+    b.rhio.allow_events(["object-key-taken", "object-missed", "object-unread"]);
     for key in ["first", "second"] {
         put(&a, "out", key, "the author's").await;
         put(&b, "inbox", key, "an app's").await;

@@ -89,7 +89,7 @@ async fn a_missing_stream_is_reported_until_it_exists() {
 async fn a_missing_bucket_and_an_s3_outage_are_reported() {
     let mut a = Cluster::with_s3("a").await;
     expect_nats_outage(&mut a);
-    a.rhio.allow_text("bucket");
+    a.rhio.allow_events(["bucket-missing", "bucket-unavailable", "import_cleanup_failed", "background_task_failed"]);
     a.publish_bucket("pictures");
     a.start().await;
     let bucket = |health: &Value| health["buckets"][0].clone();

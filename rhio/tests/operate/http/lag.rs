@@ -1,7 +1,7 @@
 //! Lag is measured by what is verified and stored locally. An unknown lag is never reported as 0.
 
 use serde_json::Value;
-use testkit::{Cluster, LogEvent, eventually, link};
+use testkit::{Cluster, eventually, link};
 
 use super::wait_for;
 use common::{SOON, expect_departures, finish, publish, replicating_pair, start, wait_for_records};
@@ -42,7 +42,8 @@ async fn lag_grows_while_the_destination_is_full() {
     b.create_stream_with("S", &["s.>"], serde_json::json!({ "max_msgs": 10, "discard": "new" })).await;
     a.publish("s.>", "S");
     b.subscribe("s.>", "S", &a);
-    b.rhio.allow_event(LogEvent::subscription().field("subject", "s.>"));
+    common::expect_restarts(&mut b);
+    b.rhio.allow_event("stream-full-messages");
     start(&mut a, &mut b).await;
     for number in 0..25 {
         publish(&a, "s.x", &[], format!("{number}")).await;

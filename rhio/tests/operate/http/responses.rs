@@ -81,7 +81,7 @@ async fn no_response_contains_a_secret() {
     a.rhio.config.s3 = Some(s3);
     a.publish_bucket("pictures");
     expect_nats_outage(&mut a);
-    a.rhio.allow_text("bucket");
+    a.rhio.allow_event("bucket-unavailable");
     a.start().await;
     publish(&a, "s.x", &[], "a payload is no one's business").await;
     wait_for(&a.rhio, "/api/v1/publications", "the message", |p| p[0]["sealed"]["messages"] == 1).await;

@@ -120,7 +120,7 @@ async fn the_revision_is_reported_with_its_entries_and_problems_and_the_log_leve
 
     let nobody = PortLease::take();
     a.publish("t.>", "MISSING");
-    a.rhio.allow_text("MISSING");
+    a.rhio.allow_event("stream-missing");
     a.rhio.rewrite_config(|config| {
         (config.extra, config.nats_endpoint) =
             ("config_revision: pending".into(), format!("127.0.0.1:{}", nobody.port()));

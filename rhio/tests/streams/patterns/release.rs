@@ -57,6 +57,8 @@ impl Source {
 #[ignore = "takes minutes"]
 async fn three_hundred_streams_that_come_and_go_are_equal_after_crashes() {
     let (mut a, mut b) = sites().await;
+    // Hundreds of sessions share the CPUs, so one can wait 20 s for its turn.
+    common::expect_stalls(&mut b);
     start(&mut a, &mut b).await;
     let nats = jetstream::new(a.client().await);
     let destination = b.client().await;

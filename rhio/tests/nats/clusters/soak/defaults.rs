@@ -55,7 +55,10 @@ impl World {
         for cluster in [&mut a, &mut b] {
             cluster.create_stream_with("S", &["s.>"], json!({"num_replicas": 3})).await;
             cluster.publish("s.>", "S");
-            cluster.rhio.allow_text("");
+            common::expect_takeovers(cluster);
+            // Faults overlap, and last up to 25 s.
+            common::expect_stalls(cluster);
+            cluster.rhio.allow_event(testkit::LogEvent::startup_retry());
         }
         a.subscribe("s.>", "S", &b);
         b.subscribe("s.>", "S", &a);

@@ -27,6 +27,19 @@ const LOG_CHECK_INTERVAL: u64 = 10;
 
 async fn cluster(name: &str) -> Cluster {
     let mut cluster = Cluster::of_three(name, NatsOptions::new(), |rhio| rhio).await;
+    // Faults last up to 11 s, and an election or a lease follows, on busy CPUs.
+    common::expect_stalls(&mut cluster);
+    // A request of a former leader may arrive late, and an object may change while it is read.
+    cluster.rhio.allow_events([
+        "object_repaired",
+        "object_hash_mismatch",
+        "object-changing",
+        "object-missed",
+        "object-unread",
+        "bucket-unavailable",
+        "object-content-failed",
+        "collection_member_problem",
+    ]);
     cluster.keep_in(ObjectServer::versity(&[]).await);
     cluster.rhio.config.nats_lines.push_str("  state: { replicas: 3 }\n");
     cluster
