@@ -6,22 +6,23 @@ use rhio_core::id::LogId;
 use rhio_core::subject::Filter;
 
 use crate::base::{NodeId, name};
+use crate::excuse::{Excuse, Findings};
 use crate::invariant::{Invariant, Problem};
 use crate::model::history::{id_of, is_replica, operations_of};
 use crate::model::stream::Message;
 use crate::model::writes::StoredCopy;
 use crate::world::World;
 
-/// The violated invariants.
-pub fn problems(world: &World) -> Vec<Problem> {
-    let mut problems = world.history.failures.clone();
+/// Adds the violated invariants, and the excuses that were needed.
+pub fn check_messages(world: &World, findings: &mut Findings) {
+    findings.problems.extend_from_slice(&world.history.failures);
+    findings.excuses += &world.history.excuses;
     for (reader, author, filter) in world.history.subscriptions() {
-        check(world, reader, author, filter, &mut problems);
+        check(world, reader, author, filter, findings);
     }
     if world.config.queue.is_some() {
-        check_drained(world, &mut problems);
+        check_drained(world, &mut findings.problems);
     }
-    problems
 }
 
 /// The queue must not keep what a subscriber has stored.
@@ -41,30 +42,32 @@ fn check_drained(world: &World, problems: &mut Vec<Problem>) {
 }
 
 /// No message may be written twice, even if consumers or rhio have removed the first copy.
-fn check_duplicates(world: &World, reader: NodeId, problems: &mut Vec<Problem>) {
+fn check_duplicates(world: &World, reader: NodeId, findings: &mut Findings) {
     let history = &world.history;
     let writes = &history.writes[reader];
     let stream = &world.sites[reader].data;
     let stored: BTreeSet<_> = stream.from(0).map(|message| message.time).collect();
     let received: BTreeSet<_> = stream.received().iter().map(|message| message.time).collect();
     let mut latest = BTreeMap::new();
-    for copy in &writes.copies {
+    for copy in writes.copies() {
         let Some(first) = latest.insert(copy.id, copy) else { continue };
-        let is_permitted = if stored.contains(&first.time) {
-            false
+        let excuse = if stored.contains(&first.time) {
+            None
         } else if received.contains(&first.time) {
-            writes.may_repeat(first, copy.time)
+            writes.duplicate_excuse(first, copy.time)
+        } else if world.config.destination.capabilities.is_queue {
+            Some(Excuse::ReplacedInQueue)
         } else {
-            // rhio has deleted the first copy. No worker of a queue has seen that, but a stream's consumers may have.
-            let reorders =
-                |other: &StoredCopy| other.time > first.time && other.id < first.id && was_lost(world, other.id);
-            world.config.destination.capabilities.is_queue
-                || writes.may_repeat(first, copy.time)
-                || writes.copies.iter().any(reorders)
+            // rhio has deleted the first copy, which the stream's consumers may have seen.
+            let is_late = |other: &StoredCopy| {
+                (first.time..copy.time).contains(&other.time) && other.id < first.id && was_lost(world, other.id)
+            };
+            let reordering = || writes.copies().iter().any(is_late).then_some(Excuse::RepeatedAfterLateMessage);
+            writes.duplicate_excuse(first, copy.time).or_else(reordering)
         };
-        if !is_permitted {
+        if !findings.excuses.accept(excuse) {
             let detail = format!("{} receives message {} twice", name(reader), copy.id);
-            problems.push(Invariant::Once.violated(detail));
+            findings.problems.push(Invariant::Once.violated(detail));
         }
     }
 }
@@ -77,42 +80,49 @@ fn was_lost(world: &World, id: usize) -> bool {
 }
 
 /// Messages must be in source order. In a queue, that is the order of their first copies.
-fn check_order(world: &World, reader: NodeId, stored: &[usize], problems: &mut Vec<Problem>) {
+fn check_order(world: &World, reader: NodeId, stored: &[usize], findings: &mut Findings) {
     let destination = world.config.destination;
     let writes = &world.history.writes[reader];
-    let written: Vec<_> = writes.copies.iter().map(|copy| copy.id).collect();
+    let written: Vec<_> = writes.copies().iter().map(|copy| copy.id).collect();
     let is_final = destination.capabilities.is_queue || destination.options.is_idempotent();
+    // Numbers follow the order of publishing, so they must grow within each incarnation of the source stream.
+    let mut incarnations: BTreeMap<u64, BTreeSet<usize>> = BTreeMap::new();
     let mut seen = BTreeSet::new();
-    let mut last = BTreeMap::new();
     for &id in if destination.capabilities.is_queue { &written } else { stored } {
         let published = &world.history.published[id];
-        // A message that was deleted before it was signed can only come late when a restore brings it back.
-        let is_restored = published.returned && world.config.faults.mean_restore > 0;
-        if !seen.insert(id) || is_restored || is_final && was_lost(world, id) {
+        if !seen.insert(id) {
             continue;
         }
-        // Numbers follow the order of publishing, so they must grow within each incarnation of the source stream.
-        let before = last.entry(published.created).or_insert(id);
-        if *before > id && !writes.may_be_late(id) {
-            let detail = format!("{} holds message {id} after message {before}", name(reader));
-            problems.push(Invariant::Ordered.violated(detail));
+        let before = incarnations.entry(published.created).or_default();
+        // A message that was deleted before it was signed can only come late when a restore brings it back.
+        let is_restored = published.returned && world.config.faults.mean_restore > 0;
+        if is_restored || is_final && was_lost(world, id) {
+            findings.excuses.accept(before.range(id..).next().map(|_| Excuse::LateAfterLoss));
+            continue;
         }
-        *before = id.max(*before);
+        if let Some(ahead) = before.range(id..).find(|ahead| writes.late_excuse(id, **ahead).is_none()) {
+            let detail = format!("{} holds message {id} after message {ahead}", name(reader));
+            findings.problems.push(Invariant::Ordered.violated(detail));
+        } else {
+            findings.excuses.accept(before.range(id..).find_map(|ahead| writes.late_excuse(id, *ahead)));
+        }
+        before.insert(id);
     }
 }
 
 /// Checks one subscription.
-fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problems: &mut Vec<Problem>) {
+fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, findings: &mut Findings) {
     let history = &world.history;
     let (from, to) = (name(author), name(reader));
     let replicas = world.sites[reader].data.received().into_iter().filter(|m| is_replica(m)).map(id_of);
     let here: Vec<_> = replicas.filter(|id| history.published[*id].site == author).collect();
     for id in here.iter().filter(|id| !filter.matches(&history.published[**id].subject)) {
         let detail = format!("{to} holds message {id} of {from}, which it did not ask for");
-        problems.push(Invariant::Subscribed.violated(detail));
+        findings.problems.push(Invariant::Subscribed.violated(detail));
     }
-    check_duplicates(world, reader, problems);
-    check_order(world, reader, &here, problems);
+    check_duplicates(world, reader, findings);
+    check_order(world, reader, &here, findings);
+    let Findings { problems, excuses } = findings;
     let seen: BTreeSet<_> = here.iter().copied().collect();
     if world.config.replicas.as_ref().is_some_and(|replicas| replicas.author_leaves) {
         check_without_author(world, reader, author, &seen, problems);
@@ -125,23 +135,33 @@ fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, problem
     let mut gone = Vec::new();
     let covered = covered(world, reader, author, |_| true);
     for (id, published) in history.published.iter().enumerate() {
-        let wanted = published.site == author && filter.matches(&published.subject) && !published.is_optional;
-        if !wanted || published.returned || seen.contains(&id) || history.removed.contains(&(reader, id)) {
+        let wanted = published.site == author && filter.matches(&published.subject);
+        if !wanted || seen.contains(&id) || history.removed.contains(&(reader, id)) {
             continue;
         }
-        if history.writes[reader].may_lose(id) {
+        let excuse = if published.is_optional {
+            Some(Excuse::Unreplicable)
+        } else if published.returned {
+            Some(Excuse::DeletedAndRestored)
+        } else {
+            history.writes[reader].loss_excuse(id)
+        };
+        if excuses.accept(excuse) {
             continue;
         }
+        let is_before_first = first.get(&published.created).is_some_and(|first| published.place < *first);
         if !published.gone && published.place.0 > world.sites[reader].skipped().seq.0 {
             problems.push(Invariant::Delivered.violated(format!("{to} lacks message {id} of {from}")));
         } else if published.kept_by.contains(&reader) {
             problems.push(Invariant::Delivered.violated(format!("{to} had message {id} of {from} and lost it")));
-        } else if !published.forgotten
-            && covered.contains(&published.place)
-            && !(history.lost_commits.contains(&reader)
-                && first.get(&published.created).is_some_and(|first| published.place < *first))
-        {
-            gone.push(id);
+        } else if published.forgotten {
+            excuses.add(Excuse::LostAtSource);
+        } else if covered.contains(&published.place) {
+            if is_before_first && history.lost_commits.contains(&reader) {
+                excuses.add(Excuse::PresumedExpired);
+            } else {
+                gone.push(id);
+            }
         }
     }
     let counted = counted(world, reader, author);

@@ -6,7 +6,7 @@ use crate::base::{MS, NodeId, SECOND, name};
 use crate::model::history::{id_of, is_replica};
 use crate::model::raft::Raft;
 use crate::model::stream::{Forgotten, Message, Stream};
-use crate::model::writes::Incident;
+use crate::model::writes::{Incident, POLL_DELAY};
 use crate::nats::Which;
 use crate::world::World;
 
@@ -252,7 +252,7 @@ impl World {
                 Forgotten::Message(message) => {
                     self.note(|| format!("NATS {} forgets data {}", name(site), message.seq));
                     self.history.data_gone(site, &message, true, &self.sites);
-                    self.history.writes[site].truncated.entry(id_of(&message)).or_insert(self.now);
+                    self.history.writes[site].truncated(self.now, id_of(&message), message.seq);
                 }
                 Forgotten::Delete(message) => self.history.data_back(site, &message),
             }
@@ -295,10 +295,8 @@ impl World {
         let old = std::mem::replace(&mut self.sites[site].data, Stream::new(self.now));
         self.sites[site].data_raft = Raft::Stable;
         self.clients.all.values_mut().filter(|client| client.site == site).for_each(|client| client.batches.clear());
-        self.history.writes[site].copies.clear();
-        self.history.writes[site].record(self.now, Incident::Recreated);
-        // Subscribers poll once a second.
-        self.sites[site].unnoticed = self.now + SECOND + SECOND / 10;
+        self.history.writes[site].recreated(self.now, self.clients.next);
+        self.sites[site].unnoticed = self.now + POLL_DELAY;
         for message in old.received() {
             // A reader's stream that is gone is filled again, as after a power cut.
             let forgotten = is_replica(message);
@@ -345,9 +343,7 @@ impl World {
         for seq in seqs {
             if let Some(message) = self.sites[site].data.delete(seq) {
                 self.note(|| format!("data {seq} is removed at {}", name(site)));
-                if !is_replica(&message) {
-                    self.history.writes[site].record(self.now, Incident::ForeignConsumed);
-                }
+                self.history.writes[site].removed(self.now, message.time);
                 self.history.data_gone(site, &message, false, &self.sites);
             }
         }

@@ -16,7 +16,7 @@
 //! | [`node`] | the daemon's driver logic, as thin as it can be, around rhio-core |
 //! | [`config`], [`faults`] | what a run is made of, and what goes wrong in it |
 //! | [`broken`] | rules that a run breaks on purpose, to test the checker |
-//! | [`invariant`], [`checker`] | the invariants, and their check at the end of a run |
+//! | [`invariant`], [`excuse`], [`checker`] | the invariants, their exceptions, and their check at the end of a run |
 //! | [`run`] | a seed, from beginning to verdict |
 //! | [`sites`] | a separate simulation: discovery and fan-out among many sites, without faults |
 //!
@@ -29,6 +29,7 @@ pub mod broken;
 pub mod bucket;
 pub mod checker;
 pub mod config;
+pub mod excuse;
 pub mod exec;
 pub mod faults;
 pub mod invariant;

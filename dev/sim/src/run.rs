@@ -5,6 +5,7 @@ use crate::broken::Broken;
 use crate::bucket;
 use crate::checker;
 use crate::config::Config;
+use crate::excuse::{ExcuseCounts, Findings};
 use crate::exec::Sim;
 use crate::invariant::Problem;
 use crate::model::disk::IndexCounts;
@@ -101,14 +102,19 @@ impl Scenario {
 pub struct Verdict {
     /// The violated invariants.
     pub problems: Vec<Problem>,
+    /// The anomalies that the checker has accepted.
+    pub excuses: ExcuseCounts,
     /// The event log, when it was wanted.
     pub trace: Vec<String>,
     /// What became of the indexes of buckets.
     pub indexes: IndexCounts,
 }
 
-fn problems(world: &World) -> Vec<Problem> {
-    [checker::problems(world), bucket::checker::problems(world)].concat()
+fn check(world: &World) -> Findings {
+    let mut findings = Findings::default();
+    checker::check_messages(world, &mut findings);
+    bucket::checker::check_objects(world, &mut findings);
+    findings
 }
 
 /// Runs a seed.
@@ -138,12 +144,13 @@ fn simulate(config: Config, rng: Rng, timeout: u64, traced: bool) -> Verdict {
     let mut at = start + end + SECOND / 4;
     while at < start + end + timeout {
         sim.run(at, failed);
-        if sim.with(|w| w.history.published.len() as u64 == w.config.messages && problems(w).is_empty()) {
+        if sim.with(|w| w.history.published.len() as u64 == w.config.messages && check(w).problems.is_empty()) {
             break;
         }
         at += SECOND / 4;
     }
     sim.run(at + STABLE_FOR, failed);
     let indexes = sim.with(|w| w.disks.with_counts(|counts| *counts));
-    sim.with(|w| Verdict { problems: problems(w), trace: w.trace.take().unwrap_or_default(), indexes })
+    let Findings { problems, excuses } = sim.with(|w| check(w));
+    sim.with(|w| Verdict { problems, excuses, trace: w.trace.take().unwrap_or_default(), indexes })
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use rhio_sim::broken::Broken;
+use rhio_sim::excuse::ExcuseCounts;
 use rhio_sim::invariant::{Invariant, Problem};
 use rhio_sim::model::disk::IndexCounts;
 use rhio_sim::run::{Scenario, run, run_control};
@@ -52,14 +53,18 @@ fn search<T: Send>(seeds: Range<u64>, max: usize, find: impl Fn(u64) -> Option<T
 fn assert_invariants_hold(scenario: Scenario, count: u64) -> IndexCounts {
     let seeds = seeds(count);
     let indexes = Mutex::new(IndexCounts::default());
-    let is_traced = seeds.end - seeds.start == 1;
+    let excuses = Mutex::new(ExcuseCounts::default());
+    let runs = seeds.end - seeds.start;
+    let is_traced = runs == 1;
     let failures = search(seeds, MAX_FAILURES, |seed| {
         let verdict = run(scenario, seed, None, is_traced);
         *indexes.lock() += verdict.indexes;
+        *excuses.lock() += &verdict.excuses;
         let problems = verdict.problems.iter().map(|problem| format!("seed {seed}: {problem}"));
         let lines: Vec<_> = verdict.trace.into_iter().chain(problems).collect();
         (!verdict.problems.is_empty()).then(|| lines.join("\n"))
     });
+    print!("excuses in {runs} runs of {}:\n{}", scenario.name(), excuses.into_inner());
     if let Some((seed, _)) = failures.first() {
         let report: Vec<_> = failures.iter().map(|(_, lines)| lines.as_str()).collect();
         panic!("{}\nreplay: make sim-replay SCENARIO={} SEED={seed}", report.join("\n"), scenario.name());
@@ -160,6 +165,74 @@ fn a_seed_always_gives_the_same_run() {
             assert!(traces[0].len() > 20, "nothing happens in seed {seed}");
             assert!(traces[0] == traces[1], "seed {seed} gave two runs");
         }
+    }
+}
+
+/// A fault excuses only the messages that it has struck.
+mod excuses {
+    use rhio_sim::base::SECOND;
+    use rhio_sim::config::Config;
+    use rhio_sim::excuse::Excuse;
+    use rhio_sim::model::writes::{Incident, WriteLog};
+    use rhio_sim::rng::Rng;
+
+    const OLD_CONNECTION: u64 = 1;
+    const NEW_CONNECTION: u64 = 2;
+
+    /// A destination queue whose order is not enforced.
+    fn queue() -> WriteLog {
+        let mut destination = Config::draw(&mut Rng::new(0)).destination;
+        destination.capabilities.is_queue = true;
+        WriteLog::new(destination)
+    }
+
+    /// Message 1 is stored after one second, and message 3 overtakes message 2 after three.
+    fn queue_with_a_gap() -> WriteLog {
+        let mut log = queue();
+        log.stored(SECOND, 1, OLD_CONNECTION, [].into());
+        log.dropped(2 * SECOND, 2, OLD_CONNECTION);
+        log.stored(3 * SECOND, 3, OLD_CONNECTION, [2].into());
+        log
+    }
+
+    #[test]
+    fn a_recreation_excuses_only_the_messages_in_flight() {
+        let mut log = queue();
+        log.recreated(SECOND, OLD_CONNECTION);
+        log.stored(2 * SECOND, 5, OLD_CONNECTION, [].into());
+        log.stored(3 * SECOND, 9, NEW_CONNECTION, [].into());
+        let repeats: Vec<_> = log.copies().iter().map(|copy| log.duplicate_excuse(copy, 4 * SECOND)).collect();
+        assert_eq!(repeats, [Some(Excuse::RepeatedAfterRecreation), None]);
+        assert_eq!([5, 9].map(|ahead| log.late_excuse(1, ahead)), [Some(Excuse::LateAfterRecreation), None]);
+        assert_eq!([SECOND * 2, SECOND * 9].map(|at| log.rollback_excuse(at)), [Some(Excuse::Rollback), None]);
+    }
+
+    #[test]
+    fn an_overtaken_write_may_be_lost_only_after_a_lost_reply_and_a_consumed_message() {
+        let mut log = queue_with_a_gap();
+        log.reply_lost(OLD_CONNECTION);
+        assert_eq!(log.loss_excuse(2), None);
+        log.removed(4 * SECOND, SECOND);
+        assert_eq!(log.loss_excuse(2), Some(Excuse::LostToOvertaking));
+
+        let mut log = queue_with_a_gap();
+        log.removed(4 * SECOND, SECOND);
+        log.reply_lost(NEW_CONNECTION);
+        assert_eq!(log.loss_excuse(2), None);
+    }
+
+    #[test]
+    fn a_crash_excuses_no_loss_once_the_drop_is_recorded_or_the_checkpoint_stored() {
+        let after_a_crash = |before: fn(&mut WriteLog)| {
+            let mut log = queue_with_a_gap();
+            log.removed(4 * SECOND, SECOND);
+            before(&mut log);
+            log.record(6 * SECOND, Incident::Interrupted);
+            log.loss_excuse(2)
+        };
+        assert_eq!(after_a_crash(|_| {}), Some(Excuse::LostToOvertaking));
+        assert_eq!(after_a_crash(|log| log.record(5 * SECOND, Incident::DropRecorded)), None);
+        assert_eq!(after_a_crash(|log| log.checkpointed(5 * SECOND, 2)), None);
     }
 }
 

@@ -16,6 +16,7 @@ fn main() -> ExitCode {
     };
     let verdict = run(scenario, seed, None, true);
     verdict.trace.iter().for_each(|line| println!("{line}"));
+    print!("excuses:\n{}", verdict.excuses);
     verdict.problems.iter().for_each(|problem| eprintln!("seed {seed} fails: {problem}"));
     if verdict.problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

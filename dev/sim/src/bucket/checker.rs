@@ -5,20 +5,22 @@ use std::collections::BTreeSet;
 use rhio_core::object::ObjectKey;
 
 use crate::base::{NodeId, name};
-use crate::invariant::{Invariant, Problem};
+use crate::excuse::{Excuse, Findings};
+use crate::invariant::Invariant;
 use crate::model::bucket::Object;
 use crate::world::World;
 
-/// What is not as it must be.
-pub fn problems(world: &World) -> Vec<Problem> {
-    let mut problems = world.objects.failures.clone();
+/// Adds the violated invariants, and the excuses that were needed.
+pub fn check_objects(world: &World, findings: &mut Findings) {
+    findings.problems.extend_from_slice(&world.objects.failures);
+    findings.excuses += &world.objects.excuses;
     for (reader, author) in world.config.catalog_readers() {
-        check(world, reader, author, &mut problems);
+        check(world, reader, author, findings);
     }
-    problems
 }
 
-fn check(world: &World, reader: NodeId, author: NodeId, problems: &mut Vec<Problem>) {
+fn check(world: &World, reader: NodeId, author: NodeId, findings: &mut Findings) {
+    let Findings { problems, excuses } = findings;
     let (from, to) = (&world.sites[author].bucket, &world.sites[reader].bucket);
     let provider = world.config.catalog_provider(reader, author);
     let (at, key_of_author) = (name(reader), world.public_key(author));
@@ -35,7 +37,6 @@ fn check(world: &World, reader: NodeId, author: NodeId, problems: &mut Vec<Probl
             // What the one that it depends on does not have it can't get.
             continue;
         }
-        let place = (reader, key.clone());
         match to.get(key).map(|object| (object.version, object.origin.map(|(_, author)| author))) {
             // An application's object, or one from another author.
             Some((_, origin)) if origin != Some(key_of_author) => {}
@@ -44,8 +45,8 @@ fn check(world: &World, reader: NodeId, author: NodeId, problems: &mut Vec<Probl
                 Some(wanted) => problems.push(
                     Invariant::Delivered.violated(format!("{at} holds {key} as {version:?} instead of {wanted:?}")),
                 ),
-                // The state stream has lost the key's entries, so the delete is unknown.
-                None if !follow || world.objects.doubted.contains(&place) => {}
+                None if !follow => {}
+                None if world.objects.has_lost_entries(reader, key) => excuses.add(Excuse::DeleteMissedAfterStateLoss),
                 None => problems.push(
                     Invariant::DeletesFollowed.violated(format!("{at} holds {key}, which its author has deleted")),
                 ),

@@ -103,7 +103,8 @@ pub enum Response {
     Deliveries(Vec<Delivery>),
 }
 
-pub(crate) type ClientId = u64;
+/// Grows with each connection.
+pub type ClientId = u64;
 pub(crate) type RequestId = u64;
 
 /// A connection.

@@ -15,8 +15,9 @@ use rhio_core::subject::Filter;
 
 use crate::base::{NodeId, ProcId, name};
 use crate::config::Config;
+use crate::excuse::ExcuseCounts;
 use crate::invariant::{Invariant, Problem};
-use crate::model::site::Site;
+use crate::model::site::{REJECTED, Site};
 use crate::model::stream::Message;
 use crate::model::writes::{Incident, WriteLog};
 
@@ -43,6 +44,14 @@ pub struct Published {
     pub kept_by: BTreeSet<NodeId>,
 }
 
+/// The last commit on a checkpoint subject.
+#[derive(Clone, Copy, Debug)]
+struct Checkpoint {
+    operation: OpSeq,
+    /// When a commit last advanced it.
+    advanced: u64,
+}
+
 /// Everything that happened.
 #[derive(Debug)]
 pub struct History {
@@ -64,10 +73,11 @@ pub struct History {
     pub most_gone: BTreeMap<(NodeId, Rc<str>), u64>,
     /// The writes to each site's stream.
     pub writes: Vec<WriteLog>,
-    /// The last committed operation on each checkpoint subject.
-    checkpoints: BTreeMap<(NodeId, Rc<str>), OpSeq>,
+    checkpoints: BTreeMap<(NodeId, Rc<str>), Checkpoint>,
     /// What must never happen and did.
     pub failures: Vec<Problem>,
+    /// The anomalies that were accepted as they happened.
+    pub excuses: ExcuseCounts,
 }
 
 /// The number of the message.
@@ -107,6 +117,7 @@ impl History {
             writes: vec![WriteLog::new(config.destination); config.nodes.len()],
             checkpoints: BTreeMap::new(),
             failures: Vec::new(),
+            excuses: ExcuseCounts::default(),
         }
     }
 
@@ -137,7 +148,7 @@ impl History {
     pub fn data_stored(&mut self, site: NodeId, message: &Message) {
         let id = id_of(message);
         if !is_replica(message) {
-            self.writes[site].record(message.time, Incident::ForeignStored);
+            self.writes[site].foreign_stored(message.time, message.seq);
         } else if self.published[id].site == site {
             self.failures.push(Invariant::NoEcho.violated(format!("echo: message {id} came back to {}", name(site))));
         }
@@ -150,7 +161,7 @@ impl History {
             if forgotten {
                 // The reader lost it; whether it can get it again depends on the source.
                 self.published[id].kept_by.remove(&site);
-                self.writes[site].copies.retain(|copy| copy.time != message.time);
+                self.writes[site].forgotten(message.time);
             } else {
                 self.removed.insert((site, id));
             }
@@ -168,7 +179,7 @@ impl History {
     pub fn consumed(&mut self, site: NodeId, message: &Message, sites: &[Site]) {
         self.data_gone(site, message, false, sites);
         let id = id_of(message);
-        if self.published[id].kept_by.is_empty() && !self.writes.iter().any(|writes| writes.may_lose(id)) {
+        if self.published[id].kept_by.is_empty() && self.writes.iter().all(|writes| writes.loss_excuse(id).is_none()) {
             self.fail(
                 Invariant::StoredBeforeRelease,
                 format!("{} acknowledges message {id}, which no subscriber has stored", name(site)),
@@ -215,6 +226,9 @@ impl History {
                 self.logs.entry(descriptor.id()).or_insert((site, descriptor));
             }
         }
+        if message.subject.starts_with(REJECTED) {
+            self.writes[site].record(message.time, Incident::DropRecorded);
+        }
         self.check_rollback(site, message);
         if message.subject.starts_with("ops.")
             && let Ok(commit) = Commit::decode(message.payload.clone())
@@ -240,16 +254,21 @@ impl History {
         }
     }
 
-    /// A subscriber's checkpoint must advance, unless its site has lost data.
+    /// A subscriber's checkpoint must advance, unless its site has lost data since it last did.
     fn check_rollback(&mut self, site: NodeId, message: &Message) {
         let Some(last) = operations_of(message).last() else { return };
         let author = self.logs.get(&last.log()).map(|(author, _)| *author);
-        if author.is_some_and(|author| self.wanted.contains_key(&(site, author)))
-            && let Some(previous) = self.checkpoints.insert((site, Rc::clone(&message.subject)), last.seq())
-            && last.seq() <= previous
-            && !self.writes[site].may_roll_back()
+        if author.is_none_or(|author| !self.wanted.contains_key(&(site, author))) {
+            return;
+        }
+        let key = (site, Rc::clone(&message.subject));
+        let undone = self.checkpoints.get(&key).copied().filter(|previous| last.seq() <= previous.operation);
+        let advanced = undone.map_or(message.time, |previous| previous.advanced);
+        self.checkpoints.insert(key, Checkpoint { operation: last.seq(), advanced });
+        if let Some(Checkpoint { operation, .. }) = undone
+            && !self.excuses.accept(self.writes[site].rollback_excuse(advanced))
         {
-            let detail = format!("{} moves its checkpoint from operation {previous} to {}", name(site), last.seq());
+            let detail = format!("{} moves its checkpoint from operation {operation} to {}", name(site), last.seq());
             self.fail(Invariant::NoFalseRollback, detail);
         }
     }
@@ -280,12 +299,7 @@ impl History {
             .iter()
             .filter_map(|entry| self.places.get(&(*author, entry.position.seq.0, entry.position.time)));
         for id in ids {
-            if let Some(copy) = self.writes[site].copies.iter_mut().rfind(|copy| copy.id == *id) {
-                copy.checkpointed.get_or_insert(now);
-            }
-        }
-        if now <= sites[site].unnoticed {
-            return;
+            self.writes[site].checkpointed(now, *id);
         }
         let held: BTreeSet<_> = sites[site].data.received().into_iter().filter(|m| is_replica(m)).map(id_of).collect();
         let skipped = sites[site].skipped().seq;
@@ -295,8 +309,13 @@ impl History {
             let published = &self.published[id];
             let missing =
                 filter.matches(&published.subject) && !held.contains(&id) && !published.gone && !published.returned;
-            let is_excused = published.is_optional || self.removed.contains(&(site, id));
-            if missing && !is_excused && !self.writes[site].may_lose(id) {
+            // The final check counts these excuses, if the message is still missing then.
+            let is_excused = || {
+                published.is_optional
+                    || self.removed.contains(&(site, id))
+                    || self.writes[site].loss_excuse(id).is_some()
+            };
+            if missing && !is_excused() && !self.excuses.accept(sites[site].in_flight_excuse(now)) {
                 let (seq, site) = (operation.seq(), name(site));
                 self.failures.push(
                     Invariant::StoredBeforeCheckpoint
@@ -310,7 +329,7 @@ impl History {
     pub fn acknowledged(&mut self, site: NodeId, log: LogId, head: Head, now: u64, sites: &[Site]) {
         let there = self.operations.get(&(log, head.seq.0));
         let stored = there.is_some_and(|there| there.contains(&(site, head.hash)));
-        if !stored && now > sites[site].unnoticed {
+        if !stored && !self.excuses.accept(sites[site].in_flight_excuse(now)) {
             self.failures.push(Invariant::CheckpointBeforeAck.violated(format!(
                 "{} acknowledges operation {} and has not stored it",
                 name(site),

@@ -8,6 +8,7 @@ use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::object::ObjectKey;
 
 use crate::base::{NodeId, name};
+use crate::excuse::{Excuse, ExcuseCounts};
 use crate::invariant::{Invariant, Problem};
 use crate::model::bucket::{Object, Version};
 use crate::model::catalogs::CatalogHistory;
@@ -29,15 +30,25 @@ struct Line {
     versions: Vec<(Version, Made)>,
 }
 
+/// The latest version of an author's that rhio wrote under a key.
+#[derive(Clone, Copy, Debug)]
+struct Level {
+    author: NodeId,
+    /// Its place among the versions that were put.
+    place: usize,
+    /// The state stream has lost entries of the key since.
+    is_forgotten: bool,
+}
+
 /// Everything that happened to objects.
 #[derive(Clone, Debug, Default)]
 pub struct ObjectHistory {
     lines: BTreeMap<(NodeId, ObjectKey), Line>,
     authors: BTreeMap<PublicKey, NodeId>,
-    /// The latest version of an author's that rhio wrote at a node, by its place among those that were put.
-    levels: BTreeMap<(NodeId, ObjectKey), (NodeId, usize)>,
-    /// Keys of which a node's state stream has forgotten what it knew.
-    pub doubted: BTreeSet<(NodeId, ObjectKey)>,
+    levels: BTreeMap<(NodeId, ObjectKey), Level>,
+    /// Keys whose entries a subscriber's state stream has lost, with the versions that it has listed since. A key leaves
+    /// once one of those is written.
+    doubted: BTreeMap<(NodeId, ObjectKey), BTreeSet<Version>>,
     /// Whether an author's listings may omit objects.
     has_lossy_listings: bool,
     /// Keys that an author with such listings has lost from its state stream.
@@ -50,6 +61,8 @@ pub struct ObjectHistory {
     pub catalogs: CatalogHistory,
     /// What must never happen and did.
     pub failures: Vec<Problem>,
+    /// The anomalies that were accepted as they happened.
+    pub excuses: ExcuseCounts,
 }
 
 impl ObjectHistory {
@@ -107,10 +120,19 @@ impl ObjectHistory {
     /// A node's state stream has nothing any more.
     pub fn all_forgotten(&mut self, site: NodeId) {
         let keys: Vec<_> = self.levels.keys().filter(|(at, _)| *at == site).cloned().collect();
-        for place in keys {
-            self.levels.remove(&place);
-            self.doubted.insert(place);
+        keys.into_iter().for_each(|place| self.doubt(place));
+    }
+
+    fn doubt(&mut self, place: (NodeId, ObjectKey)) {
+        if let Some(level) = self.levels.get_mut(&place) {
+            level.is_forgotten = true;
         }
+        self.doubted.insert(place, BTreeSet::new());
+    }
+
+    /// Whether a subscriber has lost entries of the key, and has not written it from a later entry.
+    pub fn has_lost_entries(&self, site: NodeId, key: &ObjectKey) -> bool {
+        self.doubted.contains_key(&(site, key.clone()))
     }
 
     /// Whatever an author had under a key is gone.
@@ -122,12 +144,13 @@ impl ObjectHistory {
 
     /// A catalog's entries were stored in a state stream: its author's, or a copy.
     pub fn signed(&mut self, site: NodeId, message: &Message, author: PublicKey, entries: &[CatalogEntry]) {
-        if self.authors.get(&author) != Some(&site) {
-            return;
-        }
         for entry in entries {
             let CatalogEntry::Put(put) = entry else { continue };
             let version = Version::of(put);
+            if self.authors.get(&author) != Some(&site) {
+                self.doubted.entry((site, put.key.clone())).and_modify(|listed| listed.extend(version));
+                continue;
+            }
             let line = self.lines.get_mut(&(site, put.key.clone()));
             let made = line.and_then(|line| line.versions.iter_mut().find(|(made, _)| Some(*made) == version));
             match made {
@@ -150,11 +173,7 @@ impl ObjectHistory {
             self.forgotten_by_author.extend(keys.map(|key| (site, key.clone())));
             return;
         }
-        for entry in entries {
-            let Some(key) = entry.key() else { continue };
-            self.levels.remove(&(site, key.clone()));
-            self.doubted.insert((site, key.clone()));
-        }
+        entries.iter().filter_map(CatalogEntry::key).for_each(|key| self.doubt((site, key.clone())));
     }
 
     /// rhio wrote an object.
@@ -187,11 +206,18 @@ impl ObjectHistory {
                 format!("{to} shows {key} as {version:?}, which its author did not sign"),
             );
         };
-        if let Some((before, level)) = self.levels.insert((site, key.clone()), (of, place))
-            && before == of
-            && level > place
+        if self.doubted.get(&(site, key.clone())).is_some_and(|listed| listed.contains(&version)) {
+            self.doubted.remove(&(site, key.clone()));
+        }
+        if let Some(before) = self.levels.insert((site, key.clone()), Level { author: of, place, is_forgotten: false })
+            && before.author == of
+            && before.place > place
+            && !self.excuses.accept(before.is_forgotten.then_some(Excuse::OlderObjectAfterStateLoss))
         {
-            self.fail(Invariant::Ordered, format!("{to} replaces version {level} of {key} by version {place}"));
+            self.fail(
+                Invariant::Ordered,
+                format!("{to} replaces version {} of {key} by version {place}", before.place),
+            );
         }
     }
 
@@ -207,12 +233,17 @@ impl ObjectHistory {
         let of = self.authors.get(&author).copied().unwrap_or(usize::MAX);
         let line = self.lines.get(&(of, key.clone()));
         let made = line.and_then(|line| line.versions.iter().find(|(made, _)| *made == object.version));
-        // A copy of the catalog that lost its end may end with a delete, until the subscriber reaches the author again.
-        let doubted = self.doubted.contains(&(site, key.clone()));
-        // The author has forgotten the key, its listing omits it, and it cannot be asked. The object must still come back.
-        let is_unknown =
-            self.forgotten_by_author.contains(&(of, key.clone())) && self.unconfirmed.contains(&(site, key.clone()));
-        if !doubted && !is_unknown && !made.is_some_and(|(_, made)| made.ended) {
+        let is_deleted = made.is_some_and(|(_, made)| made.ended);
+        let has_earlier_delete = line.is_some_and(|line| line.versions.iter().any(|(_, made)| made.ended));
+        // In both cases, the object must still come back.
+        let is_unconfirmed = self.unconfirmed.remove(&(site, key.clone()));
+        let excuse = if is_unconfirmed && self.forgotten_by_author.contains(&(of, key.clone())) {
+            Some(Excuse::UnconfirmedDelete)
+        } else {
+            // A copy of the catalog that lost its end may end with a delete, until the subscriber reaches the author again.
+            (has_earlier_delete && self.has_lost_entries(site, key)).then_some(Excuse::DeleteRepeatedAfterStateLoss)
+        };
+        if !is_deleted && !self.excuses.accept(excuse) {
             self.fail(Invariant::NoFalseDelete, format!("{at} removes {key}, which its author did not delete"));
         }
     }

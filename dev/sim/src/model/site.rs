@@ -4,6 +4,7 @@ use rhio_core::id::SourceSeq;
 use rhio_core::log::record::Position;
 
 use crate::base::ProcId;
+use crate::excuse::Excuse;
 use crate::model::bucket::Bucket;
 use crate::model::clients::Which;
 use crate::model::consumer::Consumer;
@@ -12,6 +13,8 @@ use crate::model::stream::Stream;
 
 /// The state subject of [`Site::skipped`].
 pub const SKIPPED: &str = "skipped";
+/// The prefix of the state subjects that record where a queue has rejected a write.
+pub const REJECTED: &str = "rejected";
 
 /// A cluster's NATS server, and its bucket.
 #[derive(Debug)]
@@ -71,6 +74,11 @@ impl Site {
             Which::Data => &mut self.data_raft,
             Which::State => &mut self.state_raft,
         }
+    }
+
+    /// Whether a process may still act on what was true before its server lost something.
+    pub fn in_flight_excuse(&self, now: u64) -> Option<Excuse> {
+        (now <= self.unnoticed).then_some(Excuse::InFlightDuringDataLoss)
     }
 
     /// The position up to which its subscriber has skipped what replicas lacked.

@@ -1,24 +1,32 @@
 //! Every write to one destination stream, and the anomalies that `docs/design/guarantees.md` permits there.
 //!
 //! The guarantees permit a duplicate, a reordering or a loss only in certain write modes and after certain faults. The
-//! simulated servers record the faults as [`Incident`]s, and the checker accepts no anomaly without its cause.
+//! simulated servers record the faults, and the checker accepts an anomaly only if they have struck that very message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 
-use crate::base::MS;
+use crate::base::{MS, SECOND};
 use crate::config::Destination;
+use crate::excuse::Excuse;
+use crate::model::clients::ClientId;
 
 /// The longest time between the first and the last write of a burst.
 const BURST_DURATION: u64 = 2 * MS;
+/// How long a subscriber may take to notice that its stream was re-created. It polls once a second.
+pub const POLL_DELAY: u64 = SECOND + SECOND / 10;
 
-/// A fault that the guarantees name.
+/// An event that the guarantees name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Incident {
     /// The subscriber crashed or lost its NATS connection, or a read of the destination timed out.
     Interrupted,
-    /// A write was stored, and not acknowledged.
+    /// The reply to a write was lost.
     AckLost,
+    /// The subscriber has stored where its queue rejected a write.
+    DropRecorded,
+    /// The destination stream has lost its leader, or has a sole one again.
+    LeaderChanged,
     /// NATS restarted, and forgot the ids of consumed messages.
     Restarted,
     /// A power cut or a restore undid the last changes of the destination stream.
@@ -27,23 +35,47 @@ pub enum Incident {
     Recreated,
     /// A power cut undid the last changes of the state stream.
     StateLost,
-    /// An application published to the destination stream.
-    ForeignStored,
-    /// An application's message was consumed or deleted.
-    ForeignConsumed,
 }
 
 /// One stored copy of a replicated message.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct StoredCopy {
     /// The message's number.
     pub id: usize,
     /// When it was stored. No two messages have the same time.
     pub time: u64,
-    /// An earlier write on its connection was dropped, and is still missing.
-    pub has_overtaken: bool,
+    /// The earlier messages that its connection had sent, and the stream had dropped.
+    overtaken: BTreeSet<usize>,
+    /// Its connection is older than the stream.
+    is_stray: bool,
     /// When a checkpoint first covered it.
-    pub checkpointed: Option<u64>,
+    checkpointed: Option<u64>,
+}
+
+/// A write that the stream has dropped or rejected.
+#[derive(Clone, Copy, Debug)]
+struct DroppedWrite {
+    id: usize,
+    time: u64,
+    connection: ClientId,
+    /// The server has sent a rejection.
+    is_rejected: bool,
+    /// A reply to it or to a later write of its connection was lost.
+    is_reply_lost: bool,
+}
+
+/// An application's message in the destination stream.
+#[derive(Clone, Copy, Debug)]
+struct ForeignMessage {
+    seq: u64,
+    time: u64,
+}
+
+/// A power cut or a restore has removed a message.
+#[derive(Clone, Copy, Debug)]
+struct Truncation {
+    seq: u64,
+    time: u64,
 }
 
 /// The record of one destination.
@@ -51,28 +83,36 @@ pub struct StoredCopy {
 pub struct WriteLog {
     destination: Destination,
     /// All copies in stream order, including consumed and deleted ones, but not those that the stream has lost.
-    pub copies: Vec<StoredCopy>,
-    /// The messages of which a write was dropped or rejected.
-    pub dropped: BTreeSet<usize>,
-    /// When a later write on the same connection first overtook such a message.
-    pub overtaken: BTreeMap<usize, u64>,
+    copies: Vec<StoredCopy>,
+    drops: Vec<DroppedWrite>,
+    foreign: Vec<ForeignMessage>,
+    /// When workers or applications removed a message, by the time at which it was stored.
+    removals: BTreeMap<u64, u64>,
     /// The messages that workers have processed. A power cut does not undo that.
-    pub processed: BTreeSet<usize>,
-    /// When a power cut or a restore first removed a message.
-    pub truncated: BTreeMap<usize, u64>,
+    processed: BTreeSet<usize>,
+    /// Each message's last truncation.
+    truncations: BTreeMap<usize, Truncation>,
+    /// When a checkpoint last covered each message.
+    covered: BTreeMap<usize, u64>,
+    /// The last connection that was opened before the stream was created.
+    last_stray: ClientId,
     incidents: Vec<(u64, Incident)>,
 }
 
+/// What the servers record.
 impl WriteLog {
     /// An empty record.
     pub fn new(destination: Destination) -> Self {
         Self {
             destination,
             copies: Vec::new(),
-            dropped: BTreeSet::new(),
-            overtaken: BTreeMap::new(),
+            drops: Vec::new(),
+            foreign: Vec::new(),
+            removals: BTreeMap::new(),
             processed: BTreeSet::new(),
-            truncated: BTreeMap::new(),
+            truncations: BTreeMap::new(),
+            covered: BTreeMap::new(),
+            last_stray: 0,
             incidents: Vec::new(),
         }
     }
@@ -82,65 +122,218 @@ impl WriteLog {
         self.incidents.push((now, incident));
     }
 
+    /// A write is stored, while these earlier ones of its connection are missing.
+    pub fn stored(&mut self, time: u64, id: usize, connection: ClientId, overtaken: BTreeSet<usize>) {
+        let is_stray = connection <= self.last_stray;
+        self.copies.push(StoredCopy { id, time, overtaken, is_stray, checkpointed: None });
+    }
+
+    /// A write is not stored.
+    pub fn dropped(&mut self, time: u64, id: usize, connection: ClientId) {
+        self.drops.push(DroppedWrite { id, time, connection, is_rejected: false, is_reply_lost: false });
+    }
+
+    /// The server sends a rejection of the write that it has just dropped.
+    pub fn rejected(&mut self, connection: ClientId) {
+        if let Some(write) = self.drops.last_mut().filter(|write| write.connection == connection) {
+            write.is_rejected = true;
+        }
+    }
+
+    /// A reply does not reach this connection.
+    pub fn reply_lost(&mut self, connection: ClientId) {
+        for write in self.drops.iter_mut().filter(|write| write.connection == connection) {
+            write.is_reply_lost = true;
+        }
+    }
+
+    /// An application's message is stored.
+    pub fn foreign_stored(&mut self, time: u64, seq: u64) {
+        self.foreign.push(ForeignMessage { seq, time });
+    }
+
+    /// A worker or an application removes the message that was stored at `stored`.
+    pub fn removed(&mut self, now: u64, stored: u64) {
+        self.removals.entry(stored).or_insert(now);
+    }
+
+    /// A worker processes a replicated message.
+    pub fn processed(&mut self, id: usize) {
+        self.processed.insert(id);
+    }
+
+    /// A checkpoint covers a message.
+    pub fn checkpointed(&mut self, now: u64, id: usize) {
+        self.covered.insert(id, now);
+        if let Some(copy) = self.copies.iter_mut().rfind(|copy| copy.id == id) {
+            copy.checkpointed.get_or_insert(now);
+        }
+    }
+
+    /// The stream loses the copy that was stored at `stored`.
+    pub fn forgotten(&mut self, stored: u64) {
+        self.copies.retain(|copy| copy.time != stored);
+    }
+
+    /// A power cut or a restore frees the sequence of a message.
+    pub fn truncated(&mut self, time: u64, id: usize, seq: u64) {
+        self.truncations.insert(id, Truncation { seq, time });
+    }
+
+    /// The stream is replaced by an empty one. `last_connection` is the newest that exists.
+    pub fn recreated(&mut self, now: u64, last_connection: ClientId) {
+        self.copies.clear();
+        self.truncations.clear();
+        self.covered.clear();
+        self.last_stray = last_connection;
+        self.record(now, Incident::Recreated);
+    }
+}
+
+/// What the checker asks.
+impl WriteLog {
+    /// The copies that the stream has not lost, in stream order.
+    pub fn copies(&self) -> &[StoredCopy] {
+        &self.copies
+    }
+
     fn had(&self, incident: Incident, period: impl RangeBounds<u64>) -> bool {
         self.incidents.iter().any(|(time, kind)| *kind == incident && period.contains(time))
     }
 
-    /// Whether the destination or the state stream has lost anything, so that a checkpoint may have to move back.
-    pub fn may_roll_back(&self) -> bool {
-        [Incident::Truncated, Incident::Recreated, Incident::StateLost].into_iter().any(|loss| self.had(loss, ..))
+    fn had_other_writer(&self, before: u64) -> bool {
+        self.foreign.first().is_some_and(|message| message.time < before)
     }
 
-    /// Whether the message of `first` may be stored again at `time`: the table under "Duplicates".
-    pub fn may_repeat(&self, first: &StoredCopy, time: u64) -> bool {
-        let Destination { options, capabilities, .. } = self.destination;
+    fn was_removed(&self, stored: u64, until: u64) -> bool {
+        self.removals.get(&stored).is_some_and(|removed| *removed <= until)
+    }
+
+    /// Why a checkpoint that last advanced at `advanced` may move back.
+    pub fn rollback_excuse(&self, advanced: u64) -> Option<Excuse> {
+        let has_lost_data = self.had(Incident::Truncated, advanced..)
+            || self.had(Incident::StateLost, advanced..)
+            || self.had(Incident::Recreated, advanced - POLL_DELAY..);
+        has_lost_data.then_some(Excuse::Rollback)
+    }
+
+    /// Why the message of `first` may be stored again at `time`: the table under "Duplicates".
+    pub fn duplicate_excuse(&self, first: &StoredCopy, time: u64) -> Option<Excuse> {
+        let Destination { options, capabilities, is_known_shared, .. } = self.destination;
         let is_queue = capabilities.is_queue;
         let since = |incident| self.had(incident, first.time..=time);
-        let is_shared = self.destination.is_known_shared || self.had(Incident::ForeignStored, ..time);
         if options.deduplicate && !options.exclusive && !since(Incident::Restarted) {
-            return false;
+            return None;
         }
-        if is_queue && (since(Incident::StateLost) || since(Incident::Truncated)) {
-            return true;
+        let has_lost_data = since(Incident::StateLost) || since(Incident::Truncated);
+        if is_queue && has_lost_data {
+            return Some(Excuse::RepeatedAfterDataLoss);
         }
         // Once its checkpoint is lost or rolled back, a stream's message can be deleted and rewritten like any other.
-        let is_rewound = !is_queue && (since(Incident::StateLost) || since(Incident::Truncated));
-        let is_checkpointed = first.checkpointed.is_some_and(|checkpointed| checkpointed < time) && !is_rewound;
-        if is_checkpointed || options.exclusive && !self.had(Incident::ForeignStored, ..time) {
-            return false;
+        let is_checkpointed = first.checkpointed.is_some_and(|checkpointed| checkpointed < time) && !has_lost_data;
+        if is_checkpointed || options.exclusive && !self.had_other_writer(time) {
+            return None;
         }
-        let is_burst_in_doubt = self.had(Incident::AckLost, first.time - BURST_DURATION..=time);
-        is_queue && (since(Incident::Interrupted) || is_shared && is_burst_in_doubt)
-            || first.has_overtaken && !self.destination.enforces_order()
-            || self.had(Incident::Recreated, ..first.time)
+        let is_shared = is_known_shared || self.had_other_writer(time);
+        if first.is_stray {
+            Some(Excuse::RepeatedAfterRecreation)
+        } else if !first.overtaken.is_empty() && !self.destination.enforces_order() {
+            Some(Excuse::RepeatedAfterOvertaking)
+        } else if is_queue && since(Incident::Interrupted) {
+            Some(Excuse::RepeatedAfterInterruption)
+        } else if is_queue && is_shared && self.had(Incident::AckLost, first.time - BURST_DURATION..=time) {
+            Some(Excuse::RepeatedAfterLostAck)
+        } else {
+            None
+        }
     }
 
-    /// Whether a message may stay after a later one. Only a stream that rhio cannot reorder keeps such a message.
-    pub fn may_be_late(&self, id: usize) -> bool {
+    /// Why a message may stay behind the later message `ahead`. Only a stream that rhio cannot reorder keeps it there.
+    pub fn late_excuse(&self, id: usize, ahead: usize) -> Option<Excuse> {
         let Destination { options, capabilities, allows_batches, .. } = self.destination;
-        let is_shared = self.had(Incident::ForeignStored, ..);
-        let is_enforced = allows_batches || options.strict_order || options.exclusive && !is_shared;
-        let is_overtaken = !is_enforced && self.overtaken.contains_key(&id);
-        let is_history = (!options.exclusive || is_shared) && self.had(Incident::Recreated, ..);
-        (capabilities.is_queue || options.is_idempotent()) && (is_overtaken || is_history)
+        if !capabilities.is_queue && !options.is_idempotent() {
+            return None;
+        }
+        self.copies.iter().filter(|copy| copy.id == ahead).find_map(|copy| {
+            let is_exclusive = options.exclusive && !self.had_other_writer(copy.time);
+            let is_enforced = allows_batches || options.strict_order || is_exclusive;
+            if copy.is_stray && !is_exclusive {
+                return Some(Excuse::LateAfterRecreation);
+            }
+            (copy.overtaken.contains(&id) && !is_enforced).then_some(Excuse::LateAfterOvertaking)
+        })
     }
 
-    /// Whether a message may be missing without being counted: see "Losses".
-    pub fn may_lose(&self, id: usize) -> bool {
+    /// Why a message may be missing without being counted: see "Losses".
+    pub fn loss_excuse(&self, id: usize) -> Option<Excuse> {
         let Destination { options, capabilities, is_known_shared, .. } = self.destination;
-        let is_unanswered = self.dropped.contains(&id) || options.exclusive && self.had(Incident::Interrupted, ..);
-        let is_hidden = is_unanswered && self.had(Incident::ForeignConsumed, ..);
-        if !capabilities.is_queue {
-            return options.exclusive && is_hidden;
+        // What happens after its checkpoint cannot have caused that checkpoint.
+        let until = self.covered.get(&id).copied().unwrap_or(u64::MAX);
+        let counts_sequences = options.exclusive || capabilities.is_queue && !options.deduplicate && !is_known_shared;
+        if counts_sequences && self.is_mistaken_for_foreign(id, until) {
+            Some(Excuse::LostToOtherWriter)
+        } else if !capabilities.is_queue {
+            None
+        } else if self.truncations.contains_key(&id) && self.processed.contains(&id) {
+            Some(Excuse::ConsumedBeforeDataLoss)
+        } else if self.is_sequence_reused(id) {
+            Some(Excuse::LostToReusedSequence)
+        } else if self.destination.enforces_order() {
+            None
+        } else {
+            let mut drops = self.drops.iter().filter(|write| write.id == id);
+            drops.any(|write| self.is_taken_for_consumed(write, until)).then_some(Excuse::LostToOvertaking)
         }
-        if self.truncated.contains_key(&id) && self.processed.contains(&id) {
-            // It is not lost: a worker had it before the queue forgot it.
+    }
+
+    /// When the newest copy was stored that a checkpoint covered at `time`.
+    fn checkpoint_at(&self, time: u64) -> u64 {
+        let is_covered = |copy: &&StoredCopy| copy.checkpointed.is_some_and(|checkpointed| checkpointed <= time);
+        self.copies.iter().rfind(is_covered).map_or(0, |copy| copy.time)
+    }
+
+    /// The first kind of loss, in its three steps.
+    fn is_taken_for_consumed(&self, write: &DroppedWrite, until: u64) -> bool {
+        let period = write.time..=until;
+        let is_overtaken =
+            self.copies.iter().any(|copy| period.contains(&copy.time) && copy.overtaken.contains(&write.id));
+
+        let mut later = self.incidents.iter().filter(|(time, _)| period.contains(time));
+        let outcome = later.find(|(_, incident)| matches!(incident, Incident::Interrupted | Incident::DropRecorded));
+        let is_unrecorded = write.is_reply_lost || matches!(outcome, Some((_, Incident::Interrupted)));
+
+        let checkpoint = self.checkpoint_at(write.time);
+        let mut before_the_gap = self.removals.range(..=write.time).filter(|(stored, _)| **stored > checkpoint);
+        is_overtaken && is_unrecorded && before_the_gap.any(|(_, removed)| *removed <= until)
+    }
+
+    /// The second kind of loss: another writer's message came and went while the outcome of the write was unknown.
+    fn is_mistaken_for_foreign(&self, id: usize, until: u64) -> bool {
+        let is_exclusive = self.destination.options.exclusive;
+        let has_come_and_gone = |since: u64| {
+            self.foreign.iter().any(|message| message.time > since && self.was_removed(message.time, until))
+        };
+        let is_unanswered = |write: &DroppedWrite| {
+            !write.is_rejected
+                || write.is_reply_lost
+                || is_exclusive && self.had(Incident::LeaderChanged, write.time..=until)
+        };
+        let mut drops = self.drops.iter().filter(|write| write.id == id && write.time <= until);
+        if drops.any(|write| is_unanswered(write) && has_come_and_gone(self.checkpoint_at(write.time))) {
             return true;
         }
-        let is_unrecorded = |at: &u64| self.had(Incident::AckLost, at..) || self.had(Incident::Interrupted, at..);
-        let is_overtaken = !self.destination.enforces_order() && self.overtaken.get(&id).is_some_and(is_unrecorded);
-        let counts_sequences = options.exclusive || !options.deduplicate && !is_known_shared;
-        let is_overwritten = self.truncated.get(&id).is_some_and(|at| self.had(Incident::ForeignConsumed, at..));
-        is_overtaken || is_overwritten || counts_sequences && is_hidden
+        // After a crash, a stored intent counts as an unanswered write.
+        let previous = self.copies.iter().rfind(|copy| copy.id < id && copy.time <= until).map_or(0, |copy| copy.time);
+        is_exclusive
+            && self.had(Incident::Interrupted, previous.saturating_sub(BURST_DURATION)..=until)
+            && has_come_and_gone(previous)
+    }
+
+    /// The third kind of loss: other writers have refilled the queue up to the message's sequence before rhio resumed.
+    fn is_sequence_reused(&self, id: usize) -> bool {
+        let Some(lost) = self.truncations.get(&id) else { return false };
+        let resumed = self.copies.iter().find(|copy| copy.time > lost.time).map_or(u64::MAX, |copy| copy.time);
+        let has_reused = |message: &ForeignMessage| message.time > lost.time && message.seq >= lost.seq;
+        self.foreign.iter().any(|message| has_reused(message) && self.was_removed(message.time, resumed))
     }
 }

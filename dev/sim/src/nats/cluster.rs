@@ -7,6 +7,7 @@ use crate::model::publish::{BatchPart, Reply, ReplyTo};
 use crate::model::raft::{
     Election, HEARTBEAT, MAX_ELECTION_TIMEOUT, MIN_ELECTION_TIMEOUT, Partition, QUORUM_CHECK, Raft,
 };
+use crate::model::writes::Incident;
 use crate::world::World;
 
 impl World {
@@ -100,6 +101,9 @@ impl World {
         *server.raft_mut(which) = raft;
         server.terms[which as usize] += 1;
         let term = server.terms[which as usize];
+        if which == Which::Data {
+            self.history.writes[site].record(self.now, Incident::LeaderChanged);
+        }
         self.after(duration, move |w| {
             // A restart may have ended this state, and a later fault begun another.
             if w.sites[site].terms[which as usize] == term {
@@ -116,6 +120,7 @@ impl World {
         if which == Which::State {
             return;
         }
+        self.history.writes[site].record(self.now, Incident::LeaderChanged);
         self.wake_consumers(site);
         let clients = self.clients.all.iter().filter(|(_, client)| client.site == site);
         let open = clients.flat_map(|(client, of)| of.batches.iter().map(|(id, batch)| (*client, *id, batch.count)));

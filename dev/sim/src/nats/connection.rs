@@ -83,7 +83,7 @@ impl World {
                         delay += self.client(id).replied_at.saturating_sub(self.now);
                         // A batch whose last message was dropped never acknowledges the others.
                         if !std::mem::take(&mut self.client(id).batches).is_empty() {
-                            self.history.writes[site].record(self.now, Incident::AckLost);
+                            self.ack_lost(id);
                         }
                     }
                     if self.faulty && self.rng.chance(self.config.faults.lost_answer) {
@@ -141,7 +141,10 @@ impl World {
     pub(super) fn lose(&mut self, id: ClientId) {
         let client = self.client(id);
         client.lost = true;
-        let proc = client.proc;
+        let Client { proc, site, .. } = *client;
+        if !client.replies.is_empty() {
+            self.history.writes[site].reply_lost(id);
+        }
         self.wake(proc);
     }
 }

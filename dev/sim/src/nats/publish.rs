@@ -7,7 +7,7 @@ use crate::model::history::{id_in, is_replica};
 use crate::model::publish::{Batch, BatchPart, Publish, Rejection, Reply, ReplyTo};
 use crate::model::raft::Raft;
 use crate::model::stream::{MESSAGE_ID, Message};
-use crate::model::writes::{Incident, StoredCopy};
+use crate::model::writes::Incident;
 use crate::world::World;
 
 impl World {
@@ -22,7 +22,7 @@ impl World {
             Raft::Electing(election) if election.replicated > 0 => {
                 election.replicated -= 1;
                 self.accept(client, site, publish);
-                self.history.writes[site].record(self.now, Incident::AckLost);
+                self.ack_lost(client);
             }
             Raft::Electing(election) => {
                 if !election.is_silent {
@@ -102,6 +102,7 @@ impl World {
         }
         if publish.expected_last.is_some_and(|last| last != stream.last()) {
             self.write_dropped(client, site, &publish);
+            self.history.writes[site].rejected(client);
             return Reply::Rejected(Rejection::WrongLastSequence);
         }
         let time = self.stamp();
@@ -113,12 +114,8 @@ impl World {
 
         let missing = &mut self.client(client).missing;
         missing.remove(&id);
-        let overtaken: Vec<_> = missing.range(..id).copied().collect();
-        let log = &mut self.history.writes[site];
-        log.copies.push(StoredCopy { id, time, has_overtaken: !overtaken.is_empty(), checkpointed: None });
-        for id in overtaken {
-            log.overtaken.entry(id).or_insert(time);
-        }
+        let overtaken = missing.range(..id).copied().collect();
+        self.history.writes[site].stored(time, id, client, overtaken);
         self.stored(site, Which::Data, &message);
         Reply::Stored { seq, is_duplicate: false }
     }
@@ -128,19 +125,28 @@ impl World {
         let id = id_in(&publish.payload);
         self.note(|| format!("NATS {}: does not store message {id}, {:?}", name(site), publish.reply_to));
         self.client(client).missing.insert(id);
-        self.history.writes[site].dropped.insert(id);
+        self.history.writes[site].dropped(self.now, id, client);
+    }
+
+    /// Records that a reply to a write is lost, although the connection works.
+    pub(super) fn ack_lost(&mut self, client: ClientId) {
+        let site = self.client(client).site;
+        self.history.writes[site].record(self.now, Incident::AckLost);
+        self.history.writes[site].reply_lost(client);
     }
 
     /// Sends a reply to a write, unless it gets lost. A connection's replies arrive in order.
     pub(super) fn reply(&mut self, id: ClientId, reply_to: ReplyTo, reply: Reply) {
-        if reply_to == ReplyTo::Nowhere || self.client(id).broken {
+        let site = self.client(id).site;
+        if self.client(id).broken {
+            return self.history.writes[site].reply_lost(id);
+        }
+        if reply_to == ReplyTo::Nowhere {
             return;
         }
-        let site = self.client(id).site;
         if self.faulty && self.rng.chance(self.config.faults.lost_answer) {
             self.note(|| format!("NATS {}: loses {reply:?} to {reply_to:?}", name(site)));
-            self.history.writes[site].record(self.now, Incident::AckLost);
-            return;
+            return self.ack_lost(id);
         }
         let now = self.now;
         let earliest = now + self.rng.between(50 * US, 1500 * US);
@@ -169,10 +175,9 @@ impl World {
         } else if let Some(message) = server.data.consume(seq) {
             self.note(|| format!("a worker at {} consumes {}", name(site), message.seq));
             if is_replica(&message) {
-                self.history.writes[site].processed.insert(id_in(&message.payload));
-            } else {
-                self.history.writes[site].record(self.now, Incident::ForeignConsumed);
+                self.history.writes[site].processed(id_in(&message.payload));
             }
+            self.history.writes[site].removed(self.now, message.time);
         }
     }
 }
