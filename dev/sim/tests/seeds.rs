@@ -293,7 +293,7 @@ broken_rules! {
     }
     restores: Restores {
         skip_identity: SkipIdentity violates Once, seed 1;
-        trust_refilled_sequence: TrustRefilledSequence violates Delivered, seed 692;
+        trust_refilled_sequence: TrustRefilledSequence violates Delivered, seed 1263;
     }
     queues: Queues {
         trust_delivery_order: TrustDeliveryOrder violates Delivered, seed 4;
@@ -305,8 +305,8 @@ broken_rules! {
     destinations: Destinations {
         pipeline_lossy: PipelineLossy violates StoredBeforeCheckpoint, seed 8;
         pipeline_first_write: PipelineFirstWrite violates Delivered, seed 1120;
-        drop_pending_losses: DropPendingLosses violates LossesCounted, seed 37;
-        trust_lost_acks: TrustLostAcks violates StoredBeforeCheckpoint, seed 52;
+        drop_pending_losses: DropPendingLosses violates LossesCounted, seed 136;
+        trust_lost_acks: TrustLostAcks violates StoredBeforeCheckpoint, seed 30;
     }
     write_modes: WriteModes {
         allow_batch_gaps: AllowBatchGaps violates StoredBeforeCheckpoint, seed 59;
@@ -314,13 +314,13 @@ broken_rules! {
         skip_intent: SkipIntent violates Once, seed 92;
         skip_expected_sequence: SkipExpectedSequence violates Ordered, seed 20;
         skip_message_id: SkipMessageId violates Once, seed 6;
-        ignore_retention: IgnoreRetention violates Once, seed 35;
+        ignore_retention: IgnoreRetention violates Once, seed 59;
     }
     clusters: Clusters {
         skip_probe: SkipProbe violates Once, seed 15;
         ignore_lease: IgnoreLease violates Once, seed 10;
         skip_leader_gate: SkipLeaderGate violates Once, seed 139;
-        skip_quorum: SkipQuorum violates NoFalseRollback, seed 5;
+        skip_quorum: SkipQuorum violates NoFalseRollback, seed 8;
     }
     replicas: Replicas {
         trust_replica: TrustReplica violates Delivered, seed 7;
@@ -349,8 +349,8 @@ broken_rules! {
         wait_for_unread: WaitForUnread violates DeletesFollowed, seed 135;
         unread_is_gone: UnreadIsGone violates NoFalseDelete, seed 304;
         skip_again: SkipAgain violates Delivered, seed 163;
-        sign_from_failed_index: SignFromFailedIndex violates CatalogPreserved, seed 68;
-        ignore_index_failure: IgnoreIndexFailure violates Delivered, seed 0;
+        sign_from_failed_index: SignFromFailedIndex violates CatalogPreserved, seed 2;
+        ignore_index_failure: IgnoreIndexFailure violates Delivered, seed 5;
         skip_head_check: SkipHeadCheck violates Delivered, seed 3294;
         echo: Echo violates NoEcho, seed 6;
     }
