@@ -157,6 +157,14 @@ fn an_author_takes_over_the_newer_epoch_that_its_subscriber_follows() {
     assert!(verdict.trace.iter().any(|line| line.contains("a reader has the newer catalog")), "the seed is stale");
 }
 
+/// A power cut undoes a write that an intent records as stored, and an application's message takes its sequence.
+#[test]
+fn an_exclusive_stream_gets_a_lost_message_again_although_its_sequence_is_reused() {
+    let verdict = run(Scenario::WriteModes, 2055, None, true);
+    assert!(verdict.problems.is_empty(), "{:?}", verdict.problems);
+    assert!(verdict.trace.iter().any(|line| line.contains("another client has reused sequence")), "the seed is stale");
+}
+
 #[test]
 fn a_seed_always_gives_the_same_run() {
     for scenario in [Scenario::Messages, Scenario::Buckets, Scenario::Queues, Scenario::Clusters] {

@@ -82,10 +82,25 @@ impl Sink<'_> {
             end = LocalSeq(self.session.nats.confirmed_last().await?);
         }
         self.resolve(end, Vec::new()).await?;
+        self.forget_overwritten().await?;
         if is_adopted && self.intent_log().is_stored_open {
             self.store().await?;
         }
         Ok(end)
+    }
+
+    /// Forgets uncommitted writes whose sequences another client's messages have reused.
+    async fn forget_overwritten(&self) -> Result<(), SessionError> {
+        loop {
+            let reach = self.intent_log().intents.reach();
+            let Some(before) = reach.0.checked_sub(1) else { return Ok(()) };
+            let message = self.session.nats.messages(Request::Get(Which::Data, reach.0)).await?.pop();
+            if message.is_none_or(|message| message.header(headers::SOURCE).is_some()) {
+                return Ok(());
+            }
+            self.session.cx.note(|| format!("another client has reused sequence {reach}"));
+            self.intent_log().intents.resolve(LocalSeq(before), &[]);
+        }
     }
 
     /// Replaces the record by compare-and-set.

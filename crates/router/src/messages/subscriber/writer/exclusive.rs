@@ -187,12 +187,27 @@ impl Exclusive {
             end = sink.confirmed_last_seq().await?;
         }
         self.resolve(turn, sink, end, Vec::new()).await?;
+        Box::pin(self.forget_overwritten(sink)).await?;
         if is_foreign {
             // Another process wrote the intent. Unless its outcome is stored, the next process would adopt it too, and
             // count the same foreign write again.
             self.store_outcome(turn).await?;
         }
         Ok(end)
+    }
+
+    /// Forgets uncommitted writes that the stream has lost, although it is as long as before: another client's messages
+    /// have reused their sequences. No intent may be open.
+    async fn forget_overwritten(&self, sink: &Sink) -> Result<(), SinkError> {
+        loop {
+            let reach = self.log.intents.lock().reach();
+            let Some(before) = reach.0.checked_sub(1) else { return Ok(()) };
+            let message = sink.message(reach).await?;
+            if message.is_none_or(|message| headers::get(&message.headers, headers::SOURCE).is_some()) {
+                return Ok(());
+            }
+            self.log.intents.lock().resolve(LocalSeq(before), &[]);
+        }
     }
 }
 
