@@ -5,10 +5,10 @@
 use rhio_key::redact::REDACTED;
 
 use super::given::{Environment, Overrides};
-use super::key_info::{KeyInfo, KeyKind};
+use super::key_info::{KeyInfo, KeyKind, WhenEmpty};
 use super::reader::{Notes, nearest};
 use super::tree::{self, Key, Node, Origin, Value};
-use super::{names, sections};
+use super::{empty, names, sections};
 
 const PREFIX: &str = "RHIO_";
 
@@ -33,7 +33,7 @@ pub(super) fn overlay_environment(notes: &Notes, root: &mut Node, environment: &
         if text.is_empty() {
             continue;
         }
-        let key = rest.to_ascii_lowercase().replace("__", ".");
+        let key = path_of(rest);
         match settable().find(|known| known.path == key) {
             // A nested key's variable is never a service link, whatever it holds.
             known if is_foreign(rest, text) && !(known.is_some() && key.contains('.')) => {}
@@ -69,6 +69,27 @@ pub(super) fn overlay_environment(notes: &Notes, root: &mut Node, environment: &
             drop_other_ways(root, way);
         }
     }
+}
+
+/// Reports each empty variable whose key nothing else sets.
+pub(super) fn report_empty_variables(notes: &Notes, root: &mut Node, environment: &Environment) {
+    for (name, _) in environment.iter().filter(|(_, text)| text.is_empty()) {
+        let path = name.strip_prefix(PREFIX).map(path_of);
+        let Some(key) = settable().find(|key| Some(key.path) == path.as_deref()) else { continue };
+        if key.path.split('.').try_fold(&mut *root, child).is_some() {
+            continue;
+        }
+        let origin = Origin::Env(name.clone());
+        match key.when_empty {
+            WhenEmpty::Refused => notes.problem(&origin, key.path, empty::refusal(key)),
+            WhenEmpty::Unset | WhenEmpty::Nobody => notes.warning(&origin, key.path, empty::warning(key)),
+        }
+    }
+}
+
+/// The key that a variable sets, given its name without the prefix.
+fn path_of(variable: &str) -> String {
+    variable.to_ascii_lowercase().replace("__", ".")
 }
 
 /// Lays the options over the tree.

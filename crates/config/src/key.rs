@@ -1,6 +1,6 @@
 //! Declares keys, and reads them from a section.
 
-use crate::key_info::{KeyInfo, Role, Syntax};
+use crate::key_info::{KeyInfo, Role, Syntax, WhenEmpty};
 use crate::reader::{At, Item, Notes, Table};
 use crate::tree::{Node, Origin, Value};
 use crate::types::Type;
@@ -40,6 +40,7 @@ pub const fn raw(path: &'static str, syntax: &'static dyn Syntax) -> Key {
         is_required: false,
         is_legacy: false,
         grants_access: false,
+        when_empty: WhenEmpty::Unset,
         declared_role: None,
     };
     Key { info, decoder: None, is_secret: false }
@@ -87,6 +88,18 @@ impl<T> Key<T> {
     /// See [`KeyInfo::grants_access`].
     pub const fn grants_access(mut self) -> Self {
         self.info.grants_access = true;
+        self
+    }
+
+    /// For a key that restricts something: see [`WhenEmpty::Refused`].
+    pub const fn needs_value(mut self) -> Self {
+        self.info.when_empty = WhenEmpty::Refused;
+        self
+    }
+
+    /// For a list of readers: see [`WhenEmpty::Nobody`].
+    pub const fn nobody_if_empty(mut self) -> Self {
+        self.info.when_empty = WhenEmpty::Nobody;
         self
     }
 

@@ -55,6 +55,17 @@ pub enum KeyKind {
     Legacy,
 }
 
+/// What it means if a key is written without a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WhenEmpty {
+    /// The key is unset.
+    Unset,
+    /// A list of readers admits nobody.
+    Nobody,
+    /// An error, because leaving the key out would lift a restriction.
+    Refused,
+}
+
 /// A configuration key.
 #[derive(Clone, Copy)]
 pub struct KeyInfo {
@@ -75,6 +86,8 @@ pub struct KeyInfo {
     /// Whether `true`, or each item of its list or map, lets others read something. The operator applies a removal from such
     /// a key even while the rest of the configuration is invalid.
     pub grants_access: bool,
+    /// What it means without a value.
+    pub when_empty: WhenEmpty,
     pub(crate) declared_role: Option<Role>,
 }
 

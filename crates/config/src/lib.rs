@@ -9,6 +9,7 @@
 #![warn(missing_docs)]
 
 mod effective;
+mod empty;
 mod env;
 mod error;
 mod given;
@@ -33,7 +34,7 @@ mod values;
 pub use effective::{Setting, SettingSource, effective};
 pub use error::{ConfigError, Problem};
 pub use given::{Environment, Files, Overrides, PRIVATE_KEY, environment};
-pub use key_info::{KeyInfo, KeyKind, Role, Syntax};
+pub use key_info::{KeyInfo, KeyKind, Role, Syntax, WhenEmpty};
 pub use logging::{LogFilter, LogFilterError, LogFormat};
 pub use original::{DEFAULT_PRIVATE_KEY_PATH, KeyVariable, ORIGINAL_KEY_FILE, default_key_file};
 pub use proxy::Proxy;

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use rhio_key::encoding;
 
-use super::env::{overlay_environment, overlay_options};
+use super::env::{overlay_environment, overlay_options, report_empty_variables};
 use super::error::{ConfigError, Problem};
 use super::given::{Environment, Files, Overrides};
 use super::reader::{Notes, Table};
 use super::sections::root::Config;
 use super::tree::{self, Origin};
-use super::{mistakes, original, sections};
+use super::{empty, mistakes, original, sections};
 
 /// Name of the file, where no path is given.
 pub const FILE_NAME: &str = "config.yaml";
@@ -72,7 +72,8 @@ pub fn validate(text: &str) -> Result<(), ConfigError> {
 /// as valid, and its secret is missing from the result.
 pub fn load_detached(text: &str, files: Files) -> Result<Config, ConfigError> {
     let notes = Notes { keys: sections::keys().collect(), files: Some(files), ..Notes::default() };
-    let root = parse(None, text)?;
+    let mut root = parse(None, text)?;
+    empty::resolve(&notes, &mut root);
     let config = Table::root(&notes, &root).map(sections::root::decode).unwrap_or_default();
     let problems = notes.problems.into_inner().into_vec();
     if problems.is_empty() { Ok(config) } else { Err(ConfigError::new(problems)) }
@@ -118,6 +119,8 @@ pub(super) fn aws_region(environment: &Environment) -> Option<(&'static str, &st
 pub(super) fn decode(notes: &Notes, root: &mut tree::Node, overrides: &Overrides, environment: &Environment) -> Config {
     overlay_environment(notes, root, environment);
     overlay_options(root, overrides);
+    report_empty_variables(notes, root, environment);
+    empty::resolve(notes, root);
     let folder = &notes.folder;
     let mut config = Table::root(notes, root).map(sections::root::decode).unwrap_or_default();
     config.key_variable = original::key_variable(&folder.join(&config.private_key_path), overrides, environment);

@@ -20,6 +20,8 @@ const MAX_BYTES: usize = 16 << 20;
 /// Most levels of lists and mappings. It bounds every recursion over a tree.
 const MAX_DEPTH: usize = 32;
 
+const NULLS: [&str; 4] = ["~", "null", "Null", "NULL"];
+
 /// Where a value was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
@@ -38,11 +40,13 @@ pub(super) struct Node {
     pub value: Value,
     /// Syntax next to the value that may have been meant as part of it.
     pub swallowed: Option<Swallowed>,
+    /// Whether nothing is written, not even `null`.
+    pub is_blank: bool,
 }
 
 impl Node {
     pub fn new(origin: Origin, value: Value) -> Self {
-        Self { origin, value, swallowed: None }
+        Self { origin, value, swallowed: None, is_blank: false }
     }
 
     /// An anchor that an alias refers to is intended.
@@ -195,6 +199,12 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
         })
     }
 
+    /// The source text of an event. The parser reports a missing value as `~`, too.
+    fn written(&self, span: &Span) -> &'a str {
+        let offsets = span.start.byte_offset().zip(span.end.byte_offset());
+        offsets.and_then(|(start, end)| self.text.get(start..end)).unwrap_or_default()
+    }
+
     /// Whether a `#` with no space after it follows a key or a value.
     fn is_before_comment(&self, span: &Span) -> bool {
         let rest = span.end.byte_offset().and_then(|end| self.text.get(end..)).unwrap_or_default();
@@ -230,7 +240,7 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
                     return Err(at(span, format!("{cause}; put the value in single quotes")));
                 }
                 let plain = style == ScalarStyle::Plain && tag.is_none();
-                let null = plain && matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
+                let null = plain && (text.is_empty() || NULLS.contains(&&*text));
                 (if null { Value::Null } else { Value::Text { text: text.into_owned(), plain } }, anchor)
             }
             Event::SequenceStart(_, anchor, _) => {
@@ -250,6 +260,7 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
             _ => return Err(at(span, "is not valid YAML: expected a value")),
         };
         let mut node = Node::new((self.origin)(span.start.line()), value);
+        node.is_blank = matches!(node.value, Value::Null) && !NULLS.contains(&self.written(span));
         if matches!(node.value, Value::Text { plain: true, .. }) && self.is_before_comment(span) {
             node.swallowed = Some(Swallowed::Comment);
         }

@@ -12,6 +12,7 @@ use serde_json::json;
 use testkit::checker::{Record, Running, Witness};
 use testkit::{Cluster, LogEvent, PortLease, Rhio, eventually};
 
+mod access;
 mod declared;
 mod patterns;
 mod settings;

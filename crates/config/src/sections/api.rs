@@ -19,9 +19,9 @@ keys! {
     TOKEN_FILE: Key = raw("api.token_file", &values::PATH);
     /// [Require the token](../guides/securing.md) for status, listings and NATS requests too. Probes and `/metrics`
     /// stay open.
-    REQUIRE_TOKEN: Key<bool> = key("api.require_token", &values::BOOLEAN).default("false");
+    REQUIRE_TOKEN: Key<bool> = key("api.require_token", &values::BOOLEAN).default("false").needs_value();
     /// Serve HTTPS instead of HTTP on `http_bind_port`. Both files are re-read when they change.
-    TLS: Key = raw("api.tls", &values::SECTION);
+    TLS: Key = raw("api.tls", &values::SECTION).needs_value();
     /// PEM file with the certificate chain.
     TLS_CERT: Key<PathBuf> = key("api.tls.cert", &values::PATH).required();
     /// PEM file with the certificate's key.

@@ -14,9 +14,9 @@ keys! {
     pub KEYS;
     SECTION: Key = raw("forwarding", &values::SECTION);
     /// [Forward](../guides/forwarding.md) other authors' data.
-    ENABLED: Key<bool> = key("forwarding.enabled", &values::BOOLEAN).grants_access().default("true");
+    ENABLED: Key<bool> = key("forwarding.enabled", &values::BOOLEAN).grants_access().default("true").needs_value();
     /// Validity of this node's forwarding grants, `1s` to `3650d`. `0` forbids forwarding.
-    VALID_FOR: Key<Duration> = key("forwarding.valid_for", &VALIDITY).default("7d");
+    VALID_FOR: Key<Duration> = key("forwarding.valid_for", &VALIDITY).default("7d").needs_value();
 }
 
 pub fn decode(root: &Table) -> Forwarding {

@@ -44,7 +44,7 @@ keys! {
     /// File with a user JWT and seed, as `nsc` writes it.
     CREDS_FILE: Key<PathBuf> = key("nats.credentials.creds_file", &values::PATH);
     /// Makes TLS mandatory.
-    TLS: Key = raw("nats.tls", &TLS_SECTION);
+    TLS: Key = raw("nats.tls", &TLS_SECTION).needs_value();
     /// PEM file with the CA, or the server's self-signed certificate.
     TLS_CA: Key<PathBuf> = key("nats.tls.ca", &values::PATH).role(Role::CaFile).default_doc("system CAs");
     /// PEM file with a client certificate; requires `key`.

@@ -21,7 +21,7 @@ keys! {
     /// Compression of sent messages and objects: `auto` (on slow paths), `always` or `never`.
     COMPRESSION: Key<Compression> = key("network.compression", &COMPRESSIONS).default("auto");
     /// Advertise which logs this node holds to those who may read them.
-    GOSSIP: Key<bool> = key("network.gossip", &values::BOOLEAN).grants_access().default("true");
+    GOSSIP: Key<bool> = key("network.gossip", &values::BOOLEAN).grants_access().default("true").needs_value();
     /// Exchange peer addresses; see [discovery](../guides/discovery-and-relays.md#discovery).
     DISCOVERY: Key<bool> = key("network.discovery", &values::BOOLEAN).grants_access().default("false");
     /// Find known peers on the local network.

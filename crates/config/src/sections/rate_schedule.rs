@@ -18,13 +18,13 @@ keys! {
     /// Up to 64 weekly [windows](#rate-schedule). The first that matches overrides `network.max_rate`.
     WINDOWS: Key = raw("network.rate_schedule", &WINDOW_LIST);
     /// The days on which the window starts, such as `mon-fri`, `sat,sun` or `fri-mon`.
-    DAYS: Key<Days> = key("network.rate_schedule[].days", &WEEKDAYS).default_doc("every day");
+    DAYS: Key<Days> = key("network.rate_schedule[].days", &WEEKDAYS).default_doc("every day").needs_value();
     /// Its start, inclusive.
-    FROM: Key<u16> = key("network.rate_schedule[].from", &START).default("00:00");
+    FROM: Key<u16> = key("network.rate_schedule[].from", &START).default("00:00").needs_value();
     /// Its end, exclusive. Unless it is after `from`, it is on the next day.
-    TO: Key<u16> = key("network.rate_schedule[].to", &END).default("24:00");
+    TO: Key<u16> = key("network.rate_schedule[].to", &END).default("24:00").needs_value();
     /// The IANA time zone of `days`, `from` and `to`, such as `Europe/Berlin`.
-    TIME_ZONE: Key<TimeZone> = key("network.rate_schedule[].time_zone", &ZONE).default_doc("`UTC`");
+    TIME_ZONE: Key<TimeZone> = key("network.rate_schedule[].time_zone", &ZONE).default_doc("`UTC`").needs_value();
     /// Send rate to all peers together, or `unlimited`.
     MAX_RATE: Key<Option<u64>> = key("network.rate_schedule[].max_rate", &RATE_OR_UNLIMITED).required();
 }

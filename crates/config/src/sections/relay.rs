@@ -15,7 +15,7 @@ keys! {
     /// TCP port.
     BIND_PORT: Key<u16> = key("relay.bind_port", &Integer("a TCP port", 1, 65535)).default("9443");
     /// Without it the relay serves plain HTTP.
-    TLS: Key = raw("relay.tls", &values::SECTION);
+    TLS: Key = raw("relay.tls", &values::SECTION).needs_value();
     /// PEM file with the certificate chain.
     TLS_CERT: Key<PathBuf> = key("relay.tls.cert", &values::PATH).required();
     /// PEM file with the certificate's key.
@@ -24,7 +24,7 @@ keys! {
     /// a TLS proxy.
     URLS: Key = raw("relay.urls", &values::RELAY_URLS);
     /// Refuse logins that another relay could have obtained from a node.
-    REQUIRE_BOUND_LOGIN: Key<bool> = key("relay.require_bound_login", &values::BOOLEAN).default("false");
+    REQUIRE_BOUND_LOGIN: Key<bool> = key("relay.require_bound_login", &values::BOOLEAN).default("false").needs_value();
     /// UDP port for address discovery. `0` disables it.
     ADDRESS_PORT: Key<u16> = key("relay.address_port", &values::UDP_PORT).default("7842");
     /// Concurrent connections.

@@ -42,18 +42,18 @@ keys! {
     /// UDP port for peers. `0` picks a free one.
     BIND_PORT: Key<u16> = key("bind_port", &values::UDP_PORT).default("9102");
     /// The only IP address that is bound and advertised for peers.
-    BIND_ADDRESS: Key<Option<IpAddr>> = key("bind_address", &UNICAST_ADDRESS).default_doc("all");
+    BIND_ADDRESS: Key<Option<IpAddr>> = key("bind_address", &UNICAST_ADDRESS).default_doc("all").needs_value();
     /// [HTTP](http-api.md) port. `0` disables HTTP.
     HTTP_BIND_PORT: Key<u16> = key("http_bind_port", &Integer("a TCP port", 0, 65535)).default("3000");
     /// Address of the HTTP listener.
-    HTTP_BIND_ADDRESS: Key<IpAddr> = key("http_bind_address", &IP_ADDRESS).default_doc("all");
+    HTTP_BIND_ADDRESS: Key<IpAddr> = key("http_bind_address", &IP_ADDRESS).default_doc("all").needs_value();
     /// Default format of `/health`: `rhio`, or [`original`](http-api.md#health-in-the-original-format).
     HEALTH_FORMAT: Key<HealthFormat> = key("health_format", &HEALTH_FORMATS).default("rhio");
     HA: Key = raw("ha", &values::SECTION);
     /// Processes with the same key elect a leader; see [high availability](../guides/high-availability.md).
     HA_ENABLED: Key<bool> = key("ha.enabled", &values::BOOLEAN).default("false");
     /// Nodes with different ids do not connect.
-    NETWORK_ID: Key<String> = key("network_id", &VERBATIM_TEXT).default(DEFAULT_NETWORK_ID);
+    NETWORK_ID: Key<String> = key("network_id", &VERBATIM_TEXT).default(DEFAULT_NETWORK_ID).needs_value();
     /// Key file of 64 hex digits, generated with mode 0600 if there is [no other key](#private-key). A path that looks
     /// like a key is rejected; prefix it with `./`.
     PRIVATE_KEY_PATH: Key<PathBuf> = key("private_key_path", &values::PATH).default(DEFAULT_PRIVATE_KEY_PATH);

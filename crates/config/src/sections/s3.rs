@@ -56,9 +56,9 @@ keys! {
     /// NATS subject of MinIO-format bucket notifications. They trigger an immediate check; polling continues.
     EVENTS: Key<Filter> = key("s3.events", &Text { expected: "a NATS subject", ..values::SUBJECT });
     /// Server-side encryption of written objects: `AES256`, `aws:kms` or `aws:kms:dsse`.
-    ENCRYPTION: Key<&str> = key("s3.encryption", &ENCRYPTIONS).default_doc("the bucket's");
+    ENCRYPTION: Key<&str> = key("s3.encryption", &ENCRYPTIONS).default_doc("the bucket's").needs_value();
     /// KMS key ID, ARN or alias; implies `aws:kms`.
-    KMS_KEY_ID: Key<String> = key("s3.kms_key_id", &header("the ID, ARN or alias of a KMS key"));
+    KMS_KEY_ID: Key<String> = key("s3.kms_key_id", &header("the ID, ARN or alias of a KMS key")).needs_value();
     /// Storage class of written objects, such as `STANDARD_IA`.
     STORAGE_CLASS: Key<String> = key("s3.storage_class", &header("a storage class such as STANDARD_IA"))
         .default_doc("the bucket's");

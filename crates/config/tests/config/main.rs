@@ -9,6 +9,7 @@
 )]
 
 mod buckets;
+mod empty_values;
 mod entries;
 mod examples;
 mod loading;

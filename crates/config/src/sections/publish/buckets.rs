@@ -20,7 +20,7 @@ keys! {
     /// Name or [pattern](#patterns) of the source bucket.
     BUCKET: Key<String> = key("publish.s3_buckets[].bucket", &patterns::BUCKET).required();
     /// Publishes only keys with this [prefix](../guides/buckets.md#prefixes-and-filters).
-    PREFIX: Key<String> = key("publish.s3_buckets[].prefix", &filters::PREFIX);
+    PREFIX: Key<String> = key("publish.s3_buckets[].prefix", &filters::PREFIX).needs_value();
     /// [Patterns](../guides/buckets.md#prefixes-and-filters) of keys that are not published.
     EXCLUDE: Key<KeyPatterns> = key("publish.s3_buckets[].exclude", &filters::PATTERNS);
     /// Patterns of [keys that are published after their data](../guides/buckets.md#commit-markers); `[]` turns the
@@ -28,7 +28,7 @@ keys! {
     COMMIT_MARKERS: Key<KeyPatterns> = key("publish.s3_buckets[].commit_markers", &filters::PATTERNS)
         .default_doc("Spark, Delta and Iceberg");
     /// As for subjects.
-    ALLOW: Key = raw("publish.s3_buckets[].allow", &values::PEERS).default_doc("per `access`");
+    ALLOW: Key = raw("publish.s3_buckets[].allow", &values::PEERS).default_doc("per `access`").nobody_if_empty();
     /// As for subjects.
     MAX_DIRECT: Key<u32> = key("publish.s3_buckets[].max_direct", &SUBSCRIBERS).default("8");
 }
@@ -50,6 +50,9 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, PublishBucket)> {
 /// A publication's `prefix` and `exclude`.
 fn filter(table: &Table) -> KeyFilter {
     let prefix = PREFIX.value(table);
+    if let Some(item) = PREFIX.item(table).filter(|item| item.is_text() && item.raw_text().is_empty()) {
+        item.warning("is empty, so the whole bucket is published; set or remove it");
+    }
     let exclude = EXCLUDE.value(table);
     for pattern in exclude.outside(&prefix) {
         table.warning(&format!(

@@ -22,7 +22,7 @@ keys! {
     /// Up to 256 names or patterns of streams that are left out.
     EXCLUDE: Key = raw("publish.streams[].exclude", &patterns::STREAMS);
     /// As for subjects.
-    ALLOW: Key = raw("publish.streams[].allow", &values::PEERS).default_doc("per `access`");
+    ALLOW: Key = raw("publish.streams[].allow", &values::PEERS).default_doc("per `access`").nobody_if_empty();
     /// As for subjects.
     CONSUMERS: Key<ConsumerPatterns> = key("publish.streams[].consumers", &filters::CONSUMER_PATTERNS);
 }

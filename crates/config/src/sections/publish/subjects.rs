@@ -23,9 +23,9 @@ keys! {
     /// Source stream.
     STREAM: Key<String> = key("publish.nats_subjects[].stream", &values::STREAM).required();
     /// [Application signatures](../guides/signing.md#enforce-signatures): `check`, `require` or `ignore`.
-    SIGNATURES: Key<Signatures> = key("publish.nats_subjects[].signatures", &POLICIES).default("check");
-    /// The only peers that may read, by name or public key.
-    ALLOW: Key = raw("publish.nats_subjects[].allow", &values::PEERS).default_doc("per `access`");
+    SIGNATURES: Key<Signatures> = key("publish.nats_subjects[].signatures", &POLICIES).default("check").needs_value();
+    /// The only peers that may read, by name or public key. Empty: nobody.
+    ALLOW: Key = raw("publish.nats_subjects[].allow", &values::PEERS).default_doc("per `access`").nobody_if_empty();
     /// Subscribers [served directly](../guides/forwarding.md#many-subscribers), 1 to 1024.
     MAX_DIRECT: Key<u32> = key("publish.nats_subjects[].max_direct", &SUBSCRIBERS).default("8");
     /// Durable consumers that subscribers may [follow](../operations/site-failover.md): up to 64 names, in which `*`

@@ -66,7 +66,7 @@ keys! {
     PAUSED: Key<bool> = key("subscribe.s3_buckets[].paused", &values::BOOLEAN).default("false");
     /// `valid` holds back objects until the [voters](../guides/validation.md) find them valid. It needs `validation`
     /// and `local_bucket`.
-    REQUIRE: Key<bool> = key("subscribe.s3_buckets[].require", &Choice(&[("valid", true)]));
+    REQUIRE: Key<bool> = key("subscribe.s3_buckets[].require", &Choice(&[("valid", true)])).needs_value();
 }
 
 /// Also returns the place at which conflicts with other entries are reported.

@@ -1,6 +1,6 @@
 //! Generates the `config` property of the chart's `values.schema.json`. The rest of that file is written by hand.
 
-use rhio_config::{KeyInfo, keys};
+use rhio_config::{KeyInfo, WhenEmpty, keys};
 use serde_json::{Value, json};
 
 use super::schema;
@@ -28,8 +28,8 @@ fn adjust(key: &KeyInfo, schema: &mut Value) {
         "tracing" => drop(schema.as_object_mut().unwrap().remove("required")),
         // A Secret may supply the credentials.
         "s3_gateway" => drop(schema.as_object_mut().unwrap().remove("required")),
-        "relay.tls" => schema["type"] = "object".into(),
         "import.dirs" => schema["type"] = "array".into(),
+        _ if key.when_empty == WhenEmpty::Refused => schema::refuse_null(schema),
         _ => {}
     }
     if let Some(note) = note(key) {

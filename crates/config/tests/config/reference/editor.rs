@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use jsonschema::Validator;
-use rhio_config::KeyInfo;
+use rhio_config::{KeyInfo, WhenEmpty};
 use serde_json::{Value, json};
 
 use super::schema;
@@ -19,7 +19,9 @@ fn document() -> Value {
 }
 
 fn adjust(key: &KeyInfo, schema: &mut Value) {
-    if !key.is_required {
+    if key.when_empty == WhenEmpty::Refused {
+        schema::refuse_null(schema);
+    } else if !key.is_required {
         allow_null(schema);
     }
     if let Some(literal) = key.default {
@@ -34,7 +36,6 @@ fn adjust(key: &KeyInfo, schema: &mut Value) {
     }
 }
 
-/// To the loader, a key without a value is unset.
 fn allow_null(schema: &mut Value) {
     let keywords = schema.as_object_mut().unwrap();
     if ["not", "if", "oneOf"].iter().any(|keyword| keywords.contains_key(*keyword)) {
@@ -87,6 +88,8 @@ fn the_schema_and_the_loader_refuse_invalid_configurations() {
         ("bind_prot: 1", ""),
         ("bind_port: 65536", "/bind_port"),
         ("access: all", "/access"),
+        ("api: {tls: null}", "/api/tls"),
+        ("http_bind_address: null", "/http_bind_address"),
         ("name: deadbeef", "/name"),
         ("blobs_dir: [a]", "/blobs_dir"),
         ("network: {max_rate: 10M}", "/network/max_rate"),

@@ -20,8 +20,19 @@ Precedence is option, environment variable, file, default. An invalid configurat
 its file, line and key.
 
 A variable is `RHIO_` plus the key in capitals, with `__` between levels: `RHIO_NATS__CREDENTIALS__PASSWORD=secret`. Lists and
-sections are YAML or JSON: `RHIO_NODES='[{public_key: "…"}]'`. An empty variable is unset. A variable that sets a NATS login
+sections are YAML or JSON: `RHIO_NODES='[{public_key: "…"}]'`. A variable that sets a NATS login
 method replaces the file's method. The original rhio's variables without the prefix, such as `BIND_PORT`, are ignored with a warning.
+
+## Empty values
+
+| Without a value, or `null` | Result |
+| --- | --- |
+| `allow` | It admits nobody, like `[]`. rhio warns, and status shows a notice. |
+| A key that restricts something: `bind_address`, `http_bind_address`, `network_id`, `api.require_token`, `api.tls`, `relay.tls`, `relay.require_bound_login`, `nats.tls`, `forwarding.enabled`, `forwarding.valid_for`, `network.gossip`, `publish.s3_buckets[].prefix`, `publish.nats_subjects[].signatures`, `subscribe.s3_buckets[].require`, `s3.encryption`, `s3.kms_key_id`, `network.rate_schedule[].days`, `network.rate_schedule[].from`, `network.rate_schedule[].to`, `network.rate_schedule[].time_zone` | An error. Set or remove the key. |
+| Any other list or section | It is empty, or has its default. |
+| Any other key | It is unset. rhio warns, unless you write `null`. |
+
+An empty variable does not override the file. If nothing else sets its key, it is an error for the keys above, and a warning for others.
 
 ## The packaged service
 

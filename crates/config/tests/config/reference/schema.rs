@@ -27,6 +27,13 @@ pub fn object(path: &str, adjust: fn(&KeyInfo, &mut Value)) -> Value {
     schema
 }
 
+/// Undoes `nullable` for a section.
+pub fn refuse_null(schema: &mut Value) {
+    if schema.get("type") == Some(&json!(["object", "null"])) {
+        schema["type"] = "object".into();
+    }
+}
+
 /// An editor shows one description at a time, so it cannot refer to a neighbour.
 fn description(key: &KeyInfo) -> &'static str {
     if key.description != "As for subjects." {

@@ -23,6 +23,7 @@ pub struct Reader {
 #[derive(Debug)]
 pub struct Readership {
     allowed: RwLock<Readers>,
+    changed: Mutex<SystemTime>,
     sessions: Arc<Mutex<Sessions>>,
 }
 
@@ -37,7 +38,7 @@ struct Sessions {
 
 impl Readership {
     pub fn new(readers: Readers) -> Self {
-        Self { allowed: RwLock::new(readers), sessions: Arc::default() }
+        Self { allowed: RwLock::new(readers), changed: Mutex::new(SystemTime::now()), sessions: Arc::default() }
     }
 
     pub fn admits(&self, peer: &PublicKey) -> bool {
@@ -55,6 +56,12 @@ impl Readership {
 
     pub fn set_allowed(&self, readers: Readers) {
         *self.allowed.write() = readers;
+        *self.changed.lock() = SystemTime::now();
+    }
+
+    /// When the access rule was last set.
+    pub fn changed(&self) -> SystemTime {
+        *self.changed.lock()
     }
 
     /// Registers a session until the guard is dropped.

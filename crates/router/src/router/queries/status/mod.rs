@@ -23,6 +23,7 @@ use crate::router::reconcile::Reconciled;
 use crate::runtime::clock::now_millis;
 use crate::status::{Diagnostic, EntryStatus, api, summarize};
 
+mod empty_allow;
 mod patterns;
 mod peers;
 mod publications;
@@ -122,6 +123,7 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
     }
     let mut status = builder.status;
     patterns::mark_unready(&mut status.subscriptions, reconciled);
+    empty_allow::add_notices(contexts, &reconciled.expansion.entries.publish, &mut status.publications);
     for (pattern, conditions) in &builder.by_pattern {
         let summaries = summarize(conditions.iter()).into_iter();
         status.conditions.extend(summaries.map(|summary| (format!("pattern '{pattern}'"), summary)));
