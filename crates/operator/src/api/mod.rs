@@ -1,5 +1,6 @@
 //! The five kinds of `rhio.hiro.io/v1`. Doc comments on their fields become the descriptions in the CRDs.
 
+mod empty_fields;
 mod replication;
 mod resource;
 mod schema;

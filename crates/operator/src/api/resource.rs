@@ -1,5 +1,6 @@
 //! The kinds as a set, and a resource of any of them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -11,6 +12,7 @@ use kube::core::{ApiResource, DynamicObject};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::empty_fields::{self, LAST_APPLIED_ANNOTATION};
 use super::replication::{
     ReplicatedMessageStream, ReplicatedMessageStreamSubscription, ReplicatedObjectStore,
     ReplicatedObjectStoreSubscription,
@@ -135,6 +137,8 @@ pub struct Resource {
     pub conflict: Option<String>,
     /// The value of [`SERVICE_ANNOTATION`].
     pub binding: Option<String>,
+    /// The paths of the spec's fields that are written without a value. They can change within a generation.
+    pub empty_fields: BTreeSet<String>,
     spec: Value,
     status: Value,
 }
@@ -145,6 +149,7 @@ impl Resource {
         let DynamicObject { metadata, mut data, .. } = object;
         let mut take = |field| data.get_mut(field).map(Value::take).unwrap_or_default();
         let mut annotations = metadata.annotations.unwrap_or_default();
+        let spec = take("spec");
         metadata.deletion_timestamp.is_none().then(|| Self {
             kind,
             namespace: metadata.namespace.unwrap_or_default(),
@@ -154,7 +159,8 @@ impl Resource {
             version: metadata.resource_version.unwrap_or_default(),
             conflict: annotations.remove(CONFLICT_ANNOTATION),
             binding: annotations.remove(SERVICE_ANNOTATION),
-            spec: take("spec"),
+            empty_fields: empty_fields::find(&spec, annotations.get(LAST_APPLIED_ANNOTATION).map(String::as_str)),
+            spec,
             status: take("status"),
         })
     }

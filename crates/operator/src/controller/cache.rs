@@ -58,7 +58,8 @@ impl Cache {
     /// A change of the status alone wakes no worker.
     pub fn set_resource(&self, kind: Kind, name: String, resource: Option<Resource>) {
         let identity = |resource: &Resource| {
-            (resource.uid.clone(), resource.generation, resource.conflict.clone(), resource.binding.clone())
+            let Resource { uid, generation, conflict, binding, empty_fields, .. } = resource;
+            (uid.clone(), *generation, conflict.clone(), binding.clone(), empty_fields.clone())
         };
         let after = resource.as_ref().map(identity);
         let before = match resource {

@@ -1,6 +1,6 @@
 //! Reconciles one `RhioService` and its publications and subscriptions.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use tracing::info;
@@ -18,7 +18,7 @@ use crate::plan::extra::{Extra, File, Source};
 use crate::plan::restriction::Restriction;
 use crate::plan::volumes::{Sources, Volumes};
 use crate::plan::workload::Workload;
-use crate::plan::{Problem, config, names, takeover};
+use crate::plan::{Problem, config, empty_fields, names, takeover};
 use crate::report::daemon::Report;
 use crate::report::replication::{self, Context};
 use crate::report::service::{self, Applied, Observed};
@@ -40,7 +40,7 @@ pub struct Service {
     volumes: VolumeSources,
     members: Vec<Member>,
     /// What `members` was decided on: UIDs with generations and whether they are restored, and the unassigned resources.
-    admitted: (Vec<(String, i64, bool)>, Vec<String>),
+    admitted: (Vec<SpecVersion>, Vec<String>),
     revision: Option<String>,
     /// Passes in a row that ended in a transient error.
     failures: u32,
@@ -49,6 +49,26 @@ pub struct Service {
 /// Transient errors reach the status only after this many passes.
 const MAX_SILENT_FAILURES: u32 = 10;
 
+/// What admission depends on in a resource.
+#[derive(PartialEq)]
+struct SpecVersion {
+    uid: String,
+    generation: i64,
+    empty_fields: BTreeSet<String>,
+    has_restored_rival: bool,
+}
+
+impl SpecVersion {
+    fn of(resource: &Resource) -> Self {
+        Self {
+            uid: resource.uid.clone(),
+            generation: resource.generation,
+            empty_fields: resource.empty_fields.clone(),
+            has_restored_rival: resource.restored_rival().is_some(),
+        }
+    }
+}
+
 impl Service {
     pub fn new(replicas: Replicas, volumes: VolumeSources) -> Self {
         Self { replicas, volumes, members: Vec::new(), admitted: Default::default(), revision: None, failures: 0 }
@@ -56,7 +76,7 @@ impl Service {
 
     /// Applies the objects, polls the pods, and queues the statuses.
     pub async fn reconcile(&mut self, shared: &mut Shared, resource: &Arc<Resource>, resources: Vec<Arc<Resource>>) {
-        let spec = resource.spec::<ServiceSpec>().map_err(Problem::from);
+        let spec = empty_fields::check(resource).and_then(|()| resource.spec::<ServiceSpec>().map_err(Problem::from));
         let operation = Restriction::new(resource).operation();
         self.admit(shared, resource, spec.as_ref().ok(), resources);
         let mut applied = match &spec {
@@ -111,8 +131,7 @@ impl Service {
     ) {
         let Shared { statuses, unassigned, .. } = shared;
         let all = resources.iter().map(|resource| &**resource).chain([service]);
-        let identity = |it: &Resource| (it.uid.clone(), it.generation, it.restored_rival().is_some());
-        let input = (all.map(identity).collect(), unassigned.clone());
+        let input = (all.map(SpecVersion::of).collect(), unassigned.clone());
         if input == self.admitted {
             // Both are ordered by kind and name. The resources have newer statuses.
             return self.members.iter_mut().zip(resources).for_each(|(member, resource)| member.resource = resource);

@@ -4,9 +4,9 @@ use rhio_config::Selector;
 use rhio_config::patterns::{BUCKET_VARIABLE, NODE_VARIABLE, is_pattern};
 use serde_json::{Value, json};
 
-use super::Problem;
 use super::claims::Claim;
 use super::extra::{extend_entry, merge};
+use super::{Problem, empty_fields};
 use crate::api::{
     Configuration, EntryNames, Kind, Resource, SOURCE_REQUIRED, SUBSCRIPTION_REQUIRED, StoreSpec,
     StoreSubscriptionSpec, StreamOptions, StreamSelector, StreamSpec, StreamSubscriptionSpec, SubscriptionSpec,
@@ -38,6 +38,12 @@ impl Entry {
         let extra_keys = extend_entry(&mut config, &list.path(), extra)?;
         let pattern = PatternId::of(&id, list, config.get("name").and_then(Value::as_str));
         Ok(Self { id, pattern, config, warning: None, extra_keys, list, claim: None })
+    }
+
+    fn admit_nobody(&mut self) {
+        merge(&mut self.config, json!({"allow": []}));
+        let message = "spec.allow: has no value, so no peer may read; list the peers, or write [] to confirm";
+        self.warning = Some(Problem::new("NoReaders", message));
     }
 
     /// Whether it may use this local stream or bucket.
@@ -143,13 +149,17 @@ pub(super) const LISTS: [List; 6] = [
 
 /// The entries of a resource. Fails if its spec is malformed, or needs something that the service lacks.
 pub fn entries(resource: &Resource, service: &Configuration) -> Result<Vec<Entry>, Problem> {
-    let entries = match resource.kind {
+    empty_fields::check(resource)?;
+    let mut entries = match resource.kind {
         Kind::Service => Vec::new(),
         Kind::Stream => published_streams(&resource.spec()?, service)?,
         Kind::Store => published_buckets(&resource.spec()?, service)?,
         Kind::StreamSubscription => subscribed_streams(&resource.spec()?, service)?,
         Kind::StoreSubscription => subscribed_buckets(&resource.spec()?, service)?,
     };
+    if resource.empty_fields.contains("allow") && matches!(resource.kind, Kind::Stream | Kind::Store) {
+        entries.iter_mut().for_each(Entry::admit_nobody);
+    }
     let has_buckets = resource.kind.has_buckets() && entries.iter().any(|entry| !entry.id.local.is_empty());
     if has_buckets && service.s3.is_none() {
         return Err(Problem::invalid("buckets need spec.configuration.s3 in the RhioService"));

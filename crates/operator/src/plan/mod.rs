@@ -4,6 +4,7 @@ pub mod admission;
 mod claims;
 pub mod config;
 pub mod credentials;
+pub mod empty_fields;
 pub mod entries;
 pub mod extra;
 pub mod identities;

@@ -51,7 +51,7 @@ pub(super) fn narrow(running: &Value, wanted: &Value) -> Value {
         }
     }
     if let Some(validity) = shorter_validity(running, wanted) {
-        set(&mut config, VALID_FOR, validity.clone());
+        set(&mut config, VALID_FOR, validity);
     }
     let result = config.clone();
     let groups = Groups { running, wanted, result: &result };
@@ -92,11 +92,11 @@ fn common_grant(key: &KeyInfo, running: &Value, wanted: &Value) -> Option<Value>
 }
 
 /// The wanted validity of forwarding grants, if it is valid and shorter than the running one.
-fn shorter_validity<'a>(running: &Value, wanted: &'a Value) -> Option<&'a Value> {
-    let [before, after] = [running, wanted].map(|config| {
-        load(&json!({"forwarding": {"valid_for": get(config, VALID_FOR)}})).map(|it| it.forwarding.valid_for)
-    });
-    (after? < before?).then(|| get(wanted, VALID_FOR).unwrap_or(&Value::Null))
+fn shorter_validity(running: &Value, wanted: &Value) -> Option<Value> {
+    let default = Value::from(rhio_config::keys().find(|key| key.path == VALID_FOR)?.default?);
+    let [before, after] = [running, wanted].map(|config| get(config, VALID_FOR).unwrap_or(&default));
+    let duration = |value: &Value| load(&json!({"forwarding": {"valid_for": value}})).map(|it| it.forwarding.valid_for);
+    (duration(after)? < duration(before)?).then(|| after.clone())
 }
 
 /// Narrows lists of members. `result` has the nodes that remain.

@@ -6,6 +6,7 @@ mod admission;
 mod api_access;
 mod api_server;
 mod commands;
+mod empty_fields;
 mod extra_config;
 mod patterns;
 mod reports;

@@ -55,7 +55,11 @@ fn restricted(before: &DynamicObject, settings: &Value, resources: &[Arc<Resourc
 }
 
 fn publication(allow: &Value) -> Arc<Resource> {
-    resource(Kind::Stream, "p", 0, json!({"streamName": "S", "subjects": ["s.>"], "allow": allow}))
+    let mut spec = json!({"streamName": "S", "subjects": ["s.>"]});
+    if !allow.is_null() {
+        spec["allow"] = allow.clone();
+    }
+    resource(Kind::Stream, "p", 0, spec)
 }
 
 fn subscription(paused: bool) -> Arc<Resource> {
