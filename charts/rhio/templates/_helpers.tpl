@@ -320,6 +320,7 @@ cannot start a second active process. The one that is running keeps its configur
 {{/* Values that contradict each other, or that would put a secret where it can be read. */}}
 {{- define "rhio.check" -}}
 {{- $config := .Values.config }}
+{{- include "rhio.checkEmptyValues" . }}
 {{- if hasKey $config "private_key_path" }}
 {{- fail "config.private_key_path is managed by the chart. Store the key in a Secret and set privateKey.existingSecret." }}
 {{- end }}

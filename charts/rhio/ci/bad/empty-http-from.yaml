@@ -1,0 +1,4 @@
+# expected: networkPolicy.httpFrom has no value
+networkPolicy:
+  enabled: true
+  httpFrom:

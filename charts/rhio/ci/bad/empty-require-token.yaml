@@ -1,0 +1,3 @@
+# expected: api.requireToken has no value
+api:
+  requireToken:

@@ -1,0 +1,4 @@
+# expected: service.loadBalancerSourceRanges has no value
+service:
+  type: LoadBalancer
+  loadBalancerSourceRanges:
