@@ -5,7 +5,7 @@ use super::facts::{Context, Input, LocalStream, Record, StreamKind};
 use super::listing::{MAX_SOURCES, MAX_SUBJECT_BYTES, MAX_SUBJECTS, Source, SourceKind, subject_bytes};
 use super::report::{Outcome, Reason, Report};
 use crate::settings::patterns::{is_bucket_name, matches};
-use crate::settings::router::{PeerRef, PublishBucket, PublishStreams, PublishSubject};
+use crate::settings::router::{PeerRef, PublishBucket, PublishStreams, PublishSubject, SharedConsumers};
 use crate::settings::streams::is_jetstream_name;
 use crate::sources::fan_out::DEFAULT_MAX_DIRECT;
 use crate::subject::Filter;
@@ -77,7 +77,7 @@ fn check(
     })
 }
 
-/// A stream has one publication. Further patterns add their readers and consumers to it.
+/// A stream has one publication. Further patterns add their readers to it, and share their consumers with those only.
 fn add_stream(
     cx: &Context,
     all: &mut Vec<PublishSubject>,
@@ -85,11 +85,13 @@ fn add_stream(
     report: &Report,
     name: &str,
 ) -> Outcome {
+    let readers = cx.configured.readers(cx.nodes, entry.allow.as_deref());
+    let consumers = SharedConsumers::with(readers, entry.consumers.clone());
     match all.iter_mut().find(|other| other.stream == name && other.subject == Filter::all()) {
         Some(other) if other.pattern.is_none() => return Outcome::Skipped(Reason::OtherEntry),
         Some(other) => {
             other.allow = union(cx, other.allow.as_deref(), entry.allow.as_deref());
-            other.consumers.0.extend(entry.consumers.0.iter().cloned());
+            other.consumers.extend(consumers);
         }
         None => all.push(PublishSubject {
             name: Some(report.label(None, name)),
@@ -99,7 +101,7 @@ fn add_stream(
             allow: entry.allow.clone(),
             max_direct: DEFAULT_MAX_DIRECT,
             signatures: Default::default(),
-            consumers: entry.consumers.clone(),
+            consumers,
         }),
     }
     Outcome::Matched

@@ -200,8 +200,37 @@ pub struct PublishSubject {
     pub max_direct: u32,
     /// The requirement on application signatures. Default check.
     pub signatures: Signatures,
-    /// The durable consumers that subscribers may follow.
-    pub consumers: ConsumerPatterns,
+    pub consumers: SharedConsumers,
+}
+
+/// The durable consumers that a publication's subscribers may follow. Several entries can publish one stream, and each
+/// shares its consumers only with the peers that it allows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SharedConsumers(Vec<(Readers, ConsumerPatterns)>);
+
+impl SharedConsumers {
+    /// For the only entry of a publication: shared with whoever may read it.
+    pub fn with_all_readers(patterns: ConsumerPatterns) -> Self {
+        Self::with(Readers::Anyone, patterns)
+    }
+
+    pub fn with(readers: Readers, patterns: ConsumerPatterns) -> Self {
+        Self(if patterns.is_empty() { Vec::new() } else { vec![(readers, patterns)] })
+    }
+
+    pub fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The patterns of the entries whose readers are selected.
+    pub fn patterns(&self, is_selected: impl Fn(&Readers) -> bool) -> ConsumerPatterns {
+        let selected = self.0.iter().filter(|(readers, _)| is_selected(readers));
+        ConsumerPatterns(selected.flat_map(|(_, patterns)| patterns.0.iter().cloned()).collect())
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
-use rhio_core::id::LogId;
+use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::messages::signed::Signatures;
 use rhio_core::peers::access::Readers;
 use rhio_core::peers::grant::SignedGrant;
-use rhio_core::settings::router::ConsumerPatterns;
+use rhio_core::settings::router::{ConsumerPatterns, SharedConsumers};
 use rhio_core::sources::fan_out::DEFAULT_MAX_DIRECT;
 use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
@@ -61,7 +61,7 @@ pub struct Publication {
     logs: watch::Sender<Logs>,
     grant: Mutex<Option<Arc<SignedGrant>>>,
     signatures: Mutex<Signatures>,
-    consumers: Mutex<ConsumerPatterns>,
+    consumers: Mutex<SharedConsumers>,
     /// The access rule, and the connected subscribers.
     pub readership: Readership,
     /// The maximum number of subscribers that this node serves itself, if replicas can serve the rest.
@@ -135,12 +135,18 @@ impl Publication {
         *self.signatures.lock()
     }
 
-    /// The durable consumers of which subscribers may keep standby copies.
+    /// The durable consumers of which some subscriber may keep standby copies. A response to a peer needs
+    /// [`Self::consumers_for`] instead.
     pub fn consumers(&self) -> ConsumerPatterns {
-        self.consumers.lock().clone()
+        self.consumers.lock().patterns(|_| true)
     }
 
-    pub fn set_consumers(&self, consumers: ConsumerPatterns) {
+    /// The durable consumers that this reader may learn of.
+    pub fn consumers_for(&self, peer: &PublicKey) -> ConsumerPatterns {
+        self.consumers.lock().patterns(|readers| readers.admit(peer))
+    }
+
+    pub fn set_consumers(&self, consumers: SharedConsumers) {
         *self.consumers.lock() = consumers;
     }
 

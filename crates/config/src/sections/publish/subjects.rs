@@ -1,7 +1,7 @@
 //! The entries of `publish.nats_subjects`.
 
 use rhio_core::messages::signed::Signatures;
-use rhio_core::settings::router::{ConsumerPatterns, PublishSubject};
+use rhio_core::settings::router::{ConsumerPatterns, PublishSubject, SharedConsumers};
 use rhio_core::subject::Filter;
 
 use super::{SUBSCRIBERS, allow};
@@ -42,7 +42,7 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, PublishSubject)> {
     let allow = allow(&table, &ALLOW, context);
     let max_direct = MAX_DIRECT.value(&table);
     let signatures = SIGNATURES.value(&table);
-    let consumers = CONSUMERS.value(&table);
+    let consumers = SharedConsumers::with_all_readers(CONSUMERS.value(&table));
     let at = SUBJECT.at(&table);
     table.done();
     let entry = PublishSubject {
