@@ -61,7 +61,7 @@ state-fixtures: servers ## Records rhio/tests/fixtures/state again with the rele
 	@scripts/released
 	@scripts/servers versitygw
 	@scripts/nextest list --workspace --list-type binaries-only >/dev/null
-	@RHIO_TEST_WRITE_FIXTURES=1 scripts/loopback scripts/nextest run --workspace --profile compat --run-ignored only -E 'test(/^fixtures::/)'
+	@RHIO_TEST_WRITE_FIXTURES="$(CURDIR)/rhio/tests/fixtures/state" scripts/loopback scripts/nextest run --workspace --profile compat --run-ignored only -E 'test(/^fixtures::/)'
 
 # T is a part of the name, such as T=random or T=power_cut::readers. EXTRA=1 (or MINIO=1) installs MinIO and versitygw first.
 .PHONY: test-one

@@ -5,6 +5,7 @@
 
 pub mod buckets;
 pub mod features;
+pub mod patterns;
 pub mod standby;
 mod store;
 pub mod streams;

@@ -104,7 +104,7 @@ async fn roll_back_with_records(old: Version, is_partial: bool) {
     replace(&a, &b, ["p/1", "p/2"], &["p/hidden/kept", "p/kept", "u/changed"]).await;
     std::fs::remove_file(&folder).unwrap();
     std::fs::rename(&moved, &folder).unwrap();
-    // The release ignores the record, so it takes a resync to find the loss again.
+    // 0.4 ignores the record, so it takes a resync to find the loss again.
     b.rhio.cli_ok(&["resync", "inbox"]).await;
     replace(&a, &b, ["p/2", "p/3"], &all[1..]).await;
     let copy = if is_partial { "u/changed" } else { "second version" };
@@ -132,6 +132,12 @@ async fn a_partial_replica_rolls_back_with_a_lost_and_an_outdated_copy(old: Vers
 with_release!(
     v0_4,
     V0_4,
+    a_full_replica_rolls_back_with_a_lost_copy,
+    a_partial_replica_rolls_back_with_a_lost_and_an_outdated_copy
+);
+with_release!(
+    v0_5,
+    V0_5,
     a_full_replica_rolls_back_with_a_lost_copy,
     a_partial_replica_rolls_back_with_a_lost_and_an_outdated_copy
 );

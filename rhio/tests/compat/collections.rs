@@ -16,6 +16,7 @@ with_release!(
     either_member_erases_at_both,
     reissued_writes_converge
 );
+with_release!(v0_5, V0_5, a_collection_converges_through_an_upgrade_and_a_rollback, either_member_erases_at_both);
 
 #[tokio::test]
 #[ignore = "needs the released binary: make test-release"]

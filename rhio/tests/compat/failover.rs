@@ -17,6 +17,12 @@ with_release!(
     an_application_moves_to_an_upgraded_site_and_back,
     an_old_node_refuses_to_move_one_consumer
 );
+with_release!(
+    v0_5,
+    V0_5,
+    an_upgraded_primary_follows_its_successor_after_a_forced_move,
+    an_application_moves_to_an_upgraded_site_and_back
+);
 
 async fn an_upgraded_primary_follows_its_successor_after_a_forced_move(version: Version) {
     let (new, old) =

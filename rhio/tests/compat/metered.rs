@@ -7,7 +7,7 @@ use common::{SOON, finish, publish, start};
 use testkit::Cluster;
 
 use crate::versions::Version::{self, Current};
-use crate::versions::{cluster, with_each_release};
+use crate::versions::{cluster, with_releases_before_0_5};
 
 async fn exchange(hub: &Cluster, edge: &Cluster) {
     for (author, subject, reader) in [(hub, "s.hub", edge), (edge, "s.edge", hub)] {
@@ -41,4 +41,4 @@ async fn a_metered_node_keeps_an_ordinary_connection(old: Version) {
     finish(hub, edge).await;
 }
 
-with_each_release!(a_metered_node_keeps_an_ordinary_connection);
+with_releases_before_0_5!(a_metered_node_keeps_an_ordinary_connection);

@@ -1,11 +1,13 @@
 //! A node with patterns beside a released one.
 
 use common::buckets::Kind;
-use common::{SOON, finish, publish, start};
-use testkit::eventually;
+use common::formats::patterns::{both_directions, move_site};
+use common::formats::standby::consume;
+use common::{SOON, admin, expect_restarts, finish, publish, start};
+use testkit::{Cluster, eventually};
 
 use crate::versions::Version::{self, Current};
-use crate::versions::{cluster, with_each_release};
+use crate::versions::{cluster, with_release, with_releases_before_0_5};
 
 async fn a_released_node_reads_a_whole_stream_and_cannot_list_its_own(old: Version) {
     let (mut old, mut new) = tokio::join!(cluster("old", Kind::Folder, old), cluster("new", Kind::Folder, Current));
@@ -28,4 +30,43 @@ async fn a_released_node_reads_a_whole_stream_and_cannot_list_its_own(old: Versi
     finish(old, new).await;
 }
 
-with_each_release!(a_released_node_reads_a_whole_stream_and_cannot_list_its_own);
+fn replicate_everything(site: &mut Cluster, peer: &Cluster) {
+    let [publish, subscribe] = both_directions(peer);
+    site.rhio.config.extra = format!("publish: {publish}\nsubscribe: {subscribe}\n");
+    expect_restarts(site);
+}
+
+async fn move_and_back(primary: Version, standby: Version) {
+    let (mut a, mut b) = tokio::join!(cluster("a", Kind::Folder, primary), cluster("b", Kind::Folder, standby));
+    testkit::link(&mut a, &mut b);
+    replicate_everything(&mut a, &b);
+    replicate_everything(&mut b, &a);
+    a.create_stream("S", &["s.>"]).await;
+    admin::send(&a, 1..4).await;
+    consume(&a, &["1"]).await;
+    start(&mut a, &mut b).await;
+    admin::holds(&b, 1..4).await;
+    move_site(&a, &b).await;
+    consume(&b, &["2"]).await;
+    admin::send(&b, 4..5).await;
+    admin::holds(&a, 1..5).await;
+    move_site(&b, &a).await;
+    consume(&a, &["3", "4"]).await;
+    finish(a, b).await;
+}
+
+async fn a_whole_site_moves_to_an_upgraded_one_and_back(old: Version) {
+    move_and_back(old, Current).await;
+}
+
+async fn a_whole_site_moves_to_a_released_one_and_back(old: Version) {
+    move_and_back(Current, old).await;
+}
+
+with_release!(
+    v0_5,
+    V0_5,
+    a_whole_site_moves_to_an_upgraded_one_and_back,
+    a_whole_site_moves_to_a_released_one_and_back
+);
+with_releases_before_0_5!(a_released_node_reads_a_whole_stream_and_cannot_list_its_own);

@@ -16,6 +16,8 @@ pub enum Version {
     V0_3,
     /// `dbe26184`.
     V0_4,
+    /// `1057764b`.
+    V0_5,
     /// The working tree, or what `RHIO_BIN` names.
     Current,
     /// The working tree's debug build, whatever `RHIO_BIN` names.
@@ -30,6 +32,7 @@ impl Version {
             Self::V0_2 => Some("1b73891"),
             Self::V0_3 => Some("30392df9"),
             Self::V0_4 => Some("dbe26184"),
+            Self::V0_5 => Some("1057764b"),
             Self::Current | Self::CurrentWithFailPoints => None,
         }
     }
@@ -63,12 +66,21 @@ pub(crate) use with_release;
 /// Makes a test of each function for each release that replicates with the current version.
 macro_rules! with_each_release {
     ($($test:ident),+ $(,)?) => {
+        $crate::versions::with_releases_before_0_5!($($test),+);
+        $crate::versions::with_release!(v0_5, V0_5, $($test),+);
+    };
+}
+pub(crate) use with_each_release;
+
+/// The same for those that lack patterns and metered links.
+macro_rules! with_releases_before_0_5 {
+    ($($test:ident),+ $(,)?) => {
         $crate::versions::with_release!(v0_2, V0_2, $($test),+);
         $crate::versions::with_release!(v0_3, V0_3, $($test),+);
         $crate::versions::with_release!(v0_4, V0_4, $($test),+);
     };
 }
-pub(crate) use with_each_release;
+pub(crate) use with_releases_before_0_5;
 
 /// The executable of a released commit.
 pub fn released(commit: &str) -> PathBuf {

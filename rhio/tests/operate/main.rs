@@ -41,3 +41,4 @@ mod spellings;
 mod status;
 mod subscribers;
 mod tracing;
+mod upgrade;

@@ -39,7 +39,7 @@ async fn sites(binary: Option<&Path>) -> (Site, Site) {
 }
 
 /// Acknowledges the next messages of the consumer `billing`, which must be these.
-async fn consume(site: &Cluster, expected: &[&str]) {
+pub async fn consume(site: &Cluster, expected: &[&str]) {
     let consumer = app::declare(site).await;
     let mut batch = consumer.batch().max_messages(expected.len()).expires(SOON).messages().await.expect("a request");
     for text in expected {
