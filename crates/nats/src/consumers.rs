@@ -54,10 +54,12 @@ pub enum Mode {
 }
 
 impl Mode {
-    fn suspends(self) -> &'static [&'static str] {
+    fn suspends(self, config: &Map<String, Value>) -> &'static [&'static str] {
         match self {
             Self::Live => &[],
             Self::Demoted => &[THRESHOLD],
+            // NATS turns heartbeats on for this policy.
+            Self::Copy if config.get("ack_policy").is_some_and(|policy| policy == "flow_control") => &[THRESHOLD],
             Self::Copy => &[THRESHOLD, HEARTBEATS[0], HEARTBEATS[1]],
         }
     }
@@ -150,7 +152,7 @@ impl ConsumerSnapshot {
     pub fn is_in(&self, mode: Mode) -> bool {
         match mode {
             Mode::Live => self.suspended.is_empty(),
-            _ => mode.suspends().iter().all(|key| self.suspended.contains(key) || !self.config.contains_key(*key)),
+            _ => mode.suspends(&self.config).iter().all(|key| self.suspended.contains(key) || !self.config.contains_key(*key)),
         }
     }
 
@@ -158,7 +160,7 @@ impl ConsumerSnapshot {
     pub fn can_update(&self, config: &Map<String, Value>, mode: Mode) -> bool {
         let keeps = |key: &&str| {
             let current = self.config.get(*key).filter(|_| !self.suspended.contains(key));
-            current == config.get(*key).filter(|_| !mode.suspends().contains(key))
+            current == config.get(*key).filter(|_| !mode.suspends(config).contains(key))
         };
         HEARTBEATS.iter().chain(&IMMUTABLE).all(keeps)
             && self.config.contains_key("deliver_subject") == config.contains_key("deliver_subject")
@@ -357,7 +359,7 @@ fn failed(request: String, error: &jetstream::Error) -> ConsumerError {
 /// The configuration to send to the server.
 fn suspend(config: &Map<String, Value>, mode: Mode, stand_in: Option<Duration>) -> Map<String, Value> {
     let mut config = config.clone();
-    let mut removed: Map<String, Value> = mode.suspends().iter().filter_map(|key| config.remove_entry(*key)).collect();
+    let mut removed: Map<String, Value> = mode.suspends(&config).iter().filter_map(|key| config.remove_entry(*key)).collect();
     if let Some(stand_in) = stand_in.filter(|_| removed.contains_key(THRESHOLD)).map(nanos) {
         config.insert(THRESHOLD.to_owned(), stand_in.into());
         removed.insert(STAND_IN.to_owned(), stand_in.into());
@@ -385,7 +387,7 @@ fn restore(config: &mut Map<String, Value>) -> Suspended {
         config.remove(THRESHOLD);
     }
     let mut settings = Vec::new();
-    for &key in Mode::Copy.suspends() {
+    for &key in Mode::Copy.suspends(config) {
         if let Some(value) = values.remove(key).filter(|_| !config.contains_key(key)) {
             config.insert(key.to_owned(), value);
             settings.push(key);
@@ -427,6 +429,12 @@ mod tests {
             assert_eq!(restore(&mut stored).settings.len(), expected);
             assert_eq!(stored, original);
         }
+    }
+
+    #[test]
+    fn heartbeats_that_the_ack_policy_requires_are_not_suspended() {
+        let original = object(json!({ "ack_policy": "flow_control", "flow_control": true, "idle_heartbeat": 5 }));
+        assert_eq!(suspend(&original, Mode::Copy, None), original);
     }
 
     #[test]
