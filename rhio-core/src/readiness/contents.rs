@@ -48,11 +48,10 @@ pub struct Side<'a> {
 }
 
 impl Side<'_> {
-    /// Whether its oldest message is about to expire, or has outlived the same message at the other site.
-    fn is_expiring(&self, now: u64) -> bool {
-        let age = |time: u64| Duration::from_nanos(now.saturating_sub(time)) + MAX_CLOCK_SKEW;
-        let limit = self.settings.limit("max_age").map(Duration::from_nanos);
-        self.contents.first_time.zip(limit).is_some_and(|(time, limit)| age(time) >= limit)
+    /// Whether `max_age` is about to remove a message with this origin time, or would have at its first site.
+    fn is_expiring(&self, time: u64, now: u64) -> bool {
+        let age = Duration::from_nanos(now.saturating_sub(time)) + MAX_CLOCK_SKEW;
+        self.settings.limit("max_age").is_some_and(|limit| age >= Duration::from_nanos(limit))
     }
 
     /// Whether `max_bytes` may have removed messages. That limit differs between the sites.
@@ -79,22 +78,49 @@ impl Pair<'_> {
         (is_aligned && (surplus == 0 || !self.is_store)).then(|| (local.last_seq + 1).saturating_sub(source.messages))
     }
 
-    /// A difference in size that the streams' limits do not explain.
-    pub fn imbalance(&self, now: u64) -> Option<Imbalance> {
+    /// A difference in size that the streams' limits do not explain. `purged` counts the local messages that
+    /// [precede the source's](Self::precedes_source) and have not [expired](Self::has_expired); it is needed only with
+    /// a [surplus that may have expired](Self::has_expiring_surplus).
+    pub fn imbalance(&self, purged: u64, now: u64) -> Option<Imbalance> {
         let Self { source, local, .. } = self;
-        if source.settings.has_own_retention() || local.settings.has_own_retention() {
-            return None;
+        let deficit = self.size(source).saturating_sub(self.size(local));
+        if deficit > 0 && !self.has_own_retention() {
+            // A copy's TTLs start when it stores the messages, so it keeps them longer.
+            let has_longer_ttls = source.settings.has("allow_msg_ttl") && self.copy_at != CopyAt::Here;
+            let has_expired = source.contents.first_time.is_some_and(|time| source.is_expiring(time, now))
+                || has_longer_ttls && !self.is_younger();
+            return (!has_expired && !local.is_full()).then_some(Imbalance::Deficit(deficit));
         }
-        let size = |side: &Side| if self.is_store { side.contents.subjects } else { side.contents.messages };
-        // A copy's TTLs start when it stores the messages, so it keeps them longer.
-        let has_ttls = source.settings.has("allow_msg_ttl");
-        if size(local) < size(source) {
-            let has_expired = source.is_expiring(now) || has_ttls && self.copy_at != CopyAt::Here && !self.is_younger();
-            return (!has_expired && !local.is_full()).then(|| Imbalance::Deficit(size(source) - size(local)));
-        }
-        let surplus = size(local) - size(source);
-        let is_explained = self.is_store || has_ttls || local.is_expiring(now) || source.is_full();
-        (surplus > 0 && !is_explained).then_some(Imbalance::Surplus { surplus, keep: size(source) })
+        let surplus = if self.has_expiring_surplus() { purged } else { self.surplus() };
+        (surplus > 0).then_some(Imbalance::Surplus { surplus, keep: source.contents.messages })
+    }
+
+    pub fn has_expiring_surplus(&self) -> bool {
+        self.surplus() > 0 && ["max_age", "allow_msg_ttl"].iter().any(|name| self.source.settings.has(name))
+    }
+
+    /// Whether a message with this origin time is older than all that the source holds.
+    pub fn precedes_source(&self, time: u64) -> bool {
+        self.source.contents.first_time.is_none_or(|first| time < first)
+    }
+
+    /// Whether the source's `max_age` has removed a message with this origin time.
+    pub fn has_expired(&self, time: u64, now: u64) -> bool {
+        self.source.is_expiring(time, now)
+    }
+
+    /// How many more messages are here, unless that is to be expected.
+    fn surplus(&self) -> u64 {
+        let is_expected = self.is_store || self.has_own_retention() || self.source.is_full();
+        if is_expected { 0 } else { self.local.contents.messages.saturating_sub(self.source.contents.messages) }
+    }
+
+    fn size(&self, side: &Side) -> u64 {
+        if self.is_store { side.contents.subjects } else { side.contents.messages }
+    }
+
+    fn has_own_retention(&self) -> bool {
+        self.source.settings.has_own_retention() || self.local.settings.has_own_retention()
     }
 
     /// Whether the local stream was created after the source's first message, and has not got that.
@@ -143,10 +169,15 @@ mod tests {
             (limited("max_age", 3600 * SECOND), [surplus, Some(Imbalance::Deficit(10))]),
             (limited("max_bytes", 1 << 20), [surplus, Some(Imbalance::Deficit(10))]),
             (limited("max_age", 40 * SECOND), [None, None]),
+            (limited("max_age", 50 * SECOND), [Some(Imbalance::Surplus { surplus: 7, keep: 31 }), None]),
             (limited("max_bytes", 3100), [None, None]),
         ] {
             let found = [pair(since(60), since(50), &settings), pair(since(50), since(60), &settings)];
-            assert_eq!(found.map(|pair| pair.imbalance(NOW)), expected, "{settings:?}");
+            let purged = |pair: &Pair| {
+                let times = (50..=90).map(|second| second * SECOND);
+                times.filter(|time| pair.precedes_source(*time) && !pair.has_expired(*time, NOW)).count() as u64
+            };
+            assert_eq!(found.map(|pair| pair.imbalance(purged(&pair), NOW)), expected, "{settings:?}");
         }
     }
 

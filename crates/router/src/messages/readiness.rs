@@ -5,14 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rhio_api::model::{Comparison as Outcome, Verification};
+use rhio_core::messages::verify::content::has_ttl;
 use rhio_core::readiness::contents::{Pair, Side};
 use rhio_core::readiness::settings::{Comparison, CopyAt, Coverage};
 use rhio_core::shell;
+use rhio_core::subject::Filter;
 use rhio_nats::listing;
+use rhio_nats::source::SourceStream;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::description::{DescribedStream, Summary};
+use super::provenance::source_position;
 use super::summary::{self, origin_time};
 use super::{Context, Subscription, describe, verify};
 use crate::replication::verify::Empty;
@@ -76,7 +80,8 @@ pub async fn compare_contents(
             Some(seq) => origin_time(cx, name, seq).await? == pair.source.contents.first_time,
             None => false,
         };
-        imbalance = pair.imbalance(now_nanos());
+        let purged = if pair.has_expiring_surplus() { Box::pin(count_purged(cx, name, &pair)).await? } else { 0 };
+        imbalance = pair.imbalance(purged, now_nanos());
         if imbalance.is_none() {
             break;
         }
@@ -93,6 +98,19 @@ pub async fn compare_contents(
         require_equal(&Box::pin(verify::run(cx, subscription, false, Empty::IsEqual, progress)).await)?;
     }
     imbalance.map_or(Ok(()), |imbalance| bail!("the messages of stream '{name}' differ: {imbalance}"))
+}
+
+/// Counts the local messages from before the source's first that neither `max_age` nor a TTL has removed there.
+async fn count_purged(cx: &Context, name: &str, pair: &Pair<'_>) -> Result<u64> {
+    let stream = SourceStream::open(&cx.client, name, &Filter::all()).await?;
+    let headers_only = true;
+    let mut walk = stream.read_range(&Filter::all(), (1, pair.local.contents.last_seq), headers_only);
+    let mut count = 0;
+    while let Some(message) = walk.next().await?.filter(|it| pair.precedes_source(source_position(it).time)) {
+        let has_expired = has_ttl(&message.headers) || pair.has_expired(source_position(&message).time, now_nanos());
+        count += u64::from(!has_expired);
+    }
+    Ok(count)
 }
 
 /// Fails unless a comparison has found a stream or bucket equal to its source.

@@ -205,6 +205,7 @@ async fn what_the_source_has_removed_does_not_return_with_a_move() {
     };
     create_store("old").await;
     add_stream(&source, 1).await;
+    update_stream(&a, "S1", json!({ "allow_msg_ttl": true, "max_age": 3_600_000_000_000_u64 })).await;
     add_stream(&source, 2).await;
     start_ready(&mut a, &mut b).await;
     a.rhio.terminate().await;
