@@ -152,7 +152,10 @@ impl ConsumerSnapshot {
     pub fn is_in(&self, mode: Mode) -> bool {
         match mode {
             Mode::Live => self.suspended.is_empty(),
-            _ => mode.suspends(&self.config).iter().all(|key| self.suspended.contains(key) || !self.config.contains_key(*key)),
+            _ => mode
+                .suspends(&self.config)
+                .iter()
+                .all(|key| self.suspended.contains(key) || !self.config.contains_key(*key)),
         }
     }
 
@@ -359,7 +362,8 @@ fn failed(request: String, error: &jetstream::Error) -> ConsumerError {
 /// The configuration to send to the server.
 fn suspend(config: &Map<String, Value>, mode: Mode, stand_in: Option<Duration>) -> Map<String, Value> {
     let mut config = config.clone();
-    let mut removed: Map<String, Value> = mode.suspends(&config).iter().filter_map(|key| config.remove_entry(*key)).collect();
+    let mut removed: Map<String, Value> =
+        mode.suspends(&config).iter().filter_map(|key| config.remove_entry(*key)).collect();
     if let Some(stand_in) = stand_in.filter(|_| removed.contains_key(THRESHOLD)).map(nanos) {
         config.insert(THRESHOLD.to_owned(), stand_in.into());
         removed.insert(STAND_IN.to_owned(), stand_in.into());

@@ -228,6 +228,11 @@ impl BucketPublication {
         self.is_valid(&inventory).then_some(result)
     }
 
+    /// Whether a read of the inventory would wait, perhaps for its disk.
+    pub fn is_busy(&self) -> bool {
+        self.inventory.is_locked_exclusive()
+    }
+
     /// Whether [`read_inventory`](Self::read_inventory) succeeds.
     pub fn has_inventory(&self) -> bool {
         self.is_valid(&self.inventory())

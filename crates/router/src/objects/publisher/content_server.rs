@@ -315,19 +315,25 @@ async fn find(
 }
 
 /// A published object with this content, preferably one without a recent read failure, and then one whose catalog is
-/// current. A bucket that lists as empty, or cannot be listed, keeps its catalog indefinitely.
+/// current. A bucket that lists as empty, or cannot be listed, keeps its catalog indefinitely. One whose index is busy
+/// is asked last, so that a slow disk holds up only its own content.
 async fn locate(
     publications: &[Arc<BucketPublication>],
     hash: &BlobHash,
 ) -> Option<(Arc<BucketPublication>, Location)> {
+    let mut publications = publications.to_vec();
+    publications.sort_by_cached_key(|publication| publication.is_busy());
     let mut found = Vec::new();
     for publication in publications {
-        let location = publication.locate(hash).await;
-        found.extend(location.map(|location| (Arc::clone(publication), location)));
+        let Some(location) = publication.locate(hash).await else { continue };
+        let has_failed = publication.read_failures.has(location.key.as_str());
+        let is_stalled = publication.is_stalled();
+        if !has_failed && !is_stalled {
+            return Some((publication, location));
+        }
+        found.push(((has_failed, is_stalled), (publication, location)));
     }
-    found.into_iter().min_by_key(|(publication, location)| {
-        (publication.read_failures.has(location.key.as_str()), publication.is_stalled())
-    })
+    found.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, found)| found)
 }
 
 /// Handles a failure to read an object: schedules a rehash or a listing if it has changed, and reports it if it is

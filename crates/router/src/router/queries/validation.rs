@@ -47,7 +47,9 @@ impl Router {
         let cx = &self.contexts.objects;
         let loading = |bucket: &str| CommandError::unavailable(format!("the catalog of '{bucket}' is loading"));
         let mut found = Ok(None);
-        for publication in cx.registry.publications() {
+        let mut publications = cx.registry.publications();
+        publications.sort_by_cached_key(|publication| publication.is_busy());
+        for publication in publications {
             match publication.read_inventory(|it| it.find(&hash).next().map(|(key, known)| known.put(key.clone()))) {
                 Some(Some(put)) => return Ok(publication.candidate(cx.me, &CatalogEntry::Put(put))),
                 Some(None) => {}

@@ -493,7 +493,7 @@ error_codes! {
         "read their reasons with the command in the error; replace the object at its author, or change the votes \
          (docs/guides/validation.md)";
     DeletesHeld: "deletes-held" =>
-        "A mass delete by the author is waiting for confirmation.",
+        "A mass delete by the author, or in the destination bucket, is waiting for confirmation.",
         "if the deletes are intended, confirm them with the command in the error (docs/guides/buckets.md)";
     BlobsDir: "blobs-dir" =>
         "The directory in 'blobs_dir' cannot be used.",
