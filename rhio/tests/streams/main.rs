@@ -33,6 +33,7 @@ mod queue_consumers;
 mod recovery;
 mod removal;
 mod replication;
+mod seeded_site;
 mod sharing;
 mod signed;
 mod single_consumer;
