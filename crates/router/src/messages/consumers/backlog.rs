@@ -84,8 +84,8 @@ async fn respond(cx: &Context, peer: &PublicKey, request: &Request) -> Result<Re
     let started = Instant::now();
     let mut readable = cx.registry.publications();
     readable.retain(|it| it.stream == request.stream && it.readership.admits(peer));
-    let is_shared =
-        is_jetstream_name(&request.consumer) && readable.iter().any(|it| it.consumers().matches(&request.consumer));
+    let is_shared = is_jetstream_name(&request.consumer)
+        && readable.iter().any(|it| it.consumers_for(peer).matches(&request.consumer));
     ensure!(is_shared, "the consumer is not shared");
     let consumer = consumers::info(&cx.client, &request.stream, &request.consumer).await?;
     let publication = readable.iter().find(|it| consumer.overlaps(&it.filter)).context("the consumer is not shared")?;

@@ -122,7 +122,7 @@ fn admit(cx: &Context, peer: &PublicKey, body: &[u8]) -> Option<(Arc<Publication
     let live = publication.logs().borrow().live.clone();
     let is_live = live.is_some_and(|live| live.log == request.log && !live.source.is_queue());
     let shares_consumers = cx.registry.publications().iter().any(|other| {
-        other.stream == publication.stream && other.readership.admits(peer) && !other.consumers().is_empty()
+        other.stream == publication.stream && other.readership.admits(peer) && !other.consumers_for(peer).is_empty()
     });
     (is_live && shares_consumers && publication.readership.admits(peer)).then_some((publication, request))
 }
