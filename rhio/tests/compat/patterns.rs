@@ -1,6 +1,7 @@
 //! A node with patterns beside a released one.
 
 use common::buckets::Kind;
+use common::failover::runbook;
 use common::formats::patterns::{both_directions, move_site};
 use common::formats::standby::consume;
 use common::{SOON, admin, expect_restarts, finish, publish, start};
@@ -36,6 +37,22 @@ fn replicate_everything(site: &mut Cluster, peer: &Cluster) {
     expect_restarts(site);
 }
 
+/// A current node cannot prove a move from a released one, which sends no inventory.
+async fn move_to(version: Version, from: &Cluster, to: &Cluster) {
+    if version != Current {
+        return move_site(from, to).await;
+    }
+    runbook::wait_for_role(&to.rhio, "following", None).await;
+    runbook::job(&from.rhio, "demote --all").await;
+    let refused = to.rhio.cli(&["promote", "--all"]).await;
+    assert!(
+        !refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("upgrade it"),
+        "{refused:?}"
+    );
+    runbook::job(&to.rhio, "promote --all --force").await;
+    runbook::wait_for_role(&from.rhio, "following", None).await;
+}
+
 async fn move_and_back(primary: Version, standby: Version) {
     let (mut a, mut b) = tokio::join!(cluster("a", Kind::Folder, primary), cluster("b", Kind::Folder, standby));
     testkit::link(&mut a, &mut b);
@@ -46,11 +63,11 @@ async fn move_and_back(primary: Version, standby: Version) {
     consume(&a, &["1"]).await;
     start(&mut a, &mut b).await;
     admin::holds(&b, 1..4).await;
-    move_site(&a, &b).await;
+    move_to(standby, &a, &b).await;
     consume(&b, &["2"]).await;
     admin::send(&b, 4..5).await;
     admin::holds(&a, 1..5).await;
-    move_site(&b, &a).await;
+    move_to(primary, &b, &a).await;
     consume(&a, &["3", "4"]).await;
     finish(a, b).await;
 }
