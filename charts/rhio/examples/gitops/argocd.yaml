@@ -13,7 +13,7 @@ spec:
     helm:
       releaseName: rhio
       valuesObject:
-        image: { repository: registry.example.org/rhio, tag: 0.5.0 }
+        image: { repository: registry.example.org/rhio, tag: 0.6.0 }
         replicaCount: 2
         config:
           publish:
