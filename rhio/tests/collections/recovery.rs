@@ -141,6 +141,7 @@ async fn unresolved_names_and_refused_subscriptions_get_remedies_for_a_collectio
     let status = b.wait_for("/status", |status| status["collections"][0]["members"][0]["state"] == "synced").await;
     assert!(problem(&status, "collection-member-unresolved").is_null(), "{status}");
 
+    b.rhio.allow_event("not-published-for-us");
     a.configure(collection(json!(["c"]), json!([])));
     let status = b.wait_for("/status", |status| problem(status, "not-published-for-us").is_object()).await;
     let refused = problem(&status, "not-published-for-us");
@@ -150,7 +151,7 @@ async fn unresolved_names_and_refused_subscriptions_get_remedies_for_a_collectio
     b.rhio.kill();
     common::delete_stream(&b, DELTAS).await;
     b.create_stream("OTHER", &["rhio-deltas.c.>"]).await;
-    b.rhio.allow_event("collection_interrupted");
+    b.rhio.allow_events(["collection_interrupted", "stream-missing"]);
     b.start().await;
     let status = b.wait_for("/status", |status| problem(status, "stream-missing").is_object()).await;
     assert!(text(&problem(&status, "stream-missing")["remedy"]).starts_with("do not create it"), "{status}");
