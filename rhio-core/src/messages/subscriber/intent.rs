@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{LocalSeq, SourceSeq};
 use crate::log::record::Position;
+use crate::messages::headers;
 use crate::ranges::Ranges;
 use crate::subject::Filter;
 
@@ -162,6 +163,16 @@ impl Intents {
             span.local = resolution.last.unwrap_or(span.local);
         }
         resolution
+    }
+
+    /// Whether the message at [`reach`](Self::reach) is the recorded one, given its `X-Rhio-Source` header. If not, the
+    /// stream has lost the write, and an application or another node has reused its sequence.
+    pub fn is_last_write(&self, source_header: Option<&[u8]>) -> bool {
+        let Some((incarnation, position)) = source_header.and_then(headers::read_source) else { return false };
+        let reach = self.reach();
+        self.spans.iter().any(|span| {
+            span.local == reach && span.origin.incarnation.as_bytes() == incarnation && position.seq <= span.last
+        })
     }
 
     /// Forgets the origin's messages that a checkpoint covers.

@@ -94,8 +94,9 @@ impl Sink<'_> {
         loop {
             let reach = self.intent_log().intents.reach();
             let Some(before) = reach.0.checked_sub(1) else { return Ok(()) };
-            let message = self.session.nats.messages(Request::Get(Which::Data, reach.0)).await?.pop();
-            if message.is_none_or(|message| message.header(headers::SOURCE).is_some()) {
+            let found = self.session.nats.messages(Request::Get(Which::Data, reach.0)).await?.pop();
+            let Some(message) = found else { return Ok(()) };
+            if self.intent_log().intents.is_last_write(message.header(headers::SOURCE).map(str::as_bytes)) {
                 return Ok(());
             }
             self.session.cx.note(|| format!("another client has reused sequence {reach}"));

@@ -54,6 +54,16 @@ fn other_subjects_reused_sequences_and_lost_messages_are_not_stored() {
 }
 
 #[test]
+fn a_message_of_an_application_or_another_node_is_not_the_last_write() {
+    let mut intents = begun();
+    intents.resolve(LocalSeq(14), &[]);
+    assert!(intents.is_last_write(Some(b"i/4/4")));
+    assert!(!intents.is_last_write(None));
+    assert!(!intents.is_last_write(Some(b"other/4/4")));
+    assert!(!intents.is_last_write(Some(b"i/5/5")));
+}
+
+#[test]
 fn a_rewind_does_not_cover_the_messages_up_to_the_previous_write() {
     let mut intents = begun();
     intents.resolve(LocalSeq(14), &[]);

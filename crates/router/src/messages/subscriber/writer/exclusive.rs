@@ -202,8 +202,8 @@ impl Exclusive {
         loop {
             let reach = self.log.intents.lock().reach();
             let Some(before) = reach.0.checked_sub(1) else { return Ok(()) };
-            let message = sink.message(reach).await?;
-            if message.is_none_or(|message| headers::get(&message.headers, headers::SOURCE).is_some()) {
+            let Some(message) = sink.message(reach).await? else { return Ok(()) };
+            if self.log.intents.lock().is_last_write(headers::get(&message.headers, headers::SOURCE)) {
                 return Ok(());
             }
             self.log.intents.lock().resolve(LocalSeq(before), &[]);
