@@ -48,7 +48,7 @@ keys! {
     CA: Key<PathBuf> = key("s3.ca", &values::PATH).role(Role::CaFile).default_doc("system CAs");
     /// `path` or `virtual-hosted`.
     PATH_STYLE: Key<bool> = key("s3.style", &Choice(&[("path", true), ("virtual-hosted", false)])).default("path");
-    /// Fixed time between listings, `100ms` to `1d`.
+    /// Time between listings, `100ms` to `1d`. Lost notifications shorten it.
     POLL_INTERVAL: Key<Duration> = key("s3.poll_interval", &INTERVAL)
         .default_doc("[adaptive](../guides/buckets.md#cost-and-delay)");
     /// Minimum age of an object before it is read, up to `1h`.
