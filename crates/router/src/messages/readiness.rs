@@ -27,6 +27,15 @@ use crate::runtime::progress::Progress;
 const ATTEMPTS: usize = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// A release before 0.6 sends no summary.
+const NO_SUMMARY: &str = "the author's release cannot summarize it; upgrade it";
+
+/// The producers at the source, during a comparison.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Producers {
+    MayRun,
+    MustBeStopped,
+}
 
 /// Waits for the messages that the source holds now, and returns its streams as they were then.
 pub async fn catch_up(cx: &Context, subscription: &Subscription) -> Result<Vec<DescribedStream>> {
@@ -49,8 +58,8 @@ pub async fn compare_settings(cx: &Context, subscription: &Subscription) -> Resu
     let create = subscription.create();
     create.iter().for_each(|create| local.mark_overridden(create));
     let coverage = if create.is_some() { Coverage::CreatedForSubjects } else { Coverage::Subjects };
-    // A release before 0.6 sends no summary.
-    for Summary { settings: source, .. } in description.streams.iter().filter_map(|stream| stream.summary.as_ref()) {
+    for stream in &description.streams {
+        let source = &stream.summary.as_ref().context(NO_SUMMARY)?.settings;
         let differences = Comparison { source, local: &local, copy_at: CopyAt::Unknown, coverage }.differences();
         ensure!(differences.is_empty(), "stream '{}' differs from its source: {differences}", subscription.stream);
     }
@@ -61,6 +70,7 @@ pub async fn compare_settings(cx: &Context, subscription: &Subscription) -> Resu
 pub async fn compare_contents(
     cx: &Context,
     subscription: &Subscription,
+    producers: Producers,
     scans: &Mutex<()>,
     progress: &Progress,
 ) -> Result<()> {
@@ -88,6 +98,8 @@ pub async fn compare_contents(
         // The sizes of a stream that is being written say nothing.
         let later = summary_in(Box::pin(describe::fetch_summaries(cx, subscription)).await?.streams)?;
         if later.contents != source.contents {
+            let may_pass = producers == Producers::MayRun || attempt < ATTEMPTS;
+            ensure!(may_pass, "the source of stream '{name}' still changes; stop the remaining producers");
             imbalance = None;
         } else if attempt < ATTEMPTS {
             sleep(RETRY_DELAY).await;
@@ -135,7 +147,7 @@ pub fn require_equal(found: &Verification) -> Result<()> {
 }
 
 fn summary_in(mut streams: Vec<DescribedStream>) -> Result<Summary> {
-    streams.pop().and_then(|stream| stream.summary).context("the author's release cannot summarize it; upgrade it")
+    streams.pop().and_then(|stream| stream.summary).context(NO_SUMMARY)
 }
 
 fn side(summary: &Summary) -> Result<Side<'_>> {

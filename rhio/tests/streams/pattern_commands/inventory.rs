@@ -196,7 +196,7 @@ async fn a_stream_that_only_the_active_site_holds_prevents_the_move_back() {
 }
 
 #[tokio::test]
-async fn what_the_source_has_removed_does_not_return_with_a_move() {
+async fn purged_and_deleted_data_does_not_return_with_a_move() {
     let (mut a, mut b) = sites().await;
     let source = context(&a).await;
     let create_store = async |object: &str| {
@@ -224,6 +224,34 @@ async fn what_the_source_has_removed_does_not_return_with_a_move() {
     delete_stream(&b, "S2").await;
     wait_for_len(&b, "OBJ_o", 2).await;
     expect_soon(&b, DRY_RUN, 0, "would promote").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_running_producer_does_not_hide_a_purge_from_a_move() {
+    let (mut a, mut b) = sites().await;
+    let source = context(&a).await;
+    api(&a.client().await, "STREAM.CREATE.LIVE", json!({ "name": "LIVE", "subjects": ["live"] })).await;
+    for number in 0..3 {
+        publish(&a, "live", &[], number.to_string()).await;
+    }
+    start_ready(&mut a, &mut b).await;
+    wait_for_len(&b, "LIVE", 3).await;
+    api(&a.client().await, "STREAM.PURGE.LIVE", json!({ "keep": 1 })).await;
+    expect(&a, "demote --all", 0, "demoted").await;
+
+    let producer = async {
+        let mut ticks = tokio::time::interval(std::time::Duration::from_millis(5));
+        loop {
+            ticks.tick().await;
+            source.publish("live", "more".into()).await.unwrap().await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = producer => {}
+        _ = expect(&b, "promote --all", 1, "LIVE") => {}
+    }
+    expect_gaps(&b, "promote --all", &[("all:LIVE", "purge --keep")]).await;
     finish(a, b).await;
 }
 

@@ -16,6 +16,7 @@ use crate::router::contexts::Contexts;
 use crate::router::reconcile::Reconciled;
 use crate::status::EntryStatus;
 
+#[derive(Clone)]
 pub enum Target {
     Stream(Arc<Subscription>),
     Bucket(Arc<BucketSubscription>),
@@ -89,6 +90,7 @@ impl Target {
     }
 }
 
+#[derive(Clone)]
 pub struct Selection {
     pub targets: Vec<Target>,
     /// The patterns that are selected as a whole. Those without a `name` may share their text.

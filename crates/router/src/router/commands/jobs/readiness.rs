@@ -6,7 +6,7 @@ use rhio_core::settings::router::Fetch;
 use tokio::sync::Mutex;
 
 use super::scope::Scope;
-use crate::messages::readiness::{catch_up, compare_contents, compare_settings, require_equal};
+use crate::messages::readiness::{Producers, catch_up, compare_contents, compare_settings, require_equal};
 use crate::objects;
 use crate::replication::verify::Empty;
 use crate::router::commands::selection::Target;
@@ -20,14 +20,15 @@ const MAX_CONCURRENT: usize = 6;
 struct Checker<'a> {
     contexts: &'a Contexts,
     scope: &'a Scope,
+    producers: Producers,
     /// Admits one comparison of all messages or objects at a time.
     scans: Mutex<()>,
     progress: &'a Progress,
 }
 
-pub async fn gaps(contexts: &Contexts, scope: &Scope, progress: &Progress) -> Vec<String> {
+pub async fn gaps(contexts: &Contexts, scope: &Scope, producers: Producers, progress: &Progress) -> Vec<String> {
     progress.phase("comparing with the source", None);
-    let checker = Checker { contexts, scope, scans: Mutex::default(), progress };
+    let checker = Checker { contexts, scope, producers, scans: Mutex::default(), progress };
     let mut checks = Vec::new();
     for target in scope.targets.iter().chain(&scope.companions) {
         checks.push(Box::pin(checker.gap(target)));
@@ -44,7 +45,7 @@ impl Checker<'_> {
     async fn check(&self, target: &Target) -> Result<()> {
         let cx = &*self.contexts.messages;
         let published = match target {
-            Target::Stream(entry) if entry.source_stream.is_none() && entry.consumers().is_empty() => {
+            Target::Stream(entry) if entry.consumers().is_empty() => {
                 return Box::pin(catch_up(cx, entry)).await.map(drop);
             }
             Target::Stream(entry) if entry.source_stream.is_none() => {
@@ -52,11 +53,8 @@ impl Checker<'_> {
             }
             // Producers and other applications keep running.
             Target::Stream(_) if self.scope.is_of_one_consumer => return Ok(()),
-            Target::Stream(entry) if entry.consumers().is_empty() => {
-                return Box::pin(catch_up(cx, entry)).await.map(drop);
-            }
             Target::Stream(entry) => {
-                Box::pin(compare_contents(cx, entry, &self.scans, self.progress)).await?;
+                Box::pin(compare_contents(cx, entry, self.producers, &self.scans, self.progress)).await?;
                 stream_scope(entry)
             }
             // The operator has chosen not to store all of it.

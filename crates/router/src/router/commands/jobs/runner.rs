@@ -23,6 +23,7 @@ use super::report::conclude;
 use super::scope::{Refreshed, Scope, inapplicable};
 use super::{Admission, JobEntry, JobKind, JobPart, MAX_WAIT, readiness};
 use crate::messages::consumers::{self, Batch, Demotion, PromoteOptions, Promotion};
+use crate::messages::readiness::Producers;
 use crate::messages::subscription::{ResyncReport, Subscription};
 use crate::replication::verify::Empty;
 use crate::router::Router;
@@ -270,8 +271,9 @@ impl Runner {
             return;
         }
         let kind = &self.entry.kind;
-        if let (JobKind::Promote { force: false, .. }, Some(part)) = (kind, self.entry.parts.first()) {
-            let comparing = Box::pin(readiness::gaps(&self.contexts, scope, &part.progress)).map(Ok);
+        if let (JobKind::Promote { force: false, dry_run, .. }, Some(part)) = (kind, self.entry.parts.first()) {
+            let producers = if *dry_run { Producers::MayRun } else { Producers::MustBeStopped };
+            let comparing = Box::pin(readiness::gaps(&self.contexts, scope, producers, &part.progress)).map(Ok);
             let found = self.run_part(part, comparing).await;
             scope.gaps.extend(found.unwrap_or_else(|error| vec![error]));
         }

@@ -63,22 +63,19 @@ impl Scope {
         kind: &JobKind,
         refreshed: &Refreshed,
     ) -> Result<Self, CommandError> {
-        let all = || {
-            let mut all = Selection::all(contexts, reconciled);
-            if !kind.needs_source() {
-                all.add_retired(reconciled);
-            }
-            all
-        };
+        let mut all = Selection::all(contexts, reconciled);
+        if !kind.needs_source() {
+            all.add_retired(reconciled);
+        }
         let reports = &reconciled.expansion.reports;
-        let named = if selects_all(name, kind) { all() } else { all().named(name)? };
+        let named = if selects_all(name, kind) { all.clone() } else { all.clone().named(name)? };
         let named: BTreeSet<&str> = named.targets.iter().map(|target| target.status().id()).collect();
         let standbys: Vec<_> = reports.iter().filter(|it| it.is_standby() && selects(name, kind, it)).collect();
         let is_selected = |target: &Target| {
             named.contains(target.status().id()) || standbys.iter().any(|report| stands_in(target, report))
         };
         let (targets, mut companions): (Vec<_>, Vec<_>) =
-            all().targets.into_iter().partition(|target| is_selected(target) && applies_to(kind, target));
+            all.targets.into_iter().partition(|target| is_selected(target) && applies_to(kind, target));
         let authors: BTreeSet<PublicKey> = targets.iter().map(Target::author).collect();
         let is_site_move = moves_site(name, kind, reports);
         companions.retain(|it| is_site_move && authors.contains(&it.author()) && !it.status().is_collection());

@@ -49,10 +49,9 @@ pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication)
     let BucketPublication { status, readership, failures, filter, .. } = publication;
     builder.degrade(status, [status.conditions(), failures.conditions()].concat());
     let snapshot = builder.contexts.objects.registry.counts.get(publication);
-    let unmatched_prefix = |publication| unmatched_prefix(publication, &snapshot);
     let skipped = builder.notices.of_publication(status.id(), readership);
     let mut notices = builder.add_skip_warnings(status, &skipped);
-    notices.extend(unmatched_prefix(publication));
+    notices.extend(unmatched_prefix(publication, &snapshot));
     notices.extend(api::index_notice(status));
 
     let cx = &builder.contexts.replication;
