@@ -4,7 +4,7 @@ use std::fmt;
 
 use thiserror::Error;
 
-use self::renamed::current_path;
+use self::renamed::current_paths;
 
 mod renamed;
 
@@ -83,8 +83,8 @@ impl LogFilter {
         if !text.contains('=') {
             return Err(LogFilterError::Level);
         }
-        let parts = text.split(',').map(|part| part_of_filter(part.trim()));
-        Ok(Self::with(parts.collect::<Result<_, _>>()?))
+        let parts: Vec<_> = text.split(',').map(|part| part_of_filter(part.trim())).collect::<Result<_, _>>()?;
+        Ok(Self::with(with_current_paths(&parts)))
     }
 
     /// The defaults, but for targets that `chosen` has an opinion on.
@@ -110,7 +110,20 @@ fn part_of_filter(part: &str) -> Result<(String, String), LogFilterError> {
     let level = level(name.trim()).ok_or(LogFilterError::Level)?;
     let target = target.trim();
     let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':' | '-' | '.');
-    if target.chars().all(good) { Ok((current_path(target), level.into())) } else { Err(LogFilterError::Part) }
+    if target.chars().all(good) { Ok((target.into(), level.into())) } else { Err(LogFilterError::Part) }
+}
+
+/// Where two targets come to the same path, the longer one decides, as it did before its module moved.
+fn with_current_paths(parts: &[(String, String)]) -> Vec<(String, String)> {
+    let is_overridden = |path: &String, target: &str| {
+        parts.iter().any(|(other, _)| other.len() > target.len() && current_paths(other).contains(path))
+    };
+    let mut directives = Vec::new();
+    for (target, level) in parts {
+        let paths = current_paths(target).into_iter().filter(|path| !is_overridden(path, target));
+        directives.extend(paths.map(|path| (path, level.clone())));
+    }
+    directives
 }
 
 impl fmt::Display for LogFilter {
@@ -132,5 +145,19 @@ mod tests {
     fn a_filter_for_a_renamed_module_applies_to_its_successor() {
         let filter = LogFilter::parse("rhio::control::http=debug,rhio::relaying=off,rhio::app=warn").unwrap();
         assert!(filter.to_string().ends_with(",rhio::server::http=debug,rhio::relay=off,rhio::app=warn"), "{filter}");
+    }
+
+    #[test]
+    fn a_filter_for_the_router_covers_its_four_crates_unless_a_longer_target_overrides_it() {
+        let filter = LogFilter::parse("rhio_router::objects=trace,rhio_router=warn").unwrap().to_string();
+        let expected = ",rhio_objects=trace,rhio_messages=warn,rhio_replication=warn,rhio_router=warn";
+        assert!(filter.ends_with(expected), "{filter}");
+    }
+
+    #[test]
+    fn silencing_the_replication_layer_keeps_the_status_events() {
+        let filter = LogFilter::parse("rhio_router::replication=off").unwrap().to_string();
+        assert!(filter.contains(",rhio_replication::server=off"), "{filter}");
+        assert!(!filter.contains("rhio_replication=") && !filter.contains("::status"), "{filter}");
     }
 }

@@ -14,6 +14,9 @@ const CRATES: &[&str] = &[
     "crates/net",
     "rhio-blobs",
     "crates/api",
+    "crates/replication",
+    "crates/messages",
+    "crates/objects",
     "crates/router",
     "rhio",
     "rhio-client",
@@ -190,18 +193,11 @@ fn files_and_folders_import_each_other_in_one_direction() {
 }
 
 #[test]
-fn the_layers_of_the_router_import_only_lower_ones() {
-    let layer = |module: &Module| match module[0].as_str() {
-        "router" => 0,
-        "messages" | "objects" => 1,
-        "replication" => 2,
-        "runtime" => 3,
-        "status" => 4,
-        other => panic!("crates/router/src/{other} belongs to no layer"),
-    };
-    for (from, imported) in between_folders(&imports("crates/router")).iter().filter(|(from, _)| from.len() == 1) {
-        imported.iter().for_each(|to| assert!(layer(from) < layer(to), "{from:?} must not import {to:?}"));
-    }
+fn the_runtime_and_the_status_do_not_import_the_replication_of_logs() {
+    let folders = between_folders(&imports("crates/replication"));
+    let module = |name: &str| vec![name.to_owned()];
+    assert_eq!(folders[&module("runtime")], BTreeSet::from([module("status")]));
+    assert_eq!(folders[&module("status")], BTreeSet::new());
 }
 
 #[test]

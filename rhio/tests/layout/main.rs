@@ -34,7 +34,26 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rhio-net", &["rhio-core"]),
     ("rhio-blobs", &["rhio-core"]),
     ("rhio-collections", &["rhio-core", "rhio-crdt", "rhio-failpoint", "rhio-nats"]),
-    ("rhio-router", &["rhio-api", "rhio-blobs", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net"]),
+    ("rhio-replication", &["rhio-api", "rhio-blobs", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net"]),
+    ("rhio-messages", &["rhio-api", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net", "rhio-replication"]),
+    (
+        "rhio-objects",
+        &["rhio-api", "rhio-blobs", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net", "rhio-replication"],
+    ),
+    (
+        "rhio-router",
+        &[
+            "rhio-api",
+            "rhio-blobs",
+            "rhio-core",
+            "rhio-failpoint",
+            "rhio-messages",
+            "rhio-nats",
+            "rhio-net",
+            "rhio-objects",
+            "rhio-replication",
+        ],
+    ),
     (
         "rhio",
         &[

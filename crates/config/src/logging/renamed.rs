@@ -38,39 +38,73 @@ const RENAMED: &[(&str, &str)] = &[
     ("rhio_net::nearby", "rhio_net::discovery::mdns"),
     ("rhio_net::observer", "rhio_net::relay::address_discovery"),
     ("rhio_net::place", "rhio_net::discovery::own_addresses"),
-    ("rhio_router::messages::subscriber::checkpoint", "rhio_router::messages::subscriber::recovery::checkpoint"),
-    ("rhio_router::messages::subscriber::dedup", "rhio_router::messages::subscriber::recovery::dedup"),
-    ("rhio_router::messages::subscriber::identity", "rhio_router::messages::subscriber::recovery::identity"),
-    ("rhio_router::messages::subscriber::original", "rhio_router::messages::subscriber::recovery::original"),
-    ("rhio_router::messages::subscriber::recovery::rejections", "rhio_router::messages::subscriber::recovery::retry"),
-    ("rhio_router::messages::subscriber::rejections", "rhio_router::messages::subscriber::recovery::retry"),
-    ("rhio_router::messages::subscriber::retry", "rhio_router::messages::subscriber::recovery::retry"),
-    ("rhio_router::messages::subscriber::writer::keys", "rhio_router::messages::subscriber::writer::conditional"),
-    ("rhio_router::objects::publisher::metadata_rescan", "rhio_router::objects::publisher::scanner::metadata_rescan"),
-    ("rhio_router::objects::side_files", "rhio_router::objects::bucket::side_files"),
-    ("rhio_router::objects::subscriber::denial", "rhio_router::objects::subscriber::worker"),
-    ("rhio_router::objects::subscriber::repair", "rhio_router::objects::subscriber::scheduler::repair"),
-    ("rhio_router::objects::subscriber::resync", "rhio_router::objects::subscriber::session::resync"),
-    ("rhio_router::objects::subscriber::screening", "rhio_router::objects::subscriber::session::screening"),
-    ("rhio_router::objects::verified", "rhio_router::objects::bucket::verified"),
-    ("rhio_router::objects::writer::backup::copier", "rhio_router::objects::writer::backup"),
-    ("rhio_router::objects::writer::delta::basis", "rhio_router::objects::writer::delta"),
-    ("rhio_router::objects::writer::delta::hashes", "rhio_router::objects::writer::delta"),
-    ("rhio_router::objects::writer::multipart_checkpoint", "rhio_router::objects::transfer::checkpoint"),
-    ("rhio_router::replication::forks", "rhio_router::replication::logs::forks"),
-    ("rhio_router::replication::grant_issuer", "rhio_router::replication::forwarding::grant_issuer"),
-    ("rhio_router::replication::receipts::uplink", "rhio_router::replication::receipts::exchange"),
-    ("rhio_router::replication::source_selection", "rhio_router::replication::client::source_selection"),
-    ("rhio_router::replication::upstream", "rhio_router::replication::forwarding::upstream"),
-    ("rhio_router::router::destination_probes", "rhio_router::router::serve::destination_probes"),
-    ("rhio_router::router::dispatch", "rhio_router::router::serve"),
-    ("rhio_router::router::readahead", "rhio_router::router::queries::readahead"),
-    ("rhio_router::router::reconciler", "rhio_router::router::reconcile"),
-    ("rhio_router::router::roster_store", "rhio_router::router::membership::store"),
+    ("rhio_router::messages", "rhio_messages"),
+    ("rhio_router::messages::subscriber::checkpoint", "rhio_messages::subscriber::recovery::checkpoint"),
+    ("rhio_router::messages::subscriber::dedup", "rhio_messages::subscriber::recovery::dedup"),
+    ("rhio_router::messages::subscriber::identity", "rhio_messages::subscriber::recovery::identity"),
+    ("rhio_router::messages::subscriber::original", "rhio_messages::subscriber::recovery::original"),
+    ("rhio_router::messages::subscriber::recovery::rejections", "rhio_messages::subscriber::recovery::retry"),
+    ("rhio_router::messages::subscriber::rejections", "rhio_messages::subscriber::recovery::retry"),
+    ("rhio_router::messages::subscriber::retry", "rhio_messages::subscriber::recovery::retry"),
+    ("rhio_router::messages::subscriber::writer::keys", "rhio_messages::subscriber::writer::conditional"),
+    ("rhio_router::objects", "rhio_objects"),
+    ("rhio_router::objects::publisher::metadata_rescan", "rhio_objects::publisher::scanner::metadata_rescan"),
+    ("rhio_router::objects::side_files", "rhio_objects::bucket::side_files"),
+    ("rhio_router::objects::subscriber::denial", "rhio_objects::subscriber::worker"),
+    ("rhio_router::objects::subscriber::repair", "rhio_objects::subscriber::scheduler::repair"),
+    ("rhio_router::objects::subscriber::resync", "rhio_objects::subscriber::session::resync"),
+    ("rhio_router::objects::subscriber::screening", "rhio_objects::subscriber::session::screening"),
+    ("rhio_router::objects::verified", "rhio_objects::bucket::verified"),
+    ("rhio_router::objects::writer::backup::copier", "rhio_objects::writer::backup"),
+    ("rhio_router::objects::writer::delta::basis", "rhio_objects::writer::delta"),
+    ("rhio_router::objects::writer::delta::hashes", "rhio_objects::writer::delta"),
+    ("rhio_router::objects::writer::multipart_checkpoint", "rhio_objects::transfer::checkpoint"),
+    ("rhio_router::replication", "rhio_replication"),
+    ("rhio_router::replication::forks", "rhio_replication::logs::forks"),
+    ("rhio_router::replication::grant_issuer", "rhio_replication::forwarding::grant_issuer"),
+    ("rhio_router::replication::receipts::uplink", "rhio_replication::receipts::exchange"),
+    ("rhio_router::replication::source_selection", "rhio_replication::client::source_selection"),
+    ("rhio_router::replication::upstream", "rhio_replication::forwarding::upstream"),
+    ("rhio_router::router", "rhio_router"),
+    ("rhio_router::router::destination_probes", "rhio_router::serve::destination_probes"),
+    ("rhio_router::router::dispatch", "rhio_router::serve"),
+    ("rhio_router::router::readahead", "rhio_router::queries::readahead"),
+    ("rhio_router::router::reconciler", "rhio_router::reconcile"),
+    ("rhio_router::router::roster_store", "rhio_router::membership::store"),
+    ("rhio_router::runtime", "rhio_replication::runtime"),
+    ("rhio_router::status", "rhio_replication::status"),
 ];
 
-/// The path of a filter's target today. The longest old path that contains the target counts.
-pub fn current_path(target: &str) -> String {
+/// The old paths whose modules no longer share a prefix of their own.
+const SPLIT: &[(&str, &[&str])] = &[
+    ("rhio_router", &["rhio_messages", "rhio_objects", "rhio_replication", "rhio_router"]),
+    (
+        "rhio_router::replication",
+        &[
+            "rhio_replication::client",
+            "rhio_replication::clock_skew",
+            "rhio_replication::duplicate_keys",
+            "rhio_replication::forwarding",
+            "rhio_replication::grants",
+            "rhio_replication::logs",
+            "rhio_replication::peer_records",
+            "rhio_replication::receipt_store",
+            "rhio_replication::receipts",
+            "rhio_replication::server",
+        ],
+    ),
+];
+
+/// The paths that a filter's target covers today.
+pub fn current_paths(target: &str) -> Vec<String> {
+    match SPLIT.iter().find(|(old, _)| *old == target.trim_end_matches(':')) {
+        Some((_, parts)) => parts.iter().map(|part| (*part).to_owned()).collect(),
+        None => vec![current_path(target)],
+    }
+}
+
+/// The longest old path that contains the target counts.
+fn current_path(target: &str) -> String {
     let moves = RENAMED.iter().filter_map(|(old, new)| Some((new, target.strip_prefix(old)?)));
     let closest =
         moves.filter(|(_, rest)| rest.is_empty() || rest.starts_with("::")).min_by_key(|(_, rest)| rest.len());

@@ -1,4 +1,4 @@
-//! One site's rounds, in the order of the router's `messages/consumers/round.rs`. The core takes the decisions.
+//! One site's rounds, in the order of `crates/messages/src/consumers/round.rs`. The core takes the decisions.
 
 use rhio_core::messages::consumers::cursor::{ConsumerCursor, DestinationVisitor, Location};
 use rhio_core::messages::consumers::ownership::{ConsumerAction, Entry, Ownership};

@@ -1,0 +1,58 @@
+//! Reports the messages that a subscription without a checkpoint skips because it presumes them delivered.
+//!
+//! The destination holds later messages, and may have removed these. That is usual after a loss of the state stream, so
+//! the notice does not degrade health. It is stored, and lasts until a resync.
+
+use rhio_core::log::record::Position;
+use rhio_core::shell;
+use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
+use serde::{Deserialize, Serialize};
+
+/// Skipped messages of one publication.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Skipped {
+    /// An upper bound, because a log shows neither a message's subject nor whether the source still has it.
+    pub at_most: u64,
+    /// The last of them.
+    pub through: Position,
+}
+
+impl Skipped {
+    pub fn extend(&mut self, later: Self) {
+        if later.at_most > 0 {
+            self.at_most += later.at_most;
+            self.through = later.through;
+        }
+    }
+}
+
+/// How to get skipped messages. A resync fetches nothing if either stream is a work queue or an interest stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Remedy {
+    #[default]
+    Resync,
+    /// The source is a queue.
+    Republish,
+    /// Only the destination is a queue.
+    Subscribe,
+}
+
+impl Remedy {
+    pub fn describe(self, name: &str) -> String {
+        let purpose = match self {
+            Self::Resync => "to fetch them",
+            Self::Republish => "undelivered ones stay in the source queue, so publish those again; to clear the notice",
+            Self::Subscribe => {
+                "to fetch them, add a subscription with another 'stream' and a 'local_subject'; to clear the notice"
+            }
+        };
+        format!("{purpose}, run: rhio resync {}", shell::operand(name))
+    }
+}
+
+pub fn notice(name: &str, count: u64, remedy: Remedy) -> Diagnostic {
+    let remedy = remedy.describe(name);
+    let message = format!("up to {count} of the author's messages are presumed delivered and were skipped; {remedy}");
+    Diagnostic::new(ErrorCode::HistoryPresumed, message)
+}

@@ -1,0 +1,74 @@
+//! Reads a catalog, the signed log of a bucket's changes, from the state stream (rhio's own JetStream stream). Each
+//! stream message is a commit of one or more operations. Publishers and subscribers replay what their index lacks.
+
+use rhio_core::id::LogId;
+use rhio_core::log::operation::{Head, Operation};
+use rhio_core::objects::publisher::resume::Commits;
+use rhio_nats::state::{LogSubject, StateError, StateReader, StateStore};
+use rhio_replication::logs::format1::Converter;
+
+/// Called with the operations of each commit that is read.
+pub(crate) type Observer<'a> = Box<dyn Fn(&[Operation]) + Send + Sync + 'a>;
+
+pub(crate) struct CatalogReader<'a> {
+    reader: StateReader,
+    state: &'a StateStore,
+    /// Set for a catalog in format 1, which earlier releases wrote.
+    converter: Option<Converter>,
+    observer: Observer<'a>,
+}
+
+impl<'a> CatalogReader<'a> {
+    /// Starts at the first commit.
+    pub(crate) async fn begin(
+        state: &'a StateStore,
+        log: LogId,
+        subject: &LogSubject,
+        observer: Observer<'a>,
+    ) -> Result<Self, StateError> {
+        let converter = state.is_format1(log).then(|| Converter::new(log));
+        Ok(Self { reader: state.read(subject, 1).await?, state, converter, observer })
+    }
+
+    /// Starts after the state stream's sequence `seq`, for which [`head_at`] has found a commit.
+    pub(crate) async fn after(
+        state: &'a StateStore,
+        subject: &LogSubject,
+        seq: u64,
+        observer: Observer<'a>,
+    ) -> Result<Self, StateError> {
+        Ok(Self { reader: state.read(subject, seq + 1).await?, state, converter: None, observer })
+    }
+}
+
+/// The last operation of the log's commit at the state stream's sequence `seq`, if there is one. `None` for a catalog in
+/// format 1, which can be converted only from its start.
+pub(crate) async fn head_at(
+    state: &StateStore,
+    log: LogId,
+    subject: &LogSubject,
+    seq: u64,
+) -> Result<Option<Head>, StateError> {
+    if state.is_format1(log) {
+        return Ok(None);
+    }
+    let Some(stored) = state.first(subject, seq).await?.filter(|stored| stored.seq == seq) else { return Ok(None) };
+    Ok(stored.operations(state)?.last().map(Operation::head))
+}
+
+impl Commits for CatalogReader<'_> {
+    type Error = StateError;
+
+    /// The next commit's sequence in the state stream, and its operations; `None` at the end.
+    async fn next(&mut self) -> Result<Option<(u64, Vec<Operation>)>, StateError> {
+        // Buffered commits are ready at once, and a long replay must remain cancellable.
+        tokio::task::yield_now().await;
+        let Some(stored) = self.reader.next().await? else { return Ok(None) };
+        let operations = match &mut self.converter {
+            Some(converter) => stored.operations_with(self.state, |raw| converter.convert(raw))?,
+            None => stored.operations(self.state)?,
+        };
+        (self.observer)(&operations);
+        Ok(Some((stored.seq, operations)))
+    }
+}

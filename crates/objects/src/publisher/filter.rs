@@ -1,0 +1,73 @@
+//! Applies a publication's `prefix` and `exclude` to listing pages. It also leaves out rhio's probe objects, and side
+//! files: the metadata objects of the original rhio, this project's predecessor. `KeyFilter::admits` rejects those.
+//!
+//! A page's `hidden` names are links and unreadable folders, below which absent keys must not count as deleted.
+
+use std::collections::BTreeSet;
+
+use rhio_blobs::bucket::{Listed, Page, Skipped};
+use rhio_core::object::{SIDE_FILE_FOLDER, is_side_file};
+use rhio_core::objects::keys::KeyFilter;
+use rhio_core::objects::publisher::inventory::Inventory;
+use rhio_core::objects::publisher::scan::ScanScheduler;
+
+use crate::bucket::probe::is_probe;
+
+/// Whether the catalog, which subscribers read, may contain this key. That includes the folders above the prefix, which
+/// can hide published objects and whose names the prefix discloses anyway.
+pub(super) fn catalog_may_contain(filter: &KeyFilter, key: &str) -> bool {
+    filter.admits(key) || (key.ends_with('/') && filter.prefix.starts_with(key))
+}
+
+/// An excluded object of a page that has no published one. It proves that the bucket is not empty, so that the deletion
+/// of the last published object is not mistaken for a lost bucket.
+pub(super) fn excluded_sample(filter: &KeyFilter, page: &Page) -> Option<Listed> {
+    let has_published = page.objects.iter().any(|listed| filter.admits(listed.key.as_str()));
+    page.objects.first().filter(|_| !has_published).cloned()
+}
+
+pub(super) fn has_side_files(page: &Page) -> bool {
+    page.objects.iter().any(|listed| is_side_file(listed.key.as_str()))
+}
+
+pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
+    // Earlier releases published side files. Their subscribers delete what is no longer listed, unless its folder is
+    // hidden.
+    if has_side_files(&page) {
+        page.hidden.push(SIDE_FILE_FOLDER.trim_end_matches('/').to_owned());
+    }
+    page.objects.retain(|listed| filter.admits(listed.key.as_str()) && !is_probe(&listed.key));
+    let (hidden, unpublished): (Vec<_>, Vec<_>) =
+        page.hidden.into_iter().partition(|name| catalog_may_contain(filter, &format!("{name}/")));
+    page.hidden = hidden;
+    // `skipped` names the entries that cannot be replicated, for this node's status only. The names may be truncated,
+    // so they are not compared with the prefix, which the bucket's listing has applied.
+    page.skipped.retain(|skipped| !filter.exclude.matches(&skipped.name) && !unpublished.contains(&skipped.name));
+    page.skipped.retain(|skipped| !is_side_file(&skipped.name));
+    page
+}
+
+/// Records a page's hidden paths. One whose name `skipped` has truncated or escaped counts as a folder.
+pub(super) fn hide(scheduler: &mut ScanScheduler, inventory: &mut Inventory, hidden: &[String], skipped: &[Skipped]) {
+    let files: BTreeSet<_> = skipped.iter().filter(|entry| !entry.why.may_be_folder()).map(|file| &file.name).collect();
+    for name in hidden {
+        scheduler.hide_path(inventory, name, !files.contains(name));
+    }
+}
+
+/// The id by which the catalog names a filter; `None` for one that admits every key. It is a keyed hash, so that
+/// readers cannot guess the patterns.
+pub(super) fn scope(filter: &KeyFilter, secret: &[u8; 32]) -> Option<String> {
+    if *filter == KeyFilter::default() {
+        return None;
+    }
+    let mut patterns: Vec<&String> = filter.exclude.patterns().iter().collect();
+    patterns.sort_unstable();
+    patterns.dedup();
+    let mut hasher = blake3::Hasher::new_derive_key("rhio catalog scope 1");
+    hasher.update(secret);
+    for text in [&filter.prefix].into_iter().chain(patterns) {
+        hasher.update(&(text.len() as u64).to_be_bytes()).update(text.as_bytes());
+    }
+    Some(hasher.finalize().to_hex().to_string())
+}

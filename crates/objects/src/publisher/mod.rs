@@ -1,0 +1,20 @@
+//! Lists and hashes a bucket, signs its changes into a log (the catalog), and serves catalog and content to peers.
+
+mod admission;
+pub mod catalog_writer;
+pub mod content_server;
+pub mod exists_server;
+pub(crate) mod filter;
+pub mod grant;
+pub mod hash_server;
+pub(crate) mod hashing;
+pub mod listing_server;
+pub mod notifications;
+pub(crate) mod ownership;
+mod read_check;
+pub mod redirect;
+mod response_stream;
+pub(crate) mod scanner;
+pub mod served_log;
+pub mod watch;
+pub mod worker;

@@ -1,0 +1,60 @@
+//! Reads the stored catalog for the *suspects*: the keys that a former leader was writing, of which only hashes are
+//! recorded. It runs only while there are new ones, and replication continues meanwhile.
+
+use std::convert::Infallible;
+use std::future::pending;
+
+use anyhow::{Result, ensure};
+use rhio_core::objects::publisher::resume::Commits;
+use rhio_replication::runtime::supervisor::{MAX_BACKOFF, retry};
+
+use crate::catalog_reader::CatalogReader;
+use crate::fencing::suspects::Fence;
+use crate::writer::destination::Destination;
+
+/// Runs beside the subscription's worker, and is dropped with it.
+pub async fn run(destination: &Destination) -> Infallible {
+    let Some(fence) = &destination.fence else { return pending().await };
+    loop {
+        fence.begin_lookup().await;
+        let attempt = || look_up(destination, fence);
+        retry("failed to find the catalog entries of the object writes that were in flight", MAX_BACKOFF, attempt)
+            .await;
+    }
+}
+
+/// Continues the lookup until it has ended, or a load of the catalog has cancelled it.
+async fn look_up(destination: &Destination, fence: &Fence) -> Result<()> {
+    while fence.is_looking_up() {
+        let before = fence.cursor();
+        read_rest(destination, fence).await?;
+        ensure!(!fence.is_looking_up() || fence.cursor() != before, "the stored catalog lacks its last operations");
+    }
+    Ok(())
+}
+
+async fn read_rest(destination: &Destination, fence: &Fence) -> Result<()> {
+    let Destination { cx, subscription, .. } = destination;
+    let state = &cx.state;
+    let cursor = fence.cursor();
+    let logs = state.bucket_logs(subscription.author, &subscription.remote).await?;
+    let first = logs.iter().position(|log| cursor.is_none_or(|(of, _)| of == log.id()));
+    for descriptor in logs.iter().skip(first.unwrap_or(logs.len())) {
+        let log = descriptor.id();
+        let subject = state.copy_subject(subscription.author, log, &subscription.id());
+        // Format 1 can be converted only from its start.
+        let mut commits = match cursor.filter(|(of, _)| *of == log && !state.is_format1(log)) {
+            Some((_, seq)) => CatalogReader::after(state, &subject, seq, Box::new(|_| ())).await?,
+            None => CatalogReader::begin(state, log, &subject, Box::new(|_| ())).await?,
+        };
+        while let Some((seq, operations)) = commits.next().await? {
+            fence.read(seq, &operations);
+            if !fence.is_looking_up() {
+                return Ok(());
+            }
+            // The session runs in the same task.
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(())
+}

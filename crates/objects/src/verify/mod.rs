@@ -1,0 +1,284 @@
+//! Runs `rhio verify` for a bucket: compares the destination with the catalog, the author's signed log of its objects.
+//! This only reports; it records and repairs nothing.
+//!
+//! The author first lists its bucket and publishes the changes. The command then waits until this node has the catalog
+//! up to its current end (the *cut*), and has applied those entries.
+//! The subscription's *plan*, its state of each key, then says what the bucket should hold. One listing finds
+//! extra objects, and accepts the copies that have the source's size and ETag. The rest are checked one by one.
+
+mod check;
+mod listing;
+mod report;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use check::{Checker, has_earlier_deletes};
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
+use report::{Finding, Report};
+use rhio_api::model::Verification;
+use rhio_blobs::bucket::Listed;
+use rhio_core::object::ObjectKey;
+use rhio_core::objects::subscriber::transfer_plan::{Expectation, Outstanding, TransferPlan};
+use rhio_core::objects::writer::bucket::is_folder_marker;
+use rhio_core::wire::{Interest, LogState};
+use rhio_replication::client::log_watch::LogWatch;
+use rhio_replication::runtime::progress::Progress;
+use rhio_replication::verify::Empty;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::context::Context;
+use super::integrity::{EntrySet, query, query_with_log};
+use super::subscriber::missing::author_backlog;
+use super::subscription::BucketSubscription;
+use super::subscription::keys::KeyMap;
+use super::writer::same_bucket;
+
+/// How many keys one query takes from the plan.
+const PAGE_LEN: usize = 1000;
+/// With more changes than this, a poll counts all that are pending instead of examining each.
+const MAX_EXAMINED: u64 = 4096;
+const MAX_CONCURRENT: usize = 16;
+const MAX_CONCURRENT_DEEP: usize = 4;
+/// How long a wait may see no progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest wait for transfers. An initial copy may take days.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Compares a subscription's destination with its source. `deep` rehashes every copy.
+pub fn run<'a>(
+    cx: &'a Context,
+    subscription: &'a BucketSubscription,
+    deep: bool,
+    empty: Empty,
+    progress: &'a Progress,
+) -> BoxFuture<'a, Verification> {
+    Box::pin(async move {
+        let name = subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned());
+        let mut report = Report::new(Verification::new(name, deep), subscription.keys.local_prefix.clone());
+        if let Err(error) = Box::pin(compare(cx, subscription, &mut report, progress)).await {
+            report.abort(&error);
+        }
+        let is_part = empty == Empty::IsEqualIfWhole && !subscription.keys.prefix.is_empty();
+        report.finish(subscription.control.is_paused(), if is_part { Empty::Fails } else { empty })
+    })
+}
+
+async fn compare(
+    cx: &Context,
+    subscription: &BucketSubscription,
+    report: &mut Report,
+    progress: &Progress,
+) -> Result<()> {
+    ensure!(subscription.has_bucket(), "the subscription has no 'local_bucket'");
+    if let Err(error) = listing::await_published(cx, subscription, progress).await {
+        report.inconclusive(format!("{error:#}"));
+    }
+    progress.phase("waiting for the catalog", None);
+    match await_catalog(cx, subscription).await {
+        Ok(Some(0)) => report.is_catalog_current = true,
+        Ok(None) => {}
+        Ok(Some(unsigned)) => match author_backlog(subscription) {
+            Some(stuck) => report.inconclusive(stuck.to_string()),
+            None => report.verification.notes.push(format!("changes that the author has yet to publish: {unsigned}")),
+        },
+        // Continue all the same, because a comparison with the last known catalog can still reveal damaged copies.
+        Err(error) => report.inconclusive(format!("{error:#}")),
+    }
+    let (log, entries) = query_with_log(subscription, |plan| plan.received()).await?;
+    await_transfers(subscription, entries, progress).await?;
+    let checker = Checker { cx, subscription, progress, log, cut: entries, deep: report.verification.deep };
+    let matching = scan_bucket(&checker, report).await?;
+    scan_catalog(&checker, &matching, report).await?;
+    if let Some(held) = checker.query(|plan| plan.deletes_held()).await?.filter(|_| report.verification.extra > 0) {
+        report.verification.notes.push(format!(
+            "deletes held as a mass delete: {}; to apply them, run: rhio confirm-deletes {}",
+            held.count,
+            rhio_core::shell::operand(subscription.destination())
+        ));
+    }
+    Ok(())
+}
+
+/// Reports the extra objects. Returns the catalog entry of each copy that is listed with the source's size and ETag.
+/// An identical object triggers a test that fails if this is the author's own bucket.
+async fn scan_bucket(checker: &Checker<'_>, report: &mut Report) -> Result<EntrySet> {
+    let subscription = checker.subscription;
+    let progress = checker.progress;
+    let cut = checker.cut;
+    let mut matching = EntrySet::default();
+    let mut token = None::<String>;
+    let mut identical = None;
+    progress.phase("listing the bucket", None);
+    loop {
+        let page = subscription.bucket.list(token.as_deref()).await?;
+        let listed = page.objects;
+        let keys = subscription.keys.clone();
+        let count = listed.len();
+        let compare = move |plan: &TransferPlan| {
+            (match_page(plan, &keys, &listed, cut), same_bucket::find_identical(plan, &keys, &listed))
+        };
+        let ((matches, unexpected), sample) = checker.query(compare).await?;
+        identical = identical.or(sample);
+        if !checker.deep {
+            matches.into_iter().for_each(|entry| matching.insert(entry));
+        }
+        progress.add((count - unexpected.len()) as u64);
+        check_all(checker, unexpected, report).await?;
+        token = page.next;
+        if token.is_none() {
+            same_bucket::check(checker.cx, subscription, identical).await?;
+            return Ok(matching);
+        }
+    }
+}
+
+/// The entries of a page's matching copies, and its keys that the catalog lacks.
+fn match_page(plan: &TransferPlan, keys: &KeyMap, page: &[Listed], cut: u64) -> (Vec<u64>, Vec<ObjectKey>) {
+    let mut matching = Vec::new();
+    let mut unexpected = Vec::new();
+    for listed in page {
+        let Some(key) = keys.remote(listed.key.as_str()) else { continue };
+        match plan.expectation(&key, cut) {
+            Expectation::Present(version) if version.is_version_at_any_time(listed.size, &listed.etag.0) => {
+                matching.extend(entry_of(plan, &key));
+            }
+            // An incomplete catalog proves no absence, and some servers list a marker for every folder.
+            Expectation::Absent if plan.is_complete() && !is_folder_marker(&key, listed.size) => unexpected.push(key),
+            _ => {}
+        }
+    }
+    (matching, unexpected)
+}
+
+fn entry_of(plan: &TransferPlan, key: &ObjectKey) -> Option<u64> {
+    plan.live_object(key)?.entry
+}
+
+/// Reports on every key of the plan.
+async fn scan_catalog(checker: &Checker<'_>, matching: &EntrySet, report: &mut Report) -> Result<()> {
+    let progress = checker.progress;
+    let cut = checker.cut;
+    let (selected, unselected) = checker.query(|plan| plan.key_counts()).await?;
+    report.verification.excused += unselected;
+    progress.phase(if checker.deep { "hashing objects" } else { "comparing objects" }, Some(selected));
+    let mut after = None;
+    loop {
+        let read = move |plan: &TransferPlan| {
+            let (page, last) = plan.expectations(after.as_ref(), PAGE_LEN, cut);
+            let entries: Vec<_> = page.iter().map(|(key, _)| entry_of(plan, key)).collect();
+            (page, entries, last)
+        };
+        let (page, entries, last) = checker.query(read).await?;
+        let mut unmatched = Vec::new();
+        for ((key, expectation), entry) in page.into_iter().zip(entries) {
+            match expectation {
+                Expectation::Present(_)
+                    if !checker.needs_rehash(&key) && entry.is_some_and(|entry| matching.contains(entry)) =>
+                {
+                    report.add(&key, Ok(Finding::Equal))?;
+                    progress.add(1);
+                }
+                // The listing has covered it.
+                Expectation::Absent => progress.add(1),
+                _ => unmatched.push(key),
+            }
+        }
+        check_all(checker, unmatched, report).await?;
+        after = last;
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+async fn check_all(checker: &Checker<'_>, keys: Vec<ObjectKey>, report: &mut Report) -> Result<()> {
+    let limit = if checker.deep { MAX_CONCURRENT_DEEP } else { MAX_CONCURRENT };
+    let checks = stream::iter(keys).map(|key| async move { (checker.check(&key).await, key) });
+    let mut checks = checks.buffer_unordered(limit);
+    while let Some((finding, key)) = checks.next().await {
+        report.add(&key, finding)?;
+        checker.progress.add(1);
+    }
+    Ok(())
+}
+
+/// Requests the catalog's current state, because the one last received may be from an author that is gone. It waits for
+/// `pending`, the number of unsigned changes, which is known once the author has listed its whole bucket.
+async fn author_state(cx: &Context, subscription: &BucketSubscription) -> Result<LogState> {
+    let replication = &cx.replication;
+    let author = subscription.author;
+    let connection = replication.links.get(&author).context("the author is not connected")?;
+    let interest = Interest::Bucket(subscription.remote.clone());
+    let opening = LogWatch::open::<anyhow::Error>(replication, &connection, author, interest);
+    let opened = timeout(STALL_TIMEOUT, opening).await.map_err(|_| anyhow!("the author does not respond"))?;
+    let mut watch = opened.context("failed to request the author's catalog")?;
+    let listed = async {
+        loop {
+            if let Some(state) = watch.next().await?.into_iter().find(|state| state.pending.is_some()) {
+                return anyhow::Ok(state);
+            }
+        }
+    };
+    timeout(STALL_TIMEOUT, listed).await.map_err(|_| anyhow!("the author has not listed its whole bucket"))?
+}
+
+/// Waits until the local catalog is complete and has reached the author's head. Returns the number of changes that the
+/// author has noticed but not signed, if the author reports it.
+async fn await_catalog(cx: &Context, subscription: &BucketSubscription) -> Result<Option<u64>> {
+    let state = author_state(cx, subscription).await?;
+    let mut deadline = Instant::now() + STALL_TIMEOUT;
+    let mut before = 0;
+    loop {
+        let is_same_log = subscription.catalog() == Some(state.descriptor.id());
+        let (received, is_complete) = query(subscription, |plan| (plan.received(), plan.is_complete())).await?;
+        if is_same_log && is_complete && received >= state.total.items {
+            return Ok(state.pending);
+        }
+        // A large catalog takes minutes.
+        if is_same_log && std::mem::replace(&mut before, received) < received && received < state.total.items {
+            deadline = Instant::now() + STALL_TIMEOUT;
+        }
+        ensure!(Instant::now() < deadline, "the author's catalog has not arrived completely");
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The puts and deletes before the cut, or an upper bound of them.
+fn outstanding(plan: &TransferPlan, cut: u64) -> Outstanding {
+    let lag = plan.lag();
+    let puts = match lag.objects + lag.removals <= MAX_EXAMINED {
+        true => plan.outstanding(cut),
+        false => Outstanding { objects: lag.objects, is_transferring: false },
+    };
+    let deletes = if has_earlier_deletes(plan, cut) { lag.removals } else { 0 };
+    Outstanding { objects: puts.objects + deletes, ..puts }
+}
+
+/// Waits for the transfers before the cut, as long as they make progress.
+async fn await_transfers(subscription: &BucketSubscription, cut: u64, progress: &Progress) -> Result<()> {
+    let started = Instant::now();
+    let mut initial = None;
+    let mut fewest = u64::MAX;
+    let mut last_progress = started;
+    while !subscription.control.is_paused()
+        && last_progress.elapsed() < STALL_TIMEOUT
+        && started.elapsed() < TRANSFER_TIMEOUT
+    {
+        let outstanding = query(subscription, move |plan| outstanding(plan, cut)).await?;
+        if outstanding.objects == 0 {
+            break;
+        }
+        if outstanding.is_transferring || outstanding.objects < fewest {
+            fewest = fewest.min(outstanding.objects);
+            last_progress = Instant::now();
+        }
+        let total: u64 = *initial.get_or_insert(outstanding.objects);
+        progress.phase("waiting for transfers", Some(total));
+        progress.add(total.saturating_sub(outstanding.objects));
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! Adds up the findings of `rhio verify` for a bucket into its result: equal, different or inconclusive.
+
+use anyhow::{Result, bail};
+use rhio_api::model::{Difference, DifferenceKind, Verification};
+use rhio_core::object::ObjectKey;
+use rhio_replication::verify::Empty;
+
+/// After this many failed checks, the bucket is taken to be unavailable.
+const MAX_ERRORS: u64 = 25;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finding {
+    Equal,
+    Different(DifferenceKind),
+    /// The key changed after the verification started.
+    InFlight,
+    /// A change from before the verification started has not been replicated yet.
+    Behind,
+    /// The subscription is not responsible for the object.
+    OutOfScope,
+    /// A copy that `deletes: keep` retains.
+    Kept,
+    /// The author, the node that publishes the bucket, cannot read the object.
+    Unreadable,
+    AbsentOnBothSides,
+}
+
+pub struct Report {
+    pub verification: Verification,
+    /// The author has confirmed that its catalog lacks no change.
+    pub is_catalog_current: bool,
+    local_prefix: String,
+    /// The first reason why the copy cannot be called equal.
+    unknown: Option<String>,
+    behind: u64,
+    kept: u64,
+    errors: u64,
+}
+
+impl Report {
+    pub fn new(verification: Verification, local_prefix: String) -> Self {
+        Self { verification, is_catalog_current: false, local_prefix, unknown: None, behind: 0, kept: 0, errors: 0 }
+    }
+
+    pub fn inconclusive(&mut self, reason: String) {
+        self.unknown.get_or_insert(reason);
+    }
+
+    /// Records the result for one of the author's keys. Fails once too many checks have failed.
+    pub fn add(&mut self, key: &ObjectKey, finding: Result<Finding>) -> Result<()> {
+        match finding {
+            Ok(Finding::Equal) => self.verification.compared += 1,
+            Ok(Finding::Different(kind)) => {
+                let name = Some(format!("{}{key}", self.local_prefix));
+                self.verification.compared += u64::from(kind != DifferenceKind::Extra);
+                self.verification.record(Difference { kind, name, ..Difference::default() });
+            }
+            Ok(Finding::InFlight) => self.verification.in_flight += 1,
+            Ok(Finding::Behind) => self.behind += 1,
+            Ok(Finding::OutOfScope) => self.verification.excused += 1,
+            Ok(Finding::Kept) => self.kept += 1,
+            Ok(Finding::Unreadable) => self.inconclusive(format!("the author cannot read '{key}'")),
+            Ok(Finding::AbsentOnBothSides) => {}
+            Err(error) => {
+                let reason = format!("failed to check '{}{key}': {error}", self.local_prefix);
+                match self.unknown {
+                    Some(_) => self.verification.notes.push(reason),
+                    None => self.unknown = Some(reason),
+                }
+                self.errors += 1;
+                if self.errors >= MAX_ERRORS {
+                    bail!("{MAX_ERRORS} checks have failed");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The comparison has ended before its last key.
+    pub fn abort(&mut self, error: &anyhow::Error) {
+        match self.unknown {
+            Some(_) => self.verification.notes.push(format!("stopped early: {error}")),
+            None => self.unknown = Some(error.to_string()),
+        }
+    }
+
+    pub fn finish(mut self, is_paused: bool, empty: Empty) -> Verification {
+        let is_empty = match empty {
+            Empty::Fails => false,
+            Empty::IsEqualIfWhole => {
+                self.is_catalog_current && self.verification.excused + self.verification.in_flight == 0
+            }
+            Empty::IsEqual => true,
+        };
+        let behind = self.behind;
+        let kept = self.kept;
+        self.verification.in_flight += behind;
+        self.verification.excused += kept;
+        if is_paused && self.verification.in_flight > 0 {
+            self.inconclusive("the subscription is paused and has changes to apply".to_owned());
+        } else if behind > 0 {
+            self.inconclusive(format!("the copy is still catching up; objects to transfer or delete: {behind}"));
+        }
+        if self.verification.compared == 0 && !is_empty {
+            self.inconclusive("no object was compared; check the bucket, prefixes and pins at both ends".to_owned());
+        }
+        if kept > 0 {
+            self.verification.notes.push(format!("copies that the source no longer has ('deletes: keep'): {kept}"));
+        }
+        self.verification.finish(self.unknown)
+    }
+}

@@ -1,0 +1,76 @@
+//! Stores a replicated object with a server-side copy, which saves a download. `put` is the author's entry for the
+//! object, with the local key, and `labels` are its metadata and tags. Each function returns `None` if the copy is not
+//! possible.
+
+use rhio_blobs::bucket::{BucketError, Condition, Etag, Labels};
+use rhio_core::log::catalog::Put;
+use rhio_core::object::ObjectKey;
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use super::destination::Destination;
+use super::inspect::Inspection;
+use super::{adoption, verify};
+use crate::transfer::error::TransferError;
+
+/// Copies the object at `from`, if an inspection shows that it is an unmodified replica with the content of `put`.
+pub async fn from_key(
+    destination: &Destination,
+    from: &ObjectKey,
+    put: &Put,
+    labels: &Labels,
+    condition: &Condition,
+    stop: &CancellationToken,
+) -> Result<Option<Etag>, TransferError> {
+    let bucket = destination.bucket();
+    if *from == put.key || put.size == 0 || !destination.subscription.strategy().can_copy(put.size) {
+        return Ok(None);
+    }
+    let Some(mut source) = bucket.head(from).await? else { return Ok(None) };
+    // An object that predates replication may have its author and hash in a JetStream record, not in its metadata.
+    adoption::resolve(&destination.cx, bucket, from, &mut source).await?;
+    let mut inspection = Inspection::new(destination, from, &source, Some(put));
+    if !inspection.decide(stop, |existing, evidence| existing.is_copy_source(put.size, evidence)).await? {
+        return Ok(None);
+    }
+    verify::precondition(bucket, &put.key, condition).await?;
+    match bucket.copy((from, &source.etag), &put.key, labels, condition).await {
+        Ok(written) => {
+            let etag = verify::unless_checksummed(destination, put, written).await?;
+            let span = destination.subscription.status.span();
+            debug!(parent: span, key = %put.key, %from, "copied the object from a local key with the same content");
+            Ok(Some(etag))
+        }
+        Err(error @ BucketError::Conflict) => Err(error.into()),
+        Err(_) => Ok(None),
+    }
+}
+
+/// Replaces the metadata of an object whose content is known to be right, by copying it onto itself. `is_adopted`: it
+/// was in the bucket before replication, which its metadata has to record. Errors that may affect the whole bucket
+/// (`is_general`) are returned.
+pub async fn in_place(
+    destination: &Destination,
+    put: &Put,
+    labels: &Labels,
+    etag: &Etag,
+    is_adopted: bool,
+) -> Result<Option<Etag>, TransferError> {
+    if !destination.subscription.strategy().can_copy(put.size) {
+        return Ok(None);
+    }
+    let copied = match is_adopted {
+        true => destination.bucket().adopt(&put.key, etag, labels).await,
+        false => destination.bucket().copy((&put.key, etag), &put.key, labels, &Condition::Is(etag.clone())).await,
+    };
+    match copied {
+        Ok(written) => verify::by_head(destination, put, written).await.map(Some),
+        Err(BucketError::Conflict | BucketError::Changed) => Err(TransferError::CONCURRENT),
+        Err(error) if error.is_general() => Err(error.into()),
+        Err(error) => {
+            let span = destination.subscription.status.span();
+            debug!(parent: span, key = %put.key, %error, "failed to update object metadata in place");
+            Ok(None)
+        }
+    }
+}

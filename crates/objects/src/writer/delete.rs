@@ -1,0 +1,65 @@
+//! Deletes one replicated object from the destination bucket, unless an application has overwritten it. An object that
+//! was there before replication (adopted) has a record in rhio's state, which is deleted with it.
+
+use rhio_blobs::bucket::BucketError;
+use rhio_core::object::ObjectKey;
+use rhio_core::objects::writer::bucket::ObjectCheck;
+use tokio_util::sync::CancellationToken;
+
+use super::destination::Destination;
+use super::inspect::Inspection;
+use super::{adoption, backup};
+use crate::transfer::error::TransferError;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum DeleteReason {
+    Author,
+    /// Other nodes now own the key and have confirmed their copies, so it needs no backup.
+    Handover,
+}
+
+pub async fn delete(
+    destination: &Destination,
+    key: &ObjectKey,
+    reason: DeleteReason,
+    stop: &CancellationToken,
+) -> Result<(), TransferError> {
+    let bucket = destination.bucket();
+    let found = match bucket.head(key).await {
+        // The bucket cannot store this key, so nothing is under it.
+        Err(BucketError::Unsuitable(_)) => None,
+        found => found?,
+    };
+    let Some(mut object) = found else {
+        bucket.forget(key).await;
+        return Ok(adoption::forget(&destination.cx, bucket, key).await?);
+    };
+    let is_adopted = adoption::resolve(&destination.cx, bucket, key, &mut object).await?;
+    // No new version replaces the object, so the inspection and the backup get `None` as the one to compare with.
+    let mut inspection = Inspection::new(destination, key, &object, None);
+    if inspection.decide(stop, |existing, evidence| existing.on_delete(key, evidence)).await? {
+        let needs_backup = reason == DeleteReason::Author && destination.subscription.keys.backup_prefix.is_some();
+        if needs_backup {
+            backup::keep(destination, key, &object, None).await?;
+        }
+        // A check that read the content, or a backup, takes time in which the object may have been overwritten. Some
+        // servers ignore `If-Match` on a DELETE, so the ETag is compared again.
+        let has_run = |check| inspection.evidence.get(check).is_ok();
+        let was_read = has_run(ObjectCheck::MatchesOrigin) || has_run(ObjectCheck::MatchesSideFile);
+        if (was_read || needs_backup) && bucket.head(key).await?.is_none_or(|current| current.etag != object.etag) {
+            return Err(TransferError::CONCURRENT);
+        }
+        // Fails if a second process with this node's key may have written a newer version.
+        destination.check_freshness().await?;
+        // This is the last safe point to stop: an abandoned DELETE could remove the next version.
+        if stop.is_cancelled() {
+            return Err(TransferError::Superseded);
+        }
+        bucket.delete_version(key, &object.etag).await?;
+        failpoint::hit("object-removed");
+        if is_adopted {
+            adoption::forget(&destination.cx, bucket, key).await?;
+        }
+    }
+    Ok(())
+}

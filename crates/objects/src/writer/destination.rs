@@ -1,0 +1,220 @@
+//! A subscription's destination bucket, with the caches and memory reserves that its write tasks share. It outlives
+//! connections to the author.
+//!
+//! [`Freshness`] keeps a process from replacing or deleting an object that a second process with the same node key has
+//! written for a later change. Without high availability, nothing stops both from running. Each process appends the
+//! author's log entries (the catalog) to the shared JetStream state stream before it applies them. So entries there
+//! that this process does not know reveal the other's writes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rhio_blobs::bucket::{Bucket, Etag};
+use rhio_core::id::BlobHash;
+use rhio_core::log::operation::Operation;
+use rhio_core::object::ObjectKey;
+use rhio_nats::state::StateStore;
+use rhio_replication::logs::replica::LogReplicas;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+
+use super::admission::Admission;
+use super::resume::ResumeStates;
+use crate::bucket::side_files::SideFiles;
+use crate::context::Context;
+use crate::fencing::bucket::fenced;
+use crate::fencing::suspects::Fence;
+use crate::index::EntryIndex;
+use crate::store::RESERVED_WRITES;
+use crate::subscription::BucketSubscription;
+use crate::transfer::error::TransferError;
+
+/// The cache is cleared when it has this many entries.
+const MAX_CACHED_HASHES: usize = 20_000;
+/// How long this process may take to see the acknowledgement of its own append.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub struct Destination {
+    pub cx: Arc<Context>,
+    pub subscription: Arc<BucketSubscription>,
+    bucket: Arc<dyn Bucket>,
+    /// The same bucket, for keys under `backup_prefix`. Its writes bypass `fence`: nothing could recheck a backup.
+    pub backups: Option<Arc<dyn Bucket>>,
+    /// Records each write before it is sent, so that a process that takes over can recheck the keys that were in
+    /// flight against the catalog. `None` without high availability (lease term 0).
+    pub fence: Option<Fence>,
+    /// The file that holds the plan.
+    pub index: EntryIndex,
+    pub freshness: Freshness,
+    pub hashes: HashCache,
+    /// The metadata objects of the original rhio, this project's predecessor.
+    pub side_files: SideFiles,
+    pub quota: Quota,
+    pub admission: Admission,
+    pub resume_states: ResumeStates,
+    /// Held by the one write that is sent twice to test whether the server enforces `If-None-Match`.
+    pub put_probe: tokio::sync::Mutex<()>,
+    /// Permits for large and for small writes, in that order, for when others have taken the shared memory budget.
+    pub reserved: [Arc<Semaphore>; 2],
+    /// The same for objects that were just written, so that they do not wait for a backlog's memory.
+    pub reserved_live: [Arc<Semaphore>; 2],
+    /// When replicated objects were last found missing, in milliseconds since the Unix epoch; 0 for never.
+    pub missing_at: AtomicU64,
+}
+
+impl Destination {
+    pub fn new(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> Self {
+        let [reserved, reserved_live] = [RESERVED_WRITES; 2].map(|all| all.map(|max| Arc::new(Semaphore::new(max))));
+        let fence = (cx.lease.term() > 0 && subscription.has_bucket()).then(|| {
+            let local_prefix = subscription.keys.local_prefix.clone();
+            Fence::new(Arc::clone(&cx.state), cx.lease.clone(), local_prefix, subscription.awaits_rechecks.clone())
+        });
+        let index = cx.store.indexes().entry(subscription.status.id()).with_status(&subscription.status);
+        let journal = fence.as_ref().map(|fence| Arc::clone(&fence.journal));
+        let bucket = fenced(Arc::clone(&subscription.bucket), &cx.lease, journal);
+        let backups =
+            subscription.keys.backup_prefix.as_ref().and_then(|prefix| cx.store.bucket_in(bucket.name(), prefix));
+        // The original rhio stores objects under the author's keys, so none below a local prefix is this subscription's.
+        let side_files = match subscription.keys.local_prefix.is_empty() {
+            true => SideFiles::new(&cx.store, bucket.name(), &subscription.keys.prefix),
+            false => SideFiles::default(),
+        };
+        Self {
+            cx,
+            subscription,
+            bucket,
+            backups,
+            fence,
+            index,
+            freshness: Freshness::default(),
+            hashes: Default::default(),
+            side_files,
+            quota: Default::default(),
+            admission: Default::default(),
+            resume_states: Default::default(),
+            put_probe: Default::default(),
+            reserved,
+            reserved_live,
+            missing_at: Default::default(),
+        }
+    }
+
+    pub fn bucket(&self) -> &dyn Bucket {
+        &*self.bucket
+    }
+
+    /// Fails if a second process with this node's key may have written a newer version. A fence rules that out.
+    pub async fn check_freshness(&self) -> Result<(), TransferError> {
+        if self.fence.is_some() {
+            return Ok(());
+        }
+        Box::pin(self.freshness.check(&self.cx.state, &self.subscription.catalog_copies)).await
+    }
+}
+
+/// Whether a version of an object has a hash, so that it is read only once.
+#[derive(Default)]
+pub struct HashCache(Mutex<HashMap<ObjectKey, (Etag, BlobHash, bool)>>);
+
+impl HashCache {
+    pub fn get(&self, key: &ObjectKey, etag: &Etag, hash: &BlobHash) -> Option<bool> {
+        self.0.lock().get(key).filter(|cached| cached.0 == *etag && cached.1 == *hash).map(|cached| cached.2)
+    }
+
+    /// The hash that this version is known to have.
+    pub fn content(&self, key: &ObjectKey, etag: &Etag) -> Option<BlobHash> {
+        self.0.lock().get(key).filter(|cached| cached.0 == *etag && cached.2).map(|cached| cached.1)
+    }
+
+    pub fn insert(&self, key: &ObjectKey, etag: &Etag, hash: &BlobHash, matches: bool) {
+        let mut cache = self.0.lock();
+        if cache.len() >= MAX_CACHED_HASHES {
+            cache.clear();
+        }
+        cache.insert(key.clone(), (etag.clone(), *hash, matches));
+    }
+}
+
+/// The size of the smallest object that did not fit into the bucket, and the server's error.
+#[derive(Default)]
+pub struct Quota(Mutex<Option<(u64, String)>>);
+
+impl Quota {
+    pub fn rejected(&self, size: u64, error: String) {
+        let mut smallest = self.0.lock();
+        if smallest.as_ref().is_none_or(|(limit, _)| size <= *limit) {
+            *smallest = Some((size, error));
+        }
+    }
+
+    pub fn accepted(&self, size: u64) {
+        self.0.lock().take_if(|(limit, _)| size >= *limit);
+    }
+
+    /// The error to expect for an object of this size.
+    pub fn expected_error(&self, size: u64) -> Option<String> {
+        self.0.lock().as_ref().filter(|(limit, _)| size >= *limit).map(|(_, error)| error.clone())
+    }
+}
+
+/// The last successful check. Concurrent writers share one.
+#[derive(Default)]
+pub struct Freshness(tokio::sync::Mutex<Checked>);
+
+#[derive(Default)]
+struct Checked {
+    started: Option<Instant>,
+    /// The state stream's sequence of the catalog's last message.
+    seq: u64,
+}
+
+impl Freshness {
+    /// Forgets the sequence, which a re-created state stream uses again.
+    pub async fn reset(&self) {
+        *self.0.lock().await = Checked::default();
+    }
+
+    /// Fails if the stored catalog has entries that this process lacks. Call it between the HEAD and the conditional
+    /// write. If another writer's check has started since this call and has passed, that one counts.
+    pub async fn check(&self, state: &StateStore, catalogs: &LogReplicas) -> Result<(), TransferError> {
+        let requested = Instant::now();
+        let mut checked = self.0.lock().await;
+        let newest = catalogs.all().into_iter().max_by_key(|catalog| catalog.descriptor.epoch);
+        let Some(catalog) = newest.filter(|_| checked.started <= Some(requested)) else { return Ok(()) };
+        let started = Instant::now();
+        if state.first(&catalog.subject, checked.seq + 1).await?.is_some()
+            && let Some(last) = state.last(&catalog.subject).await?
+        {
+            let stored = last.operations(state)?.last().map(Operation::seq);
+            let mut end = catalog.end();
+            let is_known = async { end.wait_for(|end| end.head.map(|head| head.seq) >= stored).await.is_ok() };
+            if timeout(APPEND_TIMEOUT, is_known).await != Ok(true) {
+                return Err(TransferError::Retry("another process with this node's key has newer catalog entries"));
+            }
+            checked.seq = last.seq;
+        }
+        checked.started = Some(started);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_larger_than_a_rejected_one_is_expected_to_fail() {
+        let quota = Quota::default();
+        for (size, error) in [(5, "first"), (3, "second"), (4, "third")] {
+            quota.rejected(size, error.to_owned());
+        }
+        assert_eq!((quota.expected_error(2), quota.expected_error(3).as_deref()), (None, Some("second")));
+        quota.accepted(2);
+        assert!(quota.expected_error(9).is_some());
+        quota.accepted(3);
+        assert_eq!(quota.expected_error(9), None);
+    }
+}

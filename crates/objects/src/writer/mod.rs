@@ -1,0 +1,23 @@
+//! Writes or deletes one object in the destination bucket.
+//!
+//! [`rhio_core::objects::writer::bucket`] chooses the requests and decides what happens to an existing object. These
+//! modules do the IO, starting from [`put`] and [`delete`].
+
+pub(crate) mod admission;
+pub(crate) mod adoption;
+pub(crate) mod backup;
+pub(crate) mod copy;
+pub(crate) mod delete;
+pub(crate) mod delta;
+pub(crate) mod destination;
+pub(crate) mod download;
+pub(crate) mod fetcher;
+pub(crate) mod inspect;
+pub(crate) mod multipart;
+pub mod omitted;
+pub mod put;
+pub(crate) mod resume;
+mod retention;
+pub(crate) mod same_bucket;
+pub(crate) mod source_query;
+pub mod verify;

@@ -1,0 +1,124 @@
+//! Confirms with the author that an omitted object is deleted. An author that has lost its state starts a new epoch of
+//! its catalog (the log of its bucket's objects), and a key that the old epoch had and the new one lacks is omitted.
+//!
+//! The author no longer knows that key, so it cannot distinguish an incomplete listing from a delete. A subscriber
+//! therefore queries it before deleting. Other subscribers (replicas) relay the query for one that cannot reach the
+//! author.
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use rhio_core::id::PublicKey;
+use rhio_core::log::query::MAX_HOPS;
+use rhio_core::object::ObjectKey;
+use rhio_core::wire::Interest;
+use rhio_net::protocol::exists;
+use rhio_net::protocol::service::CONFIRM_DELETE;
+use rhio_replication::services::{self, PeerRequestError};
+use serde::{Deserialize, Serialize};
+
+use super::{adoption, source_query};
+use crate::bucket::is_replica_of;
+use crate::context::Context;
+use crate::subscription::BucketSubscription;
+use crate::transfer::error::TransferError;
+
+const UNCONFIRMED: &str = "the author has not confirmed the delete";
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    author: PublicKey,
+    bucket: String,
+    key: String,
+    /// The oldest epoch that may have listed the object. An author whose bucket is a directory confirms the delete
+    /// only if it knows which drives were mounted in that epoch.
+    epoch: u64,
+    /// How many more replicas may relay it.
+    hops: u8,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Response {
+    is_deleted: bool,
+}
+
+/// Fails unless the object may be deleted. `epoch` is the oldest that may have listed it.
+pub async fn confirm(
+    cx: &Context,
+    subscription: &BucketSubscription,
+    key: &ObjectKey,
+    epoch: u64,
+) -> Result<(), TransferError> {
+    match is_deleted(cx, subscription, key, epoch, MAX_HOPS).await? {
+        Some(true) => Ok(()),
+        Some(false) if cx.replication.links.get(&subscription.author).is_some() => {
+            Err(TransferError::Retry("the author's catalog omits the object, but its bucket still has it"))
+        }
+        Some(false) | None => Err(TransferError::Retry(UNCONFIRMED)),
+    }
+}
+
+/// Queries the author, or else the replica that provides its catalog. `None` without a response.
+///
+/// If the peer's release lacks this query, the catalog alone decides.
+async fn is_deleted(
+    cx: &Context,
+    subscription: &BucketSubscription,
+    key: &ObjectKey,
+    epoch: u64,
+    hops: u8,
+) -> Result<Option<bool>, TransferError> {
+    if let Some(author) = cx.replication.links.get(&subscription.author) {
+        return match author.try_supports(exists::CAPABILITY).await {
+            Some(true) => {
+                Ok(source_query::exists(&author, &subscription.remote, key, Some(epoch)).await?.map(|exists| !exists))
+            }
+            Some(false) => Ok(Some(true)),
+            None => Ok(None),
+        };
+    }
+    let replica = subscription.provider().filter(|provider| *provider != subscription.author);
+    let Some((replica, hops)) = replica.zip(hops.checked_sub(1)) else { return Ok(None) };
+    let bucket = subscription.remote.clone();
+    let request = Request { author: subscription.author, bucket, key: key.as_str().to_owned(), epoch, hops };
+    let body = serde_json::to_vec(&request).map_err(|_| TransferError::Retry(UNCONFIRMED))?;
+    Ok(match Box::pin(services::request(&cx.replication, &replica, CONFIRM_DELETE, &body)).await {
+        Ok(body) => serde_json::from_slice::<Response>(&body).ok().map(|response| response.is_deleted),
+        Err(PeerRequestError::Unsupported) => Some(true),
+        Err(_) => None,
+    })
+}
+
+/// Relays the query of a subscriber that the author's signed list of readers admits.
+pub fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> BoxFuture<'_, Option<Bytes>> {
+    Box::pin(async move {
+        let Request { author, bucket, key, epoch, hops } = serde_json::from_slice(&body).ok()?;
+        let key = ObjectKey::new(key).ok()?;
+        let grants = cx.replication.grants.governing(author, &Interest::Bucket(bucket.clone()).into(), &peer);
+        if !cx.replication.forwarding.enabled || grants.is_empty() {
+            return None;
+        }
+        let subscriptions =
+            cx.registry.subscriptions().into_iter().filter(|it| it.author == author && it.remote == bucket);
+        let subscription = subscriptions.max_by_key(|it| it.is_full_replica())?;
+        // A query is never relayed back to the peer that sent it.
+        let hops = if subscription.provider() == Some(peer) { 0 } else { hops.min(MAX_HOPS) };
+        let is_deleted = match Box::pin(is_deleted(cx, &subscription, &key, epoch, hops)).await.ok().flatten() {
+            Some(is_deleted) => is_deleted,
+            // The author is connected but has not confirmed the delete. Without a response, a requester that is itself a
+            // relay would take the author for unreachable, and decide from its own bucket.
+            None if cx.replication.links.get(&author).is_some() => false,
+            // If this replica has deleted it, the author confirmed that before it became unreachable.
+            None => Box::pin(lacks(cx, &subscription, &key)).await.unwrap_or(false),
+        };
+        serde_json::to_vec(&Response { is_deleted }).ok().map(Bytes::from)
+    })
+}
+
+/// Whether this node has no copy of the author's object. `None` if that is unknown, as it is unless the subscription is
+/// a full replica, one that stores every key.
+async fn lacks(cx: &Context, subscription: &BucketSubscription, key: &ObjectKey) -> Option<bool> {
+    let key = subscription.keys.local(key).ok().filter(|_| subscription.is_full_replica())?;
+    let Some(mut object) = subscription.bucket.head(&key).await.ok()? else { return Some(true) };
+    adoption::resolve(cx, &*subscription.bucket, &key, &mut object).await.ok()?;
+    Some(!is_replica_of(&object, &subscription.author))
+}

@@ -1,0 +1,87 @@
+//! The `confirm-deletes` command. When many objects or KV keys would be deleted at once, rhio holds the deletes back
+//! until an operator confirms them. They can be held by the publication of a local folder whose drive was replaced, by
+//! a bucket's subscription, or by `resync --prune` of a KV bucket; the command's name selects one of these.
+
+use rhio_api::{CommandError, ErrorKind};
+use rhio_core::shell;
+use rhio_replication::status::text::counted;
+
+use crate::contexts::Contexts;
+
+/// Confirms the held deletes of one publication or subscription.
+pub fn confirm(contexts: &Contexts, name: &str) -> Result<String, CommandError> {
+    confirm_object_deletes(contexts, name).or_else(|error| confirm_prune(contexts, name).unwrap_or(Err(error)))
+}
+
+/// Lets the next `resync --prune` remove the keys that the last one held. `None` if `name` selects no KV bucket.
+fn confirm_prune(contexts: &Contexts, name: &str) -> Option<Result<String, CommandError>> {
+    let mut found = contexts.messages.registry.subscriptions();
+    found.retain(|entry| (entry.stream == name || entry.status.has_name(name)) && entry.stream.starts_with("KV_"));
+    let stream = found.first()?.stream.clone();
+    found.retain(|entry| entry.prune_guard.lock().is_holding());
+    match &found[..] {
+        [] => Some(Err(CommandError::conflict(format!("no prune is held for stream '{stream}'")))),
+        [only] => {
+            let keys = counted(only.prune_guard.lock().confirm(), "key");
+            let command = shell::command("rhio resync", name, "--prune");
+            Some(Ok(format!("confirmed the removal of {keys} from stream '{stream}'; to remove them, run: {command}")))
+        }
+        several => Some(Err(ambiguous(several.iter().map(|entry| entry.status.id().to_owned())))),
+    }
+}
+
+fn confirm_object_deletes(contexts: &Contexts, name: &str) -> Result<String, CommandError> {
+    let mut publications = contexts.objects.registry.publications().into_iter();
+    let publication = publications.find(|entry| entry.bucket.name() == name || entry.status.has_name(name));
+    let Some(publication) = publication else { return confirm_subscription_deletes(contexts, name) };
+    if !publication.folder.holds_deletes() {
+        return confirm_subscription_deletes(contexts, name).map_err(|error| match error.kind {
+            ErrorKind::NotFound => CommandError::conflict(format!("no deletes are held for bucket '{name}'")),
+            _ => error,
+        });
+    }
+    let subscriptions = contexts.objects.registry.subscriptions();
+    if let Some(other) = subscriptions.iter().find(|entry| entry.bucket.name() == name && entry.holds_deletes()) {
+        return Err(CommandError::conflict(format!(
+            "a publication and a subscription hold deletes; give '{}' or '{}'",
+            publication.status.id(),
+            other.status.id()
+        )));
+    }
+    publication.folder.confirm();
+    publication.request_listing();
+    Ok(format!("publishing the held deletes of bucket '{}'", publication.bucket.name()))
+}
+
+/// A bucket's name takes precedence over a subscription's.
+fn confirm_subscription_deletes(contexts: &Contexts, name: &str) -> Result<String, CommandError> {
+    let mut found = contexts.objects.registry.subscriptions();
+    if found.iter().any(|entry| entry.bucket.name() == name) {
+        found.retain(|entry| entry.bucket.name() == name);
+    } else {
+        found.retain(|entry| entry.destination() == name || entry.status.has_name(name));
+    }
+    let bucket = match &found[..] {
+        [] => {
+            let reason =
+                format!("no subscription writes to bucket '{name}'; give the name of a local destination bucket");
+            return Err(CommandError::not_found(reason));
+        }
+        [only] => only.destination(),
+        _ => name.to_owned(),
+    };
+    found.retain(|entry| entry.holds_deletes());
+    match &found[..] {
+        [] => Err(CommandError::conflict(format!("no deletes are held for bucket '{bucket}'"))),
+        [only] => {
+            only.deletes_confirmed.notify_one();
+            Ok(format!("applying the held deletes to bucket '{}'", only.destination()))
+        }
+        several => Err(ambiguous(several.iter().map(|entry| entry.destination()))),
+    }
+}
+
+fn ambiguous(names: impl Iterator<Item = String>) -> CommandError {
+    let names: Vec<_> = names.map(|name| format!("'{name}'")).collect();
+    CommandError::conflict(format!("several subscriptions hold deletes; give one of {}", names.join(", ")))
+}

@@ -1,0 +1,458 @@
+//! Runs a job, a command that the client polls, on all selected subscriptions concurrently.
+//!
+//! `promote` and `demote` move JetStream consumers between sites in a failover. `verify` compares a destination with
+//! its source. `resync --prune` re-fetches what a KV bucket lacks, and then removes the keys that the source no longer
+//! has.
+//!
+//! A planned promotion and a demotion decide for all subscriptions before they change any.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use rhio_api::CommandError;
+use rhio_api::model::{Job, Move, Pruned, Verification};
+use rhio_messages::consumers::{self, Batch, Demotion, PromoteOptions, Promotion};
+use rhio_messages::readiness::Producers;
+use rhio_messages::subscription::{ResyncReport, Subscription};
+use rhio_replication::runtime::progress::Progress;
+use rhio_replication::status::State;
+use rhio_replication::status::text::counted;
+use rhio_replication::verify::Empty;
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::refresh::{self, FORCED_TIMEOUT};
+use super::report::conclude;
+use super::scope::{Refreshed, Scope, inapplicable};
+use super::{Admission, JobEntry, JobKind, JobPart, MAX_WAIT, readiness};
+use crate::Router;
+use crate::commands::resync::{describe_unrestored, request_resync, resync_result};
+use crate::commands::selection::Target;
+use crate::contexts::Contexts;
+use crate::notices::{annotate, bucket_scope, stream_scope};
+use crate::patterns::listings::Listings;
+use crate::reconcile::Reconciler;
+
+/// How long a prune waits for its resync.
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(3600);
+/// How long the subscription may be blocked meanwhile.
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a job waits for a pattern's new entry to start.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STOPPING: &str = "the node is stopping or failing over; repeat the command";
+const NOTHING_PROMOTED: &str = "no consumer was promoted";
+const NOTHING_DEMOTED: &str = "no consumer was demoted";
+
+/// Starts a job, or joins an equal one that is running. Returns it once it has ended, or after `wait`.
+pub async fn start(router: &Router, name: &str, kind: JobKind, wait: Duration) -> Result<Job, CommandError> {
+    let Router { contexts, reconciler, listings, tasks, jobs, .. } = router;
+    let requested = Instant::now();
+    let refreshed = tasks.stop.run_until_cancelled(refresh::run(listings, reconciler, name, &kind)).await;
+    let refreshed = refreshed.ok_or_else(|| CommandError::unavailable(STOPPING))?;
+    let scope = Scope::of(contexts, reconciler, name, &kind, &refreshed)?;
+    let wait = wait.min(MAX_WAIT).saturating_sub(requested.elapsed());
+    let entry = match jobs.admit(kind, scope.parts(contexts), scope.gaps.clone(), requested)? {
+        Admission::New(entry) => entry,
+        Admission::Joined(id) => return jobs.poll(&id, wait).await,
+    };
+    let id = entry.id.clone();
+    tasks.spawn(|stop| {
+        let runner = Runner {
+            contexts: contexts.clone(),
+            reconciler: Arc::clone(reconciler),
+            listings: Arc::clone(listings),
+            refreshed,
+            empty: if scope.has_whole_pattern { Empty::IsEqualIfWhole } else { Empty::Fails },
+            scan_lock: Arc::clone(&jobs.scan_lock),
+            batch: Batch::default(),
+            entry,
+            stop,
+        };
+        runner.run(name.to_owned(), scope)
+    });
+    jobs.poll(&id, wait).await
+}
+
+enum Output {
+    Verified(Verification),
+    Pruned(Pruned),
+}
+
+struct Runner {
+    contexts: Contexts,
+    reconciler: Arc<Reconciler>,
+    listings: Arc<Listings>,
+    /// From the start of the job.
+    refreshed: Refreshed,
+    /// Some of a pattern's sources may be empty, as long as the verification compares anything.
+    empty: Empty,
+    scan_lock: Arc<Mutex<()>>,
+    batch: Batch,
+    entry: Arc<JobEntry>,
+    stop: CancellationToken,
+}
+
+impl Runner {
+    async fn run(self, name: String, mut scope: Scope) {
+        let kind = &self.entry.kind;
+        let mut job = match *kind {
+            JobKind::Demote { ref consumer } => Box::pin(self.demote(&mut scope, consumer.as_deref())).await,
+            JobKind::Promote { ref consumer, dry_run, force, timeout } => {
+                let is_alone = self.entry.parts.len() == 1;
+                let options = PromoteOptions { consumer: consumer.clone(), dry_run, force, timeout, is_alone };
+                if dry_run || force {
+                    Box::pin(self.promote_each(&name, &mut scope, &options)).await
+                } else {
+                    Box::pin(self.promote_all(&name, &mut scope, &options)).await
+                }
+            }
+            JobKind::Verify { .. } | JobKind::Prune => Box::pin(self.scan_each(&name, &mut scope)).await,
+        };
+        if !kind.needs_source() {
+            scope.notes.append(&mut scope.gaps);
+        }
+        job.errors.extend(scope.nothing_compared(&job));
+        // A promotion that a gap has stopped reports no move.
+        if !job.moves.is_empty() {
+            job.errors.extend(scope.nothing_moved(kind, &job));
+        }
+        job.errors.splice(..0, scope.gaps);
+        self.forget_stopped();
+        self.entry.finish(conclude(kind, job, &self.entry.parts, &scope.notes));
+    }
+
+    async fn scan_each(&self, name: &str, scope: &mut Scope) -> Job {
+        let mut running: Vec<BoxFuture<'_, Result<Output, String>>> = Vec::new();
+        for (target, part) in scope.targets.iter().zip(&self.entry.parts) {
+            running.push(Box::pin(self.run_part(part, self.scan(target, &part.progress))));
+        }
+        let mut job = Job::default();
+        for result in join_all(running).await {
+            match result {
+                Ok(Output::Verified(verification)) => job.verifications.push(verification),
+                Ok(Output::Pruned(pruned)) => job.pruned.push(pruned),
+                Err(error) => job.errors.push(error),
+            }
+        }
+        if job.errors.is_empty() {
+            self.collect_gaps(name, scope).await;
+        }
+        job
+    }
+
+    /// A dry run, or a forced promotion, which moves what it can. No subscription waits for another.
+    async fn promote_each(&self, name: &str, scope: &mut Scope, options: &PromoteOptions) -> Job {
+        let mut running: Vec<BoxFuture<'_, Result<Move, String>>> = Vec::new();
+        for ((entry, target), part) in streams(scope).into_iter().zip(&scope.targets).zip(&self.entry.parts) {
+            running.push(Box::pin(async move {
+                self.run_part(part, self.await_start(target, &part.progress).map(Ok)).await?;
+                let promotion = Promotion::new(&self.contexts.messages, &entry, options, &self.batch);
+                let mut promotion = promotion.map_err(|error| part_error(part, &error.reason))?;
+                let result = self.run_part(part, promotion.prove(&part.progress)).await;
+                result.map_err(|error| with_changes(error, promotion.changes()))?;
+                Ok(promotion.into_report())
+            }));
+        }
+        let mut job = Job::default();
+        for result in join_all(running).await {
+            match result {
+                Ok(moved) => job.moves.push(moved),
+                Err(error) => job.errors.push(error),
+            }
+        }
+        if job.errors.is_empty() {
+            self.collect_gaps(name, scope).await;
+        }
+        job
+    }
+
+    /// A planned promotion. It activates no consumer unless every subscription is proven and the scope has no gap.
+    async fn promote_all(&self, name: &str, scope: &mut Scope, options: &PromoteOptions) -> Job {
+        if let Err(errors) = self.await_starts(scope).await {
+            return refused(scope, NOTHING_PROMOTED, errors);
+        }
+        let streams = streams(scope);
+        let mut promotions = Vec::new();
+        for entry in &streams {
+            promotions.push(Promotion::new(&self.contexts.messages, entry, options, &self.batch));
+        }
+        let mut promotions = match self.all_parts(promotions) {
+            Ok(promotions) => promotions,
+            Err(errors) => return refused(scope, NOTHING_PROMOTED, errors),
+        };
+        if let Err(errors) = Box::pin(self.decide(name, scope, &mut promotions)).await {
+            return refused(scope, NOTHING_PROMOTED, errors);
+        }
+        let mut running: Vec<BoxFuture<'_, _>> = Vec::new();
+        for (promotion, part) in promotions.iter_mut().zip(&self.entry.parts) {
+            running.push(Box::pin(self.run_part(part, promotion.activate(&part.progress))));
+        }
+        let results = join_all(running).await;
+        let mut job = Job::default();
+        for (promotion, result) in promotions.into_iter().zip(results) {
+            match result {
+                Ok(()) => job.moves.push(promotion.into_report()),
+                Err(error) => job.errors.push(with_changes(error, promotion.changes())),
+            }
+        }
+        job
+    }
+
+    /// Proves every subscription, collects the scope's gaps, and confirms that the proofs still hold. It fails with the
+    /// subscriptions' errors, of which there are none if the scope has a gap.
+    async fn decide(&self, name: &str, scope: &mut Scope, promotions: &mut [Promotion<'_>]) -> Result<(), Vec<String>> {
+        loop {
+            let mut proving: Vec<BoxFuture<'_, _>> = Vec::new();
+            for (promotion, part) in promotions.iter_mut().zip(&self.entry.parts) {
+                proving.push(Box::pin(self.run_part(part, promotion.prove(&part.progress))));
+            }
+            all(join_all(proving).await)?;
+            if Promotion::cancel_a_move(promotions) {
+                scope.notes.append(&mut scope.gaps);
+            } else {
+                self.collect_gaps(name, scope).await;
+            }
+            if !scope.gaps.is_empty() {
+                return Err(Vec::new());
+            }
+            let mut confirming: Vec<BoxFuture<'_, _>> = Vec::new();
+            for (promotion, part) in promotions.iter_mut().zip(&self.entry.parts) {
+                confirming.push(Box::pin(self.run_part(part, promotion.confirm(&part.progress))));
+            }
+            if all(join_all(confirming).await)?.into_iter().all(|holds| holds) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Pauses no consumer unless every subscription can be demoted.
+    async fn demote(&self, scope: &mut Scope, only: Option<&str>) -> Job {
+        let streams = streams(scope);
+        let mut demotions = Vec::new();
+        for entry in &streams {
+            demotions.push(Demotion::new(&self.contexts.messages, entry, only, &self.batch));
+        }
+        let mut demotions = match self.all_parts(demotions) {
+            Ok(demotions) => demotions,
+            Err(errors) => return refused(scope, NOTHING_DEMOTED, errors),
+        };
+        let mut checking: Vec<BoxFuture<'_, _>> = Vec::new();
+        for (demotion, part) in demotions.iter_mut().zip(&self.entry.parts) {
+            checking.push(Box::pin(self.run_part(part, demotion.check())));
+        }
+        if let Err(errors) = all(join_all(checking).await) {
+            return refused(scope, NOTHING_DEMOTED, errors);
+        }
+        let mut running: Vec<BoxFuture<'_, _>> = Vec::new();
+        for (demotion, part) in demotions.iter_mut().zip(&self.entry.parts) {
+            running.push(Box::pin(self.run_part(part, demotion.pause())));
+        }
+        let results = join_all(running).await;
+        let mut job = Job::default();
+        for (demotion, result) in demotions.into_iter().zip(results) {
+            match result {
+                Ok(()) => job.moves.push(demotion.into_report()),
+                Err(error) => job.errors.push(with_changes(error, demotion.changes())),
+            }
+        }
+        job
+    }
+
+    /// Adds the gaps in a planned move's data, and those that the scope has by now. A planned promotion does this between
+    /// proving and acting, and other jobs at their end.
+    async fn collect_gaps(&self, name: &str, scope: &mut Scope) {
+        if !self.needs_recheck(scope) {
+            return;
+        }
+        let kind = &self.entry.kind;
+        if let (JobKind::Promote { force: false, dry_run, .. }, Some(part)) = (kind, self.entry.parts.first()) {
+            let producers = if *dry_run { Producers::MayRun } else { Producers::MustBeStopped };
+            let comparing = Box::pin(readiness::gaps(&self.contexts, scope, producers, &part.progress)).map(Ok);
+            let found = self.run_part(part, comparing).await;
+            scope.gaps.extend(found.unwrap_or_else(|error| vec![error]));
+        }
+        let refreshing = Box::pin(refresh::run(&self.listings, &self.reconciler, name, kind));
+        match self.stop.run_until_cancelled(refreshing).await {
+            Some(refreshed) => {
+                scope.add_later_gaps(Scope::of(&self.contexts, &self.reconciler, name, kind, &refreshed))
+            }
+            None => scope.gaps.push(STOPPING.to_owned()),
+        }
+    }
+
+    /// One value for each part, or the errors.
+    fn all_parts<T>(&self, results: Vec<Result<T, CommandError>>) -> Result<Vec<T>, Vec<String>> {
+        let titled = results.into_iter().zip(&self.entry.parts);
+        all(titled.map(|(result, part)| result.map_err(|error| part_error(part, &error.reason))).collect())
+    }
+
+    /// Whether the scope is determined again. An author that has failed is reported, and not awaited twice.
+    fn needs_recheck(&self, scope: &Scope) -> bool {
+        let is_needed = match self.entry.kind {
+            JobKind::Demote { .. } => false,
+            JobKind::Promote { .. } => true,
+            JobKind::Verify { .. } | JobKind::Prune => scope.has_whole_pattern,
+        };
+        is_needed && self.refreshed.values().all(Result::is_ok)
+    }
+
+    async fn await_starts(&self, scope: &Scope) -> Result<(), Vec<String>> {
+        let mut waiting: Vec<BoxFuture<'_, _>> = Vec::new();
+        for (target, part) in scope.targets.iter().zip(&self.entry.parts) {
+            waiting.push(Box::pin(self.run_part(part, self.await_start(target, &part.progress).map(Ok))));
+        }
+        all(join_all(waiting).await).map(drop)
+    }
+
+    /// Waits while a pattern's entry is starting. After a timeout, the work itself reports what the entry lacks.
+    async fn await_start(&self, target: &Target, progress: &Progress) {
+        let status = target.status();
+        if !status.has_pattern() || !self.refreshed.get(&target.author()).is_some_and(Result::is_ok) {
+            return;
+        }
+        let timeout = match self.entry.kind {
+            JobKind::Promote { force: true, .. } => FORCED_TIMEOUT,
+            JobKind::Promote { timeout, .. } => timeout.min(START_TIMEOUT),
+            _ => START_TIMEOUT,
+        };
+        let started = Instant::now();
+        while status.report().state == State::Starting && !target.is_stopped() && started.elapsed() < timeout {
+            progress.phase("waiting for the subscription to start", None);
+            sleep(START_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Drops the consumer state of targets that have no worker to do so.
+    fn forget_stopped(&self) {
+        let cx = &self.contexts.messages;
+        let running = cx.registry.subscriptions();
+        let ids: BTreeSet<&str> = running.iter().map(|entry| entry.status.id()).collect();
+        for part in self.entry.parts.iter().filter(|part| !ids.contains(part.id.as_str())) {
+            cx.consumers.forget(&part.id);
+        }
+    }
+
+    /// Runs one step of a part, until the job is cancelled.
+    async fn run_part<T>(
+        &self,
+        part: &JobPart,
+        work: impl Future<Output = Result<T, CommandError>>,
+    ) -> Result<T, String> {
+        let result = tokio::select! {
+            biased;
+            () = self.stop.cancelled() => Err(STOPPING.to_owned()),
+            reason = self.entry.cancelled() => Err(reason.to_owned()),
+            result = work => result.map_err(|error| error.reason),
+        };
+        part.progress.phase("", None);
+        result.map_err(|reason| part_error(part, &reason))
+    }
+
+    /// Verifies or prunes one subscription. `annotate` adds warnings about items that the author does not publish.
+    async fn scan(&self, target: &Target, progress: &Progress) -> Result<Output, CommandError> {
+        self.await_start(target, progress).await;
+        let cx = &*self.contexts.messages;
+        match (&self.entry.kind, target) {
+            (&JobKind::Verify { deep }, Target::Stream(entry)) => {
+                let _guard = self.lock_scans(progress).await;
+                let verification = rhio_messages::verify::run(cx, entry, deep, self.empty, progress).await;
+                let verification = Box::pin(consumers::verify_backlog(cx, entry, verification, progress)).await;
+                let annotating = Box::pin(annotate(&self.contexts, entry.author, stream_scope(entry), verification));
+                Ok(Output::Verified(annotating.await))
+            }
+            (&JobKind::Verify { deep }, Target::Bucket(entry)) => {
+                let _guard = self.lock_scans(progress).await;
+                let verification =
+                    rhio_objects::verify::run(&self.contexts.objects, entry, deep, self.empty, progress).await;
+                let annotating = Box::pin(annotate(&self.contexts, entry.author, bucket_scope(entry), verification));
+                Ok(Output::Verified(annotating.await))
+            }
+            (JobKind::Prune, Target::Stream(entry)) => {
+                progress.phase("restoring missing messages", None);
+                let report = resync(&self.contexts, entry).await?;
+                let _guard = self.lock_scans(progress).await;
+                let mut pruned = rhio_messages::verify::prune(cx, entry, progress).await?;
+                if report.restored > 0 {
+                    pruned.notes.push(format!("restored {}", counted(report.restored, "missing message")));
+                }
+                pruned.notes.extend(describe_unrestored(report));
+                Ok(Output::Pruned(pruned))
+            }
+            (kind, _) => Err(inapplicable(kind)),
+        }
+    }
+
+    async fn lock_scans(&self, progress: &Progress) -> MutexGuard<'_, ()> {
+        progress.phase("waiting for another verify or prune", None);
+        let guard = self.scan_lock.lock().await;
+        progress.phase("starting", None);
+        guard
+    }
+}
+
+/// The targets of a move, which are all streams.
+fn streams(scope: &Scope) -> Vec<Arc<Subscription>> {
+    let stream = |target: &Target| match target {
+        Target::Stream(entry) => Some(Arc::clone(entry)),
+        Target::Bucket(_) => None,
+    };
+    scope.targets.iter().filter_map(stream).collect()
+}
+
+/// All values, or else all errors.
+fn all<T>(results: Vec<Result<T, String>>) -> Result<Vec<T>, Vec<String>> {
+    let errors: Vec<String> = results.iter().filter_map(|result| result.as_ref().err().cloned()).collect();
+    if errors.is_empty() { Ok(results.into_iter().flatten().collect()) } else { Err(errors) }
+}
+
+fn part_error(part: &JobPart, reason: &str) -> String {
+    format!("{}: {reason}", part.title)
+}
+
+fn with_changes(error: String, changes: Option<String>) -> String {
+    match changes {
+        Some(changes) => format!("{error} ({changes})"),
+        None => error,
+    }
+}
+
+/// The result of a move that has changed nothing.
+fn refused(scope: &mut Scope, note: &str, errors: Vec<String>) -> Job {
+    scope.notes.push(note.to_owned());
+    Job { errors, ..Job::default() }
+}
+
+async fn resync(contexts: &Contexts, subscription: &Subscription) -> Result<ResyncReport, CommandError> {
+    let refuse = |reason: &str| CommandError::conflict(format!("nothing was pruned: {reason}"));
+    if subscription.control.is_paused() {
+        return Err(refuse("the subscription is paused"));
+    }
+    let require_author = || match contexts.replication.links.get(&subscription.author) {
+        Some(_) => Ok(()),
+        None => Err(refuse("pruning needs a direct connection to the author, which is not connected")),
+    };
+    require_author()?;
+    let id = request_resync(contexts, subscription, async {}).await?;
+    let started = Instant::now();
+    let mut unblocked = Instant::now();
+    while started.elapsed() < RESYNC_TIMEOUT && !subscription.control.is_paused() {
+        // `resync_result` waits for the outcome and returns `None` after a timeout, which paces this loop.
+        if let Some(result) = resync_result(subscription, id).await {
+            return result.map_err(|failure| refuse(&format!("the resync failed: {failure}")));
+        }
+        require_author()?;
+        match subscription.status.report().state {
+            State::Waiting(diagnostic) if unblocked.elapsed() >= BLOCKED_TIMEOUT => {
+                return Err(refuse(&format!("the resync is queued but blocked: {diagnostic}")));
+            }
+            State::Waiting(_) => {}
+            _ => unblocked = Instant::now(),
+        }
+    }
+    Err(refuse("the resync is paused or still running; repeat the command later"))
+}

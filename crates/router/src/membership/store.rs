@@ -1,0 +1,124 @@
+//! Stores the roster, the peers that joined by invite and the open invites, in rhio's JetStream state stream.
+//!
+//! A change is passed to the [`Reconciler`], which puts it into effect, only once it is durable. A background task
+//! loads the roster at startup, and writes it again from memory if the stream has lost it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rhio_core::settings::router::Node;
+use rhio_nats::state::subject::StateSubject;
+use rhio_nats::state::{SharedRecord, StateError, StateStore};
+use rhio_replication::runtime::clock::now_millis;
+use rhio_replication::runtime::supervisor::backoff;
+use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
+use tokio::sync::Notify;
+use tracing::{debug, warn};
+
+use crate::reconcile::Reconciler;
+use crate::roster::Roster;
+
+/// How often a roster that is in use is compared with the stored one.
+const SYNC_INTERVAL: Duration = Duration::from_secs(2);
+/// Consecutive failed syncs before health is degraded.
+const MAX_SILENT_FAILURES: u32 = 5;
+
+pub struct RosterStore {
+    state: Arc<StateStore>,
+    reconciler: Arc<Reconciler>,
+    record: SharedRecord<Roster>,
+    /// Notified when a write starts, because one that fails may still have been stored.
+    written: Notify,
+    failure: Mutex<Option<Diagnostic>>,
+}
+
+impl RosterStore {
+    pub fn new(state: Arc<StateStore>, reconciler: Arc<Reconciler>) -> Self {
+        let record = SharedRecord::new(StateSubject::Peers);
+        Self { state, reconciler, record, written: Notify::new(), failure: Mutex::default() }
+    }
+
+    /// Why the roster is not in sync with the state stream.
+    pub fn failure(&self) -> Option<Diagnostic> {
+        self.failure.lock().clone()
+    }
+
+    /// Applies `change`, which also gets the configured peers, to the latest roster. Nothing is stored if it fails.
+    pub async fn update<T, E>(
+        &self,
+        change: impl FnOnce(&mut Roster, &[Node]) -> Result<T, E>,
+    ) -> Result<Result<T, E>, StateError> {
+        let (mut record, stored) = self.record.lock(&self.state).await?;
+        let stored = stored.unwrap_or_default();
+        let known = self.reconciler.with_roster(Roster::clone);
+        let is_lost = stored.version < known.version;
+        let mut roster = if is_lost { known } else { stored.clone() };
+        // The peers are in effect even if the write below fails, for example on a full stream.
+        self.reconciler.set_roster(roster.clone());
+
+        let configured = self.reconciler.with_configured(|configured| configured.nodes.clone());
+        roster.prune(&configured, now_millis());
+        let outcome = change(&mut roster, &configured);
+        roster.prune(&configured, now_millis());
+        if outcome.is_ok() && roster != stored {
+            roster.version = roster.version.saturating_add(1);
+            self.written.notify_one();
+            record.write(&roster).await?;
+            self.reconciler.set_roster(roster);
+            if is_lost {
+                warn!(
+                    code = "peers_restored",
+                    "the state stream lost the joined peers; stored them again from memory, no action needed"
+                );
+            }
+        }
+        Ok(outcome)
+    }
+
+    /// Loads the roster and keeps it in sync. While none has ever been written (version 0), it sends no more requests.
+    pub async fn run(&self) {
+        let mut backoff = backoff();
+        let mut failures = 0;
+        loop {
+            let outcome = self.update(|_, _| Ok::<(), ()>(())).await;
+            failures = if outcome.is_ok() { 0 } else { failures + 1 };
+            self.report(outcome.err().as_ref(), failures);
+            if failures > 0 {
+                // The stream may have been deleted. The next sync reports what still fails.
+                let _ = self.state.ensure().await;
+                tokio::time::sleep(backoff.next_delay()).await;
+                continue;
+            }
+            backoff.reset();
+            if self.reconciler.with_roster(|roster| roster.version == 0) {
+                self.written.notified().await;
+            }
+            tokio::time::sleep(SYNC_INTERVAL).await;
+        }
+    }
+
+    fn report(&self, error: Option<&StateError>, failures: u32) {
+        let failure = error.map(|error| Diagnostic::new(ErrorCode::from(error), error.to_string()));
+        if let Some(failure) = &failure {
+            debug!(error = %failure, "failed to sync the joined peers with the state stream; retrying");
+            if failure.error_code() == ErrorCode::StateDamaged {
+                // No retry repairs it. Publishers wait for a roster, so put the one in memory into effect, and the
+                // configured peers are still served.
+                self.reconciler.set_roster(self.reconciler.with_roster(Roster::clone));
+            } else {
+                // Until the first roster is loaded, the tasks that wait for it show this error in their status.
+                self.reconciler.set_load_failure(failure.clone());
+            }
+        }
+        // The health checks report an unreachable NATS.
+        let is_reportable = matches!(error, Some(StateError::Corrupt { .. }))
+            || failure.as_ref().is_some_and(|failure| failure.error_code() == ErrorCode::StateFull);
+        let failure = failure.filter(|_| is_reportable && failures >= MAX_SILENT_FAILURES);
+        let mut shown = self.failure.lock();
+        if let (None, Some(failure)) = (&*shown, &failure) {
+            warn!(code = failure.code(), remedy = failure.remedy(), "cannot sync the joined peers: {failure}");
+        }
+        *shown = failure;
+    }
+}

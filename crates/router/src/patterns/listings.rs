@@ -1,0 +1,274 @@
+//! Both ends of the `publications` service, which lists what the asking peer may read.
+//!
+//! A subscriber fetches the listing when it connects, and again when the author notifies it of a change. So an idle
+//! link carries nothing, and a peer learns nothing from changes that it may not see. A job asks the author to list its
+//! streams or buckets again first, because the author otherwise only polls them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use rhio_core::id::PublicKey;
+use rhio_core::patterns::{Input, Listing, SourceKind};
+use rhio_net::Connection;
+use rhio_net::protocol::service::{PUBLICATIONS, PUBLICATIONS_CHANGED};
+use rhio_replication::context::Context;
+use rhio_replication::runtime::supervisor::backoff;
+use rhio_replication::services;
+use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::reconcile::Reconciler;
+use crate::serve::peer_requests::{PeerHandler, PeerRequests};
+
+/// How long an author may take to connect, or to complete its listing, before that is reported.
+pub(super) const GRACE: Duration = Duration::from_secs(5);
+/// The minimum time between two fetches from one author.
+const MIN_FETCH_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a request waits for NATS or S3 to be listed again.
+const RELIST_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Request {
+    /// Asks for one notification, when the listing next changes.
+    watch: bool,
+    /// What the author lists again before it responds.
+    #[serde(default)]
+    relist: BTreeSet<SourceKind>,
+}
+
+#[derive(Default)]
+struct Author {
+    /// Signals that its listing has changed.
+    changed: Notify,
+    /// Held from a request until its response is in effect, so that an older listing cannot replace a newer one.
+    fetching: tokio::sync::Mutex<()>,
+}
+
+type Respond = for<'a> fn(&'a Listings, PublicKey, Bytes) -> BoxFuture<'a, Option<Bytes>>;
+
+pub struct Listings {
+    cx: Arc<Context>,
+    reconciler: Arc<Reconciler>,
+    authors: Mutex<BTreeMap<PublicKey, Arc<Author>>>,
+    /// For each subscriber, the task that notifies it.
+    notifiers: Mutex<BTreeMap<PublicKey, AbortOnDropHandle<()>>>,
+}
+
+impl Listings {
+    /// Registers the services. They are served for as long as the result lives.
+    pub fn serve(cx: Arc<Context>, reconciler: Arc<Reconciler>, requests: &PeerRequests) -> Arc<Self> {
+        let listings = Arc::new(Self { cx, reconciler, authors: Mutex::default(), notifiers: Mutex::default() });
+        let handler = |respond: Respond| -> PeerHandler {
+            let listings = Arc::downgrade(&listings);
+            Arc::new(move |peer, body| {
+                let listings = listings.upgrade();
+                Box::pin(async move { respond(&*listings?, peer, body).await })
+            })
+        };
+        requests.register(PUBLICATIONS, handler(|listings, peer, body| Box::pin(listings.respond(peer, body))));
+        requests.register(PUBLICATIONS_CHANGED, handler(|listings, peer, _| Box::pin(ready(listings.on_change(peer)))));
+        listings
+    }
+
+    async fn respond(&self, peer: PublicKey, body: Bytes) -> Option<Bytes> {
+        let mut request: Request = serde_json::from_slice(&body).ok()?;
+        let mut listing = self.reconciler.listing(&peer)?;
+        // Only a pattern's readers can cause requests to NATS or S3.
+        request.relist.retain(|kind| listing.readable_patterns(*kind).is_some_and(|all| !all.is_empty()));
+        if !request.relist.is_empty() {
+            let mut relists = Vec::new();
+            for kind in request.relist {
+                relists.push(match kind {
+                    SourceKind::Stream => self.reconciler.relist_streams.request(),
+                    SourceKind::Bucket => self.reconciler.relist_buckets.request(),
+                });
+            }
+            timeout(RELIST_TIMEOUT, join_all(relists)).await.ok()?;
+            listing = self.reconciler.listing(&peer)?;
+        }
+        if request.watch {
+            let hasher = RandomState::new();
+            let sent = hasher.hash_one(&listing);
+            let is_changed = move |current: Listing| hasher.hash_one(current) != sent;
+            let task = notify(Arc::clone(&self.cx), Arc::clone(&self.reconciler), peer, is_changed);
+            let mut notifiers = self.notifiers.lock();
+            notifiers.retain(|_, task| !task.is_finished());
+            notifiers.insert(peer, AbortOnDropHandle::new(tokio::spawn(task)));
+        }
+        serde_json::to_vec(&listing).ok().map(Bytes::from)
+    }
+
+    fn on_change(&self, peer: PublicKey) -> Option<Bytes> {
+        if let Some(author) = self.authors.lock().get(&peer) {
+            author.changed.notify_one();
+        }
+        Some(Bytes::new())
+    }
+
+    fn author(&self, key: PublicKey) -> Arc<Author> {
+        Arc::clone(self.authors.lock().entry(key).or_default())
+    }
+
+    /// Puts into effect a listing with every source of these kinds that the author had when the call began.
+    pub async fn refresh(
+        &self,
+        author: PublicKey,
+        kinds: BTreeSet<SourceKind>,
+        deadline: Instant,
+    ) -> Result<(), Diagnostic> {
+        let request = Request { watch: false, relist: kinds };
+        timeout_at(deadline, self.relist(author, &request)).await.unwrap_or_else(|_| {
+            let message = format!("timed out waiting for a current list from peer {}", self.cx.short_name(&author));
+            Err(Diagnostic::new(ErrorCode::SourceUnavailable, message))
+        })
+    }
+
+    async fn relist(&self, author: PublicKey, request: &Request) -> Result<(), Diagnostic> {
+        let links = &self.cx.links;
+        let connection =
+            links.get(&author).ok_or_else(|| self.cx.unreachable(&author, links.is_refused_by(&author)))?;
+        let followed = self.author(author);
+        let _fetching = followed.fetching.lock().await;
+        let listing = fetch(&self.cx, author, &connection, request).await?;
+        let is_complete = request.relist.iter().all(|kind| listing.has_all(*kind));
+        let is_older_release = listing.patterns.is_none();
+        if self.reconciler.set_listing(author, Some(listing)) {
+            // The author's notification refers to the listing that this one has replaced.
+            followed.changed.notify_one();
+        }
+        // It ignores `relist`, and does not report what its patterns skip.
+        if is_older_release {
+            let message =
+                format!("peer {} cannot confirm that its list is complete; upgrade it", self.cx.short_name(&author));
+            return Err(Diagnostic::new(ErrorCode::SourceUnavailable, message));
+        }
+        if is_complete { Ok(()) } else { Err(self.incomplete(&author)) }
+    }
+
+    fn incomplete(&self, author: &PublicKey) -> Diagnostic {
+        let name = self.cx.short_name(author);
+        let message = format!("peer {name} cannot list all of its streams or buckets; see `rhio status` there");
+        Diagnostic::new(ErrorCode::SourceUnavailable, message)
+    }
+
+    /// Follows the listing of each author that a pattern needs.
+    pub async fn run(self: Arc<Self>) {
+        let mut changes = self.reconciler.expansion.subscribe();
+        let mut tasks = BTreeMap::new();
+        loop {
+            let authors = changes.borrow_and_update().authors.clone();
+            for (author, task) in tasks.extract_if(.., |author, _| !authors.contains(author)) {
+                drop(task);
+                self.authors.lock().remove(&author);
+                self.reconciler.set_listing(author, None);
+                self.reconciler.set_input(Input::Listing(author), Ok(()));
+            }
+            for author in authors {
+                let spawn = || AbortOnDropHandle::new(tokio::spawn(Arc::clone(&self).follow(author)));
+                tasks.entry(author).or_insert_with(spawn);
+            }
+            let _ = changes.changed().await;
+        }
+    }
+
+    async fn follow(self: Arc<Self>, author: PublicKey) {
+        let input = || Input::Listing(author);
+        let followed = self.author(author);
+        let links = &self.cx.links;
+        let mut retries = backoff();
+        let mut failing_for = Duration::ZERO;
+        loop {
+            let Ok(connection) = timeout(GRACE, links.wait(&author)).await else {
+                self.reconciler.set_input(input(), Err(self.cx.unreachable(&author, links.is_refused_by(&author))));
+                continue;
+            };
+            match self.watch(author, &followed, &connection).await {
+                Ok(is_complete) => {
+                    retries.reset();
+                    failing_for = Duration::ZERO;
+                    tokio::select! {
+                        () = self.hold(author, is_complete, &followed.changed) => {}
+                        _ = connection.closed() => self.reconciler.set_stale(input()),
+                    }
+                }
+                Err(failure) => {
+                    if failing_for >= GRACE || failure.error_code() == ErrorCode::PeerLacksFeature {
+                        self.reconciler.set_input(input(), Err(failure));
+                    } else {
+                        self.reconciler.set_stale(input());
+                    }
+                    let delay = retries.next_delay();
+                    failing_for += delay;
+                    sleep(delay).await;
+                }
+            }
+        }
+    }
+
+    /// Puts the author's listing into effect, and returns whether it is complete.
+    async fn watch(&self, author: PublicKey, followed: &Author, connection: &Connection) -> Result<bool, Diagnostic> {
+        let _fetching = followed.fetching.lock().await;
+        let listing = fetch(&self.cx, author, connection, &Request { watch: true, ..Request::default() }).await?;
+        let is_complete = listing.has_all_streams && listing.has_all_buckets;
+        self.reconciler.set_listing(author, Some(listing));
+        self.reconciler.set_input(Input::Listing(author), Ok(()));
+        Ok(is_complete)
+    }
+
+    /// Returns when the author has another listing.
+    async fn hold(&self, author: PublicKey, is_complete: bool, changed: &Notify) {
+        sleep(MIN_FETCH_INTERVAL).await;
+        if !is_complete {
+            if timeout(GRACE, changed.notified()).await.is_ok() {
+                return;
+            }
+            self.reconciler.explain(Input::Listing(author), Some(self.incomplete(&author)));
+        }
+        changed.notified().await;
+    }
+}
+
+pub(super) async fn fetch(
+    cx: &Context,
+    author: PublicKey,
+    connection: &Connection,
+    request: &Request,
+) -> Result<Listing, Diagnostic> {
+    let request =
+        serde_json::to_vec(request).map_err(|error| Diagnostic::new(ErrorCode::Internal, error.to_string()))?;
+    let response = services::send_on(connection, PUBLICATIONS, PUBLICATIONS, &request).await;
+    let body = response.map_err(|error| services::diagnose(cx, &author, PUBLICATIONS, &error))?;
+    serde_json::from_slice(&body).ok().filter(Listing::is_valid).ok_or_else(|| {
+        Diagnostic::new(
+            ErrorCode::Violation,
+            format!("the list of publications of peer {author} is invalid or too large"),
+        )
+    })
+}
+
+/// Notifies a peer once. It ends with the last connection, since the peer fetches the listing on the next one.
+async fn notify(cx: Arc<Context>, reconciler: Arc<Reconciler>, peer: PublicKey, is_changed: impl Fn(Listing) -> bool) {
+    let mut expansions = reconciler.expansion.subscribe();
+    let mut retries = backoff();
+    while let Some(connection) = cx.links.get(&peer) {
+        if !reconciler.listing(&peer).is_some_and(&is_changed) {
+            tokio::select! {
+                _ = expansions.changed() => {}
+                _ = connection.closed() => sleep(retries.next_delay()).await,
+            }
+        } else if services::send_on(&connection, PUBLICATIONS, PUBLICATIONS_CHANGED, &[]).await.is_ok() {
+            return;
+        } else {
+            sleep(retries.next_delay()).await;
+        }
+    }
+}

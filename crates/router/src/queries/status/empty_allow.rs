@@ -1,0 +1,31 @@
+//! The notice of a publication whose `allow` admits nobody. That may be intended, so it does not degrade health.
+
+use rhio_api::model::Publication;
+use rhio_core::settings::router::{PeerRef, Publish};
+use rhio_replication::server::readership::Readership;
+use rhio_replication::status::{Diagnostic, EntryStatus, ErrorCode, api};
+
+use crate::contexts::Contexts;
+
+pub(super) fn add_notices(contexts: &Contexts, configured: &Publish, described: &mut [Publication]) {
+    let is_empty = |allow: &Option<Vec<PeerRef>>| allow.as_ref().is_some_and(Vec::is_empty);
+    for entry in configured.nats_subjects.iter().filter(|entry| is_empty(&entry.allow)) {
+        let running = contexts.messages.registry.publications_of(&entry.stream);
+        if let Some(found) = running.iter().find(|it| it.filter == entry.subject && !it.status.is_collection()) {
+            add_notice(&found.status, &found.readership, described);
+        }
+    }
+    for entry in configured.s3_buckets.iter().filter(|entry| is_empty(&entry.allow)) {
+        let running = contexts.objects.registry.publications();
+        if let Some(found) = running.iter().find(|it| it.bucket.name() == entry.bucket) {
+            add_notice(&found.status, &found.readership, described);
+        }
+    }
+}
+
+fn add_notice(status: &EntryStatus, readership: &Readership, described: &mut [Publication]) {
+    if let Some(publication) = described.iter_mut().find(|it| it.id == status.id()) {
+        let diagnostic = Diagnostic::new(ErrorCode::NotPublished, "no peer may read it, because its 'allow' is empty");
+        publication.notices.push(api::obstacle("allow", &diagnostic, readership.changed()));
+    }
+}

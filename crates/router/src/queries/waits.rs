@@ -1,0 +1,430 @@
+//! Implements `rhio wait` at an author: waits until the named subscribers have sent receipts, signed statements of what
+//! they store, for everything that a stream or bucket held when the wait started. Each connected subscriber is first
+//! audited: it checks that its destination still has the data. A `barrier` is the set of items that is waited for.
+//!
+//! Each wait is a task that its caller polls with a token. The token also carries the stream's snapshot, so another process
+//! can resume the wait; a bucket is listed again there.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rhio_api::model::{Audit, AuditState, MissingUnit, ReaderReceipt, Wait, WaitState};
+use rhio_api::{CommandError, ErrorKind};
+use rhio_core::id::PublicKey;
+use rhio_core::receipts::missing::{Missing, MissingItems};
+use rhio_core::receipts::objects::MAX_NODES;
+use rhio_messages::publication::Publication;
+use rhio_messages::receipts::wait::{Snapshot, StreamWait};
+use rhio_objects::receipts::wait::{BucketWait, MAX_OBJECTS};
+use rhio_replication::receipts::audit::{self, AuditProgress, Auditor, Audits};
+use rhio_replication::runtime::clock::now_millis;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::receipts::{self, describe_missing, is_unsupported, log_ids};
+use crate::Router;
+use crate::contexts::Contexts;
+
+const MAX_WAITS: usize = 256;
+/// A wait that is not polled for this long is dropped.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The minimum interval between evaluations, and the maximum while no receipt changes.
+const MIN_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_INTERVAL: Duration = Duration::from_millis(500);
+/// How long after the node's start the peers that joined by invite may still be unknown.
+const STARTUP_MILLIS: u64 = 10_000;
+/// How long after the node's start a peer that is not connected may just be reconnecting.
+const RECONNECT_MILLIS: u64 = 5_000;
+/// A wait that would succeed on an audit older than this repeats its audits, once.
+const MAX_AUDIT_AGE: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug)]
+pub struct WaitRequest {
+    /// `BUCKET`, `BUCKET/PREFIX` or `STREAM`, optionally after this node's `NODE/`.
+    pub target: String,
+    /// The nodes that have to sign.
+    pub nodes: Vec<String>,
+    /// How many of them have to sign for each object; `None` for all.
+    pub copies: Option<usize>,
+    /// From the previous response; `None` starts a wait.
+    pub token: Option<String>,
+    /// How long to wait for a verdict.
+    pub timeout: Duration,
+}
+
+/// The result of a wait's latest evaluation.
+#[derive(Clone, Default)]
+struct State {
+    /// The stream's end when the wait started.
+    snapshot: Option<Snapshot>,
+    /// Why the wait cannot start. It is not retried.
+    fatal_error: Option<CommandError>,
+    /// Whether every node has signed for everything; `None` while that may still happen.
+    verdict: Option<bool>,
+    /// One for the stream or bucket; two if a stream and a bucket have the target's name.
+    parts: Vec<Part>,
+    /// One for each node, once the target is listed. Each poll fills in the nodes' current names.
+    audits: Vec<Audit>,
+    /// Why the evaluation failed. It is retried.
+    error: Option<String>,
+}
+
+impl State {
+    fn is_finished(&self) -> bool {
+        self.verdict.is_some() || self.fatal_error.is_some()
+    }
+
+    /// The response to a poll. `nodes` has the name, or else the key, of each node of the target.
+    fn into_response(self, target: String, nodes: Vec<String>, token: String) -> Wait {
+        let total = |unit| self.parts.iter().find(|part| part.unit == unit).map(|part| part.total);
+        let name = |index: usize| nodes.get(index).cloned();
+        let missing =
+            self.parts.iter().flat_map(|part| part.missing.iter().map(move |of| describe_missing(of, part.unit, name)));
+        let audits = self.audits.into_iter().zip(&nodes).map(|(audit, node)| Audit { node: node.clone(), ..audit });
+        Wait {
+            target,
+            state: match self.verdict {
+                Some(true) => WaitState::Done,
+                Some(false) => WaitState::Failed,
+                None => WaitState::Waiting,
+            },
+            token,
+            objects: total(MissingUnit::Objects),
+            messages: total(MissingUnit::Messages),
+            foreign: self.parts.iter().map(|part| part.foreign).sum(),
+            missing: missing.collect(),
+            audits: audits.collect(),
+            error: self.error,
+            nodes,
+        }
+    }
+}
+
+/// The stream or the bucket of a wait.
+#[derive(Clone)]
+struct Part {
+    unit: MissingUnit,
+    /// How many messages or objects are waited for.
+    total: u64,
+    /// How many more are other authors', and are not waited for.
+    foreign: u64,
+    /// [`Missing::node`] is an index into the target's nodes.
+    missing: Vec<Missing>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Target {
+    stream: Option<String>,
+    /// The bucket and the key prefix.
+    bucket: Option<(String, String)>,
+    nodes: Vec<PublicKey>,
+    copies: usize,
+}
+
+type Running = Arc<Mutex<HashMap<u64, (Target, watch::Sender<State>)>>>;
+
+pub struct Waits {
+    running: Running,
+    /// Limits the objects that all waits together keep in memory.
+    objects: Arc<Semaphore>,
+    /// Reports run one at a time.
+    report: tokio::sync::Mutex<()>,
+}
+
+impl Default for Waits {
+    fn default() -> Self {
+        Self { running: Arc::default(), objects: Arc::new(Semaphore::new(MAX_OBJECTS)), report: Default::default() }
+    }
+}
+
+impl Router {
+    /// The items that each reader of each publication has not signed for.
+    pub async fn receipts(&self) -> Vec<ReaderReceipt> {
+        let _guard = self.waits.report.lock().await;
+        receipts::report(&self.contexts).await
+    }
+
+    pub async fn wait(&self, request: WaitRequest) -> Result<Wait, CommandError> {
+        let is_starting = now_millis().saturating_sub(self.contexts.objects.started) < STARTUP_MILLIS;
+        let target = self.wait_target(&request).map_err(|error| match error.kind {
+            // A wait that resumes after a restart may name a peer that is not known again yet. A retry can succeed.
+            ErrorKind::NotFound if is_starting && request.token.is_some() => CommandError::unavailable(error.reason),
+            _ => error,
+        })?;
+        let (id, snapshot) = match &request.token {
+            Some(token) => {
+                let decoded = hex::decode(token).ok().and_then(|json| serde_json::from_slice(&json).ok());
+                decoded.ok_or_else(|| CommandError::invalid("the token is not one that a wait returned"))?
+            }
+            None => (fastrand::u64(..), None),
+        };
+        let mut state = self.join_or_start(id, &target, snapshot)?;
+        let _ = timeout(request.timeout, state.wait_for(State::is_finished)).await;
+        let progress = state.borrow().clone();
+        if let Some(error) = progress.fatal_error {
+            return Err(error);
+        }
+        let name = |node: &PublicKey| self.contexts.replication.links.name(node).unwrap_or_else(|| node.to_string());
+        let token = hex::encode(serde_json::to_vec(&(id, progress.snapshot)).unwrap_or_default());
+        Ok(progress.into_response(request.target, target.nodes.iter().map(name).collect(), token))
+    }
+
+    fn join_or_start(
+        &self,
+        id: u64,
+        target: &Target,
+        snapshot: Option<Snapshot>,
+    ) -> Result<watch::Receiver<State>, CommandError> {
+        let mut running = self.waits.running.lock();
+        if let Some((known, state)) = running.get(&id) {
+            let mismatch = || CommandError::invalid("the token belongs to a wait for another target or other nodes");
+            return (known == target).then(|| state.subscribe()).ok_or_else(mismatch);
+        }
+        if running.len() >= MAX_WAITS {
+            return Err(CommandError::unavailable(format!("{MAX_WAITS} waits are running; try again")));
+        }
+        let (sender, state) = watch::channel(State { snapshot, ..State::default() });
+        running.insert(id, (target.clone(), sender.clone()));
+        let cx = self.contexts.clone();
+        let target = target.clone();
+        let budget = Arc::clone(&self.waits.objects);
+        let running = Arc::clone(&self.waits.running);
+        self.tasks.spawn_cancellable(async move {
+            tokio::select! {
+                () = run(&cx, &target, &budget, &sender) => {}
+                () = abandoned(&sender) => {}
+            }
+            running.lock().remove(&id);
+        });
+        Ok(state)
+    }
+
+    /// Removes a leading `NODE/` that names this node. A published bucket with that name takes precedence.
+    fn without_own_node<'a>(&self, address: &'a str) -> &'a str {
+        let Some((first, rest)) = address.split_once('/') else { return address };
+        let is_own_node = self.resolve_node(first).is_ok_and(|node| node == self.contexts.replication.me);
+        if is_own_node && self.contexts.objects.registry.publication(first).is_none() { rest } else { address }
+    }
+
+    fn wait_target(&self, request: &WaitRequest) -> Result<Target, CommandError> {
+        let Contexts { replication, messages, objects } = &self.contexts;
+        let target = self.without_own_node(&request.target);
+        let (name, prefix) = target.split_once('/').unwrap_or((target, ""));
+        let mut streams = messages.registry.publications();
+        streams.retain(|publication| publication.stream == target);
+        let bucket = objects.registry.publication(name);
+        if streams.is_empty() && bucket.is_none() {
+            return Err(CommandError::not_found(format!("this node publishes no bucket or stream '{name:.200}'")));
+        }
+        if let Some(published) = bucket.as_ref().map(|publication| &publication.filter.prefix) {
+            if !prefix.starts_with(published) && !published.starts_with(prefix) {
+                return Err(CommandError::not_found(format!("bucket '{name}' is published only under '{published}'")));
+            }
+            objects.store.buckets().find_in(name, prefix).map_err(|error| CommandError::invalid(error.to_string()))?;
+        }
+        if !(1..=MAX_NODES).contains(&request.nodes.len()) {
+            return Err(CommandError::invalid(format!("a wait needs 1 to {MAX_NODES} nodes")));
+        }
+        let mut nodes = Vec::new();
+        for name in &request.nodes {
+            let node = self.resolve_node(name)?;
+            let refuse = |kind, problem: &str| Err(CommandError::new(kind, format!("node '{name:.200}' {problem}")));
+            let mut readerships = streams.iter().map(|of| &of.readership).chain(bucket.iter().map(|of| &of.readership));
+            // A publication that is open to all readers admits any key, so it does not show that the node exists.
+            let is_known = readerships.any(|readers| !readers.is_open() && readers.admits(&node))
+                || replication.links.configured_peers().contains(&node)
+                || replication.links.get(&node).is_some()
+                || replication.receipts.has_signer(&node);
+            if node == replication.me {
+                return refuse(ErrorKind::InvalidRequest, "is this node; name a subscriber");
+            }
+            if !is_known {
+                return refuse(ErrorKind::NotFound, "is unknown");
+            }
+            if !streams.is_empty() && !streams.iter().any(|of| of.readership.admits(&node))
+                || bucket.as_ref().is_some_and(|of| !of.readership.admits(&node))
+            {
+                return refuse(ErrorKind::NotFound, "is not allowed to read this target");
+            }
+            if is_unsupported(&self.contexts, &node) {
+                return refuse(ErrorKind::Conflict, "runs an older release: receipts not supported");
+            }
+            if !nodes.contains(&node) {
+                nodes.push(node);
+            }
+        }
+        let copies = request.copies.unwrap_or(nodes.len());
+        if !(1..=nodes.len()).contains(&copies) {
+            let reason = format!("copies must be 1 to {}, the number of different nodes", nodes.len());
+            return Err(CommandError::invalid(reason));
+        }
+        if copies < nodes.len() && !streams.is_empty() {
+            return Err(CommandError::invalid("copies applies only to buckets"));
+        }
+        let stream = (!streams.is_empty()).then(|| target.to_owned());
+        Ok(Target { stream, bucket: bucket.map(|_| (name.to_owned(), prefix.to_owned())), nodes, copies })
+    }
+}
+
+/// Returns once the wait has not been polled for [`IDLE_TIMEOUT`].
+async fn abandoned(state: &watch::Sender<State>) {
+    let mut polled = Instant::now();
+    while polled.elapsed() < IDLE_TIMEOUT {
+        sleep(MIN_INTERVAL).await;
+        if state.receiver_count() > 0 {
+            polled = Instant::now();
+        }
+    }
+}
+
+/// Evaluates until a poll receives the verdict. Without a waiting poll it evaluates again, so a verdict is never stale.
+async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, state: &watch::Sender<State>) {
+    let mut stream = None;
+    let mut bucket = None;
+    let mut receipts = cx.replication.receipts.changes();
+    let mut auditor = start_audits(cx, target);
+    let mut has_repeated = false;
+    loop {
+        let started = Instant::now();
+        let mut audits = Audits::default();
+        let evaluating = async {
+            if let Some(name) = target.stream.as_ref().filter(|_| stream.is_none()) {
+                let resumed = state.borrow().snapshot;
+                let wait = StreamWait::begin(&cx.messages, name, target.nodes.len(), resumed).await?;
+                state.send_modify(|state| state.snapshot = Some(wait.snapshot));
+                stream = Some(wait);
+            }
+            if let Some((name, prefix)) = target.bucket.as_ref().filter(|_| bucket.is_none()) {
+                match BucketWait::begin(&cx.objects, name, prefix, budget).await? {
+                    Ok(wait) => bucket = Some(wait),
+                    Err(fatal_error) => return Ok(Err(fatal_error)),
+                }
+            }
+            audits = auditor.audits.borrow_and_update().clone();
+            evaluate(cx, target, &audits, stream.as_mut(), bucket.as_mut()).await.map(Ok)
+        };
+        // The outer error is retried, and the inner one is fatal.
+        let outcome: anyhow::Result<Result<Vec<Part>, CommandError>> = evaluating.await;
+        let is_complete = matches!(&outcome, Ok(Ok(parts)) if parts.iter().all(|part| part.missing.is_empty()));
+        if is_complete && !has_repeated && audits.any_older_than(MAX_AUDIT_AGE) {
+            (auditor, has_repeated) = (start_audits(cx, target), true);
+            continue;
+        }
+        state.send_modify(|progress| match outcome {
+            Ok(Ok(mut parts)) => {
+                // The wait fails once an item is missing for a final reason, which waiting longer cannot change.
+                let mut missing = parts.iter().flat_map(|part| &part.missing).peekable();
+                progress.verdict = match missing.peek() {
+                    None => Some(true),
+                    Some(_) => missing.any(|missing| missing.reason.is_final()).then_some(false),
+                };
+                progress.audits = target.nodes.iter().map(|node| node_audit(cx, target, node, &audits)).collect();
+                if progress.verdict == Some(false) {
+                    // Nothing is known about a node whose audit the failure has cut short.
+                    let is_pending =
+                        |node: usize| progress.audits.get(node).is_some_and(|of| of.state == AuditState::Pending);
+                    let is_known = |of: &Missing| of.reason.is_final() || !of.node.is_some_and(is_pending);
+                    parts.iter_mut().for_each(|part| part.missing.retain(is_known));
+                }
+                (progress.parts, progress.error) = (parts, None);
+            }
+            Ok(Err(error)) => progress.fatal_error = Some(error),
+            Err(error) => (progress.verdict, progress.error) = (None, Some(error.to_string())),
+        });
+        if state.borrow().is_finished() && state.receiver_count() > 0 {
+            return;
+        }
+        sleep(MIN_INTERVAL.max(started.elapsed().min(MAX_INTERVAL))).await;
+        tokio::select! {
+            _ = receipts.changed() => {}
+            _ = auditor.audits.changed() => {}
+            () = sleep(MAX_INTERVAL) => {}
+        }
+    }
+}
+
+fn stream_publications(cx: &Contexts, target: &Target) -> Vec<Arc<Publication>> {
+    let mut publications = cx.messages.registry.publications();
+    publications.retain(|publication| Some(&publication.stream) == target.stream.as_ref());
+    publications
+}
+
+fn start_audits(cx: &Contexts, target: &Target) -> Auditor {
+    let (bucket, prefix) = target.bucket.clone().unzip();
+    let subjects = stream_publications(cx, target).iter().map(|publication| publication.filter.to_string()).collect();
+    // With several nodes, each describes its destination, so that a shared one can be detected. `probe` is `None` in an
+    // audit: a request with one asks the node to write or search for a marker in its destination instead.
+    let identify = target.nodes.len() > 1;
+    let request = audit::Request {
+        bucket,
+        prefix: prefix.unwrap_or_default(),
+        subjects,
+        stream: target.stream.clone(),
+        identify,
+        probe: None,
+    };
+    let grace = (cx.objects.started + RECONNECT_MILLIS).saturating_sub(now_millis()).min(RECONNECT_MILLIS);
+    Auditor::start(&cx.replication, &target.nodes, &request, Instant::now() + Duration::from_millis(grace))
+}
+
+fn node_audit(cx: &Contexts, target: &Target, node: &PublicKey, audits: &Audits) -> Audit {
+    let pending = Audit {
+        node: String::new(),
+        state: AuditState::Pending,
+        error: None,
+        lost: 0,
+        follows_deletes: None,
+        receipt_age_seconds: None,
+    };
+    match audits.0.get(node) {
+        None | Some(AuditProgress::Pending) => pending,
+        Some(AuditProgress::Failed(reason)) => {
+            Audit { state: AuditState::Failed, error: Some(reason.clone()), ..pending }
+        }
+        Some(AuditProgress::Offline) => {
+            let receipt_age_seconds = receipt_age(cx, target, node).map(|age| age.as_secs());
+            Audit { state: AuditState::Offline, receipt_age_seconds, ..pending }
+        }
+        Some(AuditProgress::Audited(found, _)) => Audit {
+            state: AuditState::Audited,
+            lost: found.lost,
+            follows_deletes: Some(found.follows_deletes),
+            ..pending
+        },
+    }
+}
+
+fn receipt_age(cx: &Contexts, target: &Target, node: &PublicKey) -> Option<Duration> {
+    let bucket = target.bucket.as_ref().and_then(|(name, _)| cx.objects.registry.publication(name));
+    let mut logs = Vec::from_iter(bucket.and_then(|of| of.view().borrow().as_ref().map(|view| view.log)));
+    logs.extend(stream_publications(cx, target).iter().flat_map(|publication| log_ids(publication)));
+    let receipts = logs.into_iter().flat_map(|log| cx.replication.receipts.of(log));
+    let signed = receipts.filter(|receipt| receipt.signer() == *node).map(|receipt| receipt.claim().time).max()?;
+    Some(Duration::from_millis(now_millis().saturating_sub(signed)))
+}
+
+async fn evaluate(
+    cx: &Contexts,
+    Target { nodes, copies, .. }: &Target,
+    audits: &Audits,
+    stream: Option<&mut StreamWait>,
+    bucket: Option<&mut BucketWait>,
+) -> anyhow::Result<Vec<Part>> {
+    let mut parts = Vec::new();
+    if let Some(wait) = stream {
+        let MissingItems(missing) = wait.evaluate(&cx.messages, nodes, audits).await?;
+        let foreign = wait.barrier.foreign();
+        let total = wait.snapshot.messages.saturating_sub(foreign);
+        parts.push(Part { unit: MissingUnit::Messages, total, foreign, missing });
+    }
+    if let Some(wait) = bucket {
+        let MissingItems(missing) = wait.evaluate(&cx.objects, nodes, *copies, audits).await?;
+        // Rejected objects are those that no subscriber can ever sign for.
+        let rejected: u64 = wait.barrier.rejected.0.iter().map(|missing| missing.count).sum();
+        let total = wait.barrier.total() + rejected;
+        parts.push(Part { unit: MissingUnit::Objects, total, foreign: wait.barrier.foreign(), missing });
+    }
+    Ok(parts)
+}

@@ -1,0 +1,261 @@
+//! Applies a configuration, at startup, on each reload and when a peer joins: updates the peers to accept and dial, and
+//! starts, updates or stops the tasks of each publication and subscription.
+//!
+//! A publication has a worker, and an issuer that signs its forwarding grant: who may read it through other nodes. A
+//! subscription has a worker, and a task that states what it stores, for the signed receipts that go to its author. For
+//! messages, a third task (`unmatched`) reports when the subject matches nothing that the author has published.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rhio_core::id::PublicKey;
+use rhio_core::messages::subscriber::overlap::{self, SubscriptionScope};
+use rhio_core::patterns::Expansion;
+use rhio_core::peers::grant::Offer;
+use rhio_core::settings::router::{
+    DesiredEntries, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket, SubscribeSubject,
+};
+use rhio_messages::publication::Publication;
+use rhio_messages::subscription::Subscription;
+use rhio_net::links::Directory;
+use rhio_objects::publication::BucketPublication;
+use rhio_objects::subscription::BucketSubscription;
+use rhio_objects::subscription::no_bucket::NoBucket;
+use rhio_replication::forwarding::grant_issuer;
+use rhio_replication::runtime::supervisor::{BoxedTask, Supervised, reconcile};
+use rhio_replication::status::EntryStatus;
+
+use super::Reconciler;
+use super::gate::RosterGate;
+use crate::contexts::Contexts;
+use crate::tasks::Tasks;
+
+/// `desired` has the expanded entries with their names resolved.
+pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, expansion: &Arc<Expansion>) {
+    let Reconciler { contexts, settings, tasks, gate, .. } = reconciler;
+    let mut directory = directory(desired, settings, contexts.replication.me);
+    directory.authors.extend(&expansion.authors);
+    contexts.replication.links.set_directory(directory);
+    reconcile_messages(&contexts.messages, tasks, gate, desired);
+    // Set before any publisher starts, and whether or not the author has joined, so that replicated objects, and their
+    // backups under a subscription's `backup_prefix`, are not mistaken for local ones.
+    let subscribed = expansion.entries.subscribe.s3_buckets.iter().chain(&expansion.retired_buckets);
+    let destinations = subscribed.clone().filter_map(SubscribeBucket::destination);
+    contexts.objects.store.set_destinations(destinations.collect());
+    let backups = subscribed.filter_map(SubscribeBucket::backups);
+    contexts.objects.store.set_backups(backups.collect());
+    reconcile_objects(&contexts.objects, tasks, gate, desired);
+    withdraw_receipts(contexts);
+    tasks.spawn_cancellable(revoke_grants(contexts.clone(), Arc::clone(expansion)));
+}
+
+fn directory(desired: &DesiredEntries, settings: &Settings, me: PublicKey) -> Directory {
+    let DesiredEntries { nodes, publish, subscribe, .. } = desired;
+    let subjects = publish.nats_subjects.iter().map(|entry| &entry.allow);
+    let subjects = subjects.chain(publish.streams.iter().map(|entry| &entry.allow));
+    let buckets = publish.s3_buckets.iter().chain(&publish.bucket_patterns).map(|entry| &entry.allow);
+    let authors = subscribe.nats_subjects.iter().map(|entry| &entry.author);
+    let authors = authors.chain(subscribe.s3_buckets.iter().map(|entry| &entry.author));
+    // The other members of a shard, a group of subscribers that divide a bucket's keys, are dialled like authors.
+    let members = subscribe.s3_buckets.iter().flat_map(|entry| entry.fetch.members());
+    let members = members.filter(|member| **member != PeerRef::Key(me));
+    Directory {
+        nodes: nodes.iter().map(|node| (node.public_key, node.endpoints.clone())).collect(),
+        names: nodes.iter().filter_map(|node| Some((node.public_key, node.name.clone()?))).collect(),
+        admits_any_node: desired.is_open,
+        subscribers: subjects.chain(buckets).flatten().flatten().filter_map(|peer| peer.resolve(nodes)).collect(),
+        authors: authors.chain(members).filter_map(|peer| peer.resolve(nodes)).collect(),
+        dials_known_peers: settings.discovery,
+        max_rates: nodes.iter().filter_map(|node| Some((node.public_key, node.max_rate?))).collect(),
+    }
+}
+
+/// Starts a publication's worker and grant issuer once the peers that joined by invite are loaded. Otherwise the grant
+/// would revoke their access.
+fn spawn_publisher(
+    tasks: &Tasks,
+    gate: &RosterGate,
+    publication: &impl Supervised,
+    worker: BoxedTask,
+    issuer: BoxedTask,
+) {
+    let gate = gate.clone();
+    let tracker = tasks.tracker.clone();
+    let status = publication.status().clone();
+    let stop = publication.stop().clone();
+    tasks.tracker.spawn(stop.run_until_cancelled_owned(async move {
+        gate.loaded(Some(&status)).await;
+        tracker.spawn(worker);
+        tracker.spawn(issuer);
+    }));
+}
+
+/// Adds the author's name to a subscription's log events.
+fn record_author_name(status: &EntryStatus, desired: &DesiredEntries, author: PublicKey) {
+    let node = desired.nodes.iter().find(|node| node.public_key == author);
+    status.span().record("peer_name", node.and_then(|node| node.name.as_deref()));
+}
+
+/// The message subscriptions in their configured order, each with its author and its scope. Subscriptions with the same
+/// author and stream divide overlapping subjects among themselves, and a scope is the part that one of them writes.
+fn with_scopes(desired: &DesiredEntries) -> Vec<(&SubscribeSubject, PublicKey, SubscriptionScope)> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (index, entry) in desired.subscribe.nats_subjects.iter().enumerate() {
+        if let Some(author) = entry.author.resolve(&desired.nodes) {
+            groups.entry((author, &entry.stream)).or_default().push((index, entry));
+        }
+    }
+    let mut all = BTreeMap::new();
+    for ((author, _), group) in groups {
+        let scopes = overlap::scopes(&group.iter().map(|(_, entry)| entry.overlap_entry()).collect::<Vec<_>>());
+        all.extend(group.into_iter().zip(scopes).map(|((index, entry), scope)| (index, (entry, author, scope))));
+    }
+    all.into_values().collect()
+}
+
+fn reconcile_messages(
+    cx: &Arc<rhio_messages::context::Context>,
+    tasks: &Tasks,
+    gate: &RosterGate,
+    desired: &DesiredEntries,
+) {
+    // The more tasks poll NATS, the longer each may wait between two polls of an idle stream.
+    cx.client.set_pollers(desired.publish.nats_subjects.len() + desired.subscribe.nats_subjects.len());
+    // `repaired_streams` belong to collections: document stores that fetch lost messages from their other members.
+    let update = |running: &Publication, entry: &PublishSubject| {
+        running.set_max_direct(entry.max_direct);
+        running.set_readers(desired.readers(&desired.nodes, entry.allow.as_deref()));
+        running.set_signatures(entry.signatures);
+        running.set_consumers(entry.consumers.clone());
+        running.status.set_collection(desired.repaired_streams.contains(&entry.stream));
+        running.status.set_label(entry.name.clone());
+        running.status.set_pattern(entry.pattern.clone());
+    };
+    cx.registry.set_publications(reconcile(
+        &cx.registry.publications(),
+        &desired.publish.nats_subjects,
+        |running, entry| running.filter == entry.subject && running.stream == entry.stream,
+        update,
+        |entry| {
+            let filter = entry.subject.clone();
+            let stream = entry.stream.clone();
+            let stop = tasks.stop.child_token();
+            let publication = Arc::new(Publication::new(
+                filter,
+                stream,
+                desired.readers(&desired.nodes, entry.allow.as_deref()),
+                stop,
+            ));
+            update(&publication, entry);
+            let worker = rhio_messages::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication));
+            let issuer = rhio_messages::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
+            spawn_publisher(tasks, gate, &*publication, worker, issuer);
+            Some(publication)
+        },
+    ));
+    cx.registry.set_subscriptions(reconcile(
+        &cx.registry.subscriptions(),
+        &with_scopes(desired),
+        |running, (entry, author, scope)| running.author == *author && running.matches_config(entry, scope),
+        |running, (entry, ..)| {
+            running.update(entry);
+            running.status.set_collection(desired.repaired_streams.contains(&entry.stream));
+            record_author_name(&running.status, desired, running.author);
+        },
+        |&(entry, author, ref scope)| {
+            let subscription = Arc::new(Subscription::new(entry, scope.clone(), author, tasks.stop.child_token()));
+            subscription.status.set_collection(desired.repaired_streams.contains(&entry.stream));
+            record_author_name(&subscription.status, desired, author);
+            tasks.tracker.spawn(rhio_messages::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
+            tasks.tracker.spawn(rhio_messages::receipts::statements::run(Arc::clone(cx), Arc::clone(&subscription)));
+            let unmatched = rhio_messages::subscriber::unmatched::run(Arc::clone(cx), Arc::clone(&subscription));
+            tasks.tracker.spawn(subscription.stop.clone().run_until_cancelled_owned(unmatched));
+            Some(subscription)
+        },
+    ));
+}
+
+fn reconcile_objects(
+    cx: &Arc<rhio_objects::context::Context>,
+    tasks: &Tasks,
+    gate: &RosterGate,
+    desired: &DesiredEntries,
+) {
+    let published = &desired.publish.s3_buckets;
+    let subscribed = &desired.subscribe.s3_buckets;
+    let update = |running: &BucketPublication, entry: &PublishBucket| {
+        running.status.set_label(entry.name.clone());
+        running.status.set_pattern(entry.pattern.clone());
+        running.set_max_direct(entry.max_direct);
+        running.set_readers(desired.readers(&desired.nodes, entry.allow.as_deref()));
+    };
+    cx.registry.set_publications(reconcile(
+        &cx.registry.publications(),
+        published,
+        |running, entry| {
+            running.bucket.name() == entry.bucket
+                && running.filter == entry.filter
+                && running.commit_markers == entry.commit_markers
+        },
+        update,
+        |entry| {
+            let bucket = cx.store.bucket_in(&entry.bucket, &entry.filter.prefix)?;
+            let readers = desired.readers(&desired.nodes, entry.allow.as_deref());
+            let (mut publication, requests) = BucketPublication::new(bucket, readers, tasks.stop.child_token());
+            (publication.filter, publication.commit_markers) = (entry.filter.clone(), entry.commit_markers.clone());
+            update(&publication, entry);
+            let publication = Arc::new(publication);
+            tasks.tracker.spawn(cx.registry.counts.follow(Arc::clone(&publication)));
+            let worker = rhio_objects::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication), requests);
+            let issuer = rhio_objects::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
+            spawn_publisher(tasks, gate, &*publication, worker, issuer);
+            Some(publication)
+        },
+    ));
+    let update = |running: &BucketSubscription, entry: &SubscribeBucket| {
+        running.status.set_label(entry.name.clone());
+        running.status.set_pattern(entry.pattern.clone());
+        running.control.set_paused_by_config(entry.paused);
+        record_author_name(&running.status, desired, running.author);
+    };
+    cx.registry.set_subscriptions(reconcile(
+        &cx.registry.subscriptions(),
+        subscribed,
+        |running, entry| running.matches_config(entry) && Some(running.author) == entry.author.resolve(&desired.nodes),
+        update,
+        |entry| {
+            let bucket = match entry.destination() {
+                Some((bucket, scope)) => cx.store.bucket_in(&bucket, &scope)?,
+                // Without a local bucket, it only lists the author's objects and reads them on demand.
+                None => Arc::new(NoBucket),
+            };
+            let author = entry.author.resolve(&desired.nodes)?;
+            let subscription =
+                Arc::new(BucketSubscription::new(entry, bucket, author, cx.me, tasks.stop.child_token()));
+            update(&subscription, entry);
+            tasks.tracker.spawn(rhio_objects::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
+            tasks.tracker.spawn(rhio_objects::receipts::statements::run(cx, Arc::clone(&subscription)));
+            Some(subscription)
+        },
+    ));
+}
+
+/// Withdraws the receipts of subscriptions that were removed.
+fn withdraw_receipts(contexts: &Contexts) {
+    let streams = contexts.messages.registry.subscriptions();
+    let buckets = contexts.objects.registry.subscriptions();
+    let ids = streams.iter().map(|of| of.status.id()).chain(buckets.iter().map(|of| of.status.id()));
+    contexts.replication.receipts.board.retain(ids);
+}
+
+/// Revokes the forwarding grants of publications that were removed.
+async fn revoke_grants(Contexts { replication, messages, objects }: Contexts, expansion: Arc<Expansion>) {
+    replication.grants.loaded().await;
+    let subjects = messages.registry.publications().into_iter();
+    let subjects = subjects.map(|of| Offer::Messages { stream: of.stream.clone(), filter: of.filter.clone() });
+    let buckets = objects.registry.publications().into_iter().map(|of| Offer::Bucket(of.bucket.name().to_owned()));
+    let granted = replication.grants.of(replication.me).into_iter().map(|grant| grant.statement().offer.clone());
+    let expected = granted.filter(|offer| expansion.may_publish_later(offer));
+    let offered: BTreeSet<String> = subjects.chain(buckets).chain(expected).map(|offer| offer.name()).collect();
+    grant_issuer::revoke_unpublished(&replication, &offered);
+}
