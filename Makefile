@@ -57,17 +57,16 @@ test-compat: ## Runs only the tests beside released versions, and cargo-semver-c
 	@scripts/test compat
 
 .PHONY: state-fixtures
-state-fixtures: servers ## Records rhio/tests/fixtures/state again with the released versions
+state-fixtures: servers ## Records dev/e2e/fixtures/state again with the released versions
 	@scripts/released
 	@scripts/servers versitygw
 	@scripts/nextest list --workspace --list-type binaries-only >/dev/null
-	@RHIO_TEST_WRITE_FIXTURES="$(CURDIR)/rhio/tests/fixtures/state" scripts/loopback scripts/nextest run --workspace --profile compat --run-ignored only -E 'test(/^fixtures::/)'
+	@RHIO_TEST_WRITE_FIXTURES="$(CURDIR)/dev/e2e/fixtures/state" scripts/loopback scripts/nextest run --workspace --profile compat --run-ignored only -E 'test(/^compat::fixtures::/)'
 
 # T is a part of the name, such as T=random or T=power_cut::readers. EXTRA=1 (or MINIO=1) installs MinIO and versitygw first.
 .PHONY: test-one
 test-one: servers $(if $(EXTRA)$(MINIO),minio) ## Runs the tests whose names contain T=name, ignored ones too, and shows their output
-	@scripts/nextest run --workspace --no-capture --run-ignored all --ignore-default-filter \
-		-E 'test($(or $(T),$(error which one? make test-one T=name)))'
+	@scripts/test-one '$(T)'
 
 .PHONY: sim-replay
 sim-replay: ## Prints one simulation run: SCENARIO=messages SEED=7 (see docs/design/simulation.md)
@@ -77,13 +76,14 @@ sim-replay: ## Prints one simulation run: SCENARIO=messages SEED=7 (see docs/des
 .PHONY: soak-ha
 soak-ha: servers ## FAULTS=300 random faults in two sites with standbys and every kind of data; SECONDS limits the time
 	@scripts/servers versitygw
-	@RHIO_FAULTS=$(or $(FAULTS),300) RHIO_CRASH_SECONDS=$(SECONDS) $(CARGO) test --workspace --test nats soak::ha -- --ignored --nocapture
+	@$(CARGO) build --bin rhio
+	@RHIO_FAULTS=$(or $(FAULTS),300) RHIO_CRASH_SECONDS=$(SECONDS) $(CARGO) test --workspace --test messages soak::ha -- --ignored --nocapture
 
 .PHONY: soak
 soak: soak-ha ## Runs soak-ha, then cluster faults with default settings for SECONDS=1800, and crashes and power cuts for a third of it
-	@RHIO_CRASH_SECONDS=$(or $(SECONDS),1800) $(CARGO) test --workspace --test nats soak::defaults -- --ignored --nocapture
-	RHIO_CRASH_SECONDS=$$(($(or $(SECONDS),1800) / 3)) $(CARGO) test --workspace --test crash random -- --nocapture --test-threads=1
-	$(CARGO) test --workspace --test buckets soak -- --ignored
+	@RHIO_CRASH_SECONDS=$(or $(SECONDS),1800) $(CARGO) test --workspace --test messages soak::defaults -- --ignored --nocapture
+	RHIO_CRASH_SECONDS=$$(($(or $(SECONDS),1800) / 3)) $(CARGO) test --workspace --test faults random -- --skip ha:: --nocapture --test-threads=1
+	$(CARGO) test --workspace --test objects soak -- --ignored
 
 .PHONY: chart
 chart: ## Checks the Helm chart with helm, Kubernetes' schemas, promtool, and rhio on what it renders

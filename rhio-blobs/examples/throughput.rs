@@ -23,7 +23,7 @@ use rhio_blobs::fetch::fetch;
 use rhio_blobs::hashing::Hasher;
 use rhio_blobs::serve::{BlobRequest, read_request, respond};
 
-#[path = "../tests/transfer/support.rs"]
+#[path = "../tests/blobs/transfer/support.rs"]
 mod support;
 
 use support::{Blob, RecordingStream, content, pipe};

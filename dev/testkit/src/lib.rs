@@ -44,7 +44,7 @@ pub use ports::PortLease;
 pub use process::{Ended, remove_inherited_proxies};
 pub use rhio::{
     Answer, LogEvent, LogLine, Node, Publish, PublishBucket, Rhio, RhioBuilder, RhioConfig, S3Section, Subscribe,
-    SubscribeBucket, find_rhio,
+    SubscribeBucket, built_rhio, find_rhio,
 };
 pub use tinyproxy::Tinyproxy;
 pub use weed::{ACCESS_KEY as S3_ACCESS_KEY, Bucket, Headers, SECRET_KEY as S3_SECRET_KEY, WeedServer, find_weed};

@@ -23,7 +23,7 @@ const CRATES: &[&str] = &[
     "crates/key",
     "crates/operator",
     "dev/testkit",
-    "dev/daemon-fixtures",
+    "dev/e2e",
     "dev/sim",
     "dev/fuzz",
     "dev/benches",

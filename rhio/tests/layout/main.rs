@@ -126,6 +126,16 @@ fn dependencies_between_crates_point_one_way() {
 }
 
 #[test]
+fn an_edit_of_the_data_path_compiles_no_end_to_end_test() {
+    let manifest = include_str!("../../../dev/e2e/Cargo.toml");
+    let used: Vec<_> = manifest.lines().filter_map(|line| line.split(['.', ' ']).next()).collect();
+    assert!(used.contains(&"testkit"));
+    for name in ["rhio", "rhio-router", "rhio-messages", "rhio-objects", "rhio-replication"] {
+        assert!(!used.contains(&name), "dev/e2e must not depend on {name}");
+    }
+}
+
+#[test]
 fn each_library_is_confined_to_its_crates() {
     let all = dependencies();
     for (library, allowed) in BEHIND {

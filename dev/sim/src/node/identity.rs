@@ -61,7 +61,7 @@ pub async fn source_id(cx: &Cx, nats: &Nats, author: PublicKey, created: u64) ->
         let is_same = |(index, log): &(usize, &StoredLog)| compare(log, *index == 0, data, info).is_same_stream();
         let known = logs.iter().rev().enumerate().find(is_same).map(|(_, log)| source(&log.descriptor).created);
         // Limit of the model: where a power cut can take the author's logs, the world supplies the id. The daemon asks its
-        // subscribers, which also recognise the messages by content. The tests in `rhio/tests/streams/identity.rs` cover that.
+        // subscribers, which also recognise the messages by content. The tests in `dev/e2e/tests/messages/streams/identity.rs` cover that.
         cx.with(|w| {
             let stream = &mut w.sites[cx.node].data;
             if w.config.faults.mean_cut == 0 || is_skipped || stream.created != created {

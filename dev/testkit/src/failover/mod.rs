@@ -1,7 +1,7 @@
 //! A seeded test of site failover: the script of steps, and the oracle that judges them.
 //!
-//! A driver implements [`Sites`]. `dev/sim/tests/failover` has one around the core's decisions, and
-//! `rhio/tests/nats/clusters/seeded_failover.rs` one around real clusters. The oracle sees no state of either.
+//! A driver implements [`Sites`]. `dev/sim/tests/simulation/failover` has one around the core's decisions, and
+//! `dev/e2e/tests/messages/nats/clusters/seeded_failover.rs` one around real clusters. The oracle sees no state of either.
 
 mod allowances;
 mod oracle;

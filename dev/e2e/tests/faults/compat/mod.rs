@@ -1,0 +1,15 @@
+//! This version beside released ones: mixed networks, upgrades and rollbacks. `scripts/released` builds the released daemons.
+
+mod checkpoints;
+mod collections;
+mod failover;
+mod fixtures;
+mod ha;
+mod identity;
+mod metered;
+mod mixed;
+mod patterns;
+mod queues;
+mod receipts;
+mod upgrades;
+mod versions;

@@ -1,0 +1,5 @@
+//! Crashes, failovers between instances, upgrades and rollbacks.
+
+mod compat;
+mod crash;
+mod ha;

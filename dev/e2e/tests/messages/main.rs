@@ -1,0 +1,4 @@
+//! Streams between real NATS servers.
+
+mod nats;
+mod streams;

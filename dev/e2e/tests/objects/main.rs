@@ -1,0 +1,5 @@
+//! Buckets, data sets and collections.
+
+mod buckets;
+mod collections;
+mod datasets;

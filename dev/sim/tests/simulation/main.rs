@@ -1,0 +1,4 @@
+//! Seeded runs of the simulation and of the failover model.
+
+mod failover;
+mod seeds;

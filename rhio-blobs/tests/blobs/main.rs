@@ -1,0 +1,12 @@
+//! Buckets and verified transfer, through the public API.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test fails by a panic"
+)]
+
+mod bucket;
+mod transfer;

@@ -1,0 +1,12 @@
+//! The model test of buckets, and the proof formats.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    clippy::indexing_slicing,
+    reason = "a test fails by a panic"
+)]
+
+mod buckets;
+mod proofs;
