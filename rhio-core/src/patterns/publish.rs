@@ -46,6 +46,25 @@ pub fn streams(cx: &Context, expansion: &mut Expansion) {
         report.check_excludes(selector);
         expansion.reports.push(report);
     }
+    warn_of_other_readers(cx, expansion);
+}
+
+/// Entries add readers, so an empty `allow` list does not close a stream that another entry publishes.
+fn warn_of_other_readers(cx: &Context, expansion: &mut Expansion) {
+    let published = &expansion.entries.publish.nats_subjects;
+    let has_readers = |name: &String| {
+        published.iter().any(|it| it.stream == *name && it.allow.as_ref().is_none_or(|allow| !allow.is_empty()))
+    };
+    let reports = expansion.reports.iter_mut().filter(|report| report.section == STREAMS);
+    for (entry, report) in cx.configured.publish.streams.iter().zip(reports) {
+        let is_closed = entry.allow.as_ref().is_some_and(Vec::is_empty);
+        if let Some(name) = report.matches.iter().map(|found| &found.source).find(|name| is_closed && has_readers(name))
+        {
+            report.warnings.push(format!(
+                "'allow' is empty, but another entry still publishes '{name}'; add it to that entry's 'exclude'"
+            ));
+        }
+    }
 }
 
 fn check(
