@@ -68,13 +68,18 @@ impl<'a> Demotion<'a> {
         Box::pin(async move {
             let _permit = self.batch.permit().await;
             let record = self.cx.consumers.record(&self.subscription.stream);
+            let mut unshared = Vec::new();
             match Box::pin(Destination::lock(self.cx, self.subscription, &record)).await {
-                Ok(mut destination) => drop(self.plan(&mut destination).map_err(failed)?),
+                Ok(mut destination) => {
+                    unshared = self.unshared(&destination);
+                    self.plan(&mut destination).map_err(failed)?;
+                }
                 Err(error) if matches!(error.downcast_ref(), Some(ConsumerError::NoStream(_))) => {
                     self.has_stream = false
                 }
                 Err(error) => return Err(failed(error)),
             }
+            self.require_at_peer(&unshared).await?;
             // The job judges a pattern's entries together.
             if self.report.consumers.is_empty()
                 && self.report.notes.is_empty()
@@ -86,6 +91,46 @@ impl<'a> Demotion<'a> {
             }
             Ok(())
         })
+    }
+
+    /// The selected consumers that have only ever run here, and that this site's publication leaves out although it
+    /// shares others.
+    fn unshared(&self, destination: &Destination<'_>) -> Vec<String> {
+        let Self { cx, subscription, only, .. } = *self;
+        let publications = cx.registry.publications_of(&subscription.stream);
+        if publications.iter().all(|it| it.consumers_for(&subscription.author).is_empty()) {
+            return Vec::new();
+        }
+        let ownership = &destination.ownership;
+        let is_unshared = |consumer: &&ConsumerSnapshot| {
+            let name = &consumer.name;
+            only.is_none_or(|only| only == name)
+                && !destination.shares(name)
+                && config::check_movable(&consumer.config).is_ok()
+                && ownership.role(name, consumer.is_standby) == Role::Active
+                && ownership.entries.get(name).is_none_or(|entry| !entry.is_promoted)
+        };
+        destination.consumers.values().filter(is_unshared).map(|consumer| consumer.name.clone()).collect()
+    }
+
+    /// The other site cannot take over from an unshared consumer, so pausing one would leave it without any.
+    async fn require_at_peer(&self, unshared: &[String]) -> Result<(), CommandError> {
+        if unshared.is_empty() {
+            return Ok(());
+        }
+        let Self { cx, subscription, batch, .. } = *self;
+        let Ok(peer) = batch.request(subscription, COMPARE_TIMEOUT, describe::fetch(cx, subscription, true)).await
+        else {
+            // Its note then says that the other site did not reply.
+            return Ok(());
+        };
+        match unshared.iter().find(|name| peer.streams.iter().all(|stream| stream.consumer(name).is_none())) {
+            Some(name) => Err(CommandError::conflict(format!(
+                "the other site cannot take over consumer '{name}', because this site does not publish it; add it to the \
+                 publication's 'consumers', or leave it out of the subscription's"
+            ))),
+            None => Ok(()),
+        }
     }
 
     pub fn pause(&mut self) -> BoxFuture<'_, Result<(), CommandError>> {

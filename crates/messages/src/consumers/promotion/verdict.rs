@@ -172,7 +172,7 @@ impl ConsumerCheck<'_> {
             )),
             _ if in_flight > 0 && !dry_run => wait(format!(
                 "has unacknowledged messages at the source ({in_flight}); let the application acknowledge them, or use \
-                 --force"
+                 --force; to have them redelivered, first cancel the move with 'rhio promote NAME' there"
             )),
             BacklogDifference { first_removed: Some(seq), replayed: count, .. } if self.outcome.reason.is_none() => {
                 wait(format!(
