@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::future::BoxFuture;
 use rhio_api::model::{Comparison as Outcome, Verification};
 use rhio_core::messages::verify::content::has_ttl;
-use rhio_core::readiness::contents::{Pair, Side};
+use rhio_core::readiness::contents::{Imbalance, Pair, Side};
 use rhio_core::readiness::settings::{Comparison, CopyAt, Coverage};
 use rhio_core::shell;
 use rhio_core::subject::Filter;
@@ -22,12 +22,15 @@ use tokio::time::{Instant, sleep};
 use super::description::{DescribedStream, Summary};
 use super::provenance::source_position;
 use super::summary::{self, origin_time};
+use super::verify::own_messages;
 use super::{Context, Subscription, describe, verify};
 
 /// How often the sizes are compared before a difference counts. Writes and expiries can be in flight.
 const ATTEMPTS: usize = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// While producers may run, this site's messages may take this long to reach the source.
+const IN_FLIGHT_NANOS: u64 = 10_000_000_000;
 /// A release before 0.6 sends no summary.
 const NO_SUMMARY: &str = "the author's release cannot summarize it; upgrade it";
 
@@ -81,41 +84,83 @@ pub fn compare_contents<'a>(
 ) -> BoxFuture<'a, Result<()>> {
     Box::pin(async move {
         let name = &subscription.stream;
-        let mut imbalance = None;
-        let mut is_proven = false;
-        for attempt in 1..=ATTEMPTS {
-            let source = summary_in(catch_up(cx, subscription).await?)?;
-            let local = Box::pin(summary::of_whole_stream(cx, name)).await?;
-            let pair = Pair {
-                source: side(&source)?,
-                local: side(&local)?,
-                copy_at: if subscription.create().is_some() { CopyAt::Here } else { CopyAt::Source },
-                is_store: name.starts_with("KV_") || name.starts_with("OBJ_"),
-            };
-            is_proven = match pair.expected_start() {
-                Some(seq) => origin_time(cx, name, seq).await? == pair.source.contents.first_time,
-                None => false,
-            };
-            let purged = if pair.has_expiring_surplus() { Box::pin(count_purged(cx, name, &pair)).await? } else { 0 };
-            imbalance = pair.imbalance(purged, now_nanos());
-            if imbalance.is_none() {
-                break;
-            }
-            // The sizes of a stream that is being written say nothing.
-            let later = summary_in(Box::pin(describe::fetch_summaries(cx, subscription)).await?.streams)?;
-            if later.contents != source.contents {
-                let may_pass = producers == Producers::MayRun || attempt < ATTEMPTS;
-                ensure!(may_pass, "the source of stream '{name}' still changes; stop the remaining producers");
-                imbalance = None;
-            } else if attempt < ATTEMPTS {
-                sleep(RETRY_DELAY).await;
-            }
-        }
-        if !is_proven {
+        let sizes = compare_sizes(cx, subscription, producers).await?;
+        let mut imbalance = sizes.imbalance;
+        if !sizes.do_ends_prove {
             let _scan = scans.lock().await;
             require_equal(&verify::run(cx, subscription, false, Empty::IsEqual, progress).await)?;
+            let pair = pair(subscription, &sizes.source, &sizes.local)?;
+            let stored_before = match producers {
+                Producers::MayRun => now_nanos().saturating_sub(IN_FLIGHT_NANOS),
+                Producers::MustBeStopped => u64::MAX,
+            };
+            let trimmed = Box::pin(own_messages::check(cx, subscription, &pair, stored_before)).await?;
+            if trimmed > 0 && sizes.is_settled {
+                imbalance = pair.hidden_deficit(trimmed, now_nanos()).or(imbalance);
+            }
         }
         imbalance.map_or(Ok(()), |imbalance| bail!("the messages of stream '{name}' differ: {imbalance}"))
+    })
+}
+
+/// The last of up to [`ATTEMPTS`] comparisons of a stream's size with its source's.
+struct Sizes {
+    source: Summary,
+    local: Summary,
+    imbalance: Option<Imbalance>,
+    /// The source was not seen to change meanwhile.
+    is_settled: bool,
+    /// The streams' first and last messages show that all between them are here.
+    do_ends_prove: bool,
+}
+
+async fn compare_sizes(cx: &Context, subscription: &Subscription, producers: Producers) -> Result<Sizes> {
+    let mut sizes = measure(cx, subscription).await?;
+    for _ in 1..ATTEMPTS {
+        if sizes.imbalance.is_none() {
+            break;
+        }
+        if sizes.is_settled {
+            sleep(RETRY_DELAY).await;
+        }
+        sizes = measure(cx, subscription).await?;
+    }
+    if !sizes.is_settled {
+        let name = &subscription.stream;
+        ensure!(
+            producers == Producers::MayRun,
+            "the source of stream '{name}' still changes; stop the remaining producers"
+        );
+        // The sizes of a stream that is being written say nothing.
+        sizes.imbalance = None;
+    }
+    Ok(sizes)
+}
+
+async fn measure(cx: &Context, subscription: &Subscription) -> Result<Sizes> {
+    let name = &subscription.stream;
+    let source = summary_in(catch_up(cx, subscription).await?)?;
+    let local = Box::pin(summary::of_whole_stream(cx, name)).await?;
+    let pair = pair(subscription, &source, &local)?;
+    let do_ends_prove = match pair.expected_start() {
+        Some(seq) => origin_time(cx, name, seq).await? == pair.source.contents.first_time,
+        None => false,
+    };
+    let purged = if pair.has_expiring_surplus() { Box::pin(count_purged(cx, name, &pair)).await? } else { 0 };
+    let imbalance = pair.imbalance(purged, now_nanos());
+    let is_settled = imbalance.is_none()
+        || summary_in(Box::pin(describe::fetch_summaries(cx, subscription)).await?.streams)?.contents
+            == source.contents;
+    Ok(Sizes { source, local, imbalance, is_settled, do_ends_prove })
+}
+
+fn pair<'a>(subscription: &Subscription, source: &'a Summary, local: &'a Summary) -> Result<Pair<'a>> {
+    let name = &subscription.stream;
+    Ok(Pair {
+        source: side(source)?,
+        local: side(local)?,
+        copy_at: if subscription.create().is_some() { CopyAt::Here } else { CopyAt::Source },
+        is_store: name.starts_with("KV_") || name.starts_with("OBJ_"),
     })
 }
 

@@ -36,10 +36,19 @@ pub enum Imbalance {
     )]
     Deficit(u64),
     #[error(
-        "this site holds {surplus} that the source has purged or deleted; remove them here too, as with \
+        "this site holds {surplus} that the source has purged; remove them here too, as with \
          `nats stream purge --keep {keep}`, or add the stream to 'exclude'"
     )]
     Surplus { surplus: u64, keep: u64 },
+}
+
+/// What the source's retention implies for a message that this site has published.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnMessage {
+    MustBeAtSource,
+    /// It is older than all that the source holds, so the sizes decide.
+    Trimmed,
+    MayHaveExpired,
 }
 
 pub struct Side<'a> {
@@ -93,6 +102,26 @@ impl Pair<'_> {
         }
         let surplus = if self.has_expiring_surplus() { purged } else { self.surplus() };
         (surplus > 0).then_some(Imbalance::Surplus { surplus, keep: source.contents.messages })
+    }
+
+    /// The messages that this site lacks although the sizes agree, because it has `trimmed` others that the source lacks.
+    pub fn hidden_deficit(&self, trimmed: u64, now: u64) -> Option<Imbalance> {
+        let contents =
+            Contents { messages: self.local.contents.messages.saturating_sub(trimmed), ..self.local.contents };
+        let source = Side { contents: self.source.contents, settings: self.source.settings };
+        let rest = Pair { source, local: Side { contents, settings: self.local.settings }, ..*self };
+        rest.imbalance(0, now).filter(|imbalance| matches!(imbalance, Imbalance::Deficit(_)))
+    }
+
+    /// For a message with this origin time. A store's oldest key is a key like any other.
+    pub fn own_message(&self, time: u64, now: u64) -> OwnMessage {
+        if self.has_expired(time, now) {
+            OwnMessage::MayHaveExpired
+        } else if self.precedes_source(time) && (!self.is_store || self.source.is_full()) {
+            OwnMessage::Trimmed
+        } else {
+            OwnMessage::MustBeAtSource
+        }
     }
 
     pub fn has_expiring_surplus(&self) -> bool {
@@ -179,6 +208,25 @@ mod tests {
             };
             assert_eq!(found.map(|pair| pair.imbalance(purged(&pair), NOW)), expected, "{settings:?}");
         }
+    }
+
+    #[test]
+    fn a_trimmed_message_does_not_make_up_for_a_missing_one() {
+        let settings = StreamSettings::default();
+        let equal = pair(since(60), since(60), &settings);
+        assert_eq!(equal.hidden_deficit(0, NOW), None);
+        assert_eq!(equal.hidden_deficit(1, NOW), Some(Imbalance::Deficit(1)));
+        assert_eq!(pair(since(60), since(50), &settings).hidden_deficit(10, NOW), None);
+    }
+
+    #[test]
+    fn only_retention_excuses_an_own_key() {
+        let settings = limited("max_age", 60 * SECOND);
+        let stream = pair(since(60), since(30), &settings);
+        assert_eq!(stream.own_message(50 * SECOND, NOW), OwnMessage::Trimmed);
+        let store = Pair { is_store: true, ..stream };
+        assert_eq!(store.own_message(50 * SECOND, NOW), OwnMessage::MustBeAtSource);
+        assert_eq!(store.own_message(30 * SECOND, NOW), OwnMessage::MayHaveExpired);
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod comparison;
 mod covered;
 mod destination_pass;
 mod keys;
+pub(crate) mod own_messages;
 mod pruning;
 pub mod server;
 mod source;

@@ -126,6 +126,9 @@ impl Checker<'_> {
         // An application's overwrite may keep rhio's metadata, but its ETag then differs from the recorded one.
         let is_published =
             cx.registry.publishes(bucket.name(), &local) && (!is_own || object.is_as_written == Some(false));
+        if is_published && !cx.registry.subscriptions().iter().any(|other| is_copy_of(other)) {
+            return Ok(Finding::Original);
+        }
         if is_published || cx.registry.subscriptions().iter().any(belongs_to) {
             return Ok(Finding::OutOfScope);
         }

@@ -22,8 +22,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const PAGE_TIMEOUT: Duration = Duration::from_secs(300);
 const SEE_STATUS: &str = "run 'rhio status' on the author";
 
-/// Succeeds once the author's catalog has every change that was made before the call.
-pub async fn await_published(cx: &Context, subscription: &BucketSubscription, progress: &Progress) -> Result<()> {
+/// Succeeds once the author's catalog has every change that was made before the call. Returns the number of
+/// replicas in its bucket, if it reports that.
+pub async fn await_published(
+    cx: &Context,
+    subscription: &BucketSubscription,
+    progress: &Progress,
+) -> Result<Option<u64>> {
     let mut request = ListingRequest { bucket: subscription.remote.clone(), ticket: None };
     let mut delays = POLL_BACKOFF.start();
     let mut previous = None;
@@ -48,13 +53,13 @@ pub async fn await_published(cx: &Context, subscription: &BucketSubscription, pr
                 continue;
             }
         };
-        let ListingResponse { ticket, state } =
+        let ListingResponse { ticket, state, replicas } =
             serde_json::from_slice(&response).context("the author's response about its listing is invalid")?;
         request.ticket = Some(ticket);
         responded_at = Instant::now();
         let has_advanced = previous.replace(state) != Some(state);
         match state {
-            ListingState::Published { skipped: 0 } => return Ok(()),
+            ListingState::Published { skipped: 0 } => return Ok(replicas),
             ListingState::Published { skipped } => {
                 bail!("files that the author cannot publish: {skipped}; {SEE_STATUS}")
             }

@@ -22,6 +22,7 @@ use rhio_blobs::bucket::Listed;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::{Expectation, Outstanding, TransferPlan};
 use rhio_core::objects::writer::bucket::is_folder_marker;
+use rhio_core::readiness::buckets::Unlisted;
 use rhio_core::wire::{Interest, LogState};
 use rhio_replication::client::log_watch::LogWatch;
 use rhio_replication::runtime::progress::Progress;
@@ -56,14 +57,33 @@ pub fn run<'a>(
     progress: &'a Progress,
 ) -> BoxFuture<'a, Verification> {
     Box::pin(async move {
-        let name = subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned());
-        let mut report = Report::new(Verification::new(name, deep), subscription.keys.local_prefix.clone());
-        if let Err(error) = Box::pin(compare(cx, subscription, &mut report, progress)).await {
-            report.abort(&error);
-        }
+        let report = examine(cx, subscription, deep, progress).await;
         let is_part = empty == Empty::IsEqualIfWhole && !subscription.keys.prefix.is_empty();
         report.finish(subscription.control.is_paused(), if is_part { Empty::Fails } else { empty })
     })
+}
+
+/// Like [`run`], and also returns the objects that `rhio verify` excuses but a move would bring back.
+pub fn for_move<'a>(
+    cx: &'a Context,
+    subscription: &'a BucketSubscription,
+    progress: &'a Progress,
+) -> BoxFuture<'a, (Verification, Unlisted)> {
+    Box::pin(async move {
+        let deep = false;
+        let report = examine(cx, subscription, deep, progress).await;
+        let unlisted = report.unlisted.clone();
+        (report.finish(subscription.control.is_paused(), Empty::IsEqual), unlisted)
+    })
+}
+
+async fn examine(cx: &Context, subscription: &BucketSubscription, deep: bool, progress: &Progress) -> Report {
+    let name = subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned());
+    let mut report = Report::new(Verification::new(name, deep), subscription.keys.local_prefix.clone());
+    if let Err(error) = Box::pin(compare(cx, subscription, &mut report, progress)).await {
+        report.abort(&error);
+    }
+    report
 }
 
 async fn compare(
@@ -73,8 +93,9 @@ async fn compare(
     progress: &Progress,
 ) -> Result<()> {
     ensure!(subscription.has_bucket(), "the subscription has no 'local_bucket'");
-    if let Err(error) = listing::await_published(cx, subscription, progress).await {
-        report.inconclusive(format!("{error:#}"));
+    match listing::await_published(cx, subscription, progress).await {
+        Ok(replicas) => report.unlisted.replicas_at_source = replicas,
+        Err(error) => report.inconclusive(format!("{error:#}")),
     }
     progress.phase("waiting for the catalog", None);
     match await_catalog(cx, subscription).await {

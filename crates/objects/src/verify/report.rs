@@ -3,6 +3,7 @@
 use anyhow::{Result, bail};
 use rhio_api::model::{Difference, DifferenceKind, Verification};
 use rhio_core::object::ObjectKey;
+use rhio_core::readiness::buckets::Unlisted;
 use rhio_replication::verify::Empty;
 
 /// After this many failed checks, the bucket is taken to be unavailable.
@@ -18,6 +19,8 @@ pub enum Finding {
     Behind,
     /// The subscription is not responsible for the object.
     OutOfScope,
+    /// This node has written the object and publishes it.
+    Original,
     /// A copy that `deletes: keep` retains.
     Kept,
     /// The author, the node that publishes the bucket, cannot read the object.
@@ -29,17 +32,18 @@ pub struct Report {
     pub verification: Verification,
     /// The author has confirmed that its catalog lacks no change.
     pub is_catalog_current: bool,
+    pub unlisted: Unlisted,
     local_prefix: String,
     /// The first reason why the copy cannot be called equal.
     unknown: Option<String>,
     behind: u64,
-    kept: u64,
     errors: u64,
 }
 
 impl Report {
     pub fn new(verification: Verification, local_prefix: String) -> Self {
-        Self { verification, is_catalog_current: false, local_prefix, unknown: None, behind: 0, kept: 0, errors: 0 }
+        let unlisted = Unlisted::default();
+        Self { verification, is_catalog_current: false, unlisted, local_prefix, unknown: None, behind: 0, errors: 0 }
     }
 
     pub fn inconclusive(&mut self, reason: String) {
@@ -58,7 +62,11 @@ impl Report {
             Ok(Finding::InFlight) => self.verification.in_flight += 1,
             Ok(Finding::Behind) => self.behind += 1,
             Ok(Finding::OutOfScope) => self.verification.excused += 1,
-            Ok(Finding::Kept) => self.kept += 1,
+            Ok(Finding::Original) => {
+                self.verification.excused += 1;
+                self.unlisted.originals += 1;
+            }
+            Ok(Finding::Kept) => self.unlisted.add_kept(format!("{}{key}", self.local_prefix)),
             Ok(Finding::Unreadable) => self.inconclusive(format!("the author cannot read '{key}'")),
             Ok(Finding::AbsentOnBothSides) => {}
             Err(error) => {
@@ -93,7 +101,7 @@ impl Report {
             Empty::IsEqual => true,
         };
         let behind = self.behind;
-        let kept = self.kept;
+        let kept = self.unlisted.kept;
         self.verification.in_flight += behind;
         self.verification.excused += kept;
         if is_paused && self.verification.in_flight > 0 {

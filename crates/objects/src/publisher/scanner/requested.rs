@@ -36,7 +36,9 @@ impl Scanner {
         let ticket = ticket.filter(|ticket| ticket.scan == latest.scan && (1..=latest.number).contains(&ticket.number));
         let ticket = ticket.unwrap_or_else(|| self.issue_ticket());
         let state = self.listing_state(ticket);
-        ListingResponse { ticket, state }
+        let is_published = matches!(state, ListingState::Published { .. });
+        let replicas = is_published.then(|| self.publication.inventory().foreign_count() as u64);
+        ListingResponse { ticket, state, replicas }
     }
 
     fn issue_ticket(&mut self) -> Ticket {

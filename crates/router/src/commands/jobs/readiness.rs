@@ -5,7 +5,6 @@ use futures_util::{StreamExt, stream};
 use rhio_core::settings::router::Fetch;
 use rhio_messages::readiness::{Producers, catch_up, compare_contents, compare_settings, require_equal};
 use rhio_replication::runtime::progress::Progress;
-use rhio_replication::verify::Empty;
 use tokio::sync::Mutex;
 
 use super::scope::Scope;
@@ -60,9 +59,10 @@ impl Checker<'_> {
             Target::Bucket(entry) if !entry.has_bucket() || entry.fetch != Fetch::All => return Ok(()),
             Target::Bucket(entry) => {
                 let _scan = self.scans.lock().await;
-                let comparing =
-                    rhio_objects::verify::run(&self.contexts.objects, entry, false, Empty::IsEqual, self.progress);
-                require_equal(&comparing.await)?;
+                let (found, unlisted) =
+                    rhio_objects::verify::for_move(&self.contexts.objects, entry, self.progress).await;
+                require_equal(&found)?;
+                unlisted.check()?;
                 bucket_scope(entry)
             }
         };

@@ -3,7 +3,7 @@
 use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::{kv, object_store};
 use common::admin::{api, info};
-use common::buckets::{put, wait_for_object};
+use common::buckets::{delete, put, wait_for_object};
 use common::entries::{configure, finding, findings, wait_for_match, wait_for_pattern};
 use common::{SOON, delete_stream, finish, publish, start, update_stream};
 use serde_json::{Value, json};
@@ -357,6 +357,75 @@ async fn a_move_needs_the_buckets() {
     expect(&b, "demote --all", 0, "demoted").await;
     expect(&a, "promote --all", 1, "buckets:files: ").await;
     finish(a, b).await;
+}
+
+#[tokio::test]
+async fn deleted_objects_do_not_return_with_a_move_or_the_move_back() {
+    let (mut a, mut b) = sites_with_buckets(&[]).await;
+    for key in ["early", "late"] {
+        put(&a, "files", key, key).await;
+    }
+    start_ready(&mut a, &mut b).await;
+    wait_for_object(&b, "files", "early", b"early").await;
+    delete(&a, "files", "early").await;
+    expect_gaps(&b, DRY_RUN, &[("has deleted", "'early'")]).await;
+    delete(&b, "files", "early").await;
+    move_site(&a, &b).await;
+    expect_soon(&a, DRY_RUN, 0, "would promote").await;
+
+    delete(&b, "files", "late").await;
+    expect_gaps(&a, DRY_RUN, &[("buckets:files", "lacks objects that this site wrote (1)")]).await;
+    expect(&b, "verify buckets:files", 1, "late").await;
+    delete(&a, "files", "late").await;
+    move_site(&b, &a).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn deleted_messages_and_keys_do_not_return_with_the_move_back() {
+    let (mut a, mut b) = sites().await;
+    api(&a.client().await, "STREAM.CREATE.D", json!({ "name": "D", "subjects": ["d"] })).await;
+    let store =
+        context(&a).await.create_key_value(kv::Config { bucket: "k".into(), ..Default::default() }).await.unwrap();
+    for key in ["1", "2", "3", "4"] {
+        publish(&a, "d", &[], key).await;
+        store.put(key, "value".into()).await.unwrap();
+    }
+    start_ready(&mut a, &mut b).await;
+    move_site(&a, &b).await;
+    api(&b.client().await, "STREAM.MSG.DELETE.D", json!({ "seq": 3 })).await;
+    api(&b.client().await, "STREAM.PURGE.KV_k", json!({ "filter": "$KV.k.1" })).await;
+    expect(&b, "demote --all", 0, "demoted").await;
+    expect_gaps(&a, "promote --all", &[("all:D", "rmm D 3"), ("all:KV_k", "no longer has '$KV.k.1'")]).await;
+
+    api(&a.client().await, "STREAM.MSG.DELETE.D", json!({ "seq": 3 })).await;
+    api(&a.client().await, "STREAM.PURGE.KV_k", json!({ "filter": "$KV.k.1" })).await;
+    expect(&a, "promote --all", 0, "promoted").await;
+    assert_eq!(common::texts(&common::records(&a, "D").await), ["1", "2", "4"]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_consumer_that_the_publication_leaves_out_is_not_paused() {
+    let (mut a, mut b) = sites().await;
+    let mut entries = sections(&b, &[]);
+    entries["publish"]["streams"][0]["consumers"] = json!(["app"]);
+    configure(&mut a, &[&b], &entries);
+    let config = pull::Config { durable_name: Some("audit".into()), ..Default::default() };
+    context(&a).await.create_consumer_on_stream(config, "S0").await.unwrap();
+    start_ready(&mut a, &mut b).await;
+    wait_for_match(&a, SUBSCRIBE, "S0", Some("matched")).await;
+    expect(&a, "demote --all", 1, "cannot take over consumer 'audit'").await;
+    assert!(!is_paused(&a).await);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn an_empty_allow_list_that_another_entry_overrides_is_reported() {
+    let (mut a, b) = sites().await;
+    let entries = json!([{ "match": "S0", "allow": [] }, { "match": "*", "allow": [b.rhio.name()] }]);
+    configure(&mut a, &[&b], &json!({ "publish": { "streams": entries } }));
+    finding(&findings(&a).await, "publish_pattern", "warn", "another entry still publishes 'S0'");
 }
 
 #[tokio::test]
