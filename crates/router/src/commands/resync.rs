@@ -43,7 +43,7 @@ pub async fn run(router: &Router, name: &str) -> Result<String, CommandError> {
     }
     // If a timeout cancelled it, a repeated command would never reach the last subscriptions on a busy node.
     let (sender, reply) = oneshot::channel();
-    router.tasks.spawn_cancellable(async move {
+    router.tasks.spawn_cancellable("resync", async move {
         if let Err(Err(CommandError { reason, .. })) = sender.send(running.await) {
             warn!(
                 code = "resync_incomplete",

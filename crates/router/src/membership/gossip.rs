@@ -52,30 +52,30 @@ pub fn start(
         introducer: settings.gossip.then(introducer),
     };
     let gossip = Arc::new(Gossip::new(links.clone(), own_addresses, topics.clone()));
-    tasks.spawn(|stop| Arc::clone(&gossip).run(stop));
+    tasks.spawn_with_stop("gossip", |stop| Arc::clone(&gossip).run(stop));
     if let Some(discovery) = topics.discovery {
         let gate = gate.clone();
         let state = Arc::clone(state);
         let persisted = Arc::clone(&discovery);
-        tasks.spawn_cancellable(async move {
+        tasks.spawn_cancellable("peer-record-store", async move {
             // The task drops the stored addresses of unknown nodes, so the peers that joined by invite must be loaded
             // first. With `None`, a failure to load them is not shown in any entry's status.
             gate.loaded(None).await;
             peer_records::persist(&state, &persisted).await;
         });
-        tasks.spawn(|stop| async move { discovery.run(stop).await });
+        tasks.spawn_with_stop("discovery", |stop| async move { discovery.run(stop).await });
     }
     if let Some(advertiser) = topics.advertiser {
-        tasks.spawn(|stop| async move { advertiser.run(stop).await });
+        tasks.spawn_with_stop("advertiser", |stop| async move { advertiser.run(stop).await });
     }
     if let Some(introducer) = topics.introducer {
-        tasks.spawn(|stop| async move { introducer.run(stop).await });
+        tasks.spawn_with_stop("introducer", |stop| async move { introducer.run(stop).await });
     }
     if settings.mdns {
         let me = key.verifying_key().into();
         let network_id = settings.network_id.clone();
         let links = links.clone();
-        tasks.spawn(|stop| async move { mdns::run(me, &network_id, links, stop).await });
+        tasks.spawn_with_stop("mdns", |stop| async move { mdns::run(me, &network_id, links, stop).await });
     }
     gossip
 }

@@ -92,7 +92,7 @@ impl Router {
             with_attributes: false,
         };
         let router = Arc::clone(self);
-        self.tasks.spawn_cancellable(async move {
+        self.tasks.spawn_cancellable("readahead", async move {
             let listed = router.list_bucket(query).await;
             drop(permit);
             match listed {

@@ -191,7 +191,7 @@ impl Router {
         let target = target.clone();
         let budget = Arc::clone(&self.waits.objects);
         let running = Arc::clone(&self.waits.running);
-        self.tasks.spawn_cancellable(async move {
+        self.tasks.spawn_cancellable("wait", async move {
             tokio::select! {
                 () = run(&cx, &target, &budget, &sender) => {}
                 () = abandoned(&sender) => {}

@@ -46,7 +46,7 @@ pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, expansion: &Arc<
     contexts.objects.store.set_backups(backups.collect());
     reconcile_objects(&contexts.objects, tasks, gate, desired);
     withdraw_receipts(contexts);
-    tasks.spawn_cancellable(revoke_grants(contexts.clone(), Arc::clone(expansion)));
+    tasks.spawn_cancellable("grant-revocation", revoke_grants(contexts.clone(), Arc::clone(expansion)));
 }
 
 fn directory(desired: &DesiredEntries, settings: &Settings, me: PublicKey) -> Directory {
@@ -80,14 +80,14 @@ fn spawn_publisher(
     issuer: BoxedTask,
 ) {
     let gate = gate.clone();
-    let tracker = tasks.tracker.clone();
+    let spawner = tasks.clone();
     let status = publication.status().clone();
     let stop = publication.stop().clone();
-    tasks.tracker.spawn(stop.run_until_cancelled_owned(async move {
+    tasks.spawn_until("publisher-start", stop, async move {
         gate.loaded(Some(&status)).await;
-        tracker.spawn(worker);
-        tracker.spawn(issuer);
-    }));
+        spawner.spawn("publisher", worker);
+        spawner.spawn("grant-issuer", issuer);
+    });
 }
 
 /// Adds the author's name to a subscription's log events.
@@ -166,10 +166,16 @@ fn reconcile_messages(
             let subscription = Arc::new(Subscription::new(entry, scope.clone(), author, tasks.stop.child_token()));
             subscription.status.set_collection(desired.repaired_streams.contains(&entry.stream));
             record_author_name(&subscription.status, desired, author);
-            tasks.tracker.spawn(rhio_messages::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
-            tasks.tracker.spawn(rhio_messages::receipts::statements::run(Arc::clone(cx), Arc::clone(&subscription)));
+            tasks.spawn(
+                "stream-subscriber",
+                rhio_messages::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)),
+            );
+            tasks.spawn(
+                "stream-receipts",
+                rhio_messages::receipts::statements::run(Arc::clone(cx), Arc::clone(&subscription)),
+            );
             let unmatched = rhio_messages::subscriber::unmatched::run(Arc::clone(cx), Arc::clone(&subscription));
-            tasks.tracker.spawn(subscription.stop.clone().run_until_cancelled_owned(unmatched));
+            tasks.spawn_until("unmatched-subject", subscription.stop.clone(), unmatched);
             Some(subscription)
         },
     ));
@@ -205,7 +211,7 @@ fn reconcile_objects(
             (publication.filter, publication.commit_markers) = (entry.filter.clone(), entry.commit_markers.clone());
             update(&publication, entry);
             let publication = Arc::new(publication);
-            tasks.tracker.spawn(cx.registry.counts.follow(Arc::clone(&publication)));
+            tasks.spawn("inventory-counts", cx.registry.counts.follow(Arc::clone(&publication)));
             let worker = rhio_objects::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication), requests);
             let issuer = rhio_objects::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
             spawn_publisher(tasks, gate, &*publication, worker, issuer);
@@ -233,8 +239,11 @@ fn reconcile_objects(
             let subscription =
                 Arc::new(BucketSubscription::new(entry, bucket, author, cx.me, tasks.stop.child_token()));
             update(&subscription, entry);
-            tasks.tracker.spawn(rhio_objects::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)));
-            tasks.tracker.spawn(rhio_objects::receipts::statements::run(cx, Arc::clone(&subscription)));
+            tasks.spawn(
+                "bucket-subscriber",
+                rhio_objects::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)),
+            );
+            tasks.spawn("bucket-receipts", rhio_objects::receipts::statements::run(cx, Arc::clone(&subscription)));
             Some(subscription)
         },
     ));

@@ -54,10 +54,9 @@ const MAX_STREAMS_PER_PEER: usize = 6144;
 
 /// Serves each incoming stream in a task of its own, until stopped.
 pub fn run(cx: Contexts, services: PeerRequests, mut incoming: mpsc::Receiver<Incoming>, tasks: Tasks) -> BoxedTask {
-    let Tasks { stop, tracker } = tasks;
     Box::pin(async move {
         let quotas = Quotas::new(MAX_STREAMS, MAX_STREAMS_PER_PEER);
-        while let Some(Some(opened)) = stop.run_until_cancelled(incoming.recv()).await {
+        while let Some(Some(opened)) = tasks.stop.run_until_cancelled(incoming.recv()).await {
             // The stream is refused, because waiting for a permit would block all peers.
             let Some(permit) = quotas.try_acquire(opened.peer) else {
                 refuse(&cx, opened);
@@ -65,8 +64,7 @@ pub fn run(cx: Contexts, services: PeerRequests, mut incoming: mpsc::Receiver<In
             };
             let cx = cx.clone();
             let services = services.clone();
-            let stop = stop.clone();
-            tracker.spawn(async move {
+            tasks.spawn_with_stop("peer-stream", |stop| async move {
                 tokio::select! {
                     () = stop.cancelled() => {}
                     () = serve_stream(&cx, &services, opened) => {}

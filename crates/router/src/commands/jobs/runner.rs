@@ -61,7 +61,7 @@ pub async fn start(router: &Router, name: &str, kind: JobKind, wait: Duration) -
         Admission::Joined(id) => return jobs.poll(&id, wait).await,
     };
     let id = entry.id.clone();
-    tasks.spawn(|stop| {
+    tasks.spawn_with_stop("job", |stop| {
         let runner = Runner {
             contexts: contexts.clone(),
             reconciler: Arc::clone(reconciler),
