@@ -18,7 +18,7 @@ use rhio_core::wire::MAX_LOGS;
 use rhio_nats::consumers::{self, ConsumerSnapshot};
 use rhio_nats::provision;
 use rhio_net::protocol::service::DESCRIBE;
-use rhio_replication::services;
+use rhio_replication::services::{self, CallError, Codec, Json, Route, Service};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -38,6 +38,24 @@ const SERVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a request waits for publications to start, and to sign what their streams hold.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(10);
+
+struct Describe;
+
+impl Service for Describe {
+    const NAME: &'static str = DESCRIBE;
+    type Request = Request;
+    type Response = Response;
+    type Codec = Json;
+
+    fn reject(error: anyhow::Error) -> Option<Response> {
+        Some(Response::Failed(error.to_string()))
+    }
+
+    fn decode_request(body: Bytes) -> anyhow::Result<Request> {
+        ensure!(body.len() <= MAX_REQUEST_BYTES, "the request is too large");
+        Json::decode(body).context("the request is malformed")
+    }
+}
 
 #[derive(Serialize, Deserialize)]
 struct Request {
@@ -99,12 +117,7 @@ async fn send(cx: &Context, subscription: &Subscription, request: Request) -> Re
         Diagnostic::new(code, format!("author {} did not describe '{filter}': {why}", author.short()))
     };
     let patterns = ConsumerPatterns(request.consumers.clone());
-    let request =
-        serde_json::to_vec(&request).map_err(|error| failed(ErrorCode::SourceUnavailable, &error.to_string()))?;
-    let body = services::request(&cx.replication, author, DESCRIBE, &request)
-        .await
-        .map_err(|error| services::diagnose(&cx.replication, author, DESCRIBE, &error))?;
-    match serde_json::from_slice(&body) {
+    match Describe::call(&cx.replication, author, &request).await {
         Ok(Response::Described(mut description)) if description.is_valid() => {
             description.streams.retain(|stream| subscription.reads(&stream.name));
             if description.streams.is_empty() {
@@ -121,7 +134,8 @@ async fn send(cx: &Context, subscription: &Subscription, request: Request) -> Re
             let reason: String = reason.chars().filter(|c| !c.is_control()).take(MAX_REASON).collect();
             Err(failed(ErrorCode::SourceUnavailable, &reason))
         }
-        Ok(Response::Described(_)) | Err(_) => {
+        Err(CallError::NoResponse(error)) => Err(services::diagnose(&cx.replication, author, DESCRIBE, &error)),
+        Ok(Response::Described(_)) | Err(CallError::Malformed(_)) => {
             Err(failed(ErrorCode::Violation, "its response is invalid or too large"))
         }
     }
@@ -149,16 +163,17 @@ pub async fn wait_until_applied(subscription: &Subscription, description: &Descr
     true
 }
 
-pub fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> BoxFuture<'_, Option<Bytes>> {
-    Box::pin(async move {
-        let response = match timeout(SERVE_TIMEOUT, Box::pin(respond(cx, peer, &body))).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(error)) => Response::Failed(error.to_string()),
-            Err(_) => {
-                Response::Failed("its JetStream requests timed out; check its NATS server and permissions".to_owned())
-            }
-        };
-        serde_json::to_vec(&response).ok().map(Bytes::from)
+pub fn route(cx: Arc<Context>) -> Route {
+    Describe::route(cx, serve)
+}
+
+async fn serve(cx: Arc<Context>, peer: PublicKey, request: Request) -> Option<Response> {
+    Some(match timeout(SERVE_TIMEOUT, Box::pin(respond(&cx, peer, request))).await {
+        Ok(Ok(response)) => response,
+        Ok(Err(error)) => Response::Failed(error.to_string()),
+        Err(_) => {
+            Response::Failed("its JetStream requests timed out; check its NATS server and permissions".to_owned())
+        }
     })
 }
 
@@ -179,10 +194,8 @@ impl Query {
         self.with_ephemeral && (named.matches(&consumer.name) || consumer.outlives_client())
     }
 
-    fn parse(peer: PublicKey, body: &[u8]) -> anyhow::Result<Self> {
-        ensure!(body.len() <= MAX_REQUEST_BYTES, "the request is too large");
-        let Request { filter, stream, consumers, with_ephemeral, with_summary } =
-            serde_json::from_slice(body).context("the request is malformed")?;
+    fn parse(peer: PublicKey, request: Request) -> anyhow::Result<Self> {
+        let Request { filter, stream, consumers, with_ephemeral, with_summary } = request;
         let is_valid =
             consumers.len() <= ConsumerPatterns::MAX && consumers.iter().all(|it| ConsumerPatterns::is_valid(it));
         ensure!(is_valid, "the consumer patterns are invalid");
@@ -200,8 +213,8 @@ impl Query {
     }
 }
 
-async fn respond(cx: &Context, peer: PublicKey, body: &[u8]) -> anyhow::Result<Response> {
-    let query = Query::parse(peer, body)?;
+async fn respond(cx: &Context, peer: PublicKey, request: Request) -> anyhow::Result<Response> {
+    let query = Query::parse(peer, request)?;
     let Offers { admitted, refused, undecided, .. } =
         offers::published(cx, &query.filter, query.stream.as_deref(), &peer).await;
     if let Some(stream) = undecided {

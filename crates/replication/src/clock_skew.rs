@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use rhio_core::id::PublicKey;
 use rhio_net::connection::Connection;
@@ -19,7 +20,7 @@ use tracing::{debug, warn};
 
 use super::context::Context;
 use super::peer_clocks::{Offset, PeerClock};
-use super::services;
+use super::services::{CallError, Codec, Route, Service};
 use crate::runtime::clock::{MAX_SKEW, StepDetector, compared_micros, describe_span};
 use crate::runtime::supervisor::BoxedTask;
 use crate::runtime::supervisor::backoff;
@@ -34,6 +35,43 @@ const REFRESH_BYTES: u64 = 128 << 10;
 const MAX_RETRIES: u32 = 4;
 /// The body of a request whose sender's clock has stepped.
 const STEPPED: &[u8] = &[1];
+
+struct Clock;
+
+impl Service for Clock {
+    const NAME: &'static str = CLOCK;
+    type Request = Request;
+    type Response = Micros;
+    type Codec = Self;
+}
+
+struct Request {
+    /// Whether the sender's clock has stepped since its last measurement.
+    has_stepped: bool,
+}
+
+/// A wall clock's time since the Unix epoch.
+struct Micros(u64);
+
+impl Codec<Request> for Clock {
+    fn encode(request: &Request) -> Result<Bytes> {
+        Ok(Bytes::from_static(if request.has_stepped { STEPPED } else { &[] }))
+    }
+
+    fn decode(body: Bytes) -> Result<Request> {
+        Ok(Request { has_stepped: body.starts_with(STEPPED) })
+    }
+}
+
+impl Codec<Micros> for Clock {
+    fn encode(time: &Micros) -> Result<Bytes> {
+        Ok(Bytes::copy_from_slice(&time.0.to_be_bytes()))
+    }
+
+    fn decode(body: Bytes) -> Result<Micros> {
+        Ok(Micros(u64::from_be_bytes(*body.first_chunk().context("the time is truncated")?)))
+    }
+}
 
 /// Monitors all connections: a peer that this node does not know may know this node, and must learn of its steps.
 pub fn run(cx: Arc<Context>) -> BoxedTask {
@@ -73,12 +111,15 @@ pub fn run(cx: Arc<Context>) -> BoxedTask {
     })
 }
 
-/// Responds to a peer's request with this node's clock.
-pub fn serve(cx: &Context, peer: PublicKey, body: &[u8]) -> Bytes {
-    if body.starts_with(STEPPED) {
+pub fn route(cx: Arc<Context>) -> Route {
+    Clock::route(cx, serve)
+}
+
+async fn serve(cx: Arc<Context>, peer: PublicKey, request: Request) -> Option<Micros> {
+    if request.has_stepped {
         cx.clocks.on_remote_step(peer);
     }
-    Bytes::copy_from_slice(&compared_micros().to_be_bytes())
+    Some(Micros(compared_micros()))
 }
 
 async fn monitor(cx: Arc<Context>, clock: Arc<PeerClock>, connection: Connection) {
@@ -94,7 +135,7 @@ async fn monitor(cx: Arc<Context>, clock: Arc<PeerClock>, connection: Connection
     let mut retries = 0;
     let mut delays = backoff();
     loop {
-        let measured = measure(clock.peer, &connection, must_report_step).await;
+        let measured = measure(clock.peer, &connection, Request { has_stepped: must_report_step }).await;
         if let Some(newer) = measured {
             let older = clock.offset.lock().filter(|_| !is_outdated);
             let offset = older.map_or(newer, |older| older.updated(newer));
@@ -126,12 +167,17 @@ async fn monitor(cx: Arc<Context>, clock: Arc<PeerClock>, connection: Connection
     }
 }
 
-async fn measure(peer: PublicKey, connection: &Connection, has_stepped: bool) -> Option<Offset> {
+async fn measure(peer: PublicKey, connection: &Connection, request: Request) -> Option<Offset> {
     let started = Instant::now();
     let sent = compared_micros();
-    let response = services::send_on(connection, CLOCK, CLOCK, if has_stepped { STEPPED } else { &[] }).await;
-    let body = response.inspect_err(|error| debug!(%peer, %error, "failed to request a peer's clock")).ok()?;
-    Some(Offset::measured(sent, u64::from_be_bytes(*body.first_chunk()?), started.elapsed()))
+    match Clock::call_on(connection, &request).await {
+        Ok(Micros(time)) => Some(Offset::measured(sent, time, started.elapsed())),
+        Err(CallError::Malformed(_)) => None,
+        Err(CallError::NoResponse(error)) => {
+            debug!(%peer, %error, "failed to request a peer's clock");
+            None
+        }
+    }
 }
 
 async fn until_refresh(connection: &Connection) {

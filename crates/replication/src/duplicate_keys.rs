@@ -4,6 +4,7 @@
 //! reported. The request is repeated only after another instance has responded, so a healthy connection carries one.
 
 use std::collections::HashMap;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use tracing::{debug, warn};
 
 use super::context::Context;
 use super::instances::InstanceId;
-use super::services::{self, PeerRequestError};
+use super::services::{CallError, PeerRequestError, Raw, Route, Service};
 use crate::runtime::supervisor::BoxedTask;
 use crate::runtime::supervisor::backoff;
 use crate::status::diagnostic::{Diagnostic, ErrorCode};
@@ -25,6 +26,19 @@ use crate::status::diagnostic::{Diagnostic, ErrorCode};
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The same once the duplicate is reported.
 const REPORTED_INTERVAL: Duration = Duration::from_secs(5);
+
+struct Instance;
+
+impl Service for Instance {
+    const NAME: &'static str = INSTANCE;
+    type Request = ();
+    type Response = InstanceId;
+    type Codec = Raw;
+}
+
+pub fn route(cx: &Context) -> Route {
+    Instance::route(cx.instances.own, |own, _, ()| ready(Some(own)))
+}
 
 /// Monitors the connections of known peers. An unknown node must not degrade health.
 pub fn run(cx: Arc<Context>) -> BoxedTask {
@@ -72,10 +86,9 @@ async fn monitor(cx: Arc<Context>, peer: PublicKey, connection: Connection) {
 async fn request(peer: PublicKey, connection: &Connection) -> Option<InstanceId> {
     let mut retries = backoff();
     loop {
-        // `INSTANCE` names both the capability that the peer must have and the request, whose body is empty.
-        match services::send_on(connection, INSTANCE, INSTANCE, &[]).await {
-            Ok(body) => return InstanceId::try_from(&*body).ok(),
-            Err(PeerRequestError::Unsupported) => return None,
+        match Instance::call_on(connection, &()).await {
+            Ok(id) => return Some(id),
+            Err(CallError::Malformed(_) | CallError::NoResponse(PeerRequestError::Unsupported)) => return None,
             Err(_) if connection.close_reason().is_some() => return None,
             Err(error) => debug!(%peer, %error, "failed to request a peer's instance id; retrying"),
         }

@@ -1,73 +1,143 @@
-//! Sends a request to a named service of a peer, such as `stream-describe`, and classifies its failure. Peers announce
-//! capabilities when they connect, so a request that an older release would not understand is never sent.
+//! Typed requests to a peer's named services, such as `stream-describe`. Both ends share one [`Service`], which
+//! encodes, decodes and boxes for them.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use rhio_core::id::PublicKey;
 use rhio_net::connection::Connection;
-use rhio_net::protocol::service::{MAX_LEN, Request, Response};
-use rhio_net::rpc::{self, IdleTimeout};
 use thiserror::Error;
+use tokio::time::timeout;
 
-use super::context::Context;
-use super::session_error::SessionError;
+use crate::context::Context;
 use crate::runtime::timeouts::PeerTimeout;
-use crate::status::diagnostic::{Diagnostic, ErrorCode};
+
+mod codec;
+mod transport;
+
+pub use codec::{Codec, Json, Raw};
+pub use transport::{PeerRequestError, diagnose, send_on};
+
+/// Responds to a peer, which the connection has authenticated. Any admitted peer can call it, so it checks access itself.
+/// `None` means that the service is unavailable.
+pub type PeerHandler = Arc<dyn Fn(PublicKey, Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
+
+/// The serving end of a [`Service`], for the router to register.
+pub struct Route {
+    pub name: &'static str,
+    pub handler: PeerHandler,
+}
 
 #[derive(Debug, Error)]
-pub enum PeerRequestError {
-    #[error("not connected to the peer")]
-    NotConnected,
-    /// The peer lacks the capability.
-    #[error("the peer runs an older release")]
-    Unsupported,
-    /// The request failed, and may be retried.
-    #[error("{0}")]
-    Failed(String),
+pub enum CallError {
+    #[error(transparent)]
+    NoResponse(#[from] PeerRequestError),
+    /// The response cannot be decoded.
+    #[error(transparent)]
+    Malformed(anyhow::Error),
 }
 
-/// Sends one request to a service whose name is also its capability. It does not dial.
-pub async fn request(cx: &Context, peer: &PublicKey, service: &str, body: &[u8]) -> Result<Bytes, PeerRequestError> {
-    let connection = cx.links.get(peer).ok_or(PeerRequestError::NotConnected)?;
-    send_on(&connection, service, service, body).await
-}
+type Call<'a, T> = BoxFuture<'a, Result<T, CallError>>;
 
-/// Sends one request on this connection, if the peer has `capability`.
-pub async fn send_on(
-    connection: &Connection,
-    capability: &str,
-    service: &str,
-    body: &[u8],
-) -> Result<Bytes, PeerRequestError> {
-    let request = Request::new(service, body);
-    if request.payload().len() > MAX_LEN {
-        return Err(PeerRequestError::Failed(format!("the request exceeds {MAX_LEN} bytes")));
+pub trait Service: 'static {
+    /// One of the names in [`rhio_net::protocol::service`].
+    const NAME: &'static str;
+    /// What the peer must have announced.
+    const CAPABILITY: &'static str = Self::NAME;
+    /// Limits a whole call. The default [`rhio_net::rpc::IdleTimeout`] always applies.
+    const TIMEOUT: Option<Duration> = None;
+
+    type Request: Send + Sync + 'static;
+    type Response: Send + 'static;
+    type Codec: Codec<Self::Request> + Codec<Self::Response>;
+
+    /// The response to a request that cannot be decoded. With `None`, the service appears unavailable.
+    fn reject(_error: anyhow::Error) -> Option<Self::Response> {
+        None
     }
-    if !connection.supports(capability).await {
-        let is_known = connection.capabilities().is_some() && connection.close_reason().is_none();
-        return Err(if is_known { PeerRequestError::Unsupported } else { PeerRequestError::NotConnected });
+
+    /// Overridden to check the body first.
+    fn decode_request(body: Bytes) -> anyhow::Result<Self::Request> {
+        <Self::Codec as Codec<Self::Request>>::decode(body)
     }
-    let error: SessionError = match IdleTimeout::default().run(connection, rpc::call(connection, &request)).await {
-        Some(Ok(Response(body))) => return Ok(body),
-        Some(Err(error)) => error.into(),
-        None => PeerTimeout.into(),
-    };
-    Err(match connection.close_reason() {
-        Some(_) => PeerRequestError::NotConnected,
-        None => PeerRequestError::Failed(error.to_string()),
-    })
+
+    /// Sends one request to a connected peer. It does not dial.
+    fn call<'a>(cx: &'a Context, peer: &'a PublicKey, request: &'a Self::Request) -> Call<'a, Self::Response> {
+        Box::pin(async move {
+            let connection = cx.links.get(peer).ok_or(PeerRequestError::NotConnected)?;
+            Self::call_on(&connection, request).await
+        })
+    }
+
+    /// Sends one request on this connection.
+    fn call_on<'a>(connection: &'a Connection, request: &'a Self::Request) -> Call<'a, Self::Response> {
+        Box::pin(async move {
+            let body = <Self::Codec as Codec<Self::Request>>::encode(request).map_err(failed)?;
+            let sending = send_on(connection, Self::CAPABILITY, Self::NAME, &body);
+            let response = match Self::TIMEOUT {
+                Some(limit) => timeout(limit, sending).await.map_err(|_| failed(PeerTimeout))??,
+                None => sending.await?,
+            };
+            <Self::Codec as Codec<Self::Response>>::decode(response).map_err(CallError::Malformed)
+        })
+    }
+
+    /// Responds with `serve`, which has the duties of a [`PeerHandler`]. Call it in the crate that defines `serve`, so
+    /// that the router does not compile that again.
+    fn route<S, F>(state: S, serve: fn(S, PublicKey, Self::Request) -> F) -> Route
+    where
+        S: Clone + Send + Sync + 'static,
+        F: Future<Output = Option<Self::Response>> + Send + 'static,
+    {
+        let handler: PeerHandler = Arc::new(move |peer, body| {
+            let state = state.clone();
+            Box::pin(async move {
+                let response = match Self::decode_request(body) {
+                    Ok(request) => serve(state, peer, request).await?,
+                    Err(error) => Self::reject(error)?,
+                };
+                <Self::Codec as Codec<Self::Response>>::encode(&response).ok()
+            })
+        });
+        Route { name: Self::NAME, handler }
+    }
 }
 
-/// Explains a failed [`request`] to an operator. `false` reports the peer as unreachable, not as refusing this node.
-pub fn diagnose(cx: &Context, peer: &PublicKey, service: &str, error: &PeerRequestError) -> Diagnostic {
-    match error {
-        PeerRequestError::NotConnected => cx.unreachable(peer, false),
-        PeerRequestError::Unsupported => Diagnostic::new(
-            ErrorCode::PeerLacksFeature,
-            format!("peer {peer} lacks the capability '{service}'; upgrade rhio there"),
-        ),
-        PeerRequestError::Failed(reason) => Diagnostic::new(
-            ErrorCode::SourceUnavailable,
-            format!("the '{service}' request to peer {peer} failed: {reason}"),
-        ),
+fn failed(reason: impl ToString) -> PeerRequestError {
+    PeerRequestError::Failed(reason.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use futures_util::FutureExt;
+    use p2panda_core::SigningKey;
+
+    use super::*;
+
+    struct Subtract;
+
+    impl Service for Subtract {
+        const NAME: &'static str = "subtract";
+        type Request = u8;
+        type Response = u8;
+        type Codec = Json;
+
+        fn reject(_: anyhow::Error) -> Option<u8> {
+            Some(u8::MAX)
+        }
+    }
+
+    #[test]
+    fn a_route_responds_refuses_or_rejects_a_malformed_request() {
+        let peer = PublicKey::from(SigningKey::from_bytes(&[1; 32]).verifying_key());
+        let route = Subtract::route(2, |subtrahend: u8, _, request: u8| ready(request.checked_sub(subtrahend)));
+        let respond = |body: &'static str| (route.handler)(peer, body.into()).now_or_never().unwrap();
+        assert_eq!(respond("5"), Some(Bytes::from("3")));
+        assert_eq!(respond("1"), None);
+        assert_eq!(respond("five"), Some(Bytes::from("255")));
     }
 }

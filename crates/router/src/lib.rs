@@ -68,10 +68,10 @@ pub use rhio_objects::store::ObjectStore;
 pub use rhio_objects::store::buckets::{BucketUse, Buckets, server as s3_server};
 pub use rhio_objects::validation::{Candidate, Verdict, Verdicts};
 pub use rhio_replication::runtime::supervisor::backoff;
-pub use rhio_replication::services::PeerRequestError;
+pub use rhio_replication::services::{PeerHandler, PeerRequestError};
 pub use rhio_replication::status::metrics::Metrics;
 pub use rhio_replication::status::{Diagnostic, ErrorCode, LastError, Rejection, Report, State, traces};
-pub use serve::peer_requests::{PeerHandler, PeerRequests};
+pub use serve::peer_requests::PeerRequests;
 use tasks::Tasks;
 
 /// Runs the publications and subscriptions of one node.

@@ -3,11 +3,10 @@
 //! Before `rhio promote` moves a consumer to this site, it checks that the source's whole backlog is here. The consumer's
 //! `num_pending` cannot show that while producers run, because it refers to no known last sequence.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use rhio_core::id::PublicKey;
 use rhio_core::messages::consumers::cursor::is_selected;
 use rhio_core::messages::consumers::tally::{Backlog, Checksum};
@@ -16,7 +15,7 @@ use rhio_core::subject::Filter;
 use rhio_nats::consumers::{self, ConsumerSnapshot};
 use rhio_nats::source::SourceStream;
 use rhio_net::protocol::service::BACKLOG;
-use rhio_replication::services;
+use rhio_replication::services::{Json, Route, Service};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
@@ -27,6 +26,15 @@ use crate::description::DescribedStream;
 
 /// After this long, the source responds with what it has counted.
 const WORK_BUDGET: Duration = Duration::from_secs(3);
+
+struct CountBacklog;
+
+impl Service for CountBacklog {
+    const NAME: &'static str = BACKLOG;
+    type Request = Request;
+    type Response = Response;
+    type Codec = Json;
+}
 
 #[derive(Serialize, Deserialize)]
 struct Request {
@@ -62,9 +70,8 @@ pub async fn count(
     };
     let mut backlog = Backlog { count: 0, checksum: Some(Checksum::default()) };
     while request.after < request.through {
-        let body = serde_json::to_vec(&request)?;
-        let reply = timeout_at(deadline, Box::pin(services::request(&cx.replication, peer, BACKLOG, &body))).await;
-        let response: Response = serde_json::from_slice(&reply.context("the source is still counting")??)?;
+        let reply = timeout_at(deadline, CountBacklog::call(&cx.replication, peer, &request)).await;
+        let response = reply.context("the source is still counting")??;
         ensure!(response.through > request.after, "the source's count made no progress");
         backlog.count = backlog.count.saturating_add(response.count);
         backlog.checksum = backlog.checksum.zip(response.checksum).map(|(earlier, page)| earlier.union(page));
@@ -73,14 +80,14 @@ pub async fn count(
     Ok(backlog)
 }
 
+pub fn route(cx: Arc<Context>) -> Route {
+    CountBacklog::route(cx, serve)
+}
+
 /// Responds only to a peer that may read a publication whose `consumers` setting selects the consumer.
-pub fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> BoxFuture<'_, Option<Bytes>> {
-    Box::pin(async move {
-        let request: Request = serde_json::from_slice(&body).ok()?;
-        let response = Box::pin(respond(cx, &peer, &request)).await;
-        let response = response.inspect_err(|error| debug!(%error, "failed to count a consumer's backlog")).ok()?;
-        serde_json::to_vec(&response).ok().map(Bytes::from)
-    })
+async fn serve(cx: Arc<Context>, peer: PublicKey, request: Request) -> Option<Response> {
+    let response = respond(&cx, &peer, &request).await;
+    response.inspect_err(|error| debug!(%error, "failed to count a consumer's backlog")).ok()
 }
 
 async fn respond(cx: &Context, peer: &PublicKey, request: &Request) -> Result<Response> {

@@ -9,8 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use rhio_core::id::{LocalSeq, LogId, PublicKey, SourceSeq};
 use rhio_core::log::record::Position;
 use rhio_core::messages::consumers::cursor::Location;
@@ -23,7 +21,7 @@ use rhio_nats::read::ScannedMessage;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::subject::StateSubject;
 use rhio_net::protocol::service::LOCATE;
-use rhio_replication::services;
+use rhio_replication::services::{Json, Route, Service};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tracing::debug;
@@ -39,6 +37,20 @@ const MAX_INDEXES: usize = 32;
 /// After this long, the remaining messages are reported as unknown.
 const WORK_TIMEOUT: Duration = Duration::from_secs(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
+
+struct Locate;
+
+impl Service for Locate {
+    const NAME: &'static str = LOCATE;
+    const TIMEOUT: Option<Duration> = Some(REQUEST_TIMEOUT);
+    type Request = Request;
+    type Response = Response;
+    type Codec = Json;
+
+    fn reject(_: anyhow::Error) -> Option<Response> {
+        Some(Response::Refused)
+    }
+}
 
 /// A message, by its position in its author's stream.
 #[derive(Serialize, Deserialize)]
@@ -92,42 +104,38 @@ impl Coverage {
 /// The messages' locations, in order; `None` if the peer refuses or does not reply.
 pub async fn request(cx: &Context, peer: &PublicKey, log: LogId, messages: Vec<Query>) -> Option<Vec<Location>> {
     let count = messages.len();
-    let body = serde_json::to_vec(&Request { log, messages }).ok()?;
-    let reply = timeout(REQUEST_TIMEOUT, Box::pin(services::request(&cx.replication, peer, LOCATE, &body))).await;
-    match serde_json::from_slice::<Response>(&reply.ok()?.ok()?).ok()? {
+    match Locate::call(&cx.replication, peer, &Request { log, messages }).await.ok()? {
         Response::Located(locations) if locations.len() == count => Some(locations),
         _ => None,
     }
 }
 
-/// Responds only to a peer that may read a publication with a `consumers` setting.
-pub fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> BoxFuture<'_, Option<Bytes>> {
-    Box::pin(async move {
-        let response = match admit(cx, &peer, &body) {
-            Some((publication, request)) => {
-                let mut locations = vec![Location::Unknown; request.messages.len()];
-                let work = Box::pin(locate(cx, &publication, &request, &mut locations));
-                if let Ok(Err(error)) = timeout(WORK_TIMEOUT, work).await {
-                    debug!(parent: publication.status.span(), %error, "failed to locate messages");
-                }
-                Response::Located(locations)
-            }
-            None => Response::Refused,
-        };
-        serde_json::to_vec(&response).ok().map(Bytes::from)
-    })
+pub fn route(cx: Arc<Context>) -> Route {
+    Locate::route(cx, serve)
 }
 
-fn admit(cx: &Context, peer: &PublicKey, body: &[u8]) -> Option<(Arc<Publication>, Request)> {
-    let request =
-        serde_json::from_slice::<Request>(body).ok().filter(|request| request.messages.len() <= MAX_MESSAGES)?;
+/// Responds only to a peer that may read a publication with a `consumers` setting.
+async fn serve(cx: Arc<Context>, peer: PublicKey, request: Request) -> Option<Response> {
+    let Some(publication) = admit(&cx, &peer, &request) else { return Some(Response::Refused) };
+    let mut locations = vec![Location::Unknown; request.messages.len()];
+    let work = Box::pin(locate(&cx, &publication, &request, &mut locations));
+    if let Ok(Err(error)) = timeout(WORK_TIMEOUT, work).await {
+        debug!(parent: publication.status.span(), %error, "failed to locate messages");
+    }
+    Some(Response::Located(locations))
+}
+
+fn admit(cx: &Context, peer: &PublicKey, request: &Request) -> Option<Arc<Publication>> {
+    if request.messages.len() > MAX_MESSAGES {
+        return None;
+    }
     let publication = cx.registry.publisher_of(request.log)?;
     let live = publication.logs().borrow().live.clone();
     let is_live = live.is_some_and(|live| live.log == request.log && !live.source.is_queue());
     let shares_consumers = cx.registry.publications().iter().any(|other| {
         other.stream == publication.stream && other.readership.admits(peer) && !other.consumers_for(peer).is_empty()
     });
-    (is_live && shares_consumers && publication.readership.admits(peer)).then_some((publication, request))
+    (is_live && shares_consumers && publication.readership.admits(peer)).then_some(publication)
 }
 
 /// Fills in `locations` from headers only (`true`). It may be cancelled anywhere: the next request resumes indexing.

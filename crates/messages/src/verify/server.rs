@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::log::record::Position;
 use rhio_core::messages::headers::{self, HeaderFlags};
@@ -20,6 +19,8 @@ use rhio_core::subject::{Filter, check_subject};
 use rhio_nats::read::ScannedMessage;
 use rhio_nats::sink::is_queryable;
 use rhio_nats::source::SourceStream;
+use rhio_net::protocol::service::DIGESTS;
+use rhio_replication::services::{Codec, Route, Service};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -32,18 +33,47 @@ const TIME_SLICE: Duration = Duration::from_secs(3);
 /// Messages that are this close on average are read with a consumer, and others one by one.
 const MAX_STRIDE: u64 = 32;
 
-/// Handles a `stream-digests` request. `None` makes the peer retry.
-pub fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> BoxFuture<'_, Option<Bytes>> {
-    Box::pin(async move {
-        let Ok(request) = Request::decode(body) else { return Some(Response::Refused.encode().into()) };
-        match Box::pin(respond(cx, peer, &request)).await {
-            Ok(response) => Some(response.encode().into()),
-            Err(error) => {
-                debug!(%peer, %error, "failed to read the source stream for a verification");
-                None
-            }
-        }
-    })
+pub(super) struct Digests;
+
+impl Service for Digests {
+    const NAME: &'static str = DIGESTS;
+    type Request = Request;
+    type Response = Response;
+    type Codec = Self;
+
+    fn reject(_: anyhow::Error) -> Option<Response> {
+        Some(Response::Refused)
+    }
+}
+
+impl Codec<Request> for Digests {
+    fn encode(request: &Request) -> Result<Bytes> {
+        Ok(request.encode().into())
+    }
+
+    fn decode(body: Bytes) -> Result<Request> {
+        Ok(Request::decode(body)?)
+    }
+}
+
+impl Codec<Response> for Digests {
+    fn encode(response: &Response) -> Result<Bytes> {
+        Ok(response.encode().into())
+    }
+
+    fn decode(body: Bytes) -> Result<Response> {
+        Ok(Response::decode(body)?)
+    }
+}
+
+pub fn route(cx: Arc<Context>) -> Route {
+    Digests::route(cx, serve)
+}
+
+/// `None` makes the peer retry.
+async fn serve(cx: Arc<Context>, peer: PublicKey, request: Request) -> Option<Response> {
+    let response = respond(&cx, peer, &request).await;
+    response.inspect_err(|error| debug!(%peer, %error, "failed to read the source stream for a verification")).ok()
 }
 
 async fn respond(cx: &Context, peer: PublicKey, request: &Request) -> Result<Response> {

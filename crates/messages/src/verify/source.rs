@@ -14,9 +14,10 @@ use rhio_core::subject::Filter;
 use rhio_nats::read::ScannedMessage;
 use rhio_net::protocol::service::DIGESTS;
 use rhio_replication::logs::replica::LogReplica;
-use rhio_replication::services::{self, PeerRequestError};
+use rhio_replication::services::{self, CallError, PeerRequestError, Service};
 use tokio::time::{Instant, sleep};
 
+use super::server::Digests;
 use crate::description::DescribedStream;
 use crate::provenance::{is_from, position_in};
 use crate::{Context, Subscription, describe};
@@ -187,20 +188,24 @@ impl Source<'_> {
     async fn query(&self, query: Query) -> Result<Response> {
         let stream = self.stream.name.clone();
         let incarnation = self.stream.incarnation.clone();
-        let request = Request { stream, incarnation, filter: self.filter.clone(), query }.encode();
+        let request = Request { stream, incarnation, filter: self.filter.clone(), query };
         let replication = &self.cx.replication;
         let author = &self.subscription.author;
         let mut retries = 0;
-        let body = loop {
-            match Box::pin(services::request(replication, author, DIGESTS, &request)).await {
-                Ok(body) => break body,
-                Err(PeerRequestError::NotConnected | PeerRequestError::Failed(_)) if retries < MAX_RETRIES => {}
-                Err(error) => bail!("{}", services::diagnose(replication, author, DIGESTS, &error)),
+        let response = loop {
+            match Digests::call(replication, author, &request).await {
+                Ok(response) => break response,
+                Err(CallError::Malformed(error)) => bail!("the author's response {error}"),
+                Err(CallError::NoResponse(PeerRequestError::NotConnected | PeerRequestError::Failed(_)))
+                    if retries < MAX_RETRIES => {}
+                Err(CallError::NoResponse(error)) => {
+                    bail!("{}", services::diagnose(replication, author, DIGESTS, &error))
+                }
             }
             sleep(RETRY_DELAY * 2_u32.pow(retries)).await;
             retries += 1;
         };
-        match Response::decode(body).map_err(|error| anyhow!("the author's response {error}"))? {
+        match response {
             Response::Refused => bail!("the author no longer lets this node read '{}'", self.filter),
             Response::Recreated => bail!(RECREATED),
             response => Ok(response),

@@ -1,7 +1,18 @@
-//! The bodies of the `bucket-listing` service, with which a subscriber has the author list its bucket and publish the
+//! The `bucket-listing` service, with which a subscriber has the author list its bucket and publish the
 //! changes. That may take longer than a request, so the subscriber polls with the ticket from the first response.
 
+use rhio_net::protocol::service::BUCKET_LISTING;
+use rhio_replication::services::{Json, Service};
 use serde::{Deserialize, Serialize};
+
+pub struct BucketListing;
+
+impl Service for BucketListing {
+    const NAME: &'static str = BUCKET_LISTING;
+    type Request = ListingRequest;
+    type Response = ListingResponse;
+    type Codec = Json;
+}
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ListingRequest {

@@ -1,18 +1,19 @@
 //! Serves the `bucket-listing` service, which `rhio verify` at a subscriber calls before it relies on the catalog.
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use std::sync::Arc;
+
 use rhio_core::id::PublicKey;
+use rhio_replication::services::{Route, Service};
 
 use crate::context::Context;
-use crate::publication::listing_request::ListingRequest;
+use crate::publication::listing_request::{BucketListing, ListingRequest, ListingResponse};
+
+pub fn route(cx: Arc<Context>) -> Route {
+    BucketListing::route(cx, serve)
+}
 
 /// A refusal looks like any other failure, so it does not disclose whether the bucket exists.
-pub fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> BoxFuture<'_, Option<Bytes>> {
-    Box::pin(async move {
-        let ListingRequest { bucket, ticket } = serde_json::from_slice(&body).ok()?;
-        let publication = cx.registry.publication(&bucket).filter(|found| found.readership.admits(&peer))?;
-        let response = publication.poll_listing(ticket).await?;
-        serde_json::to_vec(&response).ok().map(Bytes::from)
-    })
+async fn serve(cx: Arc<Context>, peer: PublicKey, request: ListingRequest) -> Option<ListingResponse> {
+    let publication = cx.registry.publication(&request.bucket).filter(|found| found.readership.admits(&peer))?;
+    publication.poll_listing(request.ticket).await
 }

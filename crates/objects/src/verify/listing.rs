@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use rhio_core::backoff::Backoff;
-use rhio_net::protocol::service::BUCKET_LISTING;
 use rhio_replication::runtime::progress::Progress;
-use rhio_replication::services::{self, PeerRequestError};
+use rhio_replication::services::{CallError, PeerRequestError, Service};
 use tokio::time::{Instant, sleep};
 
 use crate::context::Context;
-use crate::publication::listing_request::{ListingRequest, ListingResponse, ListingState};
+use crate::publication::listing_request::{BucketListing, ListingRequest, ListingResponse, ListingState};
 use crate::subscription::BucketSubscription;
 
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
@@ -37,24 +36,25 @@ pub async fn await_published(
     let mut active_at = responded_at;
     progress.phase("waiting for the author's listing", None);
     loop {
-        let body = serde_json::to_vec(&request)?;
-        let response = match services::request(&cx.replication, &subscription.author, BUCKET_LISTING, &body).await {
+        let response = match BucketListing::call(&cx.replication, &subscription.author, &request).await {
             Ok(response) => response,
-            Err(PeerRequestError::NotConnected) => bail!("the author is not connected"),
-            Err(PeerRequestError::Unsupported) => {
+            Err(CallError::Malformed(error)) => {
+                return Err(error.context("the author's response about its listing is invalid"));
+            }
+            Err(CallError::NoResponse(PeerRequestError::NotConnected)) => bail!("the author is not connected"),
+            Err(CallError::NoResponse(PeerRequestError::Unsupported)) => {
                 bail!(
                     "the author is too old to list its bucket on request, so changes may be missing; upgrade rhio there"
                 )
             }
-            Err(PeerRequestError::Failed(reason)) => {
+            Err(CallError::NoResponse(PeerRequestError::Failed(reason))) => {
                 let is_recent = responded_at.elapsed() < UNAVAILABLE_TIMEOUT;
                 ensure!(is_recent, "the author does not list its bucket ({reason}); {SEE_STATUS}");
                 sleep(delays.next_delay()).await;
                 continue;
             }
         };
-        let ListingResponse { ticket, state, replicas } =
-            serde_json::from_slice(&response).context("the author's response about its listing is invalid")?;
+        let ListingResponse { ticket, state, replicas } = response;
         request.ticket = Some(ticket);
         responded_at = Instant::now();
         let has_advanced = previous.replace(state) != Some(state);

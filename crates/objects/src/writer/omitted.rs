@@ -5,15 +5,15 @@
 //! therefore queries it before deleting. Other subscribers (replicas) relay the query for one that cannot reach the
 //! author.
 
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use std::sync::Arc;
+
 use rhio_core::id::PublicKey;
 use rhio_core::log::query::MAX_HOPS;
 use rhio_core::object::ObjectKey;
 use rhio_core::wire::Interest;
 use rhio_net::protocol::exists;
 use rhio_net::protocol::service::CONFIRM_DELETE;
-use rhio_replication::services::{self, PeerRequestError};
+use rhio_replication::services::{CallError, Json, PeerRequestError, Route, Service};
 use serde::{Deserialize, Serialize};
 
 use super::{adoption, source_query};
@@ -23,6 +23,15 @@ use crate::subscription::BucketSubscription;
 use crate::transfer::error::TransferError;
 
 const UNCONFIRMED: &str = "the author has not confirmed the delete";
+
+struct ConfirmDelete;
+
+impl Service for ConfirmDelete {
+    const NAME: &'static str = CONFIRM_DELETE;
+    type Request = Request;
+    type Response = Response;
+    type Codec = Json;
+}
 
 #[derive(Serialize, Deserialize)]
 struct Request {
@@ -80,38 +89,38 @@ async fn is_deleted(
     let Some((replica, hops)) = replica.zip(hops.checked_sub(1)) else { return Ok(None) };
     let bucket = subscription.remote.clone();
     let request = Request { author: subscription.author, bucket, key: key.as_str().to_owned(), epoch, hops };
-    let body = serde_json::to_vec(&request).map_err(|_| TransferError::Retry(UNCONFIRMED))?;
-    Ok(match Box::pin(services::request(&cx.replication, &replica, CONFIRM_DELETE, &body)).await {
-        Ok(body) => serde_json::from_slice::<Response>(&body).ok().map(|response| response.is_deleted),
-        Err(PeerRequestError::Unsupported) => Some(true),
+    Ok(match ConfirmDelete::call(&cx.replication, &replica, &request).await {
+        Ok(response) => Some(response.is_deleted),
+        Err(CallError::NoResponse(PeerRequestError::Unsupported)) => Some(true),
         Err(_) => None,
     })
 }
 
+pub fn route(cx: Arc<Context>) -> Route {
+    ConfirmDelete::route(cx, serve)
+}
+
 /// Relays the query of a subscriber that the author's signed list of readers admits.
-pub fn serve(cx: &Context, peer: PublicKey, body: Bytes) -> BoxFuture<'_, Option<Bytes>> {
-    Box::pin(async move {
-        let Request { author, bucket, key, epoch, hops } = serde_json::from_slice(&body).ok()?;
-        let key = ObjectKey::new(key).ok()?;
-        let grants = cx.replication.grants.governing(author, &Interest::Bucket(bucket.clone()).into(), &peer);
-        if !cx.replication.forwarding.enabled || grants.is_empty() {
-            return None;
-        }
-        let subscriptions =
-            cx.registry.subscriptions().into_iter().filter(|it| it.author == author && it.remote == bucket);
-        let subscription = subscriptions.max_by_key(|it| it.is_full_replica())?;
-        // A query is never relayed back to the peer that sent it.
-        let hops = if subscription.provider() == Some(peer) { 0 } else { hops.min(MAX_HOPS) };
-        let is_deleted = match Box::pin(is_deleted(cx, &subscription, &key, epoch, hops)).await.ok().flatten() {
-            Some(is_deleted) => is_deleted,
-            // The author is connected but has not confirmed the delete. Without a response, a requester that is itself a
-            // relay would take the author for unreachable, and decide from its own bucket.
-            None if cx.replication.links.get(&author).is_some() => false,
-            // If this replica has deleted it, the author confirmed that before it became unreachable.
-            None => Box::pin(lacks(cx, &subscription, &key)).await.unwrap_or(false),
-        };
-        serde_json::to_vec(&Response { is_deleted }).ok().map(Bytes::from)
-    })
+async fn serve(cx: Arc<Context>, peer: PublicKey, request: Request) -> Option<Response> {
+    let Request { author, bucket, key, epoch, hops } = request;
+    let key = ObjectKey::new(key).ok()?;
+    let grants = cx.replication.grants.governing(author, &Interest::Bucket(bucket.clone()).into(), &peer);
+    if !cx.replication.forwarding.enabled || grants.is_empty() {
+        return None;
+    }
+    let subscriptions = cx.registry.subscriptions().into_iter().filter(|it| it.author == author && it.remote == bucket);
+    let subscription = subscriptions.max_by_key(|it| it.is_full_replica())?;
+    // A query is never relayed back to the peer that sent it.
+    let hops = if subscription.provider() == Some(peer) { 0 } else { hops.min(MAX_HOPS) };
+    let is_deleted = match Box::pin(is_deleted(&cx, &subscription, &key, epoch, hops)).await.ok().flatten() {
+        Some(is_deleted) => is_deleted,
+        // The author is connected but has not confirmed the delete. Without a response, a requester that is itself a
+        // relay would take the author for unreachable, and decide from its own bucket.
+        None if cx.replication.links.get(&author).is_some() => false,
+        // If this replica has deleted it, the author confirmed that before it became unreachable.
+        None => Box::pin(lacks(&cx, &subscription, &key)).await.unwrap_or(false),
+    };
+    Some(Response { is_deleted })
 }
 
 /// Whether this node has no copy of the author's object. `None` if that is unknown, as it is unless the subscription is

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use anyhow::Result;
 use bytes::Bytes;
 use rhio_core::backoff::Backoff;
 use rhio_core::id::{LogId, OpSeq, PublicKey};
@@ -23,7 +24,7 @@ use crate::logs::replica::{HEARTBEAT_INTERVAL, LogReplicas};
 use crate::runtime::clock::now_nanos;
 use crate::runtime::supervisor::backoff;
 use crate::selection::Selection;
-use crate::services;
+use crate::services::{Codec, Service};
 
 /// How long a query may take, over all hops.
 pub const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,6 +33,37 @@ const GRANT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The delay between heartbeats over a metered connection: the longest, unless the last one failed.
 const METERED_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(120));
+
+/// Carries all kinds of query, and is named after the first kind. Relays pass the response on unread.
+pub struct AuthorQuery;
+
+impl Service for AuthorQuery {
+    const NAME: &'static str = OMISSIONS;
+    const TIMEOUT: Option<Duration> = Some(QUERY_TIMEOUT);
+    type Request = Query;
+    type Response = Bytes;
+    type Codec = Self;
+}
+
+impl Codec<Query> for AuthorQuery {
+    fn encode(query: &Query) -> Result<Bytes> {
+        Ok(query.encode())
+    }
+
+    fn decode(body: Bytes) -> Result<Query> {
+        Ok(Query::decode(body)?)
+    }
+}
+
+impl Codec<Bytes> for AuthorQuery {
+    fn encode(response: &Bytes) -> Result<Bytes> {
+        Ok(response.clone())
+    }
+
+    fn decode(body: Bytes) -> Result<Bytes> {
+        Ok(body)
+    }
+}
 
 /// A subscription's route to its author.
 #[derive(Clone, Copy, Debug)]
@@ -45,9 +77,7 @@ impl Upstream {
     /// Sends a query towards the author. The response is not verified.
     pub async fn send(self, cx: &Context, query: &Query) -> Option<Bytes> {
         let peer = if cx.links.get(&self.author).is_some() { self.author } else { self.provider? };
-        let body = query.encode();
-        // One service carries all kinds of query. It is named after the first kind.
-        let response = timeout(QUERY_TIMEOUT, Box::pin(services::request(cx, &peer, OMISSIONS, &body))).await.ok()?;
+        let response = AuthorQuery::call(cx, &peer, query).await;
         response.inspect_err(|error| debug!(%peer, %error, "query to a log's author failed")).ok()
     }
 

@@ -5,13 +5,11 @@
 //! streams or buckets again first, because the author otherwise only polls them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::ready;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::patterns::{Input, Listing, SourceKind};
@@ -19,7 +17,7 @@ use rhio_net::Connection;
 use rhio_net::protocol::service::{PUBLICATIONS, PUBLICATIONS_CHANGED};
 use rhio_replication::context::Context;
 use rhio_replication::runtime::supervisor::backoff;
-use rhio_replication::services;
+use rhio_replication::services::{self, CallError, Json, Raw, Service};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -27,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::reconcile::Reconciler;
-use crate::serve::peer_requests::{PeerHandler, PeerRequests};
+use crate::serve::peer_requests::PeerRequests;
 
 /// How long an author may take to connect, or to complete its listing, before that is reported.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
@@ -35,6 +33,25 @@ pub(super) const GRACE: Duration = Duration::from_secs(5);
 const MIN_FETCH_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a request waits for NATS or S3 to be listed again.
 const RELIST_TIMEOUT: Duration = Duration::from_secs(10);
+
+struct Publications;
+
+impl Service for Publications {
+    const NAME: &'static str = PUBLICATIONS;
+    type Request = Request;
+    type Response = Listing;
+    type Codec = Json;
+}
+
+struct PublicationsChanged;
+
+impl Service for PublicationsChanged {
+    const NAME: &'static str = PUBLICATIONS_CHANGED;
+    const CAPABILITY: &'static str = PUBLICATIONS;
+    type Request = ();
+    type Response = ();
+    type Codec = Raw;
+}
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Request {
@@ -53,8 +70,6 @@ struct Author {
     fetching: tokio::sync::Mutex<()>,
 }
 
-type Respond = for<'a> fn(&'a Listings, PublicKey, Bytes) -> BoxFuture<'a, Option<Bytes>>;
-
 pub struct Listings {
     cx: Arc<Context>,
     reconciler: Arc<Reconciler>,
@@ -67,20 +82,16 @@ impl Listings {
     /// Registers the services. They are served for as long as the result lives.
     pub fn serve(cx: Arc<Context>, reconciler: Arc<Reconciler>, requests: &PeerRequests) -> Arc<Self> {
         let listings = Arc::new(Self { cx, reconciler, authors: Mutex::default(), notifiers: Mutex::default() });
-        let handler = |respond: Respond| -> PeerHandler {
-            let listings = Arc::downgrade(&listings);
-            Arc::new(move |peer, body| {
-                let listings = listings.upgrade();
-                Box::pin(async move { respond(&*listings?, peer, body).await })
-            })
-        };
-        requests.register(PUBLICATIONS, handler(|listings, peer, body| Box::pin(listings.respond(peer, body))));
-        requests.register(PUBLICATIONS_CHANGED, handler(|listings, peer, _| Box::pin(ready(listings.on_change(peer)))));
+        requests.add(Publications::route(Arc::downgrade(&listings), |listings, peer, request| async move {
+            listings.upgrade()?.respond(peer, request).await
+        }));
+        requests.add(PublicationsChanged::route(Arc::downgrade(&listings), |listings, peer, ()| async move {
+            listings.upgrade().map(|listings| listings.on_change(peer))
+        }));
         listings
     }
 
-    async fn respond(&self, peer: PublicKey, body: Bytes) -> Option<Bytes> {
-        let mut request: Request = serde_json::from_slice(&body).ok()?;
+    async fn respond(&self, peer: PublicKey, mut request: Request) -> Option<Listing> {
         let mut listing = self.reconciler.listing(&peer)?;
         // Only a pattern's readers can cause requests to NATS or S3.
         request.relist.retain(|kind| listing.readable_patterns(*kind).is_some_and(|all| !all.is_empty()));
@@ -104,14 +115,13 @@ impl Listings {
             notifiers.retain(|_, task| !task.is_finished());
             notifiers.insert(peer, AbortOnDropHandle::new(tokio::spawn(task)));
         }
-        serde_json::to_vec(&listing).ok().map(Bytes::from)
+        Some(listing)
     }
 
-    fn on_change(&self, peer: PublicKey) -> Option<Bytes> {
+    fn on_change(&self, peer: PublicKey) {
         if let Some(author) = self.authors.lock().get(&peer) {
             author.changed.notify_one();
         }
-        Some(Bytes::new())
     }
 
     fn author(&self, key: PublicKey) -> Arc<Author> {
@@ -243,16 +253,14 @@ pub(super) async fn fetch(
     connection: &Connection,
     request: &Request,
 ) -> Result<Listing, Diagnostic> {
-    let request =
-        serde_json::to_vec(request).map_err(|error| Diagnostic::new(ErrorCode::Internal, error.to_string()))?;
-    let response = services::send_on(connection, PUBLICATIONS, PUBLICATIONS, &request).await;
-    let body = response.map_err(|error| services::diagnose(cx, &author, PUBLICATIONS, &error))?;
-    serde_json::from_slice(&body).ok().filter(Listing::is_valid).ok_or_else(|| {
-        Diagnostic::new(
+    match Publications::call_on(connection, request).await {
+        Ok(listing) if listing.is_valid() => Ok(listing),
+        Ok(_) | Err(CallError::Malformed(_)) => Err(Diagnostic::new(
             ErrorCode::Violation,
             format!("the list of publications of peer {author} is invalid or too large"),
-        )
-    })
+        )),
+        Err(CallError::NoResponse(error)) => Err(services::diagnose(cx, &author, PUBLICATIONS, &error)),
+    }
 }
 
 /// Notifies a peer once. It ends with the last connection, since the peer fetches the listing on the next one.
@@ -265,7 +273,7 @@ async fn notify(cx: Arc<Context>, reconciler: Arc<Reconciler>, peer: PublicKey, 
                 _ = expansions.changed() => {}
                 _ = connection.closed() => sleep(retries.next_delay()).await,
             }
-        } else if services::send_on(&connection, PUBLICATIONS, PUBLICATIONS_CHANGED, &[]).await.is_ok() {
+        } else if PublicationsChanged::call_on(&connection, &()).await.is_ok() {
             return;
         } else {
             sleep(retries.next_delay()).await;

@@ -9,20 +9,24 @@ use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::operation::Head;
 use rhio_core::log::query::{Heartbeat, Query, QueryKind, SignedHeartbeat};
 use rhio_messages::omissions;
-use rhio_replication::forwarding::upstream::{QUERY_TIMEOUT, Upstream};
+use rhio_replication::forwarding::upstream::{AuthorQuery, QUERY_TIMEOUT, Upstream};
 use rhio_replication::runtime::clock::now_millis;
+use rhio_replication::services::{Route, Service};
 use tokio::time::timeout;
 
 use crate::contexts::Contexts;
 
+pub fn route(cx: Contexts) -> Route {
+    AuthorQuery::route(cx, serve)
+}
+
 /// Serves one query. A refusal looks like any other failure, so it does not reveal which logs this node has.
-pub async fn serve(cx: &Contexts, peer: PublicKey, body: Bytes) -> Option<Bytes> {
-    let query = Query::decode(body).ok()?;
+async fn serve(cx: Contexts, peer: PublicKey, query: Query) -> Option<Bytes> {
     // This node responds itself only if it is the log's author, and its own grant admits the peer.
     if cx.replication.grants.admits_to(&peer, &cx.replication.me, query.log, now_millis()) {
-        timeout(QUERY_TIMEOUT, Box::pin(respond(cx, peer, query))).await.ok()?
+        timeout(QUERY_TIMEOUT, Box::pin(respond(&cx, peer, query))).await.ok()?
     } else {
-        relay(cx, peer, query).await
+        relay(&cx, peer, query).await
     }
 }
 
@@ -58,7 +62,7 @@ fn heartbeat(cx: &Contexts, log: LogId, nonce: [u8; 32], head: Option<Head>) -> 
 
 async fn relay(cx: &Contexts, peer: PublicKey, query: Query) -> Option<Bytes> {
     let replication = &cx.replication;
-    let upstream = route(cx, query.log, peer)?;
+    let upstream = find_upstream(cx, query.log, peer)?;
     if !replication.forwarding.enabled
         || !replication.grants.admits_to(&peer, &upstream.author, query.log, now_millis())
     {
@@ -70,7 +74,7 @@ async fn relay(cx: &Contexts, peer: PublicKey, query: Query) -> Option<Bytes> {
 
 /// The route to a log's author. A query goes to the author if it is connected, or else to the `provider`, the node from
 /// which a subscription pulls the log. That is never `peer`, so the query does not go back to its sender.
-fn route(cx: &Contexts, log: LogId, peer: PublicKey) -> Option<Upstream> {
+fn find_upstream(cx: &Contexts, log: LogId, peer: PublicKey) -> Option<Upstream> {
     let streams = cx.messages.registry.replicas_of(log).into_iter().map(|(of, _)| (of.author, of.provider()));
     let bucket = cx.objects.registry.replica_of(log).map(|(of, _)| (of.author, of.provider()));
     streams

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::wire::CloseCode;
@@ -16,12 +15,12 @@ use rhio_net::protocol::service::{self, CAPABILITY, MAX_LEN};
 use rhio_net::rpc::{self, IdleTimeout};
 use rhio_objects::publisher::listing_server;
 use rhio_objects::writer::omitted;
-use rhio_replication::clock_skew;
 use rhio_replication::runtime::quotas::Quotas;
 use rhio_replication::runtime::timeouts::{FRAME_TIMEOUT, PeerTimeout, within};
-use rhio_replication::services::{self, PeerRequestError};
+use rhio_replication::services::{self, PeerHandler, PeerRequestError, Route};
 use rhio_replication::session_error::SessionError;
 use rhio_replication::status::Report;
+use rhio_replication::{clock_skew, duplicate_keys};
 use tokio::time::timeout;
 
 use super::author_queries;
@@ -32,12 +31,6 @@ const MAX_CONCURRENT: usize = 32;
 const MAX_CONCURRENT_PER_PEER: usize = 8;
 /// How long a request may wait for a permit, and then for its handler.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// Responds to a peer, which the connection has authenticated. Any admitted peer can call it, so it checks access itself.
-/// `None` means that the service is unavailable.
-pub type PeerHandler = Arc<dyn Fn(PublicKey, Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
-
-type Builtin = for<'a> fn(&'a Contexts, PublicKey, Bytes) -> BoxFuture<'a, Option<Bytes>>;
 
 /// Sends requests to peers' services and serves this node's. Cheap to clone.
 #[derive(Clone)]
@@ -51,31 +44,27 @@ impl PeerRequests {
     /// Starts with the router's own services.
     pub(crate) fn new(contexts: Contexts) -> Self {
         let quotas = Arc::new(Quotas::new(MAX_CONCURRENT, MAX_CONCURRENT_PER_PEER));
-        let requests = Self { contexts, handlers: Arc::default(), quotas };
-        let services: [(&'static str, Builtin); 9] = [
-            (service::CLOCK, |cx, peer, body| {
-                Box::pin(async move { Some(clock_skew::serve(&cx.replication, peer, &body)) })
-            }),
-            (service::DESCRIBE, |cx, peer, body| describe::serve(&cx.messages, peer, body)),
-            (service::INSTANCE, |cx, _, _| {
-                Box::pin(async move { Some(Bytes::copy_from_slice(&cx.replication.instances.own)) })
-            }),
-            (service::LOCATE, |cx, peer, body| consumers::locate::serve(&cx.messages, peer, body)),
-            (service::BACKLOG, |cx, peer, body| consumers::backlog::serve(&cx.messages, peer, body)),
-            (service::DIGESTS, |cx, peer, body| verify::server::serve(&cx.messages, peer, body)),
-            (service::BUCKET_LISTING, |cx, peer, body| listing_server::serve(&cx.objects, peer, body)),
-            (service::CONFIRM_DELETE, |cx, peer, body| omitted::serve(&cx.objects, peer, body)),
-            (service::OMISSIONS, |cx, peer, body| Box::pin(author_queries::serve(cx, peer, body))),
+        let Contexts { replication, messages, objects } = &contexts;
+        let routes = [
+            clock_skew::route(Arc::clone(replication)),
+            duplicate_keys::route(replication),
+            describe::route(Arc::clone(messages)),
+            consumers::locate::route(Arc::clone(messages)),
+            consumers::backlog::route(Arc::clone(messages)),
+            verify::server::route(Arc::clone(messages)),
+            listing_server::route(Arc::clone(objects)),
+            omitted::route(Arc::clone(objects)),
+            author_queries::route(contexts.clone()),
         ];
-        for (name, serve) in services {
-            let contexts = requests.contexts.clone();
-            let handler: PeerHandler = Arc::new(move |peer, body| {
-                let contexts = contexts.clone();
-                Box::pin(async move { serve(&contexts, peer, body).await })
-            });
-            requests.register(name, handler);
+        let requests = Self { contexts, handlers: Arc::default(), quotas };
+        for route in routes {
+            requests.add(route);
         }
         requests
+    }
+
+    pub(crate) fn add(&self, route: Route) {
+        self.register(route.name, route.handler);
     }
 
     /// Serves `service` for as long as the router runs. The handler must not own this value, which would be a cycle.
