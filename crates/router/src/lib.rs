@@ -27,6 +27,7 @@ mod background;
 mod commands;
 mod contexts;
 mod follower;
+mod long_command;
 mod membership;
 mod notices;
 mod patterns;

@@ -12,7 +12,7 @@ use rhio_objects::subscription::BucketSubscription;
 use rhio_replication::runtime::clock::now_nanos;
 use rhio_replication::status::text::counted;
 use rhio_replication::status::{Diagnostic, ErrorCode, State};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -21,6 +21,7 @@ use super::selection::{Target, find};
 use super::subscriptions::{MAX_STORING, store_error};
 use crate::Router;
 use crate::contexts::Contexts;
+use crate::long_command::{LongCommand, Polled, STOPPING};
 
 /// How long a resync is awaited for its result. It continues after that.
 const RESYNC_REPLY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -42,20 +43,25 @@ pub async fn run(router: &Router, name: &str) -> Result<String, CommandError> {
         return running.await;
     }
     // If a timeout cancelled it, a repeated command would never reach the last subscriptions on a busy node.
-    let (sender, reply) = oneshot::channel();
+    let command = LongCommand::new(None);
+    let poll = command.poll();
     router.tasks.spawn_cancellable("resync", async move {
-        if let Err(Err(CommandError { reason, .. })) = sender.send(running.await) {
+        let reply = running.await;
+        if let Err(CommandError { reason, .. }) = &reply
+            && !command.is_polled()
+        {
             warn!(
                 code = "resync_incomplete",
                 error = reason,
                 "failed to resync some subscriptions; repeat the command"
             );
         }
+        command.update(|state| *state = Some(reply));
     });
-    match timeout(BATCH_REPLY_TIMEOUT, reply).await {
-        Ok(Ok(reply)) => reply,
-        Ok(Err(_)) => Err(CommandError::unavailable("the node is stopping or failing over; repeat the command")),
-        Err(_) => Ok(format!("resync of {count} subscriptions is still starting; check its result with `rhio verify`")),
+    match poll.wait(BATCH_REPLY_TIMEOUT).await {
+        Polled { state: Some(reply), .. } => reply,
+        Polled { is_cancelled: true, .. } => Err(CommandError::unavailable(STOPPING)),
+        _ => Ok(format!("resync of {count} subscriptions is still starting; check its result with `rhio verify`")),
     }
 }
 

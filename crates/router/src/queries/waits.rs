@@ -20,16 +20,17 @@ use rhio_messages::receipts::wait::{Snapshot, StreamWait};
 use rhio_objects::receipts::wait::{BucketWait, MAX_OBJECTS};
 use rhio_replication::receipts::audit::{self, AuditProgress, Auditor, Audits};
 use rhio_replication::runtime::clock::now_millis;
-use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
 
 use super::receipts::{self, describe_missing, is_unsupported, log_ids};
 use crate::Router;
 use crate::contexts::Contexts;
+use crate::long_command::{CommandState, LongCommand, Poll, PollTimeout};
 
 const MAX_WAITS: usize = 256;
 /// A wait that is not polled for this long is dropped.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_TIMEOUT: PollTimeout = PollTimeout::FromEnd(Duration::from_secs(10));
 /// The minimum interval between evaluations, and the maximum while no receipt changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_INTERVAL: Duration = Duration::from_millis(500);
@@ -71,11 +72,13 @@ struct State {
     error: Option<String>,
 }
 
-impl State {
+impl CommandState for State {
     fn is_finished(&self) -> bool {
         self.verdict.is_some() || self.fatal_error.is_some()
     }
+}
 
+impl State {
     /// The response to a poll. `nodes` has the name, or else the key, of each node of the target.
     fn into_response(self, target: String, nodes: Vec<String>, token: String) -> Wait {
         let total = |unit| self.parts.iter().find(|part| part.unit == unit).map(|part| part.total);
@@ -123,10 +126,13 @@ struct Target {
     copies: usize,
 }
 
-type Running = Arc<Mutex<HashMap<u64, (Target, watch::Sender<State>)>>>;
+struct RunningWait {
+    target: Target,
+    command: LongCommand<State>,
+}
 
 pub struct Waits {
-    running: Running,
+    running: Arc<Mutex<HashMap<u64, RunningWait>>>,
     /// Limits the objects that all waits together keep in memory.
     objects: Arc<Semaphore>,
     /// Reports run one at a time.
@@ -160,9 +166,8 @@ impl Router {
             }
             None => (fastrand::u64(..), None),
         };
-        let mut state = self.join_or_start(id, &target, snapshot)?;
-        let _ = timeout(request.timeout, state.wait_for(State::is_finished)).await;
-        let progress = state.borrow().clone();
+        let poll = self.join_or_start(id, &target, snapshot)?;
+        let progress = poll.wait(request.timeout).await.state;
         if let Some(error) = progress.fatal_error {
             return Err(error);
         }
@@ -171,34 +176,30 @@ impl Router {
         Ok(progress.into_response(request.target, target.nodes.iter().map(name).collect(), token))
     }
 
-    fn join_or_start(
-        &self,
-        id: u64,
-        target: &Target,
-        snapshot: Option<Snapshot>,
-    ) -> Result<watch::Receiver<State>, CommandError> {
+    fn join_or_start(&self, id: u64, target: &Target, snapshot: Option<Snapshot>) -> Result<Poll<State>, CommandError> {
         let mut running = self.waits.running.lock();
-        if let Some((known, state)) = running.get(&id) {
+        if let Some(known) = running.get(&id) {
             let mismatch = || CommandError::invalid("the token belongs to a wait for another target or other nodes");
-            return (known == target).then(|| state.subscribe()).ok_or_else(mismatch);
+            return (known.target == *target).then(|| known.command.poll()).ok_or_else(mismatch);
         }
         if running.len() >= MAX_WAITS {
             return Err(CommandError::unavailable(format!("{MAX_WAITS} waits are running; try again")));
         }
-        let (sender, state) = watch::channel(State { snapshot, ..State::default() });
-        running.insert(id, (target.clone(), sender.clone()));
+        let command = LongCommand::new(State { snapshot, ..State::default() });
+        let poll = command.poll();
+        running.insert(id, RunningWait { target: target.clone(), command: command.clone() });
         let cx = self.contexts.clone();
         let target = target.clone();
         let budget = Arc::clone(&self.waits.objects);
         let running = Arc::clone(&self.waits.running);
         self.tasks.spawn_cancellable("wait", async move {
             tokio::select! {
-                () = run(&cx, &target, &budget, &sender) => {}
-                () = abandoned(&sender) => {}
+                () = run(&cx, &target, &budget, &command) => {}
+                () = command.abandoned(POLL_TIMEOUT) => {}
             }
             running.lock().remove(&id);
         });
-        Ok(state)
+        Ok(poll)
     }
 
     /// Removes a leading `NODE/` that names this node. A published bucket with that name takes precedence.
@@ -268,19 +269,8 @@ impl Router {
     }
 }
 
-/// Returns once the wait has not been polled for [`IDLE_TIMEOUT`].
-async fn abandoned(state: &watch::Sender<State>) {
-    let mut polled = Instant::now();
-    while polled.elapsed() < IDLE_TIMEOUT {
-        sleep(MIN_INTERVAL).await;
-        if state.receiver_count() > 0 {
-            polled = Instant::now();
-        }
-    }
-}
-
 /// Evaluates until a poll receives the verdict. Without a waiting poll it evaluates again, so a verdict is never stale.
-async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, state: &watch::Sender<State>) {
+async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, command: &LongCommand<State>) {
     let mut stream = None;
     let mut bucket = None;
     let mut receipts = cx.replication.receipts.changes();
@@ -291,9 +281,9 @@ async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, state: &wa
         let mut audits = Audits::default();
         let evaluating = async {
             if let Some(name) = target.stream.as_ref().filter(|_| stream.is_none()) {
-                let resumed = state.borrow().snapshot;
+                let resumed = command.state().snapshot;
                 let wait = StreamWait::begin(&cx.messages, name, target.nodes.len(), resumed).await?;
-                state.send_modify(|state| state.snapshot = Some(wait.snapshot));
+                command.update(|state| state.snapshot = Some(wait.snapshot));
                 stream = Some(wait);
             }
             if let Some((name, prefix)) = target.bucket.as_ref().filter(|_| bucket.is_none()) {
@@ -312,7 +302,7 @@ async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, state: &wa
             (auditor, has_repeated) = (start_audits(cx, target), true);
             continue;
         }
-        state.send_modify(|progress| match outcome {
+        command.update(|progress| match outcome {
             Ok(Ok(mut parts)) => {
                 // The wait fails once an item is missing for a final reason, which waiting longer cannot change.
                 let mut missing = parts.iter().flat_map(|part| &part.missing).peekable();
@@ -333,7 +323,7 @@ async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, state: &wa
             Ok(Err(error)) => progress.fatal_error = Some(error),
             Err(error) => (progress.verdict, progress.error) = (None, Some(error.to_string())),
         });
-        if state.borrow().is_finished() && state.receiver_count() > 0 {
+        if command.state().is_finished() && command.is_polled() {
             return;
         }
         sleep(MIN_INTERVAL.max(started.elapsed().min(MAX_INTERVAL))).await;

@@ -11,10 +11,11 @@ use parking_lot::Mutex;
 use rhio_api::CommandError;
 use rhio_api::model::{Job, JobProgress};
 use rhio_replication::runtime::progress::Progress;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::replies::MAX_LISTED;
+use crate::long_command::{LongCommand, PollTimeout};
 
 mod readiness;
 mod refresh;
@@ -30,7 +31,7 @@ const RESULT_TTL: Duration = Duration::from_secs(600);
 /// The longest wait of one request.
 const MAX_WAIT: Duration = Duration::from_secs(15);
 /// A verification is cancelled if it is not polled for this long.
-const POLL_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_TIMEOUT: PollTimeout = PollTimeout::FromStart(Duration::from_secs(60));
 const SUPERSEDED: &str = "cancelled by a later demote";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,16 +101,20 @@ pub struct JobEntry {
     gaps: Vec<String>,
     /// When the latest of the commands that share it arrived.
     requested: Mutex<Instant>,
-    polled: Mutex<Instant>,
     superseded: CancellationToken,
-    finished: CancellationToken,
-    result: Mutex<Option<(Instant, Job)>>,
+    command: LongCommand<Option<Finished>>,
+}
+
+#[derive(Clone)]
+struct Finished {
+    at: Instant,
+    job: Job,
 }
 
 impl JobEntry {
     pub fn finish(&self, job: Job) {
-        *self.result.lock() = Some((Instant::now(), Job { id: self.id.clone(), ..job }));
-        self.finished.cancel();
+        let finished = Finished { at: Instant::now(), job: Job { id: self.id.clone(), ..job } };
+        self.command.update(|state| *state = Some(finished));
     }
 
     /// Returns the reason once the job is no longer wanted.
@@ -118,32 +123,23 @@ impl JobEntry {
             self.superseded.cancelled().await;
             return SUPERSEDED;
         }
-        while Instant::now() < self.poll_deadline() {
-            sleep_until(self.poll_deadline()).await;
-        }
+        self.command.abandoned(POLL_TIMEOUT).await;
         "cancelled because nobody polled the job for a minute"
     }
 
-    fn poll_deadline(&self) -> Instant {
-        *self.polled.lock() + POLL_TIMEOUT
-    }
-
     fn finished_at(&self) -> Option<Instant> {
-        self.result.lock().as_ref().map(|(at, _)| *at)
+        self.command.state().as_ref().map(|finished| finished.at)
     }
 
     fn is_running(&self) -> bool {
-        !self.finished.is_cancelled() && !self.superseded.is_cancelled()
+        self.finished_at().is_none() && !self.superseded.is_cancelled()
     }
 
     fn includes(&self, part: &JobPart) -> bool {
         self.parts.iter().any(|own| own.id == part.id)
     }
 
-    fn snapshot(&self) -> Job {
-        if let Some((_, job)) = &*self.result.lock() {
-            return job.clone();
-        }
+    fn describe_running(&self) -> Job {
         let mut unfinished = self.parts.iter().filter_map(|part| {
             let JobProgress { phase, done, total } = part.progress.get();
             (!phase.is_empty()).then(|| JobProgress { phase: format!("{}: {phase}", part.title), done, total })
@@ -210,10 +206,8 @@ impl Jobs {
             parts,
             gaps,
             requested: Mutex::new(requested),
-            polled: Mutex::new(Instant::now()),
             superseded: CancellationToken::new(),
-            finished: CancellationToken::new(),
-            result: Mutex::default(),
+            command: LongCommand::new(None),
         });
         entries.push(Arc::clone(&entry));
         Ok(Admission::New(entry))
@@ -223,9 +217,8 @@ impl Jobs {
     pub async fn poll(&self, id: &str, wait: Duration) -> Result<Job, CommandError> {
         let unknown = "no such job: it has expired, or the node restarted or failed over; repeat the command";
         let entry = self.find(id).ok_or_else(|| CommandError::not_found(unknown))?;
-        *entry.polled.lock() = Instant::now();
-        let _ = timeout(wait.min(MAX_WAIT), entry.finished.cancelled()).await;
-        Ok(entry.snapshot())
+        let polled = entry.command.poll().wait(wait.min(MAX_WAIT)).await;
+        Ok(polled.state.map_or_else(|| entry.describe_running(), |finished| finished.job))
     }
 
     fn find(&self, id: &str) -> Option<Arc<JobEntry>> {

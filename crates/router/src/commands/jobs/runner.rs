@@ -33,6 +33,7 @@ use crate::Router;
 use crate::commands::resync::{describe_unrestored, request_resync, resync_result};
 use crate::commands::selection::Target;
 use crate::contexts::Contexts;
+use crate::long_command::STOPPING;
 use crate::notices::{annotate, bucket_scope, stream_scope};
 use crate::patterns::listings::Listings;
 use crate::reconcile::Reconciler;
@@ -44,7 +45,6 @@ const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a job waits for a pattern's new entry to start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const STOPPING: &str = "the node is stopping or failing over; repeat the command";
 const NOTHING_PROMOTED: &str = "no consumer was promoted";
 const NOTHING_DEMOTED: &str = "no consumer was demoted";
 
