@@ -74,6 +74,12 @@ fn name_in_use(name: &str) -> CommandError {
     ))
 }
 
+#[derive(Debug, PartialEq, Eq)]
+pub enum Removed {
+    Peer { name: String, key: PublicKey },
+    Invite,
+}
+
 impl Roster {
     /// The configured nodes, followed by the joined peers. The configuration wins where both describe a node.
     pub fn nodes(&self, configured: &[Node]) -> Vec<Node> {
@@ -199,8 +205,8 @@ impl Roster {
         Ok(())
     }
 
-    /// Removes the peer with this name or key, or else revokes the invite with this name. Returns the peer, if it was one.
-    pub fn remove(&mut self, configured: &[Node], target: &str) -> Result<Option<(String, PublicKey)>, CommandError> {
+    /// Removes the peer with this name or key, or else revokes the invite with this name.
+    pub fn remove(&mut self, configured: &[Node], target: &str) -> Result<Removed, CommandError> {
         let is_target = |name: Option<&str>, key: PublicKey| name == Some(target) || target.parse().ok() == Some(key);
         let is_listed = |key| configured.iter().any(|node| node.public_key == key);
         let is_removable = |peer: &Peer| !is_listed(peer.public_key) || peer.is_shadowed(configured);
@@ -209,7 +215,7 @@ impl Roster {
         if let Some(index) = found {
             let Peer { name, public_key, .. } = self.peers.remove(index);
             self.invites.retain(|invite| invite.used_by != Some(public_key) && invite.name != name);
-            return Ok(Some((name, public_key)));
+            return Ok(Removed::Peer { name, key: public_key });
         }
         if self.nodes(configured).iter().any(|node| is_target(node.name.as_deref(), node.public_key)) {
             return Err(CommandError::conflict(format!(
@@ -220,7 +226,7 @@ impl Roster {
         let unknown =
             || CommandError::not_found(format!("no peer or open invite matches '{target}'; see `rhio peers`"));
         self.invites.remove(open.ok_or_else(unknown)?);
-        Ok(None)
+        Ok(Removed::Invite)
     }
 
     /// Adds the peers of another roster whose names and keys are free, and returns their names. Invites are not copied.
@@ -293,7 +299,7 @@ mod tests {
 
         let other = [node(Some("edge"), 2)];
         assert_eq!((roster.nodes(&other), roster.shadowed(&other)), (other.to_vec(), vec![("edge", key(1))]));
-        assert_eq!(joined().remove(&other, "edge").unwrap(), Some(("edge".into(), key(1))));
+        assert_eq!(joined().remove(&other, "edge").unwrap(), Removed::Peer { name: "edge".into(), key: key(1) });
 
         let exported = [node(Some("renamed"), 1)];
         roster.prune(&exported, 0);

@@ -22,13 +22,20 @@ pub(super) fn store_error(error: StateError) -> CommandError {
     CommandError::unavailable(format!("failed to store the request in the state stream: {error}"))
 }
 
+#[derive(PartialEq, Eq)]
+enum Action {
+    Pause,
+    Resume,
+}
+
 /// Selects the subscriptions. If `name` is a pattern, also pauses or resumes that.
-async fn apply_to_pattern(router: &Router, name: &str, paused: bool) -> Result<Selection, CommandError> {
+async fn apply_to_pattern(router: &Router, name: &str, action: Action) -> Result<Selection, CommandError> {
     let selection = find(router, name)?;
     if selection.patterns.is_empty() {
         return Ok(selection);
     }
     let known = selection.targets.iter().filter_map(|target| target.control().pattern_pause()).max();
+    let paused = action == Action::Pause;
     let pause =
         PatternPause::store(&router.contexts.replication.state, name, paused, known).await.map_err(store_error)?;
     // A subscription that has started meanwhile may have read the previous record.
@@ -41,7 +48,7 @@ async fn apply_to_pattern(router: &Router, name: &str, paused: bool) -> Result<S
 
 /// Replies once nothing more is written to the destination.
 pub async fn pause(router: &Router, name: &str) -> Result<String, CommandError> {
-    let Selection { targets, patterns } = apply_to_pattern(router, name, true).await?;
+    let Selection { targets, patterns } = apply_to_pattern(router, name, Action::Pause).await?;
     let storing = Semaphore::new(MAX_STORING);
     let pausing: Vec<_> = targets.iter().map(|target| pause_one(router, name, target, &storing)).collect();
     let reply = combine(&targets, join_all(pausing).await)?;
@@ -67,7 +74,7 @@ async fn pause_one(router: &Router, name: &str, target: &Target, storing: &Semap
 
 /// Fails if the configuration pauses one of the subscriptions. The others are resumed all the same.
 pub async fn resume(router: &Router, name: &str) -> Result<String, CommandError> {
-    let Selection { targets, patterns } = apply_to_pattern(router, name, false).await?;
+    let Selection { targets, patterns } = apply_to_pattern(router, name, Action::Resume).await?;
     let storing = Semaphore::new(MAX_STORING);
     let resuming: Vec<_> = targets.iter().map(|target| resume_one(router, name, target, &storing)).collect();
     let reply = combine(&targets, join_all(resuming).await)?;

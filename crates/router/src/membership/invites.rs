@@ -25,7 +25,7 @@ use tracing::{info, warn};
 use super::store::RosterStore;
 use crate::reconcile::Reconciler;
 use crate::reply::Reply;
-use crate::roster::Roster;
+use crate::roster::{Removed, Roster};
 
 const DEFAULT_TTL: Duration = Duration::from_secs(15 * 60);
 const MAX_TTL: Duration = Duration::from_secs(7 * 86_400);
@@ -178,7 +178,7 @@ impl Membership {
         if target.parse::<PublicKey>().is_err() {
             check_peer_name(target)?;
         }
-        let Some((name, key)) = self.update(|roster, nodes| roster.remove(nodes, target)).await? else {
+        let Removed::Peer { name, key } = self.update(|roster, nodes| roster.remove(nodes, target)).await? else {
             info!(code = "peer_invite_revoked", peer_name = target, "revoked an invite");
             return Ok(Reply::Text(format!("revoked the invite for '{target}'")));
         };

@@ -225,11 +225,17 @@ fn cursor(info: &CatalogInfo, name: &str) -> String {
     hex::encode(format!("{}/{}/{name}", info.author, info.bucket))
 }
 
-fn parse_cursor(cursor: &str) -> Option<(PublicKey, String, String)> {
+struct Cursor {
+    author: PublicKey,
+    bucket: String,
+    name: String,
+}
+
+fn parse_cursor(cursor: &str) -> Option<Cursor> {
     let text = String::from_utf8(hex::decode(cursor).ok()?).ok()?;
     let (author, rest) = text.split_once('/')?;
     let (bucket, name) = rest.split_once('/')?;
-    Some((author.parse().ok()?, bucket.to_owned(), name.to_owned()))
+    Some(Cursor { author: author.parse().ok()?, bucket: bucket.to_owned(), name: name.to_owned() })
 }
 
 impl Router {
@@ -286,8 +292,10 @@ impl Router {
         let mut last = None;
         for (info, sources) in &catalogs {
             let after = match &after {
-                Some((author, bucket, _)) if (&info.author, &info.bucket) < (author, bucket) => continue,
-                Some((author, bucket, name)) if (&info.author, &info.bucket) == (author, bucket) => Some(name.clone()),
+                Some(Cursor { author, bucket, .. }) if (&info.author, &info.bucket) < (author, bucket) => continue,
+                Some(Cursor { author, bucket, name }) if (&info.author, &info.bucket) == (author, bucket) => {
+                    Some(name.clone())
+                }
                 _ => None,
             };
             let mut items = BTreeMap::new();

@@ -28,10 +28,16 @@ pub fn is_object_cursor(cursor: &str) -> bool {
     parse_cursor(cursor).is_some()
 }
 
-/// The index of the publication or subscription, and the position in it.
-fn parse_cursor(cursor: &str) -> Option<(usize, usize)> {
+#[derive(Default)]
+struct Cursor {
+    /// An index into the publications, followed by the subscriptions.
+    entry: usize,
+    from: usize,
+}
+
+fn parse_cursor(cursor: &str) -> Option<Cursor> {
     let (entry, from) = cursor.split_once('.')?;
-    Some((entry.parse().ok()?, from.parse().ok()?))
+    Some(Cursor { entry: entry.parse().ok()?, from: from.parse().ok()? })
 }
 
 impl Router {
@@ -48,7 +54,7 @@ impl Router {
     /// being loaded.
     pub async fn objects(&self, bucket: Option<&str>, cursor: Option<&str>, max: usize) -> Option<ObjectPage> {
         let cx = &self.contexts.objects;
-        let (mut entry, mut from) = cursor.map_or(Some((0, 0)), parse_cursor)?;
+        let Cursor { mut entry, mut from } = cursor.map_or(Some(Cursor::default()), parse_cursor)?;
         let published = cx.registry.publications();
         let subscribed = cx.registry.subscriptions();
         let entries = published.len() + subscribed.len();

@@ -10,13 +10,14 @@ use rhio_api::CommandError;
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::{CatalogEntry, Put};
 use rhio_core::objects::subscriber::transfer_plan::{LiveObject, TransferPlan};
+use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::validation::{Candidate, Verdicts};
 use tokio::sync::broadcast;
 
 use crate::Router;
 
-/// How long a query of a subscription's *plan*, its state of each key, may take. A subscription does not
-/// respond while it loads its catalog (the author's signed log of objects), and reports a change when it has finished.
+/// How long a query of a subscription's transfer plan may take. A subscription does not respond while it loads its
+/// catalog, and reports a change when it has finished.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A position among all candidates. The default is the start.
@@ -57,12 +58,10 @@ impl Router {
             }
         }
         for subscription in cx.registry.subscriptions() {
-            let locate = subscription.queries.read(move |plan| plan.locate_selected(&hash).and_then(stored_put));
+            let locate = subscription.queries.read(move |plan| plan.locate_selected(&hash).and_then(WantedObject::of));
             match tokio::time::timeout(QUERY_TIMEOUT, locate).await.ok().flatten() {
-                Some(Some((put, true))) => return Ok(Some(subscription.candidate(&put, true))),
-                Some(Some((put, false))) if subscription.requires_valid => {
-                    found = Ok(Some(subscription.candidate(&put, false)));
-                }
+                Some(Some(object)) if object.is_stored => return Ok(Some(object.candidate(&subscription))),
+                Some(Some(object)) if subscription.requires_valid => found = Ok(Some(object.candidate(&subscription))),
                 None if matches!(found, Ok(None)) => found = Err(loading(&subscription.remote)),
                 _ => {}
             }
@@ -86,9 +85,9 @@ impl Router {
             (entries.iter().filter_map(|entry| publication.candidate(cx.me, entry)).collect(), slot)
         } else if let Some(subscription) = subscriptions.iter().find(|entry| entry.status.id() == id) {
             let page = subscription.queries.read(move |plan| page(plan, from, max));
-            let (puts, slot) = tokio::time::timeout(QUERY_TIMEOUT, page).await.ok().flatten().unwrap_or_default();
-            let puts = puts.iter().filter(|(_, is_stored)| *is_stored || subscription.requires_valid);
-            (puts.map(|(put, is_stored)| subscription.candidate(put, *is_stored)).collect(), slot)
+            let (objects, slot) = tokio::time::timeout(QUERY_TIMEOUT, page).await.ok().flatten().unwrap_or_default();
+            let objects = objects.iter().filter(|object| object.is_stored || subscription.requires_valid);
+            (objects.map(|object| object.candidate(subscription)).collect(), slot)
         } else {
             Default::default()
         };
@@ -100,13 +99,24 @@ impl Router {
     }
 }
 
-/// The objects of one page that the subscription wants, each with whether it is stored, and the next page's position.
-fn page(plan: &TransferPlan, from: usize, max: usize) -> (Vec<(Put, bool)>, Option<usize>) {
-    let (listed, next) = plan.page(from, max);
-    (listed.iter().filter_map(|object| stored_put(plan.live_object(&object.key)?)).collect(), next)
+struct WantedObject {
+    put: Put,
+    is_stored: bool,
 }
 
-/// The object's catalog entry, and whether it is stored. `None` if the author cannot read it, so its hash is unknown.
-fn stored_put(object: LiveObject) -> Option<(Put, bool)> {
-    Some((object.known?.put(object.key.clone()), object.is_stored))
+impl WantedObject {
+    /// `None` if the author cannot read the object, so its hash is unknown.
+    fn of(object: LiveObject) -> Option<Self> {
+        Some(Self { put: object.known?.put(object.key.clone()), is_stored: object.is_stored })
+    }
+
+    fn candidate(&self, subscription: &BucketSubscription) -> Candidate {
+        subscription.candidate(&self.put, self.is_stored)
+    }
+}
+
+/// The objects of one page that the subscription wants, and the next page's position.
+fn page(plan: &TransferPlan, from: usize, max: usize) -> (Vec<WantedObject>, Option<usize>) {
+    let (listed, next) = plan.page(from, max);
+    (listed.iter().filter_map(|object| WantedObject::of(plan.live_object(&object.key)?)).collect(), next)
 }

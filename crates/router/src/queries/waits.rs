@@ -55,6 +55,15 @@ pub struct WaitRequest {
     pub timeout: Duration,
 }
 
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Verdict {
+    #[default]
+    Pending,
+    /// Every node has signed for everything.
+    Done,
+    Failed,
+}
+
 /// The result of a wait's latest evaluation.
 #[derive(Clone, Default)]
 struct State {
@@ -62,8 +71,7 @@ struct State {
     snapshot: Option<Snapshot>,
     /// Why the wait cannot start. It is not retried.
     fatal_error: Option<CommandError>,
-    /// Whether every node has signed for everything; `None` while that may still happen.
-    verdict: Option<bool>,
+    verdict: Verdict,
     /// One for the stream or bucket; two if a stream and a bucket have the target's name.
     parts: Vec<Part>,
     /// One for each node, once the target is listed. Each poll fills in the nodes' current names.
@@ -74,7 +82,7 @@ struct State {
 
 impl CommandState for State {
     fn is_finished(&self) -> bool {
-        self.verdict.is_some() || self.fatal_error.is_some()
+        self.verdict != Verdict::Pending || self.fatal_error.is_some()
     }
 }
 
@@ -89,9 +97,9 @@ impl State {
         Wait {
             target,
             state: match self.verdict {
-                Some(true) => WaitState::Done,
-                Some(false) => WaitState::Failed,
-                None => WaitState::Waiting,
+                Verdict::Done => WaitState::Done,
+                Verdict::Failed => WaitState::Failed,
+                Verdict::Pending => WaitState::Waiting,
             },
             token,
             objects: total(MissingUnit::Objects),
@@ -120,10 +128,15 @@ struct Part {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Target {
     stream: Option<String>,
-    /// The bucket and the key prefix.
-    bucket: Option<(String, String)>,
+    bucket: Option<BucketPrefix>,
     nodes: Vec<PublicKey>,
     copies: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct BucketPrefix {
+    name: String,
+    prefix: String,
 }
 
 struct RunningWait {
@@ -265,7 +278,8 @@ impl Router {
             return Err(CommandError::invalid("copies applies only to buckets"));
         }
         let stream = (!streams.is_empty()).then(|| target.to_owned());
-        Ok(Target { stream, bucket: bucket.map(|_| (name.to_owned(), prefix.to_owned())), nodes, copies })
+        let bucket = bucket.map(|_| BucketPrefix { name: name.to_owned(), prefix: prefix.to_owned() });
+        Ok(Target { stream, bucket, nodes, copies })
     }
 }
 
@@ -286,7 +300,7 @@ async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, command: &
                 command.update(|state| state.snapshot = Some(wait.snapshot));
                 stream = Some(wait);
             }
-            if let Some((name, prefix)) = target.bucket.as_ref().filter(|_| bucket.is_none()) {
+            if let Some(BucketPrefix { name, prefix }) = target.bucket.as_ref().filter(|_| bucket.is_none()) {
                 match BucketWait::begin(&cx.objects, name, prefix, budget).await? {
                     Ok(wait) => bucket = Some(wait),
                     Err(fatal_error) => return Ok(Err(fatal_error)),
@@ -305,13 +319,15 @@ async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, command: &
         command.update(|progress| match outcome {
             Ok(Ok(mut parts)) => {
                 // The wait fails once an item is missing for a final reason, which waiting longer cannot change.
-                let mut missing = parts.iter().flat_map(|part| &part.missing).peekable();
-                progress.verdict = match missing.peek() {
-                    None => Some(true),
-                    Some(_) => missing.any(|missing| missing.reason.is_final()).then_some(false),
+                let mut missing = parts.iter().flat_map(|part| &part.missing);
+                let is_final = missing.clone().any(|missing| missing.reason.is_final());
+                progress.verdict = match missing.next() {
+                    None => Verdict::Done,
+                    Some(_) if is_final => Verdict::Failed,
+                    Some(_) => Verdict::Pending,
                 };
                 progress.audits = target.nodes.iter().map(|node| node_audit(cx, target, node, &audits)).collect();
-                if progress.verdict == Some(false) {
+                if progress.verdict == Verdict::Failed {
                     // Nothing is known about a node whose audit the failure has cut short.
                     let is_pending =
                         |node: usize| progress.audits.get(node).is_some_and(|of| of.state == AuditState::Pending);
@@ -321,7 +337,7 @@ async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, command: &
                 (progress.parts, progress.error) = (parts, None);
             }
             Ok(Err(error)) => progress.fatal_error = Some(error),
-            Err(error) => (progress.verdict, progress.error) = (None, Some(error.to_string())),
+            Err(error) => (progress.verdict, progress.error) = (Verdict::Pending, Some(error.to_string())),
         });
         if command.state().is_finished() && command.is_polled() {
             return;
@@ -342,7 +358,7 @@ fn stream_publications(cx: &Contexts, target: &Target) -> Vec<Arc<Publication>> 
 }
 
 fn start_audits(cx: &Contexts, target: &Target) -> Auditor {
-    let (bucket, prefix) = target.bucket.clone().unzip();
+    let (bucket, prefix) = target.bucket.clone().map(|bucket| (bucket.name, bucket.prefix)).unzip();
     let subjects = stream_publications(cx, target).iter().map(|publication| publication.filter.to_string()).collect();
     // With several nodes, each describes its destination, so that a shared one can be detected. `probe` is `None` in an
     // audit: a request with one asks the node to write or search for a marker in its destination instead.
@@ -387,7 +403,7 @@ fn node_audit(cx: &Contexts, target: &Target, node: &PublicKey, audits: &Audits)
 }
 
 fn receipt_age(cx: &Contexts, target: &Target, node: &PublicKey) -> Option<Duration> {
-    let bucket = target.bucket.as_ref().and_then(|(name, _)| cx.objects.registry.publication(name));
+    let bucket = target.bucket.as_ref().and_then(|bucket| cx.objects.registry.publication(&bucket.name));
     let mut logs = Vec::from_iter(bucket.and_then(|of| of.view().borrow().as_ref().map(|view| view.log)));
     logs.extend(stream_publications(cx, target).iter().flat_map(|publication| log_ids(publication)));
     let receipts = logs.into_iter().flat_map(|log| cx.replication.receipts.of(log));

@@ -69,6 +69,11 @@ pub struct Reconciled {
     pub expansion: Arc<Expansion>,
 }
 
+enum Freshness {
+    Current,
+    Stale,
+}
+
 impl Reconciler {
     pub fn new(contexts: Contexts, settings: Settings, tasks: Tasks, gate: RosterGate) -> Self {
         let facts = Facts {
@@ -158,13 +163,13 @@ impl Reconciler {
 
     /// Records the outcome of refreshing one of the facts.
     pub fn set_input(&self, input: Input, outcome: Result<(), Diagnostic>) {
-        self.mark(&input, outcome.is_err());
+        self.mark(&input, if outcome.is_ok() { Freshness::Current } else { Freshness::Stale });
         self.explain(input, outcome.err());
     }
 
     /// Marks a fact as outdated, without reporting an error yet.
     pub fn set_stale(&self, input: Input) {
-        self.mark(&input, true);
+        self.mark(&input, Freshness::Stale);
     }
 
     /// Sets the error that the patterns which lack an input report.
@@ -177,10 +182,12 @@ impl Reconciler {
         }
     }
 
-    fn mark(&self, input: &Input, is_stale: bool) {
+    fn mark(&self, input: &Input, freshness: Freshness) {
         let mut state = self.state.lock();
-        let is_change =
-            if is_stale { state.facts.stale.insert(input.clone()) } else { state.facts.stale.remove(input) };
+        let is_change = match freshness {
+            Freshness::Stale => state.facts.stale.insert(input.clone()),
+            Freshness::Current => state.facts.stale.remove(input),
+        };
         if is_change {
             self.apply(&mut state, &self.gate.load());
         }

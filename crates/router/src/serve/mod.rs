@@ -96,9 +96,6 @@ async fn serve_stream(cx: &Contexts, services: &PeerRequests, mut incoming: Inco
     let peer = incoming.peer;
     let connection = incoming.connection.clone();
     let deadline = Instant::now() + FIRST_FRAME_TIMEOUT;
-    // `delta` asks for an object's block hashes, `exists` whether the source still has an object, and `shard` whether
-    // this node stores its share of a bucket. With `partial`, a subscriber says that it stores only some objects.
-    // `notices` report a publication's problems, and `receipts` are signed statements of what a subscriber stores.
     let outcome = match timeout_at(deadline, incoming.extension_kind()).await {
         Ok(Ok(Some(join::REQUEST))) => cx.replication.links.serve_join(incoming).await.map_err(Into::into),
         Ok(Ok(Some(kind @ (content::REQUEST | content::ZSTD_REQUEST)))) => {
@@ -213,17 +210,16 @@ async fn serve_content(cx: &Contexts, incoming: Incoming, options: RequestOption
 async fn serve_pull(cx: &Contexts, mut incoming: Incoming, pull: Pull) -> Result<(), SessionError> {
     let started = Instant::now();
     // While an author recovers its log, this node stops replicating from it, so that no operation arrives here after
-    // the author has read this node's copy. `Some(None)` means that the subscriptions did not stop in time.
-    let barrier = match pull.want {
-        Want::Settle => Some(recovery::pause_subscriptions(&cx.replication, incoming.peer).await),
-        Want::Messages { .. } | Want::Bucket => None,
-    };
-    let outcome = match &barrier {
-        Some(None) => Err(SessionError::Refused(CloseCode::Unavailable)),
-        _ => route_pull(cx, &mut incoming, pull).await,
+    // the author has read this node's copy.
+    let is_recovery = pull.want == Want::Settle;
+    let pause = if is_recovery { recovery::pause_subscriptions(&cx.replication, incoming.peer).await } else { None };
+    let outcome = if is_recovery && pause.is_none() {
+        Err(SessionError::Refused(CloseCode::Unavailable))
+    } else {
+        route_pull(cx, &mut incoming, pull).await
     };
     match &outcome {
-        Ok(()) if barrier.is_some() => {
+        Ok(()) if is_recovery => {
             // The subscriptions stay paused until the author closes the stream, or a timeout expires.
             recovery::wait(&mut incoming, started).await;
             incoming.writer.finish().await;
@@ -250,14 +246,14 @@ async fn route_pull(cx: &Contexts, incoming: &mut Incoming, pull: Pull) -> Resul
     let Contexts { replication, messages, objects } = cx;
     let forwards = replication.forwarding.enabled;
     let unavailable = SessionError::Refused(CloseCode::Unavailable);
-    // `floors` are the source positions that the subscriber has reached in earlier logs.
-    if let Want::Messages { filter, floors } = want {
+    if let Want::Messages { filter, floors: watermarks } = want {
         return match messages.registry.publisher_of(log) {
             Some(publication) if publication.readership.admits(&peer) => {
-                served_log::serve(messages, incoming, &request, publication, filter, floors).await
+                served_log::serve(messages, incoming, &request, publication, filter, watermarks).await
             }
             None if forwards => {
-                forwarder::serve(messages, incoming, &request, messages.registry.replicas_of(log), filter, floors).await
+                let replicas = messages.registry.replicas_of(log);
+                forwarder::serve(messages, incoming, &request, replicas, filter, watermarks).await
             }
             _ => Err(unavailable),
         };
