@@ -146,8 +146,8 @@ impl IdleTimeout {
 
 // The requests with binary payloads follow. Those with JSON payloads are defined in the router crate.
 
-// Asks a bucket's publisher whether an object still exists. `epoch` is the oldest generation of the publisher's signed
-// log from which the asker's copy may stem. The response is one byte, which is 0 if there is no such object.
+// Asks a bucket's author whether an object still exists. `epoch` is the oldest from which the subscriber's copy may
+// stem. The response is one byte, which is 0 if there is no such object.
 impl Request for exists::Request {
     type Response = exists::Response;
 }

@@ -1,6 +1,5 @@
 //! The request for a delta transfer. A subscriber that has an older version of an object asks for the BLAKE3 hashes of
-//! the new content's 64 KiB blocks, and then fetches only the blocks that differ. A blob is an object's content, named
-//! by its hash.
+//! the new content's 64 KiB blocks, and then fetches only the blocks that differ.
 
 use std::ops::Range;
 

@@ -1,7 +1,6 @@
-//! The request with which a subscriber asks a bucket's publisher (the author) whether an object still exists there. The
-//! author's catalog is its signed log of the bucket's objects, and an epoch is one generation of that log.
-//! A subscriber sends it before it deletes a copy that a new epoch no longer lists. It also asks for a probe object
-//! that it has written to its own bucket, to detect that both nodes use the same one.
+//! The request with which a subscriber asks a bucket's author whether an object still exists there. A subscriber sends
+//! it before it deletes a copy that a new epoch no longer lists. It also asks for a probe object that it has written to
+//! its own bucket, to detect that both nodes use the same one.
 
 use bytes::Bytes;
 use rhio_core::codec::{DecodeError, Decoder, put_string16};
@@ -30,7 +29,7 @@ pub struct Request {
     pub epoch: Option<u64>,
 }
 
-/// The author's answer. If the author cannot tell, it resets the stream instead.
+/// The author's response. If the author does not know, it resets the stream instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Response {
     /// Whether the author publishes the object.

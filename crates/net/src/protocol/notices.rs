@@ -1,6 +1,6 @@
-//! The frame kinds of the QUIC stream on which a publishing node (the author) tells a subscriber what it will not get:
-//! data that the author has itself replicated from other nodes, and publications that have not started. The payloads
-//! are JSON. `CAPABILITY` is the feature name that a node announces after the handshake.
+//! The frame kinds of the QUIC stream on which an author reports to a subscriber what it will not get: data that the
+//! author has itself replicated from other nodes, and publications that have not started. The payloads are JSON.
+//! `CAPABILITY` is the feature name that a node announces after the handshake.
 
 /// The node accepts [`REQUEST`].
 pub const CAPABILITY: &str = "publication-notices";

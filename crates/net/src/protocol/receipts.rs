@@ -1,6 +1,5 @@
-//! The frame kinds for receipts. A receipt is a subscriber's signed statement of what it stores. Subscribers and
-//! forwarding nodes pass receipts towards the data's publisher (the author) on a QUIC stream of their own. In an audit,
-//! the author asks a subscriber to check its copy.
+//! The frame kinds for receipts. Subscribers and replicas pass receipts towards the author on a QUIC stream of their
+//! own. In an audit, the author asks a subscriber to check its copy.
 
 /// The capability of nodes that accept the stream.
 pub const CAPABILITY: &str = "receipts";

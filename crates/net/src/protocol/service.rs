@@ -22,8 +22,8 @@ pub const BACKLOG: &str = "consumer-backlog";
 pub const BUCKET_LISTING: &str = "bucket-listing";
 /// Service and capability: the node's wall clock.
 pub const CLOCK: &str = "clock";
-/// Service and capability: a subscriber that cannot reach the publisher asks a forwarding node whether an object that
-/// the publisher's rebuilt listing lacks was deleted. That node relays the question, or answers from its own bucket.
+/// Service and capability: a subscriber that cannot reach the author queries a replica whether an object that the
+/// author's rebuilt catalog lacks was deleted. The replica relays the query, or responds from its own bucket.
 pub const CONFIRM_DELETE: &str = "object-confirm-delete";
 /// Service and capability: fingerprints of the messages in a source stream.
 pub const DIGESTS: &str = "stream-digests";

@@ -82,7 +82,7 @@ pub enum RetryAction {
     Yield(Diagnostic),
 }
 
-/// Failed compare-and-set appends to rhio's JetStream state stream. A single one is normal: an append whose
+/// Failed compare-and-set appends to the state stream. A single one is normal: an append whose
 /// acknowledgement was lost may have been stored, or the stream may have been re-created.
 #[derive(Debug, Default)]
 pub struct WriteConflicts(Option<Instant>);

@@ -1,6 +1,5 @@
 //! The `pin` and `unpin` commands. A bucket subscription with `fetch: on_demand` fetches an object only when it is
-//! read. A pin is a key prefix that it replicates in full all the same. Pins are stored in rhio's JetStream state
-//! stream.
+//! read. A pin is a key prefix that it replicates in full all the same. Pins are stored in the state stream.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The `pause` and `resume` commands. A pause is stored in rhio's JetStream state stream, so it survives a restart.
+//! The `pause` and `resume` commands. A pause is stored in the state stream, so it survives a restart.
 
 use std::time::Duration;
 

@@ -1,12 +1,11 @@
-//! Starts the gossip topics that the settings enable, and mDNS, and answers gossip's questions about this node's logs,
-//! the authors' chains of signed operations.
+//! Starts the gossip topics that the settings enable, and mDNS, and gives gossip a view of this node's logs.
 //!
 //! `PeerRecordTable` spreads nodes' signed addresses. `Advertiser` spreads how much of each log a node stores, so that
 //! a subscriber can find another source while the author is unreachable. `Introducer` passes the addresses of such
 //! replicas to the author's other subscribers.
 //!
 //! A peer may learn of a log only if it may read it: by the publication's access list for this node's own logs, and by
-//! the author's signed forwarding grant for the others.
+//! the author's forwarding grant for the others.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Adds and removes peers at run time, without a change of the configuration.
 //!
 //! `rhio invite` creates a single-use token at the inviter. `rhio join` presents it from another node, and each then
-//! stores the other in its roster: the record of joined peers and open invites in rhio's JetStream state stream.
+//! stores the other in its [roster](crate::roster).
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};

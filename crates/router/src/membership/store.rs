@@ -1,4 +1,4 @@
-//! Stores the roster, the peers that joined by invite and the open invites, in rhio's JetStream state stream.
+//! Stores the [roster](crate::roster) in the state stream.
 //!
 //! A change is passed to the [`Reconciler`], which puts it into effect, only once it is durable. A background task
 //! loads the roster at startup, and writes it again from memory if the stream has lost it.

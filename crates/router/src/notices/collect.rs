@@ -1,5 +1,4 @@
-//! Computes the notices of this node's publications, from memory. A notice warns subscribers that a publication is
-//! blocked by an error ("waiting"), or that it skips items of its source.
+//! Computes the [notices](super) of this node's publications, from memory.
 //!
 //! An item is skipped if it is foreign: replicated from another author, usually by a local subscription that writes
 //! into the published stream or bucket. The notice names that author, to whom a subscriber has to subscribe as well.

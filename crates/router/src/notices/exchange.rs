@@ -1,8 +1,7 @@
 //! Both ends of the QUIC stream of notices, which a subscriber keeps open to each author.
 //!
-//! The author sends its notices whenever they change: which publications are blocked, and which skip items that were
-//! replicated from a third node. The subscriber reports back the skipped items that it does not get from that node
-//! either.
+//! The author sends its notices whenever they change. The subscriber reports back the skipped items that it does not
+//! get from their author either.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

@@ -1,8 +1,7 @@
-//! Turns notices into warnings for the status, the receipt report and `rhio verify`.
+//! Turns [notices](super) into warnings for the status, the receipt report and `rhio verify`.
 //!
-//! In a notice, an author reports that a publication is blocked ("waiting"), or that it skips items which were
-//! replicated from a third node. A subscriber (reader) responds with a report of the skipped items that it does not get
-//! from that node either. Both sides warn only of those (`not_covered`). A `Scope` is a subject filter or a key prefix.
+//! Both sides warn only of the skipped items that a subscriber reports as `not_covered`. A `Scope` is a subject filter
+//! or a key prefix.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,8 @@
 //! Lists and looks up objects for the API and the CLI, from the catalogs' indexes.
 //!
-//! A catalog is an author's signed list of the objects in one bucket. This node has one for each bucket that it
-//! publishes (the publication's inventory) and each that it subscribes to (the subscription's replica), even if it
-//! lacks the content. An "unread" object is one that its author lists but cannot read, so it has no hash. In queries
-//! and results, `bucket` is always the author's bucket, not the local one.
+//! This node has a catalog for each bucket that it publishes (the publication's inventory) and each that it subscribes
+//! to (the subscription's replica), even if it lacks the content. An "unread" object is one that its author lists but
+//! cannot read, so it has no hash. In queries and results, `bucket` is always the author's bucket, not the local one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Pages through the objects of all published and subscribed buckets for the API, and through those that failed to
-//! replicate. An entry is a publication or a subscription.
+//! replicate.
 
 use std::time::Duration;
 

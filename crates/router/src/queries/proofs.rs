@@ -1,9 +1,7 @@
 //! Exports a proof that an author signed one message or object, which can be verified offline.
 //!
-//! An author lists its items in a log, a chain of signed operations; a bucket's log is its catalog. A proof has the
-//! item's operation, subscribers' signed receipts that they store it, and the operations that link the two. It comes
-//! from this node's own log, or from its copy of the author's. A log with a higher epoch is a later one for the same
-//! source.
+//! A proof has the item's operation, subscribers' receipts for it, and the operations that link the two. It comes from
+//! this node's own log, or from its copy of the author's.
 
 use std::cmp::Reverse;
 use std::time::Duration;

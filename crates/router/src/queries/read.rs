@@ -1,5 +1,5 @@
 //! Streams an object's content to a client of the API or the S3 gateway, from the local bucket, the block cache or
-//! peers. The content is verified against the BLAKE3 hash in the catalog, the author's signed list of its objects.
+//! peers. The content is verified against the BLAKE3 hash in the catalog.
 
 use std::ops::Range;
 use std::sync::Arc;

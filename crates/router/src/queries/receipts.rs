@@ -1,6 +1,5 @@
-//! Builds the report of `rhio receipts`: for each of this node's publications and each subscriber (reader), the items
-//! that the subscriber has not confirmed yet. A receipt is its signed statement of which items of a publication's log
-//! it stores.
+//! Builds the report of `rhio receipts`: for each of this node's publications and each subscriber, the items that the
+//! subscriber has not confirmed yet.
 //!
 //! A row also warns if the publication skips items that the subscriber wants, because they came from another author.
 //! The warning `is_total` if that leaves the subscriber with nothing at all.

@@ -1,7 +1,7 @@
 //! Connects the router with object validation, which the daemon runs.
 //!
-//! Nodes vote on whether an object's content is valid, and the majority is the verdict for its hash. A subscription
-//! with `require: valid` holds an object back until then. A candidate is an object that this node may have to vote on.
+//! A subscription with `require: valid` holds an object back until its hash has a verdict. A candidate is an object
+//! that this node may have to vote on.
 
 use std::sync::Arc;
 use std::time::Duration;

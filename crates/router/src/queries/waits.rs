@@ -1,9 +1,9 @@
-//! Implements `rhio wait` at an author: waits until the named subscribers have sent receipts, signed statements of what
-//! they store, for everything that a stream or bucket held when the wait started. Each connected subscriber is first
-//! audited: it checks that its destination still has the data. A `barrier` is the set of items that is waited for.
+//! Implements `rhio wait` at an author: waits until the named subscribers have sent receipts for everything that a
+//! stream or bucket held when the wait started. Each connected subscriber is first audited: it checks that its
+//! destination still has the data. A `barrier` is the set of items that is waited for.
 //!
-//! Each wait is a task that its caller polls with a token. The token also carries the stream's snapshot, so another process
-//! can resume the wait; a bucket is listed again there.
+//! Each wait is a [long command](crate::long_command) that its caller polls with a token. The token also carries the
+//! stream's snapshot, so another process can resume the wait; a bucket is listed again there.
 
 use std::collections::HashMap;
 use std::sync::Arc;

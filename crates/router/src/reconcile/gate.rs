@@ -1,6 +1,5 @@
-//! Delays tasks at startup until the roster is loaded from JetStream: the peers that joined by invite, and that the
-//! configuration does not list. Otherwise a publisher would recover its log without querying those peers, and would
-//! sign a list of permitted readers that revokes their access.
+//! Delays tasks at startup until the [roster](crate::roster) is loaded. Otherwise a publisher would recover its log
+//! without querying its peers, and would sign a forwarding grant that revokes their access.
 
 use rhio_replication::status::{Diagnostic, EntryStatus};
 use tokio::sync::watch;

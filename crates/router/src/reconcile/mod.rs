@@ -1,5 +1,5 @@
-//! Holds the configuration, the roster (the peers that joined by invite) and the facts that patterns depend on. Whenever
-//! one changes, it expands patterns, resolves peers' names, and starts and stops the entries' workers to match.
+//! Holds the configuration, the [roster](crate::roster) and the facts that patterns depend on. Whenever one changes, it
+//! expands patterns, resolves peers' names, and starts and stops the entries' workers to match.
 //!
 //! A subscription that cannot start gets a placeholder, which only shows the reason in the status.
 

@@ -1,5 +1,5 @@
-//! Resolves the peer names in the configuration against its `nodes` list and the roster, the peers that joined by
-//! invite. A subscription is blocked while it names an unknown peer, or overlaps another one. No IO.
+//! Resolves the peer names in the configuration against its `nodes` list and the [roster](crate::roster). A
+//! subscription is blocked while it names an unknown peer, or overlaps another one. No IO.
 
 use std::collections::BTreeSet;
 

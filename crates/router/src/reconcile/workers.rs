@@ -1,9 +1,9 @@
 //! Applies a configuration, at startup, on each reload and when a peer joins: updates the peers to accept and dial, and
 //! starts, updates or stops the tasks of each publication and subscription.
 //!
-//! A publication has a worker, and an issuer that signs its forwarding grant: who may read it through other nodes. A
-//! subscription has a worker, and a task that states what it stores, for the signed receipts that go to its author. For
-//! messages, a third task (`unmatched`) reports when the subject matches nothing that the author has published.
+//! A publication has a worker, and an issuer that signs its forwarding grant. A subscription has a worker, and a task
+//! that states what it stores, for the receipts that go to its author. For messages, a third task (`unmatched`) reports
+//! when the subject matches nothing that the author has published.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

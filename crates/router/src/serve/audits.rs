@@ -1,6 +1,5 @@
 //! Serves an audit, which an author requests during `rhio wait`. This node's subscriptions check that their
-//! destinations still have the author's data. It then signs new receipts, its statements of what it stores, and
-//! responds with their versions.
+//! destinations still have the author's data. It then signs new receipts, and responds with their versions.
 //!
 //! The request can instead be a probe, which tests whether two subscribers share a destination.
 

@@ -2,7 +2,7 @@
 //!
 //! A subscriber does not trust a forwarding node about what is absent, so the author signs the responses. A heartbeat
 //! states where the log ends. Omissions state which of its messages the source no longer has. A refresh makes the
-//! author reissue its forwarding grant, which states who may read the log and which part of it is retained.
+//! author reissue its forwarding grant.
 
 use bytes::Bytes;
 use rhio_core::id::{LogId, OpSeq, PublicKey};

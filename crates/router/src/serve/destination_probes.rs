@@ -2,8 +2,8 @@
 //! only one copy.
 //!
 //! Each first describes its destination. If the descriptions match, one subscriber writes a temporary marker, and the
-//! other searches for it. The marker is an empty object in the bucket, or for a stream a message in rhio's JetStream
-//! state stream. A `Probe` names the marker to `find`; without one, it asks this node to write a marker.
+//! other searches for it. The marker is an empty object in the bucket, or for a stream a message in the state stream. A
+//! `Probe` names the marker to `find`; without one, this node writes a marker.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Notices that a subscriber has a newer epoch (generation) of a bucket's catalog than its author.
+//! Notices that a subscriber has a newer epoch of a bucket's catalog than its author.
 //!
 //! A second process with the author's key can start an epoch that the first does not notice. The subscriber rejects the
 //! older one, and pulls its own to compare them. The author then loads the newer epoch from its state stream. If a power

@@ -1,12 +1,11 @@
 //! Accepts the QUIC streams that peers open, and dispatches each to a handler by its first frame.
 //!
-//! The first frame is either an extension frame, whose kind names a protocol, or a frame of the base protocol. Of the
-//! latter, `Watch` asks for the list of this node's signed logs, `Seek` for the list of a given author's logs, `Pull`
-//! for one log, and `Blob` for an object's content. `Hello` opens gossip.
+//! The first frame is either an extension frame, whose kind names one of [`rhio_net::protocol`], or a frame of the base
+//! protocol. Of the latter, `Watch` requests the list of this node's logs, `Seek` the list of a given author's logs,
+//! `Pull` one log, and `Blob` an object's content. `Hello` opens gossip.
 //!
-//! A log is an author's chain of signed operations, and a bucket's log is called its catalog. A pull is served by the
-//! publication that writes the log, or by a subscription that stores a copy. A pull with `Want::Settle` comes from the
-//! log's own author, which may have lost the last operations and requests them back.
+//! A pull is served by the publication that writes the log, or by a subscription that stores a copy. A pull with
+//! `Want::Settle` comes from the log's own author, which may have lost the last operations and requests them back.
 
 mod audits;
 mod author_queries;

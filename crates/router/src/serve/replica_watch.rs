@@ -1,8 +1,8 @@
-//! Serves a peer that wants another author's logs from this node: lists how far its copies (replicas) of them go, and
-//! repeats the list as they grow.
+//! Serves a peer that wants another author's logs from this node: lists how far its copies of them go, and repeats the
+//! list as they grow.
 //!
-//! The list is preceded by the author's forwarding grants (`Frame::Charter`), its signed statements of who may read
-//! which logs from other nodes. A peer sees only the logs that a grant admits it to.
+//! The list is preceded by the author's forwarding grants, in `Frame::Charter`. A peer sees only the logs that a grant
+//! admits it to.
 
 use std::sync::Arc;
 use std::time::Duration;

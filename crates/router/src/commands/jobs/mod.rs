@@ -1,4 +1,4 @@
-//! The table of jobs: commands that can outlast a request, and that the client polls. It is kept only in memory,
+//! The table of jobs: [long commands](crate::long_command) that the client polls by id. It is kept only in memory,
 //! because each job is safe to repeat.
 //!
 //! `promote` and `demote` move JetStream consumers between sites in a failover. `verify` and `resync --prune` are

@@ -1,8 +1,4 @@
-//! Runs a job, a command that the client polls, on all selected subscriptions concurrently.
-//!
-//! `promote` and `demote` move JetStream consumers between sites in a failover. `verify` compares a destination with
-//! its source. `resync --prune` re-fetches what a KV bucket lacks, and then removes the keys that the source no longer
-//! has.
+//! Runs a [job](super::JobKind) on all selected subscriptions concurrently.
 //!
 //! A planned promotion and a demotion decide for all subscriptions before they change any.
 

@@ -1,5 +1,5 @@
-//! Lists and looks up one bucket for the S3 gateway, from its catalog: the author's signed list of its objects. A
-//! [`Source`] is this node's own publication of the bucket, or a subscription to it.
+//! Lists and looks up one bucket for the S3 gateway, from its catalog. A [`Source`] is this node's own publication of
+//! the bucket, or a subscription to it.
 //!
 //! S3 clients take a missing key as proof that it does not exist. So it is an error here if the catalog has not fully
 //! arrived, or if the key may be in a hidden folder: one that the author cannot list.

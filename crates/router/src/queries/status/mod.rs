@@ -1,4 +1,4 @@
-//! Builds the status of all entries (publications and subscriptions), peers and transfers as the API's types. No IO.
+//! Builds the status of all entries, peers and transfers as the API's types. No IO.
 //!
 //! A condition is an error that degrades the node's health although its entry keeps running. A notice is only shown.
 //! The API calls a notice or a failed object an `Obstacle`.

@@ -1,5 +1,4 @@
-//! Builds the API's status of peers: their connections, their addresses, and the logs that they advertise. An
-//! advertisement is a peer's signed statement, spread by gossip, of how much of an author's log it stores.
+//! Builds the API's status of peers: their connections, their addresses, and the logs that they advertise.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,6 +1,5 @@
 //! Builds the API's status of each subscription, and collects the errors by which it degrades the node's health.
 //!
-//! Its provider is the peer that serves it: the author, or a replica that forwards under the author's expiring grant.
 //! Notices (`Obstacle` in the API) are warnings that are only shown. Some come from the author, for example that its
 //! publication is blocked, or skips items that were replicated from a third node. `via_replica` says that the author's
 //! heartbeats arrive through another node. `discards` reports that the destination drops messages which a work-queue or
