@@ -10,7 +10,7 @@ use rhio_nats::client::inspector::{AccountInspector, StreamError};
 use rhio_nats::connection::raw::exchange::AskError;
 use rhio_nats::jetstream::facts::Retention;
 use rhio_nats::read::scan::Scan;
-use rhio_nats::read::{ReadError, ScannedMessage};
+use rhio_nats::read::{Content, ReadError, ScannedMessage};
 use rhio_nats::sender::Sender;
 use thiserror::Error;
 
@@ -102,7 +102,8 @@ impl Reader {
         let info = AccountInspector::new(client, INFO_TIMEOUT).stream(stream).await;
         let info = info.map_err(|error| InspectError::Stream(stream.to_owned(), error))?;
         if info.retention == Retention::Limits {
-            return Ok(Self::Scan(Box::new(Scan::named(client, stream, filter, from, headers_only).await?)));
+            let content = if headers_only { Content::HeadersOnly } else { Content::WithPayloads };
+            return Ok(Self::Scan(Box::new(Scan::named(client, stream, filter, from, content).await?)));
         }
         let mut sender = Box::new(Sender::connect(settings.clone()).await?);
         let last = sender.last(stream, filter).await?.map_or(0, |last| last.seq);

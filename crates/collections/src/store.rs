@@ -20,6 +20,7 @@ use rhio_nats::fault::ServerFault;
 use rhio_nats::lease::Lease;
 use rhio_nats::managed::{self, Layout, Lookup, ManagedStream, Put, Spec};
 pub use rhio_nats::managed::{Error as StoreError, Rejection, StreamInfo};
+use rhio_nats::read::Content;
 pub use rhio_nats::read::scan::Scan;
 pub use rhio_nats::read::{ScannedMessage as Record, StreamReader};
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
@@ -239,7 +240,7 @@ impl Store {
     /// Reads the delta stream, or one entity's part, from a sequence to its end. Messages are unverified and may repeat.
     pub async fn scan(&self, entity: Option<&str>, from: u64) -> Result<Scan, StoreError> {
         let filter = entity.map_or(">".into(), |id| format!("{}{}.>", self.0.deltas_prefix, entity_token(id)));
-        Box::pin(self.streams()?.deltas.scan(&filter, from, false)).await
+        Box::pin(self.streams()?.deltas.scan(&filter, from, Content::WithPayloads)).await
     }
 
     /// Waits for a query's turn to scan.
@@ -256,12 +257,13 @@ impl Store {
     /// Reads all stored states. A state that is replaced meanwhile may come twice.
     pub async fn scan_states(&self) -> Result<Scan, StoreError> {
         let index = &self.streams()?.index;
-        Box::pin(index.scan(&format!("{}{}>", index.prefix(), subjects::shard_prefix(0, 0)), 1, false)).await
+        Box::pin(index.scan(&format!("{}{}>", index.prefix(), subjects::shard_prefix(0, 0)), 1, Content::WithPayloads))
+            .await
     }
 
     /// Reads the subjects of the whole index. See [`record_id`].
     pub(crate) async fn scan_index(&self) -> Result<Scan, StoreError> {
-        Box::pin(self.streams()?.index.scan(">", 1, true)).await
+        Box::pin(self.streams()?.index.scan(">", 1, Content::HeadersOnly)).await
     }
 
     /// The ids that have a state, deleted entities included, in the shards that share `depth` hex digits with `shard`.
@@ -306,7 +308,7 @@ impl Store {
 
     /// Reads the KV bucket from a sequence to its end. See [`view_key`].
     pub async fn scan_view(&self, from: u64) -> Result<Scan, StoreError> {
-        Box::pin(self.streams()?.view.scan(">", from, false)).await
+        Box::pin(self.streams()?.view.scan(">", from, Content::WithPayloads)).await
     }
 }
 

@@ -14,7 +14,7 @@ use rhio_core::messages::subscriber::applier::ValueVersion;
 use rhio_core::messages::verify::content::is_server_marker;
 use rhio_core::subject::Filter;
 use rhio_nats::read::range::{BinarySubjects, Range, RangeReader};
-use rhio_nats::read::{ReadError, ScannedMessage};
+use rhio_nats::read::{Content, ReadError, ScannedMessage};
 use rhio_nats::sink::is_queryable;
 use rhio_replication::runtime::clock::{Step, StepDetector, now_nanos};
 use rhio_replication::runtime::supervisor::BoxedTask;
@@ -99,7 +99,7 @@ fn contested(cx: &Context) -> Vec<Scope> {
 }
 
 async fn scan(cx: &Context, stream: &str, filter: &Filter) -> Result<(), ReadError> {
-    let range = Range::new(filter.as_str(), 1..=u64::MAX, BinarySubjects::Skip).headers_only(true);
+    let range = Range::new(filter.as_str(), 1..=u64::MAX, BinarySubjects::Skip).with_content(Content::HeadersOnly);
     let mut reader = RangeReader::named(&cx.client, stream, range).await?;
     while let Some(message) = reader.next().await? {
         // No timestamps are compared for a subject that cannot be looked up.

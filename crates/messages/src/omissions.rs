@@ -11,6 +11,7 @@ use rhio_core::log::omission::SignedOmission;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::query::{SourceGaps, encode_list};
 use rhio_core::subject::Filter;
+use rhio_nats::read::Content;
 use rhio_nats::read::scan::Scan;
 use rhio_nats::source::{SourceError, SourceStream};
 use tracing::debug;
@@ -80,8 +81,7 @@ async fn find_absent(
     };
     loop {
         let from = next;
-        // `true` requests only the headers, without payloads.
-        let mut scan = Box::pin(Scan::named(&cx.client, stream, filter.as_str(), from, true)).await?;
+        let mut scan = Box::pin(Scan::named(&cx.client, stream, filter.as_str(), from, Content::HeadersOnly)).await?;
         while next <= last
             && let Some(message) = scan.next().await?
         {

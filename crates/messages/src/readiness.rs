@@ -12,6 +12,7 @@ use rhio_core::readiness::settings::{Comparison, CopyAt, Coverage};
 use rhio_core::shell;
 use rhio_core::subject::Filter;
 use rhio_nats::listing;
+use rhio_nats::read::Content;
 use rhio_nats::source::SourceStream;
 use rhio_replication::runtime::clock::now_nanos;
 use rhio_replication::runtime::progress::Progress;
@@ -167,8 +168,7 @@ fn pair<'a>(subscription: &Subscription, source: &'a Summary, local: &'a Summary
 /// Counts the local messages from before the source's first that neither `max_age` nor a TTL has removed there.
 async fn count_purged(cx: &Context, name: &str, pair: &Pair<'_>) -> Result<u64> {
     let stream = SourceStream::open(&cx.client, name, &Filter::all()).await?;
-    let headers_only = true;
-    let mut walk = stream.read_range(&Filter::all(), (1, pair.local.contents.last_seq), headers_only);
+    let mut walk = stream.read_range(&Filter::all(), 1..=pair.local.contents.last_seq, Content::HeadersOnly);
     let mut count = 0;
     while let Some(message) = walk.next().await?.filter(|it| pair.precedes_source(source_position(it).time)) {
         let has_expired = has_ttl(&message.headers) || pair.has_expired(source_position(&message).time, now_nanos());

@@ -30,6 +30,13 @@ pub mod single;
 pub(crate) use ordered::first_stored_after;
 pub use ordered::{Start, StreamReader};
 
+/// What a consumer delivers of each message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Content {
+    HeadersOnly,
+    WithPayloads,
+}
+
 #[derive(Debug, Error)]
 pub enum ReadError {
     #[error("failed to read the stream: {0}")]

@@ -26,7 +26,7 @@ use crate::jetstream::{self, Stream};
 use crate::leader;
 use crate::read::scan::{Scan, peek};
 use crate::read::single::{get, get_all, get_lossy};
-use crate::read::{ReadError, ScannedMessage, Start, StreamReader, first_stored_after};
+use crate::read::{Content, ReadError, ScannedMessage, Start, StreamReader, first_stored_after};
 
 mod consumer;
 pub mod inspect;
@@ -451,13 +451,15 @@ impl History {
                 self.ahead = scan.next().await?;
             }
             if self.ahead.is_none() {
-                // The scan has ended, but the stream may have grown. Open one more, with payloads (`false`).
+                // The scan has ended, but the stream may have grown. Open one more.
                 if is_reopened {
                     return Ok(None);
                 }
                 let client = &self.source.client;
                 let stream = &self.source.stream;
-                self.scan = Some(Box::pin(Scan::new(client, stream, self.filter.as_str(), seq.0, false)).await?);
+                self.scan = Some(
+                    Box::pin(Scan::new(client, stream, self.filter.as_str(), seq.0, Content::WithPayloads)).await?,
+                );
                 is_reopened = true;
             }
         }

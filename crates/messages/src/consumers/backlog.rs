@@ -13,6 +13,7 @@ use rhio_core::messages::consumers::tally::{Backlog, Checksum};
 use rhio_core::settings::streams::is_jetstream_name;
 use rhio_core::subject::Filter;
 use rhio_nats::consumers::{self, ConsumerSnapshot};
+use rhio_nats::read::Content;
 use rhio_nats::source::SourceStream;
 use rhio_net::protocol::service::BACKLOG;
 use rhio_replication::services::{Json, Route, Service};
@@ -106,8 +107,9 @@ async fn respond(cx: &Context, peer: &PublicKey, request: &Request) -> Result<Re
         [only] => only.clone(),
         _ => Filter::parse(">")?,
     };
-    // `true` reads only the headers. With several filters, all subjects are read, and `is_selected` matches them here.
-    let mut walk = stream.read_range(&read_filter, (request.after.saturating_add(1), request.through), true);
+    // With several filters, all subjects are read, and `is_selected` matches them here.
+    let mut walk =
+        stream.read_range(&read_filter, request.after.saturating_add(1)..=request.through, Content::HeadersOnly);
     let mut count = 0;
     let mut checksum = Checksum::default();
     while let Some(message) = walk.next().await? {

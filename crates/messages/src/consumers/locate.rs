@@ -17,7 +17,7 @@ use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::start::StartPosition;
 use rhio_core::settings::router::Start;
 use rhio_core::subject::Filter;
-use rhio_nats::read::ScannedMessage;
+use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::subject::StateSubject;
 use rhio_net::protocol::service::LOCATE;
@@ -138,7 +138,7 @@ fn admit(cx: &Context, peer: &PublicKey, request: &Request) -> Option<Arc<Public
     (is_live && shares_consumers && publication.readership.admits(peer)).then_some(publication)
 }
 
-/// Fills in `locations` from headers only (`true`). It may be cancelled anywhere: the next request resumes indexing.
+/// Fills in `locations` from headers only. It may be cancelled anywhere: the next request resumes indexing.
 async fn locate(cx: &Context, publication: &Publication, request: &Request, locations: &mut [Location]) -> Result<()> {
     let mut indexes = cx.consumers.indexes.lock().await;
     // Read before the stream's end, so that the index includes every covered message that still exists.
@@ -147,7 +147,7 @@ async fn locate(cx: &Context, publication: &Publication, request: &Request, loca
     let Some(source) = select_index(&mut indexes, (request.log, cx.server_id())) else { return Ok(()) };
     let all = Filter::parse(">")?;
     extend_index(source, &stream, &all).await?;
-    let read = |first: LocalSeq, last: LocalSeq| stream.read_range(&all, (first.0, last.0), true);
+    let read = |first: LocalSeq, last: LocalSeq| stream.read_range(&all, first.0..=last.0, Content::HeadersOnly);
     let tag = |message: &ScannedMessage| subject_hash(&String::from_utf8_lossy(&message.subject));
     let mut queries: Vec<_> = request.messages.iter().zip(locations).collect();
     queries.sort_by_key(|(query, _)| query.time);
@@ -185,7 +185,7 @@ async fn extend_index(source: &mut SourceIndex, stream: &SourceStream, all: &Fil
     if last < source.indexed_through {
         (source.index, source.indexed_through) = (DestinationIndex::default(), 0);
     }
-    let mut walk = stream.read_range(all, (source.indexed_through + 1, last), true);
+    let mut walk = stream.read_range(all, source.indexed_through + 1..=last, Content::HeadersOnly);
     while let Some(message) = walk.next().await? {
         source.index.add_to_zone_map(LocalSeq(message.seq), source_position(&message));
         source.indexed_through = message.seq;

@@ -13,8 +13,8 @@ use rhio_core::id::LogId;
 use rhio_core::messages::consumers::cursor::{ConsumerCursor, DestinationVisitor, Location};
 use rhio_core::messages::headers;
 use rhio_core::subject::Filter;
-use rhio_nats::read::ScannedMessage;
 use rhio_nats::read::range::RangeReader;
+use rhio_nats::read::{Content, ScannedMessage};
 use tokio::time::Instant;
 
 use super::destination::Destination;
@@ -95,8 +95,7 @@ impl<'a> Scanner<'a> {
         let started = Instant::now();
         let first = cursors.iter().map(|cursor| cursor.start()).min().unwrap_or(1);
         let last = stream.extent().last;
-        // `true` reads only the headers, without payloads.
-        let mut walk = stream.read_range(&Filter::parse(">")?, (first, last), true);
+        let mut walk = stream.read_range(&Filter::parse(">")?, first..=last, Content::HeadersOnly);
         let mut len = FIRST_BATCH;
         loop {
             let mut batch = self.read(&mut walk, len).await?;
@@ -137,7 +136,11 @@ impl<'a> Scanner<'a> {
 
     /// Extends a backward scan to sequence `first`. Returns whether the source has located every message.
     async fn check_window(&self, first: u64, backward: &mut BackwardScan, cursor: &mut ConsumerCursor) -> Result<bool> {
-        let mut walk = self.destination.stream.read_range(&Filter::parse(">")?, (first, backward.checked - 1), true);
+        let mut walk = self.destination.stream.read_range(
+            &Filter::parse(">")?,
+            first..=backward.checked - 1,
+            Content::HeadersOnly,
+        );
         // `all` has no filters, because messages outside the consumer's filters also show where the ack floor is.
         let mut all = ConsumerCursor::new(Vec::new(), cursor.floor, first);
         let selected = ConsumerCursor::new(cursor.filters.clone(), cursor.floor, first);

@@ -12,7 +12,7 @@ use rhio_core::log::record::Position;
 use rhio_core::log::start::next_epoch;
 use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::publisher::signer::{Signer, Tail};
-use rhio_nats::read::ScannedMessage;
+use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::sink::forwarded::restore;
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_replication::runtime::clock::{now_micros, now_millis};
@@ -118,7 +118,8 @@ impl Backfill<'_> {
         let me = self.cx.me.to_string();
         // For each incarnation: its messages, its logs' tails, its first position, and whether all are listed.
         let mut incarnations: Vec<(Returned, Vec<Position>, Position, bool)> = Vec::new();
-        let mut walk = self.source.read_range(&self.publication.filter, (1, self.source.range().1.0), true);
+        let mut walk =
+            self.source.read_range(&self.publication.filter, 1..=self.source.range().1.0, Content::HeadersOnly);
         while let Some(message) = walk.next().await.map_err(SourceError::from)? {
             let Some((incarnation, position)) = origin(&message, &me) else { continue };
             if incarnations.len() < MAX_INCARNATIONS
@@ -154,7 +155,8 @@ impl Backfill<'_> {
         let me = self.cx.me.to_string();
         let tails = self.tails(returned);
         let id = self.stream_id(returned).await;
-        let mut walk = self.source.read_range(&self.publication.filter, (returned.first, returned.last), false);
+        let mut walk =
+            self.source.read_range(&self.publication.filter, returned.first..=returned.last, Content::WithPayloads);
         let mut signing = None::<BackfillLog>;
         let mut started_logs = 0;
         let mut count = 0_u64;

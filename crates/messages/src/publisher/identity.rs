@@ -13,6 +13,7 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::headers;
 use rhio_core::messages::identity::source::{ListedInLog, SourceEvidence, fits_before, precedes};
 use rhio_core::subject::Filter;
+use rhio_nats::read::Content;
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_replication::runtime::clock::now_nanos;
 use tracing::info;
@@ -44,7 +45,7 @@ impl KnownLog {
     }
 }
 
-/// The first messages of a stream under a filter. Only their headers are read (the `true` in `read_range`).
+/// The first messages of a stream under a filter. Only their headers are read.
 #[derive(Debug, Default)]
 pub(super) struct StreamHead {
     /// A sample of those that were published locally.
@@ -57,7 +58,7 @@ impl StreamHead {
     pub async fn read(source: &SourceStream, filter: &Filter, me: PublicKey) -> Result<Self, SourceError> {
         let mut head = Self::default();
         let me = me.to_string();
-        let mut walk = source.read_range(filter, (1, source.range().1.0), true);
+        let mut walk = source.read_range(filter, 1..=source.range().1.0, Content::HeadersOnly);
         for _ in 0..HEAD_LEN {
             let Some(message) = walk.next().await? else { break };
             match headers::get(&message.headers, headers::PUBLIC_KEY) {

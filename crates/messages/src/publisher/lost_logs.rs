@@ -15,6 +15,7 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::publisher::signer::{KnownLog, Tail, TailRecord, tail_record};
 use rhio_core::subject::Filter;
 use rhio_core::wire::LogState;
+use rhio_nats::read::Content;
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_replication::recovery::{first_operation, query_logs};
 use rhio_replication::selection::Selection;
@@ -136,9 +137,13 @@ async fn has_gap(source: &SourceStream, filter: &Filter, previous: Tail, next: P
         TailRecord::Forgotten(held) => held,
         TailRecord::Held | TailRecord::Expired => previous.through,
     };
-    let between = (covered.seq.next().0, next.seq.0.saturating_sub(1));
-    // Reads only headers (`true`). A timestamp later than that of `next` is that of a reused sequence number.
-    Ok(source.read_range(filter, between, true).next().await?.is_some_and(|message| message.time <= next.time))
+    let between = covered.seq.next().0..=next.seq.0.saturating_sub(1);
+    // A timestamp later than that of `next` is that of a reused sequence number.
+    Ok(source
+        .read_range(filter, between, Content::HeadersOnly)
+        .next()
+        .await?
+        .is_some_and(|message| message.time <= next.time))
 }
 
 /// This node's logs under the publication's filter, from the subscribers that respond in time.

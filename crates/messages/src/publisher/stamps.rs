@@ -10,7 +10,7 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::headers;
 use rhio_core::messages::subscriber::original;
 use rhio_core::subject::Filter;
-use rhio_nats::read::ScannedMessage;
+use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::source::{SourceError, SourceStream};
 
 use super::error::PublishError;
@@ -50,8 +50,8 @@ impl CopiedHeaderDetector {
             return Ok(subscriptions.iter().any(|known| known.author.to_string().as_bytes() == stamped.author));
         }
         let Some(earlier) = self.remember(stamped.position, message.seq) else { return Ok(false) };
-        // rhio writes a message again when it was out of order, but with the same content. `false` is `headers_only`.
-        let earlier = source.read_range(&publication.filter, (earlier, earlier), false).next().await;
+        // rhio writes a message again when it was out of order, but with the same content.
+        let earlier = source.read_range(&publication.filter, earlier..=earlier, Content::WithPayloads).next().await;
         let earlier = earlier.map_err(SourceError::from)?;
         Ok(earlier.is_some_and(|earlier| earlier.subject != message.subject || earlier.payload != message.payload))
     }

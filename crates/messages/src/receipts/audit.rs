@@ -11,7 +11,7 @@ use rhio_core::messages::identity::index::DestinationIndex;
 use rhio_core::ranges::Ranges;
 use rhio_core::receipts::coverage::{Audit, MAX_RANGES, StoredRangeBuilder, has_losses};
 use rhio_core::subject::Filter;
-use rhio_nats::read::ScannedMessage;
+use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
 use rhio_replication::logs::replica::LogReplica;
@@ -53,12 +53,12 @@ pub async fn run(
     });
     let is_pruned =
         |at: &Position| pruned_end.is_some_and(|(seq, time)| at.seq.0 < seq && at.time <= time && at.time > since);
-    // This scan reads only headers (`true`), and notes only the range of source timestamps in each block of messages.
+    // This scan notes only the range of source timestamps in each block of messages.
     // Lookups load blocks as needed. They match by position alone, so all messages get the same tag (`|_| 0`).
     let mut index = DestinationIndex::default();
     let position_of = position_reader(replica);
     let mut previous = LocalSeq(0);
-    let mut walk = stream.read_range(filter, (from.local + 1, stream.extent().last), true);
+    let mut walk = stream.read_range(filter, from.local + 1..=stream.extent().last, Content::HeadersOnly);
     while let Some(message) = walk.next().await? {
         index.add_to_zone_map(LocalSeq(message.seq), source_position(&message));
         if let Some(position) = position_of(&message).filter(is_pruned) {
@@ -72,7 +72,7 @@ pub async fn run(
         return Ok((stored, true));
     }
     let mut commits = state.read(&replica.subject, first.seq).await?;
-    let read = |first: LocalSeq, last: LocalSeq| stream.read_range(filter, (first.0, last.0), true);
+    let read = |first: LocalSeq, last: LocalSeq| stream.read_range(filter, first.0..=last.0, Content::HeadersOnly);
     let mut spans = StoredRangeBuilder::default();
     let mut next = OpSeq(from.operation);
     while let Some(commit) = commits.next().await? {

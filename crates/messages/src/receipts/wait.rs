@@ -20,6 +20,7 @@ use rhio_core::receipts::format::Receipt;
 use rhio_core::receipts::messages::{MessageBarrier, UnlistedMessage};
 use rhio_core::receipts::missing::{MissingItems, Reason};
 use rhio_core::subject::Filter;
+use rhio_nats::read::Content;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
 use rhio_replication::receipts::audit::Audits;
@@ -88,7 +89,8 @@ impl StreamWait {
                     present.within(first..last + 1).minus(&holes.into_iter().map(|seq| seq..seq + 1).collect())
                 } else {
                     let mut found = Ranges::default();
-                    let mut walk = source.read_range(&Filter::parse(">")?, (whole.start, snapshot.last), true);
+                    let mut walk =
+                        source.read_range(&Filter::parse(">")?, whole.start..=snapshot.last, Content::HeadersOnly);
                     while let Some(message) = walk.next().await? {
                         found.insert_one(message.seq);
                     }
@@ -103,7 +105,7 @@ impl StreamWait {
     }
 
     /// What `nodes` lack of the whole stream. `audits` excludes receipts that predate a requested check of the
-    /// destination. If no log lists a message, only its headers are read (`true`) to find out why: it was replicated
+    /// destination. If no log lists a message, only its headers are read to find out why: it was replicated
     /// from another node (`Foreign`; it has that node's header, and no application has merely copied that), is not
     /// signed yet (`Own`), or matches no publication.
     pub fn evaluate<'a>(
@@ -120,8 +122,8 @@ impl StreamWait {
             let (mut listed, mut signed) = self.compare(cx, &source, &publications, nodes, audits).await?;
             let unclassified =
                 self.barrier.unclassified(&listed, publications.iter().map(|of| read_through(of)).min().unwrap_or(0));
-            if let Some(bounds) = unclassified.bounds() {
-                let mut walk = source.read_range(&Filter::parse(">")?, bounds, true);
+            if let Some((first, last)) = unclassified.bounds() {
+                let mut walk = source.read_range(&Filter::parse(">")?, first..=last, Content::HeadersOnly);
                 while let Some(message) = walk.next().await? {
                     if !unclassified.contains(message.seq) {
                         continue;

@@ -6,6 +6,7 @@
 use anyhow::Result;
 use rhio_core::messages::verify::content::Fingerprinter;
 use rhio_core::messages::verify::matches::MatchedSequences;
+use rhio_nats::read::Content;
 use rhio_nats::source::SourceStream;
 use rhio_net::protocol::service::DIGESTS;
 
@@ -42,10 +43,10 @@ pub async fn lacks_covered(
     Ok(false)
 }
 
-/// The source sequences of the destination's messages from `source`. It reads headers only (`true`).
+/// The source sequences of the destination's messages from `source`.
 async fn stored_sequences(source: &Source<'_>, destination: &SourceStream) -> Result<MatchedSequences> {
     let mut stored = MatchedSequences::default();
-    let mut walk = destination.read_range(&source.local_filter, (1, destination.extent().last), true);
+    let mut walk = destination.read_range(&source.local_filter, 1..=destination.extent().last, Content::HeadersOnly);
     while let Some(message) = walk.next().await? {
         if source.is_origin_of(&message) {
             stored.insert(source_position(&message).seq.0)?;

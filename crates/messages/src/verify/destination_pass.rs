@@ -14,7 +14,7 @@ use rhio_core::messages::verify::matches::{MatchedSequences, OrderCheck};
 use rhio_core::messages::verify::wire::MAX_BATCH;
 use rhio_core::readiness::contents::MAX_CLOCK_SKEW;
 use rhio_core::subject::Filter;
-use rhio_nats::read::ScannedMessage;
+use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::source::SourceStream;
 use rhio_replication::runtime::clock::now_nanos;
 use rhio_replication::runtime::progress::Progress;
@@ -83,9 +83,12 @@ fn difference(kind: DifferenceKind, message: &ScannedMessage, source_sequence: O
 impl Pass<'_> {
     async fn walk(&mut self, matches: &MatchedSequences, progress: &Progress) -> Result<()> {
         let mut order = OrderCheck::default();
-        // Reads only the headers (`true`). `matches` holds the sequences that the first pass matched with the source.
-        let mut walk =
-            self.destination.read_range(&self.source.local_filter, (1, self.destination.extent().last), true);
+        // `matches` holds the sequences that the first pass matched with the source.
+        let mut walk = self.destination.read_range(
+            &self.source.local_filter,
+            1..=self.destination.extent().last,
+            Content::HeadersOnly,
+        );
         while let Some(message) = walk.next().await? {
             let is_replicated = self.source.is_origin_of(&message);
             self.is_past_seed |= is_replicated;

@@ -11,7 +11,7 @@ use rhio_core::messages::verify::wire::MAX_BATCH;
 use rhio_core::readiness::contents::{OwnMessage, Pair};
 use rhio_core::shell;
 use rhio_core::subject::Filter;
-use rhio_nats::read::ScannedMessage;
+use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::source::SourceStream;
 use rhio_replication::runtime::clock::now_nanos;
 use tokio::time::{Instant, sleep};
@@ -34,8 +34,7 @@ const MAX_NAMED: usize = 10;
 pub async fn check(cx: &Context, subscription: &Subscription, pair: &Pair<'_>, stored_before: u64) -> Result<u64> {
     let source = source::discover(cx, subscription).await?.pop().context("the author does not publish it")?;
     let stream = SourceStream::open(&cx.client, &subscription.stream, &Filter::all()).await?;
-    let headers_only = true;
-    let mut walk = stream.read_range(&Filter::all(), (1, pair.local.contents.last_seq), headers_only);
+    let mut walk = stream.read_range(&Filter::all(), 1..=pair.local.contents.last_seq, Content::HeadersOnly);
     let me = cx.me.to_string();
     let mut batch = Vec::new();
     let mut trimmed = 0;

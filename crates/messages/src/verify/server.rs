@@ -4,6 +4,7 @@
 //! which KV keys exist. Messages that this node does not publish are left out.
 
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use rhio_core::messages::signed::Signatures;
 use rhio_core::messages::verify::content::{Fingerprinter, is_server_marker, is_tombstone};
 use rhio_core::messages::verify::wire::{FingerprintEntry, MAX_PAGE, PublishedMessage, Query, Request, Response};
 use rhio_core::subject::{Filter, check_subject};
-use rhio_nats::read::ScannedMessage;
+use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::sink::is_queryable;
 use rhio_nats::source::SourceStream;
 use rhio_net::protocol::service::DIGESTS;
@@ -95,7 +96,7 @@ async fn respond(cx: &Context, peer: PublicKey, request: &Request) -> Result<Res
     let deadline = Instant::now() + TIME_SLICE;
     let reader = Reader { cx, request, source, lineage, me, signatures, deadline };
     let response = match query {
-        Query::List { from, through, fingerprinter } => reader.list((*from, *through), *fingerprinter).await?,
+        Query::List { from, through, fingerprinter } => reader.list(*from..=*through, *fingerprinter).await?,
         Query::Check(sequences) => reader.check(sequences).await?,
         Query::Keys(subjects) => reader.keys(subjects).await?,
     };
@@ -131,8 +132,9 @@ impl Reader<'_> {
     }
 
     /// Lists a range without checking signatures. That needs the payload, so [`Self::check`] does it.
-    async fn list(&self, range: (u64, u64), fingerprinter: Fingerprinter) -> Result<Response> {
-        let mut walk = self.source.read_range(&self.request.filter, range, !fingerprinter.deep);
+    async fn list(&self, range: RangeInclusive<u64>, fingerprinter: Fingerprinter) -> Result<Response> {
+        let content = if fingerprinter.deep { Content::WithPayloads } else { Content::HeadersOnly };
+        let mut walk = self.source.read_range(&self.request.filter, range.clone(), content);
         let mut entries = Vec::new();
         while let Some(message) = walk.next().await? {
             if let Some(position) = self.position(&message) {
@@ -143,7 +145,7 @@ impl Reader<'_> {
                 return Ok(Response::Page(message.seq, entries));
             }
         }
-        Ok(Response::Page(range.1, entries))
+        Ok(Response::Page(*range.end(), entries))
     }
 
     async fn check(&self, sequences: &[u64]) -> Result<Response> {
@@ -156,7 +158,7 @@ impl Reader<'_> {
                     let next = self.cx.client.next_stored(&self.request.stream, &self.request.filter, *seq).await?;
                     match next.filter(|next| next.seq == *seq) {
                         // Only a consumer reports a subject that is not UTF-8.
-                        Some(next) if next.subject.is_empty() => self.read(&[*seq], (*seq, *seq)).await?.remove(seq),
+                        Some(next) if next.subject.is_empty() => self.read(&[*seq], *seq..=*seq).await?.remove(seq),
                         next => next.and_then(|next| self.describe(&next)),
                     }
                 }
@@ -179,16 +181,16 @@ impl Reader<'_> {
         if last - first >= MAX_STRIDE * sequences.len() as u64 {
             return Ok(None);
         }
-        Ok(Some(self.read(sequences, (first, last)).await?))
+        Ok(Some(self.read(sequences, first..=last).await?))
     }
 
-    /// Finds the `sequences` by reading all of `range`. The last argument of `read_range` asks for headers only.
+    /// Finds the `sequences` by reading all of `range`.
     async fn read(
         &self,
         sequences: &[u64],
-        range: (u64, u64),
+        range: RangeInclusive<u64>,
     ) -> Result<HashMap<u64, (PublishedMessage, HeaderFlags)>> {
-        let mut walk = self.source.read_range(&self.request.filter, range, true);
+        let mut walk = self.source.read_range(&self.request.filter, range, Content::HeadersOnly);
         let mut found = HashMap::new();
         while let Some(message) = walk.next().await? {
             if sequences.contains(&message.seq) {

@@ -4,6 +4,8 @@
 //! An absent message is *excused* if retention or the subscription's `start` explains it, and *in flight* if it is
 //! after the checkpoint. Otherwise it is missing, once the source confirms that it still has it.
 
+use std::ops::RangeInclusive;
+
 use anyhow::{Context as _, Result, ensure};
 use rhio_api::model::{Difference, DifferenceKind, Verification};
 use rhio_core::id::LocalSeq;
@@ -17,7 +19,7 @@ use rhio_core::messages::verify::matches::MatchedSequences;
 use rhio_core::messages::verify::wire::{FingerprintEntry, MAX_BATCH};
 use rhio_core::readiness::settings::overrides_retention;
 use rhio_nats::jetstream::facts::StreamFacts;
-use rhio_nats::read::ScannedMessage;
+use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::source::SourceStream;
 use rhio_replication::runtime::clock::now_nanos;
 use rhio_replication::runtime::progress::Progress;
@@ -77,8 +79,8 @@ async fn build_index(source: &Source<'_>, destination: &SourceStream, progress: 
     progress.phase("indexing the destination", None);
     let mut index = DestinationIndex::default();
     let author = source.subscription.author.to_string();
-    // The last argument of `read_range` is `headers_only`. Only a `deep` comparison reads payloads.
-    let mut walk = destination.read_range(&source.local_filter, (1, destination.extent().last), true);
+    // Only a `deep` comparison reads payloads.
+    let mut walk = destination.read_range(&source.local_filter, 1..=destination.extent().last, Content::HeadersOnly);
     while let Some(message) = walk.next().await? {
         ensure!(
             original::author(&message.headers) != Some(author.as_bytes()),
@@ -118,15 +120,16 @@ impl Pass<'_> {
     async fn find(&mut self, position: Position) -> Result<Option<IndexedMessage>> {
         loop {
             match self.index.lookup(position) {
-                IndexLookup::Load(first, last) => Box::pin(self.load((first.0, last.0))).await?,
+                IndexLookup::Load(first, last) => Box::pin(self.load(first.0..=last.0)).await?,
                 IndexLookup::Found(entry) => return Ok(Some(entry)),
                 IndexLookup::Absent => return Ok(None),
             }
         }
     }
 
-    async fn load(&mut self, range: (u64, u64)) -> Result<()> {
-        let mut walk = self.destination.read_range(&self.source.local_filter, range, !self.fingerprinter.deep);
+    async fn load(&mut self, range: RangeInclusive<u64>) -> Result<()> {
+        let content = if self.fingerprinter.deep { Content::WithPayloads } else { Content::HeadersOnly };
+        let mut walk = self.destination.read_range(&self.source.local_filter, range, content);
         while let Some(message) = walk.next().await? {
             let subject = self.source.subscription.subjects.to_source(&message.subject).unwrap_or_default();
             let origin = self.fingerprinter.of(&subject, &message.headers, walk.payload(&message)) as usize;
@@ -141,7 +144,11 @@ impl Pass<'_> {
         let at = self.report.differences.len();
         self.report.record(Difference { kind, name: None, source_sequence: Some(seq), local_sequence: Some(local) });
         if let Some(difference) = self.report.differences.get_mut(at) {
-            let message = self.destination.read_range(&self.source.local_filter, (local, local), true).next().await?;
+            let message = self
+                .destination
+                .read_range(&self.source.local_filter, local..=local, Content::HeadersOnly)
+                .next()
+                .await?;
             difference.name = message.map(|message| String::from_utf8_lossy(&message.subject).into_owned());
         }
         Ok(())
@@ -217,7 +224,7 @@ impl Retention<'_> {
             return Ok(now_nanos().saturating_sub(max_age));
         }
         let stream = SourceStream::open(&source.cx.client, &self.limits.name, &source.local_filter).await?;
-        let mut walk = stream.read_range(&source.local_filter, (self.first, stream.extent().last), true);
+        let mut walk = stream.read_range(&source.local_filter, self.first..=stream.extent().last, Content::HeadersOnly);
         let mut oldest = u64::MAX;
         while let Some(message) = walk.next().await? {
             self.first = message.seq;

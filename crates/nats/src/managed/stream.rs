@@ -23,7 +23,7 @@ use crate::jetstream::{JetStream, RawRequests, Stream};
 use crate::leader::Retries;
 use crate::read::scan::Scan;
 use crate::read::single::{await_leader, checkout};
-use crate::read::{ScannedMessage, Start, StreamReader};
+use crate::read::{Content, ScannedMessage, Start, StreamReader};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -230,8 +230,8 @@ impl ManagedStream {
     }
 
     /// Reads the messages under a filter from a sequence to the stream's end.
-    pub async fn scan(&self, filter: &str, from: u64, headers_only: bool) -> Result<Scan, Error> {
-        let scan = Scan::new(&self.client, &self.stream, filter, from, headers_only).await;
+    pub async fn scan(&self, filter: &str, from: u64, content: Content) -> Result<Scan, Error> {
+        let scan = Scan::new(&self.client, &self.stream, filter, from, content).await;
         scan.map_err(|error| Error::from(error).on(self.name()))
     }
 

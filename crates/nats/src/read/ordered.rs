@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::select_all;
 
 use super::puller::{self, Puller};
-use super::{ReadError, ScannedMessage, limits};
+use super::{Content, ReadError, ScannedMessage, limits};
 use crate::client::Client;
 use crate::connection::{AskError, Lost};
 use crate::jetstream::types::{AckPolicy, ConsumerConfig, ConsumerInfo, DeliverPolicy, ErrorCode, RetentionPolicy};
@@ -36,14 +36,17 @@ pub enum Start {
 #[derive(Clone, Copy)]
 enum Purpose<'a> {
     /// Reading a part of the stream.
-    Scan { headers_only: bool },
+    Scan { content: Content },
     /// Following the stream. Without a name, the server assigns one.
     Follow { name: Option<&'a str> },
 }
 
 impl Purpose<'_> {
-    fn is_headers_only(self) -> bool {
-        matches!(self, Self::Scan { headers_only: true })
+    fn content(self) -> Content {
+        match self {
+            Self::Scan { content } => content,
+            Self::Follow { .. } => Content::WithPayloads,
+        }
     }
 }
 
@@ -52,7 +55,7 @@ pub struct StreamReader {
     pub(super) client: Client,
     pub(super) stream: Stream,
     pub(crate) filter: String,
-    headers_only: bool,
+    content: Content,
     puller: Puller,
     /// The deliveries of the current consumer so far.
     delivered: u64,
@@ -64,15 +67,15 @@ pub struct StreamReader {
 }
 
 impl StreamReader {
-    /// Creates the consumer. With `headers_only`, it delivers no payloads.
+    /// Creates the consumer.
     pub(crate) async fn open(
         client: &Client,
         stream: &Stream,
         filter: &str,
         start: Start,
-        headers_only: bool,
+        content: Content,
     ) -> Result<Self, ReadError> {
-        Self::create(client, stream, filter, start, Purpose::Scan { headers_only }).await
+        Self::create(client, stream, filter, start, Purpose::Scan { content }).await
     }
 
     /// Creates a long-lived consumer with the first free one of `names`, or else with a name that the server assigns.
@@ -118,12 +121,12 @@ impl StreamReader {
         purpose: Purpose<'_>,
     ) -> Result<Self, ReadError> {
         let (puller, pending) = consume(client, stream, filter, start, purpose).await?;
-        let headers_only = purpose.is_headers_only();
+        let content = purpose.content();
         let client = client.clone();
         let stream = stream.clone();
         let filter = filter.to_owned();
         let interruption = String::new();
-        Ok(Self { client, stream, filter, headers_only, puller, delivered: 0, resume_at: start, pending, interruption })
+        Ok(Self { client, stream, filter, content, puller, delivered: 0, resume_at: start, pending, interruption })
     }
 
     pub(crate) fn consumer(&self) -> String {
@@ -200,7 +203,7 @@ impl StreamReader {
 
     /// Replaces the consumer with one that starts after the last message.
     pub async fn restart(&mut self) -> Result<(), ReadError> {
-        let purpose = Purpose::Scan { headers_only: self.headers_only };
+        let purpose = Purpose::Scan { content: self.content };
         let consuming = consume(&self.client, &self.stream, &self.filter, self.resume_at, purpose);
         (self.puller, self.pending) = Box::pin(consuming).await?;
         self.delivered = 0;
@@ -237,7 +240,7 @@ async fn consume(
         inactive_threshold: limits::inactive_threshold(stream, inactive),
         num_replicas: usize::from(may_use_one_replica),
         memory_storage: true,
-        headers_only: purpose.is_headers_only(),
+        headers_only: purpose.content() == Content::HeadersOnly,
         ..ConsumerConfig::default()
     };
     let mut created = create_hedged(stream, &config).await;
@@ -273,7 +276,7 @@ async fn create_hedged(stream: &Stream, config: &ConsumerConfig) -> Result<Consu
 /// The sequence of the first message stored after `time`, in nanoseconds since the Unix epoch. `None` also if the
 /// consumer limit is reached. Reads headers only, and fails for a work queue.
 pub(crate) async fn first_stored_after(client: &Client, stream: &Stream, time: u64) -> Result<Option<u64>, ReadError> {
-    let mut reader = match StreamReader::open(client, stream, ">", Start::After(time), true).await {
+    let mut reader = match StreamReader::open(client, stream, ">", Start::After(time), Content::HeadersOnly).await {
         Err(error) if error.is_consumer_limit() => return Ok(None),
         opened => opened?,
     };

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::scan::Scan;
 use super::single::{get, get_lossy};
-use super::{ReadError, ScannedMessage};
+use super::{Content, ReadError, ScannedMessage};
 use crate::client::Client;
 use crate::jetstream::Stream;
 use crate::jetstream::types::RetentionPolicy;
@@ -28,7 +28,7 @@ pub struct Range {
     /// The next sequence to read.
     next: u64,
     last: u64,
-    headers_only: bool,
+    content: Content,
     binary_subjects: BinarySubjects,
 }
 
@@ -36,13 +36,12 @@ impl Range {
     /// The messages under a filter with these sequences.
     pub fn new(filter: &str, seqs: RangeInclusive<u64>, binary_subjects: BinarySubjects) -> Self {
         let (first, last) = seqs.into_inner();
-        Self { filter: filter.to_owned(), next: first.max(1), last, headers_only: false, binary_subjects }
+        Self { filter: filter.to_owned(), next: first.max(1), last, content: Content::WithPayloads, binary_subjects }
     }
 
-    /// Whether a consumer leaves the payloads out.
     #[must_use]
-    pub fn headers_only(self, headers_only: bool) -> Self {
-        Self { headers_only, ..self }
+    pub fn with_content(self, content: Content) -> Self {
+        Self { content, ..self }
     }
 }
 
@@ -100,7 +99,8 @@ impl RangeReader {
 
     /// The payload of the message that was just read; `None` if the server has replaced it with a `Nats-Msg-Size` header.
     pub fn payload<'a>(&self, message: &'a ScannedMessage) -> Option<&'a [u8]> {
-        (matches!(self.source, Source::Singly) || !self.range.headers_only).then_some(&*message.payload)
+        (matches!(self.source, Source::Singly) || self.range.content == Content::WithPayloads)
+            .then_some(&*message.payload)
     }
 
     async fn next_message(&mut self) -> Result<Option<ScannedMessage>, ReadError> {
@@ -144,7 +144,7 @@ impl RangeReader {
 
 /// `None` if the stream or the account allows no further consumer.
 async fn open_scan(client: &Client, stream: &Stream, range: &Range) -> Result<Option<Box<Scan>>, ReadError> {
-    match Box::pin(Scan::new(client, stream, &range.filter, range.next, range.headers_only)).await {
+    match Box::pin(Scan::new(client, stream, &range.filter, range.next, range.content)).await {
         Err(error) if error.is_consumer_limit() => Ok(None),
         scan => Ok(Some(Box::new(scan?))),
     }

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use super::single::get_lossy;
-use super::{ReadError, ScannedMessage, Start, StreamReader};
+use super::{Content, ReadError, ScannedMessage, Start, StreamReader};
 use crate::client::Client;
 use crate::jetstream::Stream;
 use crate::jetstream::types::RetentionPolicy;
@@ -30,7 +30,7 @@ const MAX_LAG_RESTARTS: usize = 250;
 pub(crate) async fn peek(client: &Client, stream: &Stream, seq: u64) -> Result<Option<ScannedMessage>, ReadError> {
     let config = &stream.cached_info().config;
     if matches!(config.retention, RetentionPolicy::Limits) {
-        match Scan::new(client, stream, ">", seq, true).await {
+        match Scan::new(client, stream, ">", seq, Content::HeadersOnly).await {
             Err(error) if error.is_consumer_limit() => {}
             scan => return Ok(scan?.next().await?.filter(|message| message.seq == seq)),
         }
@@ -45,13 +45,13 @@ pub struct Scan {
 }
 
 impl Scan {
-    /// Starts at sequence `from`. With `headers_only`, it reads no payloads.
+    /// Starts at sequence `from`.
     pub(crate) async fn new(
         client: &Client,
         stream: &Stream,
         filter: &str,
         from: u64,
-        headers_only: bool,
+        content: Content,
     ) -> Result<Self, ReadError> {
         // In a cluster, the stream may have gained replicas since it was opened.
         let opened = stream.cached_info();
@@ -61,7 +61,7 @@ impl Scan {
         } else {
             None
         };
-        let reader = StreamReader::open(client, stream, filter, Start::At(from), headers_only).await?;
+        let reader = StreamReader::open(client, stream, filter, Start::At(from), content).await?;
         Ok(Self { reader, leader_last })
     }
 
@@ -70,10 +70,10 @@ impl Scan {
         stream: &str,
         filter: &str,
         from: u64,
-        headers_only: bool,
+        content: Content,
     ) -> Result<Self, ReadError> {
         let found = client.jetstream.get_stream(stream).await?;
-        Self::new(client, &found, filter, from, headers_only).await
+        Self::new(client, &found, filter, from, content).await
     }
 
     pub async fn next(&mut self) -> Result<Option<ScannedMessage>, ReadError> {

@@ -24,9 +24,9 @@ use tokio::time::Instant;
 use crate::client::Client;
 use crate::jetstream::Stream;
 use crate::jetstream::wire::GetRequest;
-use crate::read::ScannedMessage;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::single::get_all;
+use crate::read::{Content, ScannedMessage};
 use crate::source::{CONCURRENT_READS, SourceError};
 use index::PositionIndex;
 
@@ -107,7 +107,7 @@ impl ForwardedRecords {
 
     /// A reader that starts after the destination's sequence `after`.
     pub fn read(&self, after: LocalSeq) -> ForwardedReader {
-        let messages = self.reader_from(after.next().0, false);
+        let messages = self.reader_from(after.next().0, Content::WithPayloads);
         ForwardedReader { log: self.clone(), messages, ahead: None, is_indexed: false }
     }
 
@@ -116,7 +116,7 @@ impl ForwardedRecords {
         let (mut low, mut high) = self.range;
         while high.saturating_sub(low) > SEEK_DISTANCE {
             let middle = low + (high - low) / 2;
-            let mut messages = self.reader(middle..=high, true);
+            let mut messages = self.reader(middle..=high, Content::HeadersOnly);
             let mut found = None;
             while found.is_none()
                 && let Some(message) = messages.next().await?
@@ -131,13 +131,13 @@ impl ForwardedRecords {
         Ok(self.read(LocalSeq(low.saturating_sub(1))))
     }
 
-    fn reader_from(&self, next: u64, headers_only: bool) -> RangeReader {
-        self.reader(next.max(self.range.0)..=self.range.1, headers_only)
+    fn reader_from(&self, next: u64, content: Content) -> RangeReader {
+        self.reader(next.max(self.range.0)..=self.range.1, content)
     }
 
-    fn reader(&self, seqs: RangeInclusive<u64>, headers_only: bool) -> RangeReader {
+    fn reader(&self, seqs: RangeInclusive<u64>, content: Content) -> RangeReader {
         let range = Range::new(self.filter.as_str(), seqs, BinarySubjects::Skip);
-        RangeReader::growing(&self.client, &self.stream, range.headers_only(headers_only))
+        RangeReader::growing(&self.client, &self.stream, range.with_content(content))
     }
 
     /// The source position of a message, if it came from this incarnation of the source stream and the log covers it.
@@ -148,7 +148,7 @@ impl ForwardedRecords {
     /// Indexes the messages that follow the last scan. Returns whether it reached the end within the time limit.
     async fn update_index(&self, index: &mut PositionIndex) -> Result<bool, SourceError> {
         let started = Instant::now();
-        let mut messages = self.reader_from(index.scanned_through + 1, true);
+        let mut messages = self.reader_from(index.scanned_through + 1, Content::HeadersOnly);
         while let Some(message) = messages.next().await? {
             index.scanned_through = message.seq;
             if let Some(position) = self.position(&message) {

@@ -22,7 +22,7 @@ use crate::jetstream::wire::GetRequest;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::scan::{Scan, peek};
 use crate::read::single::get_lossy;
-use crate::read::{ScannedMessage, first_stored_after};
+use crate::read::{Content, ScannedMessage, first_stored_after};
 pub use last_value::is_queryable;
 
 mod last_value;
@@ -57,7 +57,11 @@ impl Sink {
     /// Like [`Self::read`], but may leave the payloads out.
     pub fn read_headers(&self, filter: &Filter, first: LocalSeq, last: LocalSeq) -> RangeReader {
         let range = Range::new(filter.as_str(), first.0..=last.0, BinarySubjects::Skip);
-        RangeReader::growing(&self.destination.client, &self.destination.stream, range.headers_only(true))
+        RangeReader::growing(
+            &self.destination.client,
+            &self.destination.stream,
+            range.with_content(Content::HeadersOnly),
+        )
     }
 
     pub async fn message(&self, seq: LocalSeq) -> Result<Option<ScannedMessage>, SinkError> {
@@ -135,7 +139,8 @@ impl Sink {
         if self.last_seq().await? <= after {
             return Ok((found, first));
         }
-        let range = Range::new(filter.as_str(), after.next().0..=u64::MAX, BinarySubjects::Empty).headers_only(true);
+        let range = Range::new(filter.as_str(), after.next().0..=u64::MAX, BinarySubjects::Empty)
+            .with_content(Content::HeadersOnly);
         // A work queue refuses consumers that do not acknowledge.
         let mut reader = if destination.is_work_queue() {
             RangeReader::singly(&destination.client, destination.name(), range)
@@ -179,11 +184,11 @@ impl Sink {
         if is_all_found || destination.capabilities.is_queue || destination.config().sources.is_some() {
             return Ok(transformed);
         }
-        // Scans all subjects. `true` reads only the headers.
-        let mut scan = match Scan::new(&destination.client, &destination.stream, ">", after.0 + 1, true).await {
-            Err(error) if error.is_consumer_limit() => return Ok(transformed),
-            scan => scan?,
-        };
+        let mut scan =
+            match Scan::new(&destination.client, &destination.stream, ">", after.0 + 1, Content::HeadersOnly).await {
+                Err(error) if error.is_consumer_limit() => return Ok(transformed),
+                scan => scan?,
+            };
         while let Some(message) = scan.next().await? {
             if let Some(position) = source_position(&message, incarnation)
                 && !destination.captures(&message.subject)

@@ -6,6 +6,7 @@
 //! and not lost.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use rhio_core::id::{PublicKey, SourceSeq};
@@ -21,9 +22,9 @@ use crate::jetstream::subjects::replaces;
 use crate::jetstream::types::{RetentionPolicy, StreamInfo, unix_nanos};
 use crate::jetstream::wire::GetRequest;
 use crate::leader;
-use crate::read::ScannedMessage;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::single::get_lossy;
+use crate::read::{Content, ScannedMessage};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -116,10 +117,10 @@ impl SourceStream {
         self.stream.cached_info().mirror.as_ref().map_or(0, |mirror| mirror.lag)
     }
 
-    /// Reads the messages under a filter, from the first to the last sequence of `seqs`.
-    pub fn read_range(&self, filter: &Filter, seqs: (u64, u64), headers_only: bool) -> RangeReader {
-        let range = Range::new(filter.as_str(), seqs.0..=seqs.1, BinarySubjects::Skip);
-        RangeReader::growing(&self.client, &self.stream, range.headers_only(headers_only))
+    /// Reads the messages under a filter with these sequences.
+    pub fn read_range(&self, filter: &Filter, seqs: RangeInclusive<u64>, content: Content) -> RangeReader {
+        let range = Range::new(filter.as_str(), seqs, BinarySubjects::Skip);
+        RangeReader::growing(&self.client, &self.stream, range.with_content(content))
     }
 
     /// Whether the last message on a subject carries this author's key.

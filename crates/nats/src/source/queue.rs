@@ -16,7 +16,7 @@ use crate::connection::reconnecting::Subject;
 use crate::jetstream::wire::GetRequest;
 use crate::read::puller::{IDLE_TIMEOUT, Puller};
 use crate::read::single::get_all;
-use crate::read::{ReadError, ScannedMessage, Start, StreamReader};
+use crate::read::{Content, ReadError, ScannedMessage, Start, StreamReader};
 
 // The sequencer orders messages by stream sequence, and uses their size to bound the bytes of the next fetch.
 impl Sequenced for ScannedMessage {
@@ -94,13 +94,14 @@ async fn fetch(consumer: QueueConsumer, from: u64, window: u64) -> Result<Vec<Sc
     if found.first().is_none_or(|first| first.subject.is_ok()) {
         return Ok(found.into_iter().take_while(|single| single.subject.is_ok()).map(ScannedMessage::from).collect());
     }
-    // Only a consumer delivers a subject that is not UTF-8, so a new one reads it, with `headers_only` set to `false`.
+    // Only a consumer delivers a subject that is not UTF-8, so a new one reads it.
     if source.is_work_queue() {
         // A work queue allows no second consumer. A new one delivers all remaining messages in order.
         source.delete_consumer(&consumer.name).await?;
         return Err(SourceError::Interrupted("recreating it so that the work queue redelivers a message".to_owned()));
     }
-    let mut reader = StreamReader::open(&source.client, &source.stream, filter, Start::At(from), false).await?;
+    let mut reader =
+        StreamReader::open(&source.client, &source.stream, filter, Start::At(from), Content::WithPayloads).await?;
     let next = tokio::time::timeout(IDLE_TIMEOUT, reader.next()).await.map_err(|_| ReadError::Stalled)?;
     Ok(vec![next?])
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use rhio_core::id::{LogId, SourceSeq};
 use rhio_core::log::record::Position;
+use rhio_nats::read::Content;
 use rhio_nats::source::{SourceError, SourceStream};
 use rhio_nats::state::StateStore;
 use rhio_replication::status::diagnostic::Diagnostic;
@@ -64,8 +65,8 @@ impl Handover {
         publication: &Publication,
         source: &SourceStream,
     ) -> Result<bool, PublishError> {
-        // `true` reads only the headers, because a job's position is enough to look it up.
-        let mut queued = source.read_range(&publication.filter, (1, self.signed.0), true);
+        // A job's position is enough to look it up.
+        let mut queued = source.read_range(&publication.filter, 1..=self.signed.0, Content::HeadersOnly);
         while let Some(message) = queued.next().await.map_err(SourceError::from)? {
             for log in &self.logs {
                 if lists(state, *log, message.position()).await? {
