@@ -81,14 +81,24 @@ enum Response {
     Failed(String),
 }
 
+/// Whether a description lists the consumers that the subscription selects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Consumers {
+    Included,
+    Omitted,
+}
+
 /// Requests the description of a subscription's source streams from its author.
 pub fn fetch<'a>(
     cx: &'a Context,
     subscription: &'a Subscription,
-    with_consumers: bool,
+    consumers: Consumers,
 ) -> BoxFuture<'a, Result<Description, Diagnostic>> {
     Box::pin(async move {
-        let patterns = if with_consumers { subscription.consumers() } else { ConsumerPatterns::default() };
+        let patterns = match consumers {
+            Consumers::Included => subscription.consumers(),
+            Consumers::Omitted => ConsumerPatterns::default(),
+        };
         send(cx, subscription, Request::new(subscription, patterns)).await
     })
 }

@@ -60,13 +60,21 @@ impl Context {
         failures.find(|failure| matches!(failure.kind, FailureKind::Tls | FailureKind::Proxy))
     }
 
-    pub fn unreachable(&self, peer: &PublicKey, refused: bool) -> Diagnostic {
-        if refused {
-            let me = self.me;
-            let message =
-                format!("peer {peer} refused the connection: its 'nodes' does not list this node's public key {me}");
-            Diagnostic::new(ErrorCode::PeerRefusesConnection, message)
-        } else if let Some(failure) = self.relay_fault() {
+    /// Explains why there is no connection to `peer`.
+    pub fn unreachable(&self, peer: &PublicKey) -> Diagnostic {
+        if self.links.is_refused_by(peer) { self.refused_by(peer) } else { self.not_connected(peer) }
+    }
+
+    pub fn refused_by(&self, peer: &PublicKey) -> Diagnostic {
+        let me = self.me;
+        let message =
+            format!("peer {peer} refused the connection: its 'nodes' does not list this node's public key {me}");
+        Diagnostic::new(ErrorCode::PeerRefusesConnection, message)
+    }
+
+    /// Like [`Self::unreachable`], but never reports a refusal.
+    pub fn not_connected(&self, peer: &PublicKey) -> Diagnostic {
+        if let Some(failure) = self.relay_fault() {
             Diagnostic::new(failure.kind.into(), format!("not connected to peer {peer}: {failure}"))
         } else if self.links.can_dial(peer) {
             Diagnostic::new(ErrorCode::NotConnected, format!("not connected to peer {peer}"))

@@ -119,7 +119,9 @@ impl<'a> Demotion<'a> {
             return Ok(());
         }
         let Self { cx, subscription, batch, .. } = *self;
-        let Ok(peer) = batch.request(subscription, COMPARE_TIMEOUT, describe::fetch(cx, subscription, true)).await
+        let Ok(peer) = batch
+            .request(subscription, COMPARE_TIMEOUT, describe::fetch(cx, subscription, describe::Consumers::Included))
+            .await
         else {
             // Its note then says that the other site did not reply.
             return Ok(());
@@ -206,8 +208,11 @@ impl<'a> Demotion<'a> {
         if consumers.is_empty() {
             return Ok(false);
         }
-        // Still under the lock, so that the periodic update replaces no unreported position. `true` includes the consumers.
-        let source = batch.request(subscription, COMPARE_TIMEOUT, describe::fetch(cx, subscription, true)).await.ok();
+        // Still under the lock, so that the periodic update replaces no unreported position.
+        let source = batch
+            .request(subscription, COMPARE_TIMEOUT, describe::fetch(cx, subscription, describe::Consumers::Included))
+            .await
+            .ok();
         self.report.notes.extend(consumers.iter().filter_map(|it| note(&destination, source.as_ref(), &it.name)));
         let mut candidates = consumers.iter().filter_map(|it| candidate(&destination, source.as_ref(), &it.name));
         Ok(candidates.any(|it| it.local.role == Role::Demoted && it.relation() == SiteRelation::Follows))
@@ -253,8 +258,8 @@ fn record_demotion(destination: &mut Destination<'_>, consumer: &ConsumerSnapsho
 /// Pairs the two sites' consumers.
 fn candidate(destination: &Destination<'_>, source: Option<&Description>, name: &str) -> Option<PromotionCandidate> {
     let site = source?.streams.iter().find_map(|stream| stream.consumer(name).map(|consumer| stream.site(consumer)))?;
-    // `true` says that the other site's state is a fresh reply, not a cached one.
-    destination.candidate(name, site, true)
+    let source_replied = true;
+    destination.candidate(name, site, source_replied)
 }
 
 /// Explains what happens to a demoted consumer's position. `None` if the other site is about to take it, as expected.

@@ -20,7 +20,7 @@ pub const FETCH_TIMEOUT: Duration = Duration::from_secs(7);
 /// The bytes of `max_payload` that are reserved for the stored record's headers.
 const HEADER_RESERVE: usize = 1024;
 
-/// Caches a new snapshot from the author, with its consumers (`true`). One that has changed has to be stored again.
+/// Caches a new snapshot from the author, with its consumers. One that has changed has to be stored again.
 pub async fn refresh(
     cx: &Context,
     subscription: &Subscription,
@@ -28,7 +28,7 @@ pub async fn refresh(
     timeout: Duration,
 ) -> Result<(), Diagnostic> {
     let time = now_millis();
-    let fetched = tokio::time::timeout(timeout, describe::fetch(cx, subscription, true)).await;
+    let fetched = tokio::time::timeout(timeout, describe::fetch(cx, subscription, describe::Consumers::Included)).await;
     let description = fetched.map_err(|_| timed_out(timeout))??;
     cache.is_stored &= cache.snapshot.as_ref().is_some_and(|known| known.description == description);
     cache.snapshot = Some(Snapshot { description, time });

@@ -45,9 +45,9 @@ pub(super) async fn open_destination(cx: &Context, subscription: &Subscription) 
 }
 
 async fn create(cx: &Context, subscription: &Subscription, settings: &CreateStream) -> Result<(), Diagnostic> {
-    // After a timeout, `fetch` reports why there is no connection. With `false`, it requests no JetStream consumers.
+    // After a timeout, `fetch` reports why there is no connection.
     let _ = timeout(CONNECT_TIMEOUT, cx.replication.links.wait(&subscription.author)).await;
-    let description = describe::fetch(cx, subscription, false).await?;
+    let description = describe::fetch(cx, subscription, describe::Consumers::Omitted).await?;
     let [source] = description.streams.as_slice() else {
         let count = description.streams.len();
         let message = format!("'{}' matches {count} source streams; narrow it to one", subscription.filter);
@@ -112,7 +112,7 @@ async fn has_other_source(
             continue;
         }
         // A subscription that the author does not serve writes nothing, and reports that itself.
-        let description = describe::fetch(cx, other, false).await.unwrap_or_default();
+        let description = describe::fetch(cx, other, describe::Consumers::Omitted).await.unwrap_or_default();
         if description.streams.iter().any(|stream| stream.name != source.name) {
             return true;
         }

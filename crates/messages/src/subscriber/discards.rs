@@ -90,9 +90,9 @@ async fn inspect(
     Some(Diagnostic::new(ErrorCode::StreamDiscardsJobs, message))
 }
 
-/// Whether the source is known to expire its messages within `age` too. The query omits its consumers (`false`).
+/// Whether the source is known to expire its messages within `age` too.
 async fn expires_within(cx: &Context, subscription: &Subscription, age: Duration) -> bool {
-    let Ok(description) = describe::fetch(cx, subscription, false).await else { return false };
+    let Ok(description) = describe::fetch(cx, subscription, describe::Consumers::Omitted).await else { return false };
     description.streams.iter().all(|source| {
         let max_age = source.config.get("max_age").and_then(Value::as_u64);
         max_age.is_some_and(|nanos| nanos > 0 && Duration::from_nanos(nanos) <= age)

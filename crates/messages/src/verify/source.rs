@@ -65,9 +65,9 @@ pub async fn discover<'a>(cx: &'a Context, subscription: &'a Subscription) -> Re
     Ok(sources)
 }
 
-/// Asks the author to describe the source streams as they are now, without their consumers (`false`).
+/// Asks the author to describe the source streams as they are now, without their consumers.
 pub async fn streams(cx: &Context, subscription: &Subscription) -> Result<Vec<DescribedStream>> {
-    let description = describe::fetch(cx, subscription, false).await;
+    let description = describe::fetch(cx, subscription, describe::Consumers::Omitted).await;
     Ok(description.map_err(|error| anyhow!("{error}"))?.streams)
 }
 

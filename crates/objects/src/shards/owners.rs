@@ -125,7 +125,7 @@ pub async fn send(cx: &Context, owner: PublicKey, request: &Request) -> Result<R
     let name = name(cx, &owner);
     let blocked = |cause, problem: &str| Diagnostic::new(cause, format!("shard member {name} {problem}"));
     let Some(connection) = cx.replication.links.get(&owner) else {
-        let reason = cx.replication.unreachable(&owner, cx.replication.links.is_refused_by(&owner));
+        let reason = cx.replication.unreachable(&owner);
         return Err(blocked(ErrorCode::ShardUnreachable, &format!("is unreachable: {reason}")));
     };
     // A request names keys, so the owner must be in a forwarding grant, the author's signed list of readers.

@@ -166,7 +166,8 @@ async fn search<E: PeerError + Send>(
         }
         // While the subscription `is_stuck` at a gap that no replica can fill, that is the more useful diagnostic.
         if !providers.is_stuck(now_millis()) {
-            query.status.set_waiting(cx.unreachable(&author, refused));
+            let reason = if refused { cx.refused_by(&author) } else { cx.not_connected(&author) };
+            query.status.set_waiting(reason);
         }
     }
 }

@@ -54,7 +54,7 @@ pub async fn send_on(
 /// Explains a failed request to an operator.
 pub fn diagnose(cx: &Context, peer: &PublicKey, service: &str, error: &PeerRequestError) -> Diagnostic {
     match error {
-        PeerRequestError::NotConnected => cx.unreachable(peer, false),
+        PeerRequestError::NotConnected => cx.not_connected(peer),
         PeerRequestError::Unsupported => Diagnostic::new(
             ErrorCode::PeerLacksFeature,
             format!("peer {peer} lacks the capability '{service}'; upgrade rhio there"),

@@ -44,7 +44,7 @@ async fn drain(cx: Arc<Context>, subscription: Arc<Subscription>, kept: Vec<Filt
     if !is_replicating() {
         return false;
     }
-    let Ok(description) = describe::fetch(&cx, &subscription, false).await else { return false };
+    let Ok(description) = describe::fetch(&cx, &subscription, describe::Consumers::Omitted).await else { return false };
     let is_kept =
         |subject: &String| Filter::parse(subject).is_ok_and(|subject| kept.iter().any(|it| it.covers(&subject)));
     let has_dropped = description.streams.iter().all(|source| source.subjects.iter().all(is_kept));

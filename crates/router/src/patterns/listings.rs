@@ -144,8 +144,7 @@ impl Listings {
 
     async fn relist(&self, author: PublicKey, request: &Request) -> Result<(), Diagnostic> {
         let links = &self.cx.links;
-        let connection =
-            links.get(&author).ok_or_else(|| self.cx.unreachable(&author, links.is_refused_by(&author)))?;
+        let connection = links.get(&author).ok_or_else(|| self.cx.unreachable(&author))?;
         let followed = self.author(author);
         let _fetching = followed.fetching.lock().await;
         let listing = fetch(&self.cx, author, &connection, request).await?;
@@ -198,7 +197,7 @@ impl Listings {
         let mut failing_for = Duration::ZERO;
         loop {
             let Ok(connection) = timeout(GRACE, links.wait(&author)).await else {
-                self.reconciler.set_input(input(), Err(self.cx.unreachable(&author, links.is_refused_by(&author))));
+                self.reconciler.set_input(input(), Err(self.cx.unreachable(&author)));
                 continue;
             };
             match self.watch(author, &followed, &connection).await {

@@ -18,7 +18,7 @@ impl Router {
         }
         let listing = match timeout(GRACE, cx.links.connect(&peer)).await {
             Ok(connection) => listings::fetch(cx, peer, &connection, &Request::default()).await,
-            Err(_) => Err(cx.unreachable(&peer, cx.links.is_refused_by(&peer))),
+            Err(_) => Err(cx.unreachable(&peer)),
         };
         let listing = listing.map_err(|failure| CommandError::unavailable(failure.to_string()))?;
         let node = self.node_name(peer);

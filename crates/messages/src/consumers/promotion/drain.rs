@@ -97,10 +97,10 @@ pub async fn unreplicated(
         if other.author != subscription.author || other.stream != subscription.stream {
             continue;
         }
-        // The author's description says where its streams end. `false` requests it without the consumers.
+        // The author's description says where its streams end.
         let description = match &cache.snapshot {
             Some(snapshot) if other.status.id() == subscription.status.id() => snapshot.description.clone(),
-            _ => describe::fetch(cx, &other, false).await.map_err(|error| anyhow!("{error}"))?,
+            _ => describe::fetch(cx, &other, describe::Consumers::Omitted).await.map_err(|error| anyhow!("{error}"))?,
         };
         if !describe::wait_until_applied(&other, &description, deadline).await {
             let state = if other.control.is_paused() { "is paused and lacks messages" } else { "is still replicating" };
