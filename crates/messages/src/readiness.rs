@@ -16,7 +16,7 @@ use rhio_nats::read::Content;
 use rhio_nats::source::SourceStream;
 use rhio_replication::runtime::clock::now_nanos;
 use rhio_replication::runtime::progress::Progress;
-use rhio_replication::verify::Empty;
+use rhio_replication::verify::{Depth, Empty};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -89,7 +89,7 @@ pub fn compare_contents<'a>(
         let mut imbalance = sizes.imbalance;
         if !sizes.do_ends_prove {
             let _scan = scans.lock().await;
-            require_equal(&verify::run(cx, subscription, false, Empty::IsEqual, progress).await)?;
+            require_equal(&verify::run(cx, subscription, Depth::Shallow, Empty::IsEqual, progress).await)?;
             let pair = pair(subscription, &sizes.source, &sizes.local)?;
             let stored_before = match producers {
                 Producers::MayRun => now_nanos().saturating_sub(IN_FLIGHT_NANOS),

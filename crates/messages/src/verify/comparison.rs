@@ -9,22 +9,22 @@ use rhio_api::model::Verification;
 use rhio_core::messages::verify::matches::MatchedSequences;
 use rhio_nats::source::SourceStream;
 use rhio_replication::runtime::progress::Progress;
-use rhio_replication::verify::Empty;
+use rhio_replication::verify::{Depth, Empty};
 
 use super::{destination_pass, source, source_pass};
 use crate::description::DescribedStream;
 use crate::{Context, Subscription};
 
-/// Compares what the source holds when the call starts. Writes nothing. Without `deep`, payloads are compared by size.
+/// Compares what the source holds when the call starts. Writes nothing.
 pub fn run<'a>(
     cx: &'a Context,
     subscription: &'a Subscription,
-    deep: bool,
+    depth: Depth,
     empty: Empty,
     progress: &'a Progress,
 ) -> BoxFuture<'a, Verification> {
     Box::pin(async move {
-        let mut report = Verification::new(subscription.display_name(), deep);
+        let mut report = Verification::new(subscription.display_name(), depth == Depth::Deep);
         let outcome = Box::pin(compare(cx, subscription, empty, &mut report, progress)).await;
         report.finish(outcome.err().map(|error| error.to_string()))
     })

@@ -26,7 +26,7 @@ use rhio_core::readiness::buckets::Unlisted;
 use rhio_core::wire::{Interest, LogState};
 use rhio_replication::client::log_watch::LogWatch;
 use rhio_replication::runtime::progress::Progress;
-use rhio_replication::verify::Empty;
+use rhio_replication::verify::{Depth, Empty};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::context::Context;
@@ -48,16 +48,16 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Compares a subscription's destination with its source. `deep` rehashes every copy.
+/// Compares a subscription's destination with its source.
 pub fn run<'a>(
     cx: &'a Context,
     subscription: &'a BucketSubscription,
-    deep: bool,
+    depth: Depth,
     empty: Empty,
     progress: &'a Progress,
 ) -> BoxFuture<'a, Verification> {
     Box::pin(async move {
-        let report = examine(cx, subscription, deep, progress).await;
+        let report = examine(cx, subscription, depth, progress).await;
         let is_part = empty == Empty::IsEqualIfWhole && !subscription.keys.prefix.is_empty();
         report.finish(subscription.control.is_paused(), if is_part { Empty::Fails } else { empty })
     })
@@ -70,16 +70,15 @@ pub fn for_move<'a>(
     progress: &'a Progress,
 ) -> BoxFuture<'a, (Verification, Unlisted)> {
     Box::pin(async move {
-        let deep = false;
-        let report = examine(cx, subscription, deep, progress).await;
+        let report = examine(cx, subscription, Depth::Shallow, progress).await;
         let unlisted = report.unlisted.clone();
         (report.finish(subscription.control.is_paused(), Empty::IsEqual), unlisted)
     })
 }
 
-async fn examine(cx: &Context, subscription: &BucketSubscription, deep: bool, progress: &Progress) -> Report {
+async fn examine(cx: &Context, subscription: &BucketSubscription, depth: Depth, progress: &Progress) -> Report {
     let name = subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned());
-    let mut report = Report::new(Verification::new(name, deep), subscription.keys.local_prefix.clone());
+    let mut report = Report::new(Verification::new(name, depth == Depth::Deep), subscription.keys.local_prefix.clone());
     if let Err(error) = Box::pin(compare(cx, subscription, &mut report, progress)).await {
         report.abort(&error);
     }

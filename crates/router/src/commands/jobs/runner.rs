@@ -16,7 +16,7 @@ use rhio_messages::subscription::{ResyncReport, Subscription};
 use rhio_replication::runtime::progress::Progress;
 use rhio_replication::status::State;
 use rhio_replication::status::text::counted;
-use rhio_replication::verify::Empty;
+use rhio_replication::verify::{Depth, Empty};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -356,15 +356,22 @@ impl Runner {
         match (&self.entry.kind, target) {
             (&JobKind::Verify { deep }, Target::Stream(entry)) => {
                 let _guard = self.lock_scans(progress).await;
-                let verification = rhio_messages::verify::run(cx, entry, deep, self.empty, progress).await;
+                let verification =
+                    rhio_messages::verify::run(cx, entry, Depth::from_flag(deep), self.empty, progress).await;
                 let verification = Box::pin(consumers::verify_backlog(cx, entry, verification, progress)).await;
                 let annotating = Box::pin(annotate(&self.contexts, entry.author, stream_scope(entry), verification));
                 Ok(Output::Verified(annotating.await))
             }
             (&JobKind::Verify { deep }, Target::Bucket(entry)) => {
                 let _guard = self.lock_scans(progress).await;
-                let verification =
-                    rhio_objects::verify::run(&self.contexts.objects, entry, deep, self.empty, progress).await;
+                let verification = rhio_objects::verify::run(
+                    &self.contexts.objects,
+                    entry,
+                    Depth::from_flag(deep),
+                    self.empty,
+                    progress,
+                )
+                .await;
                 let annotating = Box::pin(annotate(&self.contexts, entry.author, bucket_scope(entry), verification));
                 Ok(Output::Verified(annotating.await))
             }
