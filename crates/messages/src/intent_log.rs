@@ -22,7 +22,7 @@ use super::records;
 const SHARED_FOR: Duration = Duration::from_secs(600);
 
 /// A stream's `id` changes when it is re-created. A record under this id is found by any stream with the name. The
-/// first intent is copied there, because its write expects an empty stream and so could land in a re-created one.
+/// first intent is copied there, because its write expects an empty stream and so could be stored in a re-created one.
 const ANY_ID: u64 = 0;
 
 /// The intent logs by stream name. They outlive sessions, because they may know more than the stored record.

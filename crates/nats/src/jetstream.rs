@@ -37,7 +37,7 @@ pub(crate) use append::Appender;
 pub use error::Error;
 pub(crate) use error::Kind as ErrorKind;
 use error::Operation;
-pub(crate) use raw::RawRequests;
+pub(crate) use raw::{DeleteMode, RawRequests};
 pub(crate) use stream::{Detail, Stream, StreamDetails};
 use types::{Account, ApiError, StreamConfig};
 use wire::{Api, StreamNames};

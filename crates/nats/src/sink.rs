@@ -34,7 +34,7 @@ use crate::client::Client;
 use crate::connection::raw::connect::Requirements;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::jetstream::wire::batch;
-use crate::lease::fence::claim;
+use crate::lease::fence::claim::{self, OnVacancy};
 
 mod acks;
 mod burst;
@@ -130,7 +130,7 @@ impl Sink {
     pub async fn claim(&mut self, name: &str) -> Result<bool, SinkError> {
         self.exchange.allow_eviction().await?;
         let subject = self.claim_subject(name);
-        let waited = self.wait_for_vacancy(&subject, true).await?;
+        let waited = self.wait_for_vacancy(&subject, OnVacancy::Acquire).await?;
         self.claim = Some(subject);
         Ok(waited)
     }
@@ -146,16 +146,16 @@ impl Sink {
     /// Waits until no connection holds the claim `name`, so that the server has read all of its writes. Returns whether it
     /// had to wait.
     pub async fn wait_for_release(&mut self, name: &str) -> Result<bool, SinkError> {
-        self.wait_for_vacancy(&self.claim_subject(name), false).await
+        self.wait_for_vacancy(&self.claim_subject(name), OnVacancy::Leave).await
     }
 
-    async fn wait_for_vacancy(&mut self, subject: &str, acquire: bool) -> Result<bool, SinkError> {
+    async fn wait_for_vacancy(&mut self, subject: &str, on_vacancy: OnVacancy) -> Result<bool, SinkError> {
         let now = Instant::now();
         let (flood_at, timeout) = match self.evicted_by.filter(|deadline| *deadline > now) {
             Some(deadline) => (deadline, TAKEOVER_CLOSE_TIMEOUT),
             None => (now + FLOOD_DELAY, CLOSE_TIMEOUT),
         };
-        claim::wait_for_vacancy(&mut self.exchange, subject, acquire, flood_at, timeout).await?.ok_or_else(|| {
+        claim::wait_for_vacancy(&mut self.exchange, subject, on_vacancy, flood_at, timeout).await?.ok_or_else(|| {
             let stream = self.destination.name().to_owned();
             if self.destination.client.is_replica() {
                 SinkError::NotEvicted(stream)

@@ -96,6 +96,13 @@ enum DialReason {
 /// The running dial tasks, each with the token that stops it.
 type Dials = BTreeMap<(PublicKey, DialReason), CancellationToken>;
 
+/// Whether this node has dialled a connection or accepted it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Direction {
+    Outbound,
+    Inbound,
+}
+
 struct Link {
     connection: Connection,
     dialled: bool,
@@ -351,7 +358,7 @@ impl Links {
             tokio::select! {
                 biased;
                 Ok(connection) = dial => {
-                    self.register(*peer, connection.clone(), true);
+                    self.register(*peer, connection.clone(), Direction::Outbound);
                     return connection;
                 }
                 connection = self.wait(peer) => return connection,
@@ -473,7 +480,7 @@ impl Links {
             connection.close(CloseCode::Unavailable);
             return;
         }
-        self.register(peer, connection, false);
+        self.register(peer, connection, Direction::Inbound);
     }
 
     fn refuse_unknown(&self, peer: PublicKey, connection: &Connection) {
@@ -487,7 +494,8 @@ impl Links {
         connection.close(CloseCode::Refused);
     }
 
-    fn register(&self, peer: PublicKey, connection: Connection, dialled: bool) {
+    fn register(&self, peer: PublicKey, connection: Connection, direction: Direction) {
+        let dialled = direction == Direction::Outbound;
         connection.send_state.set_max_rate(self.inner.directory.read().max_rates.get(&peer).copied());
         self.end_outage(&peer);
         let is_introduced = dialled && self.is_only_introduced(&peer);

@@ -262,9 +262,15 @@ impl BucketSubscription {
         self.requires_valid.then_some(HeldBack { undecided: pending, invalid: denied })
     }
 
-    pub fn candidate(&self, put: &Put, is_stored: bool) -> Candidate {
-        let local = || (self.bucket.name().to_owned(), format!("{}{}", self.keys.local_prefix, put.key));
-        Candidate::of(self.author, &self.remote, put, is_stored.then(local))
+    /// Describes an object that the destination stores, for content validation.
+    pub fn stored_candidate(&self, put: &Put) -> Candidate {
+        let local = (self.bucket.name().to_owned(), format!("{}{}", self.keys.local_prefix, put.key));
+        Candidate::of(self.author, &self.remote, put, Some(local))
+    }
+
+    /// Describes an object that the destination does not store, for content validation.
+    pub fn remote_candidate(&self, put: &Put) -> Candidate {
+        Candidate::of(self.author, &self.remote, put, None)
     }
 
     /// Whether a mass delete awaits confirmation: the author's, or one in the destination.

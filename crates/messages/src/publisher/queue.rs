@@ -17,7 +17,7 @@ use rhio_core::messages::queue::{AckLedger, QueueStall};
 use rhio_core::receipts::format::{Receipt, ReceiptScope};
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateReader, StateStore};
-use rhio_replication::receipts::chain::ChainCheck;
+use rhio_replication::receipts::chain::{ChainCheck, LogState};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tracing::debug;
 
@@ -130,9 +130,8 @@ impl StrandedCheck {
         for (log, head) in logs {
             let is_admitted = |receipt: &Receipt| publication.readership.admits(&receipt.signer());
             // A receipt must match the log. One beyond its `head` counts only for a closed log: any but `live`.
-            let receipts = ChainCheck::default()
-                .receipts(&cx.replication, log.id(), head, log.id() != live.log, is_admitted)
-                .await?;
+            let state = if log.id() == live.log { LogState::Live } else { LogState::Closed };
+            let receipts = ChainCheck::default().receipts(&cx.replication, log.id(), head, state, is_admitted).await?;
             check.receipts.extend(receipts.into_iter().map(|receipt| (log.epoch, receipt)));
         }
         for position in oldest {

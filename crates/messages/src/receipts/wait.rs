@@ -24,7 +24,7 @@ use rhio_nats::read::Content;
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::StateStore;
 use rhio_replication::receipts::audit::Audits;
-use rhio_replication::receipts::chain::ChainCheck;
+use rhio_replication::receipts::chain::{ChainCheck, LogState};
 use rhio_replication::runtime::clock::now_nanos;
 
 use crate::publisher::stamps::CopiedHeaderDetector;
@@ -207,7 +207,8 @@ impl StreamWait {
                 let is_wanted = |of: &Receipt| {
                     nodes.contains(&of.signer()) && publication.readership.admits(&of.signer()) && audits.admits(of)
                 };
-                for receipt in self.chain.receipts(&cx.replication, log, tail.head, log != live.log, is_wanted).await? {
+                let state = if log == live.log { LogState::Live } else { LogState::Closed };
+                for receipt in self.chain.receipts(&cx.replication, log, tail.head, state, is_wanted).await? {
                     // A narrower filter's receipt has exactly the sequences that it stores, so subjects need no check.
                     let covered = sequences.intersection(&receipt.numbers().ranges().collect());
                     for (_, signed) in nodes.iter().zip(&mut signed).filter(|(node, _)| **node == receipt.signer()) {

@@ -311,8 +311,9 @@ impl Resync<'_> {
         Box::pin(self.skip_superseded(&mut write, keys)).await?;
         self.writer.prepare(&write, &self.cx.state).await?;
         let wanted = write.records.len();
-        // `true` skips an oversized record at once, without a grace period in which to raise the limit.
-        self.writer.skip_oversized(&mut write, keys, |_| true);
+        // An oversized record is skipped at once, without a grace period in which to raise the limit.
+        let is_passed = |_| true;
+        self.writer.skip_oversized(&mut write, keys, is_passed);
         self.report.over_limit += wanted.saturating_sub(write.records.len()) as u64;
         let mut count = Count::default();
         write.records.retain(|record| {

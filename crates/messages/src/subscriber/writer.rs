@@ -210,8 +210,8 @@ impl<'a> StreamWriter<'a> {
     }
 
     async fn send(&mut self, write: &Write, keys: KeyPolicy) -> Result<(), ApplyError> {
-        // `write_with_removals` writes nothing and returns `false` unless a record may need a purge.
-        if self.removal.is_some() && Box::pin(self.write_with_removals(write, keys)).await? {
+        let is_written = self.removal.is_some() && Box::pin(self.write_with_removals(write, keys)).await?;
+        if is_written {
             return Ok(());
         }
         if !write.records.iter().any(|record| keys.is_conditional(record)) {

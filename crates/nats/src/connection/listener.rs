@@ -34,24 +34,30 @@ struct Interest {
     group: Option<&'static str>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    /// The daemon's listener. If the daemon freezes, a standby can make the server close (evict) it.
+    Service,
+    Client,
+}
+
 #[derive(Debug)]
 pub struct Listener {
     servers: Arc<Servers>,
-    /// Whether it is the daemon's listener. If the daemon freezes, a standby can make the server close (evict) it.
-    is_service: bool,
+    role: Role,
     /// By subscription id.
     interests: BTreeMap<u64, Interest>,
     connection: Option<(WriteHalf, ReadHalf)>,
 }
 
 impl Listener {
-    fn new(servers: Arc<Servers>, is_service: bool) -> Self {
-        Self { servers, is_service, interests: BTreeMap::new(), connection: None }
+    fn new(servers: Arc<Servers>, role: Role) -> Self {
+        Self { servers, role, interests: BTreeMap::new(), connection: None }
     }
 
     /// Connects and subscribes to a filter. The server has read the subscription when this returns.
     pub async fn open(settings: Nats, filter: String) -> Result<Self, AskError> {
-        let mut listener = Self::new(Servers::new(settings), false);
+        let mut listener = Self::new(Servers::new(settings), Role::Client);
         listener.interests.insert(1, Interest { subject: filter, group: None });
         listener.connect().await?;
         Ok(listener)
@@ -79,17 +85,17 @@ impl Listener {
 
     /// Makes one attempt to connect, and sends all subscriptions.
     async fn connect(&mut self) -> Result<WriteHalf, AskError> {
-        let purpose = if self.is_service { "service" } else { "client" };
-        let needs = Requirements { small_buffers: self.is_service, ..Requirements::default() };
+        let purpose = if self.role == Role::Service { "service" } else { "client" };
+        let needs = Requirements { small_buffers: self.role == Role::Service, ..Requirements::default() };
         let (writer, reader) = connect_with(&self.servers, purpose, needs).await?;
-        if self.is_service {
+        if self.role == Role::Service {
             // A dead member of a queue group would swallow requests.
             writer.allow_eviction().await?;
         }
         for (sid, interest) in &self.interests {
             writer.subscribe_in(interest.subject.as_bytes(), interest.group.map(str::as_bytes), *sid).await?;
         }
-        if !self.is_service {
+        if self.role == Role::Client {
             // A denial precedes this response, and is read next.
             writer.round_trip().await?;
         }

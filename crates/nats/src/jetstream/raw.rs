@@ -79,16 +79,16 @@ impl<'a> RawRequests<'a> {
         self.request(&format!("STREAM.PURGE.{stream}"), body).await.map(|outcome: Outcome| outcome.success)
     }
 
-    /// Deletes a message, and returns the response's `success`. To `erase` it, the server rewrites a whole block of the stream.
-    pub async fn delete_message(&mut self, stream: &str, seq: u64, erase: bool) -> Result<bool, Error> {
+    /// Deletes a message, and returns the response's `success`.
+    pub async fn delete_message(&mut self, stream: &str, seq: u64, mode: DeleteMode) -> Result<bool, Error> {
         let request = format!("STREAM.MSG.DELETE.{stream}");
-        self.request(&request, deletion(seq, erase)).await.map(|outcome: Outcome| outcome.success)
+        self.request(&request, deletion(seq, mode)).await.map(|outcome: Outcome| outcome.success)
     }
 
     /// Deletes messages without erasing them, pipelined. After an error, any of them may be deleted.
     pub async fn delete_messages(&mut self, stream: &str, seqs: &[u64]) -> Result<(), Error> {
         let subject = self.api.subject(&format!("STREAM.MSG.DELETE.{stream}"));
-        let bodies = seqs.iter().map(|seq| deletion(*seq, false)).collect();
+        let bodies = seqs.iter().map(|seq| deletion(*seq, DeleteMode::NoErase)).collect();
         for response in self.pipeline(&subject, bodies).await? {
             wire::read::<IgnoredAny>(&response)?;
         }
@@ -169,8 +169,19 @@ impl<'a> RawRequests<'a> {
     }
 }
 
-fn deletion(seq: u64, erase: bool) -> Bytes {
-    encode(&if erase { json!({ "seq": seq }) } else { json!({ "seq": seq, "no_erase": true }) })
+/// What becomes of a deleted message's data.
+#[derive(Clone, Copy)]
+pub(crate) enum DeleteMode {
+    /// The server overwrites it, for which it rewrites a whole block of the stream.
+    Erase,
+    NoErase,
+}
+
+fn deletion(seq: u64, mode: DeleteMode) -> Bytes {
+    encode(&match mode {
+        DeleteMode::Erase => json!({ "seq": seq }),
+        DeleteMode::NoErase => json!({ "seq": seq, "no_erase": true }),
+    })
 }
 
 fn encode(request: &impl Serialize) -> Bytes {

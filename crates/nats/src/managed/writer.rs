@@ -20,7 +20,7 @@ use crate::connection::{AskError, Exchange, Incoming, Publish, WriteError};
 use crate::fault::{Limit, ServerFault};
 use crate::jetstream::wire::PubReply;
 use crate::lease::Lease;
-use crate::lease::fence::claim;
+use crate::lease::fence::claim::{self, OnVacancy};
 
 /// How long no ack may arrive while messages are in flight.
 const ACK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -87,7 +87,7 @@ pub struct Writer {
 
 impl Writer {
     /// Connects, waits until NATS has read the previous writer's connection to its end, and then takes the claim on
-    /// `stream` (the `true` below). Fails if another connection still holds it `CLOSE_TIMEOUT` after it was flooded.
+    /// `stream`. Fails if another connection still holds it `CLOSE_TIMEOUT` after it was flooded.
     pub async fn open(client: &Client, lease: &Lease, stream: &ManagedStream) -> Result<Self, Error> {
         check(lease)?;
         let name = stream.name();
@@ -96,7 +96,10 @@ impl Writer {
         exchange.allow_eviction().await.map_err(AskError::from)?;
         let subject = claim::write_subject(client.inbox_prefix(), &format!("{name} {}", stream.prefix()));
         let flood_at = Instant::now() + if lease.follows_failure() { EVICTION_GRACE } else { FLOOD_DELAY };
-        if claim::wait_for_vacancy(&mut exchange, &subject, true, flood_at, CLOSE_TIMEOUT).await?.is_none() {
+        if claim::wait_for_vacancy(&mut exchange, &subject, OnVacancy::Acquire, flood_at, CLOSE_TIMEOUT)
+            .await?
+            .is_none()
+        {
             let message = "another rhio connection is writing to it; waiting for NATS to close that connection; \
                            nodes that share a NATS account cannot both use this stream";
             return Err(Error::new(ServerFault::Other, message).on(name));

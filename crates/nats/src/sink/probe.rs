@@ -21,7 +21,7 @@ use crate::connection::{AskError, Exchange, Message, Publish};
 use crate::fault::parse_last_sequence;
 use crate::jetstream::types::{ErrorCode, StreamConfig, StreamInfo};
 use crate::jetstream::wire::{PROBE_HEADERS, PubReply, ResponseError, Trace};
-use crate::jetstream::{self, ErrorKind};
+use crate::jetstream::{self, DeleteMode, ErrorKind};
 use crate::leader::is_clustered;
 
 pub(super) mod mqtt;
@@ -31,6 +31,12 @@ const MIN_COMMIT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Takes a reply and its reply id.
 type ReplyHandler<'a> = &'a mut (dyn FnMut(u64, &Message) + Send);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ReplySubject {
+    Set,
+    Omitted,
+}
 
 /// A probe on one connection.
 pub(super) struct Probe<'a> {
@@ -152,8 +158,8 @@ impl<'a> Probe<'a> {
             trace.add(event.payload());
             trace.is_complete() || is_enough(&trace)
         };
-        // The trace header names where its events go, so the message needs no reply subject (`false`).
-        match self.send(&block, false, on_reply).await {
+        // The trace header names where its events go, so the message needs no reply subject.
+        match self.send(&block, ReplySubject::Omitted, on_reply).await {
             Err(AskError::Denied(denied)) if denied.subject == self.reply.as_bytes() => Ok(None),
             sent => sent.map(|()| Some(trace)),
         }
@@ -173,7 +179,7 @@ impl<'a> Probe<'a> {
             }
             PubReply::Rejected { .. } | PubReply::Stored { .. } | PubReply::Other => false,
         };
-        self.send(PROBE_HEADERS, true, on_reply).await?;
+        self.send(PROBE_HEADERS, ReplySubject::Set, on_reply).await?;
         Ok(rejections)
     }
 
@@ -181,12 +187,12 @@ impl<'a> Probe<'a> {
     async fn send(
         &mut self,
         block: &[u8],
-        wants_reply: bool,
+        reply_subject: ReplySubject,
         mut is_enough: impl FnMut(&Message) -> bool + Send,
     ) -> Result<(), AskError> {
         let deadline = Instant::now() + self.timeout;
         let payload = Bytes::new();
-        let reply = wants_reply.then_some(self.reply.as_bytes());
+        let reply = (reply_subject == ReplySubject::Set).then_some(self.reply.as_bytes());
         let probe = Publish { subject: self.subject, reply, headers: &[block], payload: &payload };
         let Ok(sent) = timeout_at(deadline, self.exchange.writer.publish(&probe)).await else { return Ok(()) };
         sent?;
@@ -212,8 +218,7 @@ async fn barrier(client: &Client, config: &StreamConfig, timeout: Duration) -> R
         let mut jetstream = client.jetstream.over(&mut pooled, timeout);
         let response = match request {
             // No message has sequence 0. A sequence beyond the last would make old servers reset the stream's replicas.
-            // `false` turns off the secure erase.
-            NoOp::Delete => jetstream.delete_message(&config.name, 0, false).await,
+            NoOp::Delete => jetstream.delete_message(&config.name, 0, DeleteMode::NoErase).await,
             // No message has this subject, and none precedes sequence 1.
             NoOp::Purge => jetstream.purge(&config.name, Some(&inbox(&client.pool.servers)), Some(1)).await,
         };

@@ -16,6 +16,7 @@ use crate::client::Client;
 use crate::connection::pool::PooledConnection;
 use crate::connection::raw::{Incoming, ROUND_TRIP_TIMEOUT, WriteHalf};
 use crate::connection::{AskError, Exchange, Publish};
+use crate::jetstream::DeleteMode;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often `share_claim` repeats the owner's message. In a cluster, the message can overtake a new subscription.
@@ -50,11 +51,11 @@ impl Remover {
         jetstream.purge(&self.stream, Some(filter.as_str()), keep_from).await.map(drop).map_err(SinkError::from_raw)
     }
 
-    /// Deletes one message. `true` makes the server also erase its data.
+    /// Deletes one message, and erases its data.
     pub(super) async fn delete(&self, local: LocalSeq) -> Result<(), SinkError> {
         let mut pooled = self.checkout().await?;
         let mut jetstream = self.client.jetstream.over(&mut pooled, REQUEST_TIMEOUT);
-        jetstream.delete_message(&self.stream, local.0, true).await.map(drop).map_err(SinkError::from_raw)
+        jetstream.delete_message(&self.stream, local.0, DeleteMode::Erase).await.map(drop).map_err(SinkError::from_raw)
     }
 
     /// A pooled connection that shares the claim, if there is one.

@@ -16,7 +16,7 @@ use tracing::{debug, info, warn};
 
 use super::outages::Wake;
 use super::report::ConnectionFailure;
-use super::{DialReason, LOG_INTERVAL, Links};
+use super::{DialReason, Direction, LOG_INTERVAL, Links};
 use crate::connection::{CloseReason, Connection};
 use crate::endpoint::NetworkError;
 use crate::endpoint::port_search::DialUrgency;
@@ -111,16 +111,7 @@ impl Links {
                         return;
                     }
                     ended = connection.closed() => ended,
-                    () = self.until_stalled(&connection) => {
-                        info!(
-                            code = "peer_path_stalled",
-                            peer = %peer,
-                            peer_name = self.name(&peer),
-                            "no acknowledgement from peer after a network path change; reconnecting"
-                        );
-                        connection.close(CloseCode::Stalled);
-                        CloseReason::TimedOut
-                    }
+                    () = self.until_stalled(&connection) => self.close_stalled(peer, &connection),
                 };
                 if started.elapsed() > MAX_BACKOFF {
                     wait = MIN_BACKOFF;
@@ -151,7 +142,18 @@ impl Links {
         }
     }
 
-    /// Registers a new connection as one that this node dialled (`true`), or records and logs why the dial failed.
+    fn close_stalled(&self, peer: PublicKey, connection: &Connection) -> CloseReason {
+        info!(
+            code = "peer_path_stalled",
+            peer = %peer,
+            peer_name = self.name(&peer),
+            "no acknowledgement from peer after a network path change; reconnecting"
+        );
+        connection.close(CloseCode::Stalled);
+        CloseReason::TimedOut
+    }
+
+    /// Registers a new connection, or records and logs why the dial failed.
     fn finish_dial(
         &self,
         peer: PublicKey,
@@ -163,7 +165,7 @@ impl Links {
         let error = match dialled {
             Ok(connection) => {
                 failure_log.reset();
-                self.register(peer, connection.clone(), true);
+                self.register(peer, connection.clone(), Direction::Outbound);
                 return Some(connection);
             }
             Err(error) => error,

@@ -71,13 +71,16 @@ pub(crate) async fn store(
         let message = format!("key '{key}' {reason}; set \"key\" to one that bucket '{name}' publishes");
         return Err(CommandError::invalid(message));
     }
-    // The guard keeps the publisher from reading the key meanwhile. `Some(None)` means that another import has it.
-    let guard = target.publication.as_ref().map(|publication| publication.begin_import(key));
-    if matches!(guard, Some(None)) {
+    let in_progress = || {
         let message =
             format!("another import to key '{key}' in bucket '{name}' is in progress; retry when it has finished");
-        return Err(CommandError::conflict(message));
-    }
+        CommandError::conflict(message)
+    };
+    // The guard keeps the publisher from reading the key meanwhile.
+    let _guard = match &target.publication {
+        Some(publication) => Some(publication.begin_import(key).ok_or_else(in_progress)?),
+        None => None,
+    };
     let (object, Hashed { hash, size, sink: hash_tree }) =
         upload::store(cx, bucket, key, source, labels, condition, progress).await?;
     progress.done();

@@ -332,8 +332,9 @@ impl Scanner {
             }
         };
         if let Some(listed) = filter::excluded_sample(&publication.filter, &page) {
-            // It proves that the bucket is not empty. `true` keeps it from being read or published.
-            self.scheduler.see(&mut publication.inventory_mut(), requests::listed(listed), true, now);
+            // It proves that the bucket is not empty, but must not be read or published.
+            let is_held = true;
+            self.scheduler.see(&mut publication.inventory_mut(), requests::listed(listed), is_held, now);
         }
         self.skipped.has_side_files |= filter::has_side_files(&page);
         if publication.filter.prefix.is_empty() && (self.skipped.has_side_files || page.next.is_none()) {

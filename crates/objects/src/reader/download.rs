@@ -277,7 +277,7 @@ impl<'a> Race<'a> {
 }
 
 /// [`Download`] calls `receive` for each piece. After `Failover` (no request is left) or `Hedge` (the requests are
-/// slow), it adds a provider with `select` and `request` (`true`: in flight). `exhausted` is its error once all fail.
+/// slow), it adds a provider with `select` and `request`. `exhausted` is its error once all fail.
 impl Sources for Race<'_> {
     type Source = Provider;
     type Error = CommandError;

@@ -20,7 +20,7 @@ use rhio_core::receipts::format::{NumberSet, Receipt};
 use rhio_core::receipts::missing::{MissingItems, Reason};
 use rhio_core::receipts::objects::{NodeReceipts, ObjectBarrier};
 use rhio_replication::receipts::audit::Audits;
-use rhio_replication::receipts::chain::ChainCheck;
+use rhio_replication::receipts::chain::{ChainCheck, LogState};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -302,8 +302,8 @@ impl BucketWait {
                     && publication.readership.admits(&receipt.signer())
                     && audits.admits(receipt)
             };
-            // `false` says that the log is not closed, so a receipt beyond its head does not count.
-            let receipts = self.chain.receipts(&cx.replication, view.log, view.head, false, is_wanted).await?;
+            // The log is live, so a receipt beyond its head does not count.
+            let receipts = self.chain.receipts(&cx.replication, view.log, view.head, LogState::Live, is_wanted).await?;
             let of = |node: &PublicKey| {
                 Receipts(receipts.iter().filter(|receipt| receipt.signer() == *node).cloned().collect())
             };
@@ -399,8 +399,9 @@ pub fn lacking<'a>(
         let view = snapshot.view.context("the publication is not active")?;
         let pending = view.pending.context("the bucket has not been listed yet")?;
         let Counts { objects, unread, .. } = snapshot.counts.context(LOADING)?;
-        // `false` says that the log is not closed. In the tally, the node index `None` stands for every node.
-        let receipts = ChainCheck::default().receipts(&cx.replication, view.log, view.head, false, |_| true).await?;
+        // In the tally, the node index `None` stands for every node.
+        let receipts =
+            ChainCheck::default().receipts(&cx.replication, view.log, view.head, LogState::Live, |_| true).await?;
         let mut tally = MissingItems::default();
         for (index, node) in nodes.iter().enumerate() {
             let of_node: Vec<_> = receipts.iter().filter(|receipt| receipt.signer() == *node).collect();

@@ -106,7 +106,7 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Handove
     let stop = &subscription.stop;
     let Some(object) = fetched_copy(destination, &local).await? else { return Ok(false) };
     let Some(hash) = origin_hash(&object) else { return Ok(false) };
-    // `None` means that no new version replaces it. `on_delete` returns `false` if an application has overwritten it.
+    // `None` means that no new version replaces it. An object that an application has overwritten stays.
     let mut inspection = Inspection::new(destination, &local, &object, None);
     if !inspection.decide(stop, |existing, evidence| existing.on_delete(&local, evidence)).await? {
         forget(subscription, key, hash).await;

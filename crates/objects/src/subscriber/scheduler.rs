@@ -384,8 +384,8 @@ impl<'a> Scheduler<'a> {
                     self.concurrency.on_stored(self.connection.min_rtt(), self.started.elapsed());
                 }
                 if let (Task::Land { put, .. }, Outcome::Done) = (&task, outcome) {
-                    // Offer the object as stored (`true`) to content validation, in which nodes vote on its validity.
-                    self.destination.cx.validation.report(std::iter::once_with(|| subscription.candidate(put, true)));
+                    // Offer the object to content validation, in which nodes vote on its validity.
+                    self.destination.cx.validation.report(std::iter::once_with(|| subscription.stored_candidate(put)));
                 }
                 catalog.settle(&task, outcome, now_millis());
                 return Ok(true);

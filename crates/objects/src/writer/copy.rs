@@ -46,22 +46,30 @@ pub async fn from_key(
     }
 }
 
-/// Replaces the metadata of an object whose content is known to be right, by copying it onto itself. `is_adopted`: it
-/// was in the bucket before replication, which its metadata has to record. Errors that may affect the whole bucket
-/// (`is_general`) are returned.
+/// Whether an object was in the bucket before replication, which its metadata has to record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Provenance {
+    Replicated,
+    Adopted,
+}
+
+/// Replaces the metadata of an object whose content is known to be right, by copying it onto itself. Errors that may
+/// affect the whole bucket (`is_general`) are returned.
 pub async fn in_place(
     destination: &Destination,
     put: &Put,
     labels: &Labels,
     etag: &Etag,
-    is_adopted: bool,
+    provenance: Provenance,
 ) -> Result<Option<Etag>, TransferError> {
     if !destination.subscription.strategy().can_copy(put.size) {
         return Ok(None);
     }
-    let copied = match is_adopted {
-        true => destination.bucket().adopt(&put.key, etag, labels).await,
-        false => destination.bucket().copy((&put.key, etag), &put.key, labels, &Condition::Is(etag.clone())).await,
+    let copied = match provenance {
+        Provenance::Adopted => destination.bucket().adopt(&put.key, etag, labels).await,
+        Provenance::Replicated => {
+            destination.bucket().copy((&put.key, etag), &put.key, labels, &Condition::Is(etag.clone())).await
+        }
     };
     match copied {
         Ok(written) => verify::by_head(destination, put, written).await.map(Some),

@@ -129,6 +129,14 @@ impl HashCache {
         self.0.lock().get(key).filter(|cached| cached.0 == *etag && cached.2).map(|cached| cached.1)
     }
 
+    pub fn insert_match(&self, key: &ObjectKey, etag: &Etag, hash: &BlobHash) {
+        self.insert(key, etag, hash, true);
+    }
+
+    pub fn insert_mismatch(&self, key: &ObjectKey, etag: &Etag, hash: &BlobHash) {
+        self.insert(key, etag, hash, false);
+    }
+
     pub fn insert(&self, key: &ObjectKey, etag: &Etag, hash: &BlobHash, matches: bool) {
         let mut cache = self.0.lock();
         if cache.len() >= MAX_CACHED_HASHES {

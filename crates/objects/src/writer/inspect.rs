@@ -131,7 +131,7 @@ impl<'a> Inspection<'a> {
         };
         let Some(hash) = content else { return Ok(false) };
         // Cache the hash: a write that conflicts with this object is retried, and must not read it each time.
-        destination.hashes.insert(key, &object.etag, &hash, true);
+        destination.hashes.insert_match(key, &object.etag, &hash);
         Ok(side_file.has_hash(&hash))
     }
 }

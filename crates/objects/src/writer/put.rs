@@ -20,6 +20,7 @@ use rhio_core::objects::writer::bucket::{
 use rhio_replication::status::diagnostic::Diagnostic;
 use tracing::{debug, info};
 
+use super::copy::Provenance;
 use super::fetcher::Fetcher;
 use super::inspect::Inspection;
 use super::{adoption, backup, copy, multipart, same_bucket, verify};
@@ -208,7 +209,7 @@ impl<'a> ObjectWriter<'a> {
         Ok(match action {
             PutAction::Conflict => {
                 if inspection.evidence.get(ObjectCheck::MatchesSource) == Ok(false) {
-                    destination.hashes.insert(&put.key, &object.etag, &put.hash, false);
+                    destination.hashes.insert_mismatch(&put.key, &object.etag, &put.hash);
                 }
                 Break(Stored::Conflict)
             }
@@ -221,7 +222,8 @@ impl<'a> ObjectWriter<'a> {
             PutAction::Adopt => Break(Stored::Written(self.adopt(object).await?)),
             PutAction::UpdateMetadata => {
                 let stays_adopted = is_adopted || bucket.is_adopted(&put.key).await?;
-                match copy::in_place(destination, put, &self.labels, &object.etag, stays_adopted).await? {
+                let provenance = if stays_adopted { Provenance::Adopted } else { Provenance::Replicated };
+                match copy::in_place(destination, put, &self.labels, &object.etag, provenance).await? {
                     Some(etag) => Break(Stored::Written(etag)),
                     None => Continue(Condition::Is(object.etag)),
                 }
@@ -237,9 +239,9 @@ impl<'a> ObjectWriter<'a> {
         let bucket = destination.bucket();
         let marked = match bucket.can_relabel(&put.key).await {
             // The members of a shard divide the keys, and each deletes the copies that it fetched but no longer owns.
-            // An older release ignores the metadata's adopted flag (`true` below), so it would delete this object too.
+            // An older release ignores the metadata's adopted flag, so it would delete this object too.
             Ok(_) if destination.subscription.shard().is_some() => None,
-            Ok(true) => copy::in_place(destination, put, &self.labels, &object.etag, true).await?,
+            Ok(true) => copy::in_place(destination, put, &self.labels, &object.etag, Provenance::Adopted).await?,
             Ok(false) => None,
             Err(BucketError::Changed) => return Err(TransferError::CONCURRENT),
             Err(error) => return Err(error.into()),

@@ -62,9 +62,11 @@ pub fn candidates(
     readers.into_iter().map(move |reader| {
         let peer = reader.peer;
         // A reader forwards if it has sent an introduction, which is dropped when it disconnects. Its advertisement is
-        // no evidence, because that outlives a restart with forwarding off. With `true`, the lookup also finds
-        // an introduction that is not public, which only the readers that the configuration names may receive.
-        let forwards = cx.gossip.introducer().is_some_and(|introducer| introducer.to_forward(&peer, true).is_some());
+        // no evidence, because that outlives a restart with forwarding off. An introduction that is not public
+        // counts too, although only the readers that the configuration names may receive it.
+        let is_listed = true;
+        let forwards =
+            cx.gossip.introducer().is_some_and(|introducer| introducer.to_forward(&peer, is_listed).is_some());
         let advertised = cx.gossip.advertiser().and_then(|all| Some(all.subscribe().borrow().get(log, &peer)?.total));
         ReplicaCandidate { peer, forwards, coverage: coverage(&reader, advertised) }
     })

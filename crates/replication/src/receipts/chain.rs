@@ -14,6 +14,13 @@ use rhio_nats::state::StateError;
 use crate::context::Context;
 use crate::receipt_store::ReceiptKey;
 
+/// Whether the author still appends to a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogState {
+    Live,
+    Closed,
+}
+
 /// Remembers the last head that was checked for each signer, log and subscription, and the result.
 #[derive(Default)]
 pub struct ChainCheck(BTreeMap<ReceiptKey, (Head, bool)>);
@@ -26,7 +33,7 @@ impl ChainCheck {
         cx: &Context,
         log: LogId,
         end: Option<Head>,
-        is_closed: bool,
+        state: LogState,
         is_wanted: impl Fn(&Receipt) -> bool,
     ) -> Result<Vec<Receipt>, StateError> {
         let mut valid = Vec::new();
@@ -36,7 +43,7 @@ impl ChainCheck {
                 continue;
             }
             let is_valid = match self.0.get(&receipt.key()) {
-                _ if head.seq > end.seq => is_closed,
+                _ if head.seq > end.seq => state == LogState::Closed,
                 _ if head.seq == end.seq => head == end,
                 Some((checked, is_valid)) if *checked == head => *is_valid,
                 _ => {

@@ -111,7 +111,7 @@ impl WantedObject {
     }
 
     fn candidate(&self, subscription: &BucketSubscription) -> Candidate {
-        subscription.candidate(&self.put, self.is_stored)
+        if self.is_stored { subscription.stored_candidate(&self.put) } else { subscription.remote_candidate(&self.put) }
     }
 }
 

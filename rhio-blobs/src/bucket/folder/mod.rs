@@ -316,7 +316,7 @@ impl Bucket for FolderBucket {
         self.run_blocking(move |dir| dir.open(&key, &version, range)).await
     }
 
-    /// Writes a temporary file, and moves it into place. With `false`, `install` does not mark it as adopted.
+    /// Writes a temporary file, and moves it into place.
     async fn put(
         &self,
         key: &ObjectKey,
@@ -328,7 +328,10 @@ impl Bucket for FolderBucket {
         let key = key.clone();
         let labels = labels.clone();
         let condition = condition.clone();
-        self.run_blocking(move |dir| dir.install(file.path(), &key, &labels, &condition, false).map(verified)).await
+        self.run_blocking(move |dir| {
+            dir.install(file.path(), &key, &labels, &condition, sidecar::Provenance::Written).map(verified)
+        })
+        .await
     }
 
     /// Copies the `source` key and version to `key` in the same bucket, with new labels and not marked as adopted.
@@ -346,7 +349,10 @@ impl Bucket for FolderBucket {
         let condition = condition.clone();
         // Two steps, so that a copy that is dropped meanwhile is not installed.
         let file = self.run_blocking(move |dir| dir.copy_to_temporary(&from, &version)).await?;
-        self.run_blocking(move |dir| dir.install(file.path(), &key, &labels, &condition, false).map(verified)).await
+        self.run_blocking(move |dir| {
+            dir.install(file.path(), &key, &labels, &condition, sidecar::Provenance::Written).map(verified)
+        })
+        .await
     }
 
     /// Takes over an application's file that equals the replicated object, replacing it with a copy marked as adopted.
@@ -357,7 +363,10 @@ impl Bucket for FolderBucket {
         let key = key.clone();
         let labels = labels.clone();
         let condition = Condition::Is(version.clone());
-        self.run_blocking(move |dir| dir.install(file.path(), &key, &labels, &condition, true).map(verified)).await
+        self.run_blocking(move |dir| {
+            dir.install(file.path(), &key, &labels, &condition, sidecar::Provenance::Adopted).map(verified)
+        })
+        .await
     }
 
     async fn is_adopted(&self, key: &ObjectKey) -> Result<bool, BucketError> {

@@ -25,6 +25,14 @@ use crate::bucket::{BucketError, Labels, Origin};
 /// Larger sidecars are ignored. In bytes.
 const MAX_SIDECAR_LEN: u64 = 64 << 10;
 
+/// How a file came to be an object of rhio's. Its sidecar records that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Provenance {
+    Written,
+    /// rhio did not fetch the object, but took over an application's file with the same content.
+    Adopted,
+}
+
 /// The JSON form of an object's labels.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Sidecar {
@@ -160,7 +168,7 @@ impl BucketDir {
         key: &ObjectKey,
         file: &Metadata,
         labels: &Labels,
-        is_adopted: bool,
+        provenance: Provenance,
     ) -> Result<(), BucketError> {
         if *labels == Labels::default() {
             return Ok(());
@@ -169,6 +177,7 @@ impl BucketDir {
         let write = || {
             fs::create_dir_all(&folder)?;
             let mut sidecar = File::create(folder.join(fingerprint(file)))?;
+            let is_adopted = provenance == Provenance::Adopted;
             sidecar.write_all(&serde_json::to_vec(&Sidecar { is_adopted, ..Sidecar::from(labels) })?)?;
             sidecar.sync_all()?;
             // The directory and its parent may be new.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::AsyncSeekExt as _;
 
 use super::read::{is_absent, millis};
-use super::sidecar::Sidecar;
+use super::sidecar::{Provenance, Sidecar};
 use super::write::{allocate, sync_folder, unique_id, write_content};
 use super::{BucketDir, MAX_PARTS, MAX_PUT};
 use crate::bucket::{BucketError, Condition, Content, Etag, Labels, ListedUpload, Part, Upload};
@@ -166,7 +166,7 @@ impl BucketDir {
         Ok((folder, info.sidecar.into()))
     }
 
-    /// Moves an assembled upload into place. `false` records that rhio wrote the content, and not an application.
+    /// Moves an assembled upload into place.
     pub(super) fn complete(
         &self,
         folder: &Path,
@@ -174,7 +174,7 @@ impl BucketDir {
         labels: &Labels,
         condition: &Condition,
     ) -> Result<Etag, BucketError> {
-        let etag = self.install(&folder.join(DATA), key, labels, condition, false)?;
+        let etag = self.install(&folder.join(DATA), key, labels, condition, Provenance::Written)?;
         // A leftover has no data file, and so counts as gone.
         let _ = fs::remove_dir_all(folder);
         Ok(etag)

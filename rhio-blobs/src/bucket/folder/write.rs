@@ -15,6 +15,7 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::BucketDir;
 use super::read::{etag, fingerprint, is_absent, millis, parse_mtime};
+use super::sidecar::Provenance;
 use crate::bucket::{BucketError, CheckedBody, Condition, Content, Etag, Labels};
 
 /// A temporary file that has not been modified for this long is abandoned.
@@ -138,20 +139,19 @@ impl BucketDir {
         Ok(temporary)
     }
 
-    /// Moves a file into the bucket if the condition holds, and fails if the bucket is missing. `is_adopted` records in
-    /// the sidecar that rhio did not fetch the object, but took over an application's file with the same content.
+    /// Moves a file into the bucket if the condition holds, and fails if the bucket is missing.
     pub(super) fn install(
         &self,
         file: &Path,
         key: &ObjectKey,
         labels: &Labels,
         condition: &Condition,
-        is_adopted: bool,
+        provenance: Provenance,
     ) -> Result<Etag, BucketError> {
         self.check()?;
         let stat_result = set_time(file, labels).and_then(|()| fs::symlink_metadata(file));
         let new = stat_result.map_err(|e| self.error("stat the file", &e))?;
-        self.write_sidecar(key, &new, labels, is_adopted)?;
+        self.write_sidecar(key, &new, labels, provenance)?;
         let path = self.object(key);
         let mut created = 0;
         {

@@ -99,9 +99,9 @@ impl Session {
         let mut ingest = Ingest::new(signer, ledger, &closed, source, losses);
         if after.seq == SourceSeq(0) {
             // Subscribers count messages that expired unsigned as a loss, unless the log's first entry reports them.
-            // `polled` counts them from the stream's bounds; `false` says that the reader has no backlog.
-            let unsealed = ingest.polled(&stream.bounds().await?, false, now_nanos());
-            publication.status.count_possibly_lost(Lost { unsealed, ..Lost::default() });
+            let has_backlog = false;
+            let unsigned = ingest.polled(&stream.bounds().await?, has_backlog, now_nanos());
+            publication.status.count_possibly_lost(Lost { unsealed: unsigned, ..Lost::default() });
         }
         let live = Arc::new(LiveLog::new(descriptor, stream, tail, cx.budgets.rings.join()));
         live.set_pending(follower.pending, false);

@@ -117,15 +117,15 @@ impl Session {
             && !(is_estimating && self.live.source.info().has_short_retention())
     }
 
-    /// Reports the losses and the stall that a poll reveals. `unsealed` counts messages that may have left unsigned.
+    /// Reports the losses and the stall that a poll reveals. `unsigned` counts messages that may have left unsigned.
     pub(super) fn polled(&mut self, follower: &mut Follower, bounds: &SourceBounds) {
         // Pending messages that have left the stream will not be delivered, so none is unread or being signed.
         if bounds.first > bounds.last && self.ingest.signer.is_idle() {
             self.live.set_pending(0, false);
         }
         let has_backlog = self.live.progress().borrow().pending != Some(0);
-        let unsealed = self.ingest.polled(bounds, has_backlog, now_nanos());
-        self.publication.status.count_possibly_lost(Lost { unsealed, ..Lost::default() });
+        let unsigned = self.ingest.polled(bounds, has_backlog, now_nanos());
+        self.publication.status.count_possibly_lost(Lost { unsealed: unsigned, ..Lost::default() });
         if self.ingest.counts_head_gap(bounds) {
             self.report_gap(Position { seq: bounds.first, time: 0 }, follower.lost_before(bounds.first));
         }

@@ -61,9 +61,13 @@ impl StreamWriter<'_> {
         KeyPolicy { is_contested, is_from_queue: self.is_from_queue, is_every_subject: false }
     }
 
-    /// The policy for old records: none may replace a newer value, so all keys count as contested (`true`).
+    /// The policy for old records: none may replace a newer value, so all keys count as contested.
     pub fn backfill_policy(&self) -> KeyPolicy {
-        KeyPolicy { is_every_subject: self.state.config().replaces_by_subject, ..self.key_policy(true) }
+        KeyPolicy {
+            is_contested: true,
+            is_from_queue: self.is_from_queue,
+            is_every_subject: self.state.config().replaces_by_subject,
+        }
     }
 
     /// Removes the records whose key already has a newer value.

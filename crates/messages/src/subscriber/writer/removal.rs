@@ -108,7 +108,7 @@ impl StreamWriter<'_> {
     }
 
     /// Writes a recovered delete marker, unless its key has a newer value. The source removes a key's messages oldest first,
-    /// so the history before the marker is gone there too. `judge` gets `false` because this is no expiry marker.
+    /// so the history before the marker is gone there too.
     async fn write_recovered(
         &mut self,
         marker: &Outgoing,
@@ -117,8 +117,9 @@ impl StreamWriter<'_> {
     ) -> Result<Option<LocalSeq>, ApplyError> {
         if self.sink().keeps_history() && !is_rollup(marker) {
             let (seq, last) = self.last_of(marker).await?;
+            let is_expiry_marker = false;
             // Before the write: on a replay, the stored marker could not be distinguished from one that the source still has.
-            if last.judge(self.subscription.author, marker.position, false) == LastWriteDecision::Write {
+            if last.judge(self.subscription.author, marker.position, is_expiry_marker) == LastWriteDecision::Write {
                 self.purge_history(marker, seq, purger).await;
             }
         }

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, warn};
 
-use super::{Interest, Listener};
+use super::{Interest, Listener, Role};
 use crate::connection::protocol::encode::Publish;
 use crate::connection::protocol::parse::Message;
 use crate::connection::raw::connect::ConnectError;
@@ -89,8 +89,7 @@ impl SharedListener {
         self.task.get_or_init(|| {
             let (commands, receiver) = mpsc::unbounded_channel();
             let (current, writer) = watch::channel(None);
-            // `true` makes it the daemon's service connection, which a standby can evict if this process freezes.
-            let listener = Listener::new(Arc::clone(&self.servers), true);
+            let listener = Listener::new(Arc::clone(&self.servers), Role::Service);
             tokio::spawn(Worker { listener, commands: receiver, current, queues: BTreeMap::new() }.run());
             Task { commands, writer }
         })

@@ -26,19 +26,28 @@ pub(crate) fn write_subject(inbox_prefix: &str, name: &str) -> String {
     format!("{inbox_prefix}.rhio-writes.{}", &blake3::hash(name.as_bytes()).to_hex()[..32])
 }
 
-/// Waits until a claim is vacant, and takes it if `acquire` is set. An owner that remains at `flood_at` is flooded. Returns whether
-/// there was an owner, or `None` if one remains `timeout` after the flood.
+/// What to do with a claim once it is vacant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OnVacancy {
+    Acquire,
+    Leave,
+}
+
+/// Waits until a claim is vacant. An owner that remains at `flood_at` is flooded. Returns whether there was an owner,
+/// or `None` if one remains `timeout` after the flood.
 pub(crate) async fn wait_for_vacancy(
     exchange: &mut Exchange,
     subject: &str,
-    acquire: bool,
+    on_vacancy: OnVacancy,
     flood_at: Instant,
     timeout: Duration,
 ) -> Result<Option<bool>, AskError> {
     let mut waited = false;
     let mut flooded: Option<Instant> = None;
     loop {
-        if is_vacant(exchange, subject).await? && (!acquire || try_acquire(exchange, subject).await?) {
+        if is_vacant(exchange, subject).await?
+            && (on_vacancy == OnVacancy::Leave || try_acquire(exchange, subject).await?)
+        {
             return Ok(Some(waited));
         }
         waited = true;

@@ -178,10 +178,10 @@ impl Transfer {
             Stored::Unchanged => return Ok(Outcome::Done),
             Stored::Written(etag) => etag,
         };
-        // Cache the hash as a match (`true`), so that a later check for an application's overwrite need not read the
+        // Cache the hash, so that a later check for an application's overwrite need not read the
         // object. For an object that is written from memory (up to `held` bytes), the ETag alone shows an overwrite.
         if put.size > bucket.limits().held {
-            destination.hashes.insert(&put.key, &etag, &put.hash, true);
+            destination.hashes.insert_match(&put.key, &etag, &put.hash);
         }
         // If this node also publishes the destination bucket, it must not publish the replicated object as its own.
         if let Some(publication) = destination.cx.registry.publication(bucket.name())

@@ -111,8 +111,7 @@ impl<'a> VerdictLookups<'a> {
             };
             if plan.set_admission(&key, &hash, admission) && verdict == Verdict::Undecided {
                 let put = plan.wanted(&key).filter(|_| plan.failure().is_none());
-                // `false` says that the local bucket does not store the object.
-                self.validation.report(put.iter().map(|put| self.subscription.candidate(put, false)));
+                self.validation.report(put.iter().map(|put| self.subscription.remote_candidate(put)));
             }
         }
     }

@@ -13,6 +13,13 @@ use crate::jetstream::wire::{GetRequest, StoredMessage};
 use crate::sink::destination::Destination;
 use crate::sink::error::{Overlap, OverlapKind};
 
+/// The result of asking the suspect for one message.
+enum Lookup {
+    Found(StoredMessage),
+    Absent,
+    Failed,
+}
+
 pub struct SourceCheck {
     client: Client,
     /// The API of the suspect's domain; `None` if it cannot be addressed from here.
@@ -47,16 +54,16 @@ impl SourceCheck {
         }
         let (created, original) = tokio::join!(self.created(), self.message(position.seq.0));
         // Either match suffices: restores and edits change `Created`, and the message may be gone.
-        let has_original = matches!(&original, Some(Some(message)) if message.time == position.time);
+        let has_original = matches!(&original, Lookup::Found(message) if message.time == position.time);
         if created == Some(self.source_created) || has_original {
             self.suspect.kind = OverlapKind::Source;
-        } else if matches!((created, original), (_, Some(Some(_))) | (Some(_), Some(None))) {
+        } else if matches!((created, original), (_, Lookup::Found(_)) | (Some(_), Lookup::Absent)) {
             // It has another message at that sequence, or it has none and a different `Created` time.
             return Ok(self.suspect.other.domain);
         }
         // The leaf node connection may carry only some subjects, so report one that has crossed it.
         if let Some(seq) = copy_seq
-            && let Some(Some(StoredMessage { subject: Ok(subject), .. })) = self.message(seq).await
+            && let Lookup::Found(StoredMessage { subject: Ok(subject), .. }) = self.message(seq).await
         {
             self.suspect.subject = subject;
         }
@@ -71,11 +78,14 @@ impl SourceCheck {
         requests.stream_info(&self.suspect.other.name).await.ok()?.created()
     }
 
-    /// `None` if the request fails, `Some(None)` if the suspect has no such message.
-    async fn message(&self, seq: u64) -> Option<Option<StoredMessage>> {
-        let jetstream = self.jetstream.as_ref()?;
-        let mut pooled = self.client.pool.checkout().await.ok()?;
+    async fn message(&self, seq: u64) -> Lookup {
+        let Some(jetstream) = &self.jetstream else { return Lookup::Failed };
+        let Ok(mut pooled) = self.client.pool.checkout().await else { return Lookup::Failed };
         let mut requests = jetstream.over(&mut pooled, REQUEST_TIMEOUT);
-        requests.get_message(&self.suspect.other.name, &GetRequest { seq, filter: None }).await.ok()
+        match requests.get_message(&self.suspect.other.name, &GetRequest { seq, filter: None }).await {
+            Ok(Some(message)) => Lookup::Found(message),
+            Ok(None) => Lookup::Absent,
+            Err(_) => Lookup::Failed,
+        }
     }
 }
