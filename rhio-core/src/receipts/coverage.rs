@@ -63,8 +63,13 @@ pub struct StoredRangeBuilder {
 
 impl StoredRangeBuilder {
     /// Adds one operation's records to `stored`: each one's sequence, and whether it is stored.
-    pub fn add(&mut self, stored: &mut Ranges, origin: (u64, bool), records: impl IntoIterator<Item = (u64, bool)>) {
-        let (operation, has_losses) = origin;
+    pub fn add(
+        &mut self,
+        stored: &mut Ranges,
+        operation: u64,
+        has_losses: bool,
+        records: impl IntoIterator<Item = (u64, bool)>,
+    ) {
         if std::mem::replace(&mut self.next_operation, operation + 1) != operation {
             self.open = None;
         }
@@ -287,10 +292,10 @@ mod tests {
     fn ranges_span_only_unlisted_sequences_without_losses() {
         let mut spans = StoredRangeBuilder::default();
         let mut stored = Ranges::default();
-        spans.add(&mut stored, (0, false), [(2, true), (5, true), (7, false), (9, true)]);
-        spans.add(&mut stored, (1, false), [(12, true)]);
-        spans.add(&mut stored, (2, true), [(14, true), (15, true), (17, true)]);
-        spans.add(&mut stored, (4, false), [(20, true)]);
+        spans.add(&mut stored, 0, false, [(2, true), (5, true), (7, false), (9, true)]);
+        spans.add(&mut stored, 1, false, [(12, true)]);
+        spans.add(&mut stored, 2, true, [(14, true), (15, true), (17, true)]);
+        spans.add(&mut stored, 4, false, [(20, true)]);
         assert_eq!(stored, [2..6, 9..13, 14..16, 17..18, 20..21].into_iter().collect());
     }
 

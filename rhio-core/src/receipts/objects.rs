@@ -158,8 +158,7 @@ impl ObjectBarrier {
     }
 
     /// Takes the catalog's next entry, with its number and its operation's. `is_new`: it was appended after the call.
-    pub fn apply(&mut self, place: (u64, u64), entry: &CatalogEntry, is_new: bool) {
-        let (number, operation) = place;
+    pub fn apply(&mut self, number: u64, operation: u64, entry: &CatalogEntry, is_new: bool) {
         let Some(need) = entry.key().and_then(|key| self.needs.get_mut(key)) else { return };
         if let CatalogEntry::Put(put) = entry {
             return need.put(number, put, is_new);
@@ -275,11 +274,11 @@ mod tests {
     #[test]
     fn an_older_version_never_satisfies_and_a_later_one_does() {
         let mut barrier = barrier();
-        barrier.apply((0, 0), &put("listed", 1_000), false);
-        barrier.apply((1, 1), &put("future time", 99_000), false);
-        barrier.apply((2, 2), &put("read before the call", 9_999), true);
+        barrier.apply(0, 0, &put("listed", 1_000), false);
+        barrier.apply(1, 1, &put("future time", 99_000), false);
+        barrier.apply(2, 2, &put("read before the call", 9_999), true);
         assert_eq!(reason(&mut barrier, Receipt(&[0, 1, 2], 2)), Some(Reason::Unsigned));
-        barrier.apply((3, 3), &put("later", 11_000), true);
+        barrier.apply(3, 3, &put("later", 11_000), true);
         assert_eq!(reason(&mut barrier, Receipt(&[2], 2)), Some(Reason::NoReceipt));
         assert_eq!(reason(&mut barrier, Receipt(&[3], 3)), None);
     }
@@ -288,9 +287,9 @@ mod tests {
     fn a_compacted_catalog_satisfies_only_with_a_version_that_did_before() {
         for (is_new, expected) in [(true, None), (false, Some(Reason::Unsigned))] {
             let mut barrier = barrier();
-            barrier.apply((7, 7), &put("later", 11_000), is_new);
+            barrier.apply(7, 7, &put("later", 11_000), is_new);
             barrier.restart();
-            barrier.apply((0, 0), &put("later", 11_000), false);
+            barrier.apply(0, 0, &put("later", 11_000), false);
             assert_eq!(reason(&mut barrier, Receipt(&[0], 0)), expected);
         }
     }
@@ -298,11 +297,11 @@ mod tests {
     #[test]
     fn a_rewrite_keeps_a_receipt_unless_the_hash_differs() {
         let mut barrier = barrier();
-        barrier.apply((0, 0), &put("listed", 9_000), false);
-        barrier.apply((1, 1), &put("listed", 10_000), false);
+        barrier.apply(0, 0, &put("listed", 9_000), false);
+        barrier.apply(1, 1, &put("listed", 10_000), false);
         assert_eq!(reason(&mut barrier, Receipt(&[0], 0)), None);
         let CatalogEntry::Put(first) = put("listed", 10_000) else { unreachable!() };
-        barrier.apply((2, 2), &CatalogEntry::Put(Put { hash: BlobHash::from_bytes([1; 32]), ..first }), true);
+        barrier.apply(2, 2, &CatalogEntry::Put(Put { hash: BlobHash::from_bytes([1; 32]), ..first }), true);
         assert_eq!(reason(&mut barrier, Receipt(&[0, 1], 1)), Some(Reason::NoReceipt));
         assert_eq!(reason(&mut barrier, Receipt(&[2], 2)), None);
     }
@@ -310,7 +309,7 @@ mod tests {
     #[test]
     fn a_probe_confirms_a_version_of_the_same_second() {
         let mut barrier = barrier();
-        barrier.apply((0, 0), &put("other", 10_000), true);
+        barrier.apply(0, 0, &put("other", 10_000), true);
         assert_eq!([(); 2].map(|()| barrier.next_unresolved()), [Some(key()), None]);
         barrier.probed(&key(), Some((1, "listed")));
         assert_eq!(reason(&mut barrier, Receipt(&[0], 0)), Some(Reason::Unsigned));
@@ -322,9 +321,9 @@ mod tests {
     fn a_deleted_object_counts_only_if_it_was_signed_for() {
         for (before, after) in [(Receipt(&[0], 0), None), (Receipt(&[], 0), Some(Reason::Deleted))] {
             let mut barrier = barrier();
-            barrier.apply((0, 0), &put("listed", 10_000), false);
+            barrier.apply(0, 0, &put("listed", 10_000), false);
             reason(&mut barrier, before);
-            barrier.apply((1, 1), &CatalogEntry::Delete(key()), true);
+            barrier.apply(1, 1, &CatalogEntry::Delete(key()), true);
             assert_eq!(reason(&mut barrier, Receipt(&[], 1)), after);
         }
     }
@@ -332,12 +331,12 @@ mod tests {
     #[test]
     fn a_correction_or_a_new_epoch_undoes_a_receipt() {
         let mut barrier = barrier();
-        barrier.apply((0, 0), &put("listed", 10_000), false);
+        barrier.apply(0, 0, &put("listed", 10_000), false);
         assert_eq!(reason(&mut barrier, Receipt(&[0], 0)), None);
         assert_eq!(reason(&mut barrier, Receipt(&[], 0)), Some(Reason::NoReceipt));
         barrier.restart();
         assert_eq!(reason(&mut barrier, Receipt(&[0], 0)), Some(Reason::Unsigned));
-        barrier.apply((0, 0), &CatalogEntry::Unread(Unread::new(key(), 1, "denied")), true);
+        barrier.apply(0, 0, &CatalogEntry::Unread(Unread::new(key(), 1, "denied")), true);
         assert_eq!(reason(&mut barrier, Receipt(&[0], 0)), Some(Reason::Unreadable));
     }
 }

@@ -99,6 +99,20 @@ struct Peer {
     banned_until: u64,
 }
 
+/// How well a source suits a request. The lowest rank wins, and the fields are compared in their order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    lacks_content: bool,
+    is_backing_off: bool,
+    is_spared_author: bool,
+    /// It has no room for another small request.
+    is_full: bool,
+    /// Costs within the same power of two are equal, so that similar peers alternate.
+    cost_class: u32,
+    in_flight: u64,
+    last_turn: u64,
+}
+
 /// Chooses a peer for each content request, from the outcomes of earlier requests.
 #[derive(Clone, Debug, Default)]
 pub struct Balancer {
@@ -143,10 +157,15 @@ impl Balancer {
                 true => (peer.latency.is_full(now), peer.latency.cost(best.latency, now), peer.latency.in_flight()),
                 false => (false, peer.throughput.transfer_time(len, best.rate, now), peer.throughput.in_flight()),
             };
-            let is_spared = wanted.spares_author && **availability == Availability::All;
-            // Costs within the same power of two are equal, so that similar peers alternate.
-            let cost_class = cost.max(1).ilog2();
-            (!availability.has(wanted), peer.retry_at > now, is_spared, is_full, cost_class, in_flight, peer.turn)
+            Rank {
+                lacks_content: !availability.has(wanted),
+                is_backing_off: peer.retry_at > now,
+                is_spared_author: wanted.spares_author && **availability == Availability::All,
+                is_full,
+                cost_class: cost.max(1).ilog2(),
+                in_flight,
+                last_turn: peer.turn,
+            }
         };
         // A ban never excludes the author, which may be the only source of its next object.
         let is_eligible = |(key, availability): &(&PublicKey, &Availability)| {

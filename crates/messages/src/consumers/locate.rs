@@ -144,7 +144,7 @@ async fn locate(cx: &Context, publication: &Publication, request: &Request, loca
     // Read before the stream's end, so that the index includes every covered message that still exists.
     let coverage = coverage(cx, &publication.stream).await?;
     let stream = SourceStream::open(&cx.client, &publication.stream, &publication.filter).await?;
-    let Some(source) = select_index(&mut indexes, (request.log, cx.server_id())) else { return Ok(()) };
+    let Some(source) = select_index(&mut indexes, request.log, cx.server_id()) else { return Ok(()) };
     let all = Filter::parse(">")?;
     extend_index(source, &stream, &all).await?;
     let read = |first: LocalSeq, last: LocalSeq| stream.read_range(&all, first.0..=last.0, Content::HeadersOnly);
@@ -164,7 +164,8 @@ async fn locate(cx: &Context, publication: &Publication, request: &Request, loca
 }
 
 /// Finds or adds an index, and makes it the most recently used.
-fn select_index(indexes: &mut Vec<SourceIndex>, key: (LogId, String)) -> Option<&mut SourceIndex> {
+fn select_index(indexes: &mut Vec<SourceIndex>, log: LogId, server_id: String) -> Option<&mut SourceIndex> {
+    let key = (log, server_id);
     // The last request may have been cancelled in the middle of a load.
     if let Some(last) = indexes.last_mut() {
         last.index.unload();

@@ -89,7 +89,7 @@ pub async fn run(
                 records.push((record.position.seq.0, local.is_some()));
             }
             // A range also spans the unlisted sequences between stored records, unless the author reports losses.
-            spans.add(&mut stored, (operation.seq().0, has_losses(&operation)), records);
+            spans.add(&mut stored, operation.seq().0, has_losses(&operation), records);
             stored.keep_highest(MAX_RANGES);
         }
     }

@@ -345,7 +345,7 @@ impl BucketWait {
         while let Some(commit) = reader.next().await? {
             for operation in commit.operations(&cx.state)? {
                 for (number, entry) in (operation.before().items..).zip(operation.entries()) {
-                    self.barrier.apply((number, operation.seq().0), entry, number >= cursor.first_new);
+                    self.barrier.apply(number, operation.seq().0, entry, number >= cursor.first_new);
                 }
                 cursor.entries = operation.after().items;
             }

@@ -59,7 +59,7 @@ impl ReceiptTracker {
             (record.position.seq.0, is_stored)
         });
         let mut ranges = Ranges::default();
-        self.spans.add(&mut ranges, (operation.seq().0, has_losses(operation)), records);
+        self.spans.add(&mut ranges, operation.seq().0, has_losses(operation), records);
         let head = Some(operation.head());
         let after = std::mem::replace(&mut self.head, head);
         let delta = CoverageDelta { after, head, created: self.created, local: 0, stored: ranges, needs_audit };

@@ -79,7 +79,7 @@ fn barrier() -> ObjectBarrier {
 /// Applies the log from entry `from` on, and returns what is missing with a receipt for the entry `signed`.
 fn verdict(mut barrier: ObjectBarrier, log: &[CatalogEntry], from: u64, first_new: u64, signed: u64) -> Option<Reason> {
     for (number, entry) in (0_u64..).zip(log).skip(from as usize) {
-        barrier.apply((number, 0), entry, number >= first_new);
+        barrier.apply(number, 0, entry, number >= first_new);
     }
     barrier.evaluate(&[Receipt(signed)], 1, true).0.first().map(|missing| missing.reason)
 }

@@ -43,6 +43,14 @@ impl Mismatch {
     }
 }
 
+/// An object as a read returns it, which may differ from what a listing shows.
+#[derive(Clone, Copy)]
+pub(super) struct ServedVersion<'a> {
+    pub size: u64,
+    pub modified: u64,
+    pub etag: &'a str,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Mismatches {
     memory: BTreeMap<ObjectKey, Mismatch>,
@@ -85,9 +93,9 @@ impl Mismatches {
         Some(removed)
     }
 
-    /// Compares a listed version with the served size, mtime and ETag. Returns whether that confirms a mismatch.
-    fn compare(&mut self, index: &Index, listed: &ScannedObject, served: (u64, u64, &str)) -> bool {
-        let (size, modified, etag) = served;
+    /// Compares a listed version with the served one. Returns whether that confirms a mismatch.
+    fn compare(&mut self, index: &Index, listed: &ScannedObject, served: ServedVersion<'_>) -> bool {
+        let ServedVersion { size, modified, etag } = served;
         let last = self.remove(&listed.key);
         let is_like = (listed.size, listed.etag.as_str()) == (size, etag);
         if is_like && listed.modified == modified {
@@ -149,7 +157,7 @@ impl ScanScheduler {
         &mut self,
         inventory: &Inventory,
         listed: &ScannedObject,
-        served: (u64, u64, &str),
+        served: ServedVersion<'_>,
     ) -> bool {
         self.is_untracked_mismatch(&listed.key) || self.mismatches.compare(inventory.index(), listed, served)
     }
@@ -176,7 +184,7 @@ impl ScanScheduler {
         now_ms: u64,
     ) {
         if let (ScanRequest::Read { seen, .. }, Some(current)) = (request, &current) {
-            let served = (current.size, current.modified, current.etag.as_str());
+            let served = ServedVersion { size: current.size, modified: current.modified, etag: current.etag.as_str() };
             if inventory.is_current(&current.key, current.size, current.modified, &current.etag) {
                 // The served version is already logged; only the listing disagrees.
                 self.compare_versions(inventory, seen, served);

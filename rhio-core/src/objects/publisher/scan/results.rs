@@ -1,6 +1,7 @@
 //! Turns the result of a request into an entry, a failure or another request.
 
 use super::failures::Failure;
+use super::mismatches::ServedVersion;
 use super::missing::Next;
 use super::{REASON_ABSENT, ScanRequest, ScanResult, ScanScheduler, ScannedObject};
 use crate::log::catalog::{CatalogEntry, Unread};
@@ -60,7 +61,11 @@ impl ScanScheduler {
         match result {
             ScanResult::Put(put) => {
                 if let ScanRequest::Read { seen, .. } = &request {
-                    self.compare_versions(inventory, seen, (put.size, put.modified, &put.etag));
+                    self.compare_versions(
+                        inventory,
+                        seen,
+                        ServedVersion { size: put.size, modified: put.modified, etag: &put.etag },
+                    );
                 }
                 self.accept(inventory, put);
             }

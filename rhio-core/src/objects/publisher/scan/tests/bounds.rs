@@ -10,7 +10,7 @@ use crate::objects::index::{Index, MemoryStore, Record, Store, TableId};
 use crate::objects::publisher::inventory::ListingOutcome;
 use crate::objects::publisher::scan::capacity::MANY_MARKERS;
 use crate::objects::publisher::scan::failures::{MAX_LOGGED, MAX_PENDING};
-use crate::objects::publisher::scan::mismatches::MAX_MISMATCHES;
+use crate::objects::publisher::scan::mismatches::{MAX_MISMATCHES, ServedVersion};
 use crate::objects::publisher::scan::overflow::MAX_ADMITTED;
 
 const PAGE: usize = 1_000;
@@ -371,7 +371,11 @@ fn untracked_failures_are_logged_block_nothing_and_share_a_backoff() {
 fn beyond_the_tracked_mismatches_size_and_etag_decide() {
     let mut author = Author::new(&[], QUIET_PERIOD_MS);
     for listed in objects(MAX_MISMATCHES, |number| number.to_string()) {
-        author.scheduler.compare_versions(&author.inventory, &listed, (1, 2, "e1"));
+        author.scheduler.compare_versions(
+            &author.inventory,
+            &listed,
+            ServedVersion { size: 1, modified: 2, etag: "e1" },
+        );
     }
     let reads = Cell::new(0);
     // The server reports the time of its response.
