@@ -123,16 +123,16 @@ impl Sink {
     }
 
     /// The records of this `incarnation` of the source stream after sequence `after`, in the destination's order, and
-    /// the source position of the first. Reads under the first of `filters`, and keeps the subjects under the second.
+    /// the source position of the first. Reads under `filter`, and keeps the subjects under `covered`.
     /// Leaves out records that are covered by `watermarks`.
     pub async fn find_records(
         &self,
-        filters: (&Filter, &Filter),
+        filter: &Filter,
+        covered: &Filter,
         incarnation: &str,
         after: LocalSeq,
         watermarks: &[Floor],
     ) -> Result<(FoundRecords, Option<Position>), SinkError> {
-        let (filter, covered) = filters;
         let destination = &self.destination;
         let mut found = FoundRecords::default();
         let mut first = None;

@@ -199,7 +199,7 @@ impl LocalStream for Recovery<'_> {
             return Ok((FoundRecords::default(), None));
         };
         let floors = subscription.local_watermarks(floors);
-        Ok(self.sink.find_records((&subscription.local_filter, &covered), &log.incarnation(), after, &floors).await?)
+        Ok(self.sink.find_records(&subscription.local_filter, &covered, &log.incarnation(), after, &floors).await?)
     }
 
     /// Waits until the servers have stored the writes that they have received.

@@ -227,9 +227,10 @@ impl Destination for NatsDestination<'_> {
     /// Scans the stream after `after` for these records. Returns the source position and local sequence of each found.
     async fn find(&mut self, records: &[Outgoing], after: LocalSeq) -> Result<Vec<(Position, LocalSeq)>, ApplyError> {
         // Reads the subscription's subjects and keeps this log's, except those that an overlapping subscription writes.
-        let filters = (&self.subscription.local_filter, &self.local_filter);
+        let filter = &self.subscription.local_filter;
+        let watermarks = self.subscription.local_watermarks(&[]);
         let (found, _) =
-            self.sink.find_records(filters, &self.incarnation, after, &self.subscription.local_watermarks(&[])).await?;
+            self.sink.find_records(filter, &self.local_filter, &self.incarnation, after, &watermarks).await?;
         Ok(found.among(records))
     }
 }
