@@ -1,8 +1,8 @@
 //! The in-memory state of site failover for consumers, and the status and health that derive from it.
 //!
-//! A subscription with `consumers` keeps a paused local copy of each selected durable consumer of its source stream, and
-//! moves it along with the source's ack floor: the copy *follows*. Each periodic update, a *round*, applies a *snapshot* of
-//! the source's consumers. `rhio promote` resumes the copies, and `rhio demote` pauses a site's active consumers.
+//! A subscription with `consumers` keeps a paused local copy of each selected durable consumer of its source stream,
+//! and moves it along with the source's ack floor. Each periodic update, a *round*, applies a snapshot of the source's
+//! consumers. `rhio promote` resumes the copies, and `rhio demote` pauses a site's active consumers.
 
 use std::collections::HashMap;
 use std::sync::Arc;

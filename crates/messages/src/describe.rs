@@ -1,4 +1,4 @@
-//! Both sides of the `stream-describe` request: a publishing node (the *author*) reports its source streams to a subscriber.
+//! Both sides of the `stream-describe` request: an author reports its source streams to a subscriber.
 //!
 //! The response has each stream's configuration and state, the heads of its signed logs, and optionally its consumers.
 //! Subscribers use it to create a destination stream, to verify one, and to keep standby copies of the consumers.

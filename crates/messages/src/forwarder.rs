@@ -1,8 +1,8 @@
 //! Serves another author's message log to a subscriber, when this node acts as a hub between them.
 //!
-//! The signed *operations*, which list message digests, come from this node's replica of the log. The messages
-//! (*records*) are read back from the local destination streams. A record that is missing there, such as an overwritten
-//! KV value, needs an *omission*: the author's signed statement that it has no such record for the subscriber's filter.
+//! The signed operations come from this node's replica of the log. Their records are read back from the local
+//! destination streams. A record that is missing there, such as an overwritten KV value, needs an
+//! [omission](rhio_core::log::omission) from the author for the subscriber's filter.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

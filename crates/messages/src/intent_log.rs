@@ -1,6 +1,5 @@
 //! Stores the [intents](rhio_core::messages::subscriber::intent) of a destination stream that only rhio should write
-//! (`exclusive`), and serialises its writers. An *intent* is a write-ahead record that assigns the stream's next
-//! sequences to messages. It is *open* until the write's outcome is known. Another client's write is *foreign*.
+//! (`exclusive`), and serialises its writers.
 //!
 //! A writer calls `load` when it starts or recovers, and `store` before each write. For a stream's first write ever, it
 //! calls `store_first_intent` after `store`, and `drop_first_intent` once it knows the outcome of that write.
@@ -104,8 +103,8 @@ impl Turn {
 }
 
 impl IntentLog {
-    /// Reads the stored record, and returns whether another process wrote it. If so, it is *adopted*: its intents
-    /// replace those in memory, unless this same record was adopted before.
+    /// Reads the stored record, and returns whether another process wrote it. If so, its intents replace those in
+    /// memory, unless this same record was taken over before.
     pub async fn load(&self, turn: &mut Turn) -> Result<bool, StateError> {
         let (revision, mut stored) = self.state.record::<Record>(&records::intents(&self.stream, self.id)).await?;
         if stored.is_none() {

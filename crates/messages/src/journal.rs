@@ -1,7 +1,6 @@
-//! A mailbox from a subscription's replication sessions to the task that maintains its *receipts*, the signed statements
-//! of which source messages the destination stream holds.
+//! A mailbox from a subscription's replication sessions to the task that maintains its receipts.
 //!
-//! A *delta* lists the source sequences that a checkpoint has added. An *audit* rebuilds the list by scanning the stream.
+//! Each checkpoint reports the source sequences that it has added. An audit rebuilds the list by scanning the stream.
 
 use std::collections::HashMap;
 

@@ -3,6 +3,8 @@
 //! The [`publisher`] signs the digests of a source stream's messages into an append-only log. The [`subscriber`] verifies
 //! another node's log and writes its messages into a destination stream. The [`forwarder`] serves them from there to
 //! further subscribers. [`receipts`] and [`verify`] show what has arrived, and [`consumers`] moves consumers between sites.
+//!
+//! `docs/design/glossary.md` defines the terms that these modules share, such as operation, record and watermark.
 
 pub mod consumer_state;
 pub mod consumers;

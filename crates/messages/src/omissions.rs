@@ -1,5 +1,5 @@
-//! Signs *omissions* when a forwarding node requests them. An omission lists the messages of one signed log entry (an
-//! *operation*) that this node's source stream does not hold under a filter.
+//! Signs [omissions](rhio_core::log::omission) when a replica requests them. Each lists the records of one operation
+//! that this node's source stream does not hold under a filter.
 //!
 //! Subscribers do not trust a forwarder, so it needs one to skip a message that it lacks, such as an overwritten KV value.
 

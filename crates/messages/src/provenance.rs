@@ -1,8 +1,7 @@
 //! Reads where a stored message came from, and finds messages by their position at the source.
 //!
-//! rhio adds two headers to each message that it replicates: the public key of its author, the node that published it,
-//! and `X-Rhio-Source`. That has the source stream's *incarnation*, an id that changes when the stream is re-created,
-//! and the message's *position*: its sequence and timestamp there.
+//! rhio adds two headers to each message that it replicates: its author's public key, and `X-Rhio-Source`, which has
+//! the source stream's incarnation and the message's position there.
 
 use rhio_core::id::LocalSeq;
 use rhio_core::log::record::Position;

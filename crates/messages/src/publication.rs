@@ -1,8 +1,8 @@
-//! A *publication* offers the messages of one source stream that match a filter to other nodes. This is its settings, and
-//! the state that its worker shares with subscribers' sessions, commands and the status.
+//! A stream publication's settings, and the state that its worker shares with subscribers' sessions, commands and the
+//! status.
 //!
-//! The worker signs the messages into a *live* log. If that cannot continue, as after a restore, it is closed and a new
-//! one starts. The *forwarding grant* is a signed statement of who may read the logs, which forwarding nodes enforce.
+//! The worker signs the messages into the live log. If that cannot continue, as after a restore, it is closed and a new
+//! one starts. The forwarding grant tells replicas who may read the logs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

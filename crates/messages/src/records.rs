@@ -1,8 +1,8 @@
 //! The small JSON records that stream publishers and subscribers keep in rhio's state stream, and the subject of each.
 //!
 //! A stream's `id` is the first `Created` time under which rhio saw it. A log's `incarnation` is a hash of its author
-//! and of its stream's name and id. A *queue* is a stream with work-queue or interest retention. Subjects are hashes of
-//! their inputs, so changing a format string here orphans the stored records.
+//! and of its stream's name and id. Subjects are hashes of their inputs, so changing a format string here orphans the
+//! stored records.
 
 use rhio_core::id::{LogId, PublicKey, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;

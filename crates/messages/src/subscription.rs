@@ -1,5 +1,4 @@
-//! A *subscription* replicates one peer's (the *author's*) messages under a filter into a local destination stream.
-//! This is its settings, and the state that its worker shares with the status, commands and the forwarder.
+//! A stream subscription's settings, and the state that its worker shares with the status, commands and the forwarder.
 //!
 //! The author lists its messages in signed logs. The subscription keeps a replica of each, whose end is its checkpoint.
 

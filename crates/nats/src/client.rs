@@ -1,8 +1,7 @@
 //! A NATS client: the connections of one user, and core publish, subscribe and request over them.
 //!
 //! The *reconnecting* connection is async-nats's. *Raw* connections are rhio's own, accept any bytes in subjects and
-//! headers, and never reconnect. Publications and subscriptions are the configured replications out of and into this
-//! cluster.
+//! headers, and never reconnect.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! Reads, pauses and moves applications' durable consumers, for failover between sites. Configurations stay JSON, so
 //! that a copy has exactly the original's fields. Names must be valid subject tokens.
 //!
-//! A consumer is *on standby* while rhio keeps it paused: a *copy* of one at the primary site, or a *demoted* one of a
-//! site that was the primary. Despite the pause, `inactive_threshold` would delete it, and a push consumer would keep
-//! sending heartbeats. So these settings are *suspended*: moved into the consumer's metadata, where they survive the
-//! loss of rhio's state. A stream whose `consumer_limits` have a threshold allows no consumer without one. There, a
-//! *stand-in* threshold takes its place, and has to be renewed.
+//! A consumer is *on standby* while rhio keeps it paused: a copy of one at the primary site, or a demoted one of a site
+//! that was the primary. Despite the pause, `inactive_threshold` would delete it, and a push consumer would keep
+//! sending heartbeats. So these settings are moved into the consumer's metadata, where they survive the loss of rhio's
+//! state. A stream whose `consumer_limits` have a threshold allows no consumer without one. There, a stand-in threshold
+//! takes its place, and has to be renewed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! The JetStream API. Every request goes through [`JetStream`], and fails with one [`Error`].
 //!
-//! Management requests use async-nats's *reconnecting* connection. There, a request that the user may not send times
-//! out, and is then reported as denied. [`JetStream::over`] sends requests over a *raw* connection of rhio's own client
-//! instead, which reports a denial at once and returns stored messages as bytes.
+//! Management requests use async-nats's reconnecting connection. There, a request that the user may not send times out,
+//! and is then reported as denied. [`JetStream::over`] sends requests over a [raw connection](crate::client) instead,
+//! which reports a denial at once and returns stored messages as bytes.
 //!
 //! These requests take the first response, even that of a deposed leader. The `leader` module guards against that.
 

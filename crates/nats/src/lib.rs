@@ -1,4 +1,6 @@
 //! rhio's use of NATS: connections, the JetStream API, source and destination streams, and the state stream.
+//!
+//! `docs/design/glossary.md` defines the terms that these modules share, such as record, position and incarnation.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
 //! Creates a missing destination stream like its source. The publishing node calls [`inspect`] and sends the result to
-//! the subscriber, which calls [`create`]. The *state stream* is the one in which rhio keeps its logs and checkpoints.
+//! the subscriber, which calls [`create`].
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! Writes one author's records to a destination stream. A *record* is a replicated message's subject, headers and
-//! payload, and its *author* is the node that published it.
+//! Writes one author's records to a destination stream.
 //!
 //! A [`Sink`] has its own connection, which never reconnects. After a reconnect, a client would send its queued messages
 //! while those in flight are lost, which reorders them. So a lost connection ends the sink, and the next sink reads what
@@ -8,8 +7,8 @@
 //! A *claim* is a lock that keeps two connections from writing the same messages. A connection holds it by subscribing
 //! to the claim's subject. The writes of a killed process can wait in a socket for as long as the server is paused, but
 //! the server reads a connection to its end before it drops its subscriptions. So once a claim is vacant, no more
-//! writes of its owner can arrive. An owner that stays is *flooded* with filler, so that NATS closes it unless it still
-//! reads. With high availability (`is_replica`), a node's new leader process *evicts* the old one in this way.
+//! writes of its owner can arrive. An owner that stays is flooded with filler, so that NATS closes it unless it still
+//! reads. With high availability (`is_replica`), a node's new leader process evicts the old one in this way.
 //!
 //! | methods of `Sink` | job |
 //! | --- | --- |
@@ -72,7 +71,7 @@ const TAKEOVER_CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A connection that writes one author's records to one stream.
 ///
-/// A *reply id* is the number that ends a record's reply subject, by which a caller matches the reply to it.
+/// A caller matches each reply to its record by the [reply id](crate::connection::raw::exchange).
 pub struct Sink {
     destination: Destination,
     exchange: Exchange,

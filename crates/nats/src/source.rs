@@ -1,9 +1,5 @@
-//! The source stream of a *publication*, a subject filter that this node offers to peers: opens it, follows it as it
-//! grows, and re-reads messages for subscribers that are behind.
-//!
-//! A *record* is a message's subject, headers and payload, and its *position* is its sequence and timestamp. The node
-//! signs *operations*, whose entries list the positions and digests of records. A *queue* is a stream with work-queue
-//! or interest retention, whose messages are removed when they are acknowledged.
+//! The source stream of a publication: opens it, follows it as it grows, and re-reads messages for subscribers that are
+//! behind.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 

@@ -1,6 +1,5 @@
 //! The state stream, the JetStream stream that holds all of a node's durable state: logs, checkpoints and small
-//! records. A *log* is the chain of signed *operations* in which a node, its *author*, lists what it publishes from one
-//! stream or bucket. The *reserve* is padding that is purged to free storage when the server is full.
+//! records. The *reserve* is padding that is purged to free storage when the server is full.
 //!
 //! [`subject`] lists what is stored under which subject. Every append to a log is a compare-and-set on its subject's
 //! last sequence, so of two processes that append to one log, one fails.

@@ -82,8 +82,8 @@ pub async fn check_copy(
     }
     let version = VerifiedVersion::new(bucket.name(), &key, &object.etag, &known.hash());
     if !rehash {
-        // An object's *origin* is the content hash and author that rhio recorded for it, usually in its metadata. For
-        // an object that was in the bucket before replication, `resolve` loads the origin from outside the bucket.
+        // An object's origin is usually in its metadata. For an object that was in the bucket before replication,
+        // `resolve` loads the origin from outside the bucket.
         adoption::resolve(cx, bucket, &key, &mut object).await?;
         let is_marked = object.own_origin().is_some_and(|origin| origin.hash == known.hash().to_string());
         // `is_as_written` compares the ETag with the one in the metadata. If none is there, as after a multipart

@@ -5,6 +5,8 @@
 //! [`reader`] fetches ranges on demand. [`import`] stores local files, and blobs that messages reference. [`transfer`]
 //! has the shared download and upload loops. [`fencing`] keeps a former leader from writing. [`verify`] compares a
 //! destination with its catalog. [`index`] keeps each catalog's tables on disk.
+//!
+//! `docs/design/glossary.md` defines the terms that these modules share, such as catalog, copy and origin.
 
 pub mod blob_requests;
 pub mod bucket;

@@ -1,8 +1,7 @@
 //! A subscription to another node's bucket: its settings, and what its worker shares with other tasks.
 //!
-//! The worker follows the catalog, the author's signed log of the bucket's changes, and keeps a [`TransferPlan`] of the
-//! outstanding work. `fetch` selects all keys, pinned prefixes, or this node's share of a shard (a group that divides
-//! the keys). A *replica* is a subscriber that forwards the catalog and its objects to other subscribers.
+//! The worker follows the catalog, and keeps a [`TransferPlan`] of the outstanding work. `fetch` selects all keys,
+//! pinned prefixes, or this node's share of a shard (a group that divides the keys).
 //!
 //! [`Resync`] passes `rhio resync` requests to the worker, and their results back. A resync lists the destination
 //! bucket, and fetches the missing objects again.

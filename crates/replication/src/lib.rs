@@ -18,6 +18,8 @@
 //! | [`status`] | entry status, diagnostics, metrics and traces; imports none of these |
 //!
 //! [`context`] holds shared stores, such as [`receipt_store`]. Their tasks are separate modules to avoid import cycles.
+//!
+//! `docs/design/glossary.md` defines the terms that these modules share, such as author, replica and receipt.
 
 pub mod client;
 pub mod clock_skew;

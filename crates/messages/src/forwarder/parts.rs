@@ -1,8 +1,6 @@
-//! Reads the messages (*records*) of another author's log back from local destination streams, to forward them.
+//! Reads the records of another author's log back from local destination streams, to forward them.
 //!
-//! Several subscriptions may replicate one log, and each stores the [`Part`] that matches its filter. An *operation* is
-//! a signed log entry that lists record digests. An *omission* is the author's signed list of the records that it left
-//! out of an operation for a filter.
+//! Several subscriptions may replicate one log, and each stores the [`Part`] that matches its filter.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The identity of a publication's source stream, and the messages that a failback has copied back into it.
 //!
-//! In a *failback*, a site that has lost its stream refills a new one from a subscriber's copy. These *returned*
-//! messages have new sequences, but the signed logs list them under those of the earlier stream *incarnation*.
+//! After a failback, the returned messages have new sequences, but the signed logs list them under those of the
+//! stream's earlier incarnation.
 
 use rhio_core::log::descriptor::LogDescriptor;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,7 @@
 //! The signed log that a publication is currently writing, shared between its signer and its subscribers' sessions.
 //!
-//! Each log entry (an *operation*) lists the digests of a batch of messages (*records*). Recent batches stay in a ring
-//! buffer, so that sessions can send them without reading the source stream again. A *queue* is a source with work-queue or
-//! interest retention, whose messages are acknowledged once a subscriber has committed them.
+//! Recent batches stay in a ring buffer, so that sessions can send them without reading the source stream again. A
+//! queue's messages are acknowledged once a subscriber has committed them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

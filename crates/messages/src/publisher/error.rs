@@ -1,5 +1,4 @@
 //! The errors that stop the task which signs a source stream into a log, and their error codes. The task then restarts.
-//! The *state stream* is the JetStream stream in which rhio stores that log.
 
 use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
 use rhio_nats::source::SourceError;

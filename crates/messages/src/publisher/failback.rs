@@ -1,9 +1,8 @@
-//! Publishes the messages that a *failback* has copied back from a subscriber's stream, after this site lost its own.
-//! It runs before a publication starts to sign.
+//! Publishes the messages that a failback has returned. It runs before a publication starts to sign.
 //!
-//! Such a *returned* message carries this node's own key. It is signed at its position in the earlier stream
-//! (*incarnation*), from its `X-Rhio-Source` header, so that subscribers who have it skip it. Those positions do not
-//! continue the present stream's, so returned messages get closed logs of their own, ahead of the live log.
+//! A returned message carries this node's own key. It is signed at its position in the earlier incarnation of the
+//! stream, from its `X-Rhio-Source` header, so that subscribers who have it skip it. Those positions do not continue
+//! the present stream's, so returned messages get closed logs of their own, ahead of the live log.
 
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
@@ -30,7 +29,7 @@ const MAX_INCARNATIONS: usize = 8;
 const MAX_LOGS: usize = 3;
 
 /// Finds the returned messages in a stream, and signs those that none of `logs` lists. `logs` are latest first, and a
-/// log's `through` (its *tail*) is the position of its last message. Fails while a mirror is still copying them.
+/// log's `through` is the position of its last message. Fails while a mirror is still copying them.
 pub(super) async fn prepare(
     cx: &Context,
     publication: &Publication,

@@ -1,8 +1,7 @@
-//! The task that keeps a stream publication's *forwarding grant* up to date.
+//! The task that keeps a stream publication's forwarding grant up to date.
 //!
-//! The grant is a signed statement for the nodes that forward the publication (*replicas*). Its *terms* are who may
-//! read it, until when it may be forwarded, which signed logs it has, and which of their messages the source still
-//! retains. A publication appends to its *live* log, and its earlier logs are *closed*.
+//! The grant tells replicas who may read the publication, until when it may be forwarded, which logs it has, and which
+//! of their messages the source still retains.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Recognises a source stream whose `Created` time has changed, as after a restore, so that its signed log can continue.
 //!
-//! A stream's *id* is the first `Created` time under which it was published. When a publication starts, samples of the
-//! stream are compared with this node's logs. On a match, an *alias* from the new time to the id is stored. Otherwise
-//! another node's alias counts, so that the authors of one stream agree on its id.
+//! A stream is identified by the first `Created` time under which it was published. When a publication starts, samples
+//! of the stream are compared with this node's logs. On a match, an *alias* from the new time to the id is stored.
+//! Otherwise another node's alias counts, so that the authors of one stream agree on its id.
 
 use std::cmp::Reverse;
 

@@ -2,7 +2,7 @@
 //!
 //! It runs when a publication starts, if NATS may have lost writes, as when a single server restarts. Subscribers still
 //! have the lost logs, and `reclaim` fetches their operations and stores them again. Without that, a later subscriber
-//! would miss their messages unnoticed. A log's *epoch* orders it by age.
+//! would miss their messages unnoticed.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Prunes this node's signed logs in rhio's state stream. Each log entry (an *operation*) lists a batch of source messages,
-//! and is dropped once those have left the source stream. It runs periodically, and at the start if the state stream is full.
+//! Prunes this node's logs in the state stream. An operation is dropped once its messages have left the source stream.
+//! It runs periodically, and at the start if the state stream is full.
 
 use futures_util::future::BoxFuture;
 use rhio_core::id::{OpSeq, SourceSeq};

@@ -1,8 +1,7 @@
-//! The IO for publishing a *queue*: a stream with work-queue or interest retention. [`rhio_core::messages::queue`] decides.
+//! The IO for publishing a queue. [`rhio_core::messages::queue`] decides.
 //!
-//! rhio acknowledges a queued message once a subscriber has stored it; the queue is then *drained* up to there. A message
-//! is *stranded* if subscribers have passed it and none is known to have stored it. It stays queued until a *receipt*, a
-//! subscriber's signed statement of what it stores, covers it, or an operator deletes it.
+//! rhio acknowledges a queued message once a subscriber has stored it; the queue is then *drained* up to there. A
+//! stranded message stays queued until a receipt covers it, or an operator deletes it.
 
 use std::sync::Arc;
 

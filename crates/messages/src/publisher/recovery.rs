@@ -1,8 +1,8 @@
 //! Finds the signed log that a publication continues after a start or a failure, or starts a new one.
 //!
-//! If rhio's state stream has lost the newest log entries (*operations*), they are *reclaimed* from subscribers first,
-//! because signing others under the same numbers would fork the log. [`signer::find_log`] decides. This module gives it
-//! access to the state stream, the source stream and the subscribers.
+//! If the state stream has lost the newest operations, they are reclaimed from subscribers first, because signing
+//! others under the same numbers would fork the log. [`signer::find_log`] decides. This module gives it access to the
+//! state stream, the source stream and the subscribers.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Redirects a stream's subscribers to *replicas*, other subscribers that forward it, when the publishing node already
-//! serves `max_direct` subscribers itself. It runs while a subscriber watches the log list.
+//! Redirects a stream's subscribers to replicas when the author already serves `max_direct` subscribers itself. It runs
+//! while a subscriber watches the log list.
 //!
-//! The subscriber gets the replicas' addresses, their signed *advertisements* of how much they hold, and then a refusal.
+//! The subscriber gets the replicas' addresses, their availability advertisements, and then a refusal.
 //! [`rhio_core::sources::redirect`] chooses the replicas.
 
 use std::sync::Arc;

@@ -1,10 +1,9 @@
-//! Persists which messages of a *queue* (a work-queue or interest stream) go to a subscriber, before they are sent.
+//! Persists which messages of a queue go to a subscriber, before they are sent.
 //!
 //! A subscriber acknowledges only a position in the signed log, and may have passed messages without storing them. It
-//! may have skipped them, or its request for the log (a *pull*) may have had a *watermark*: a source position up to
-//! which it wants no payloads, for example because an earlier log listed the same messages. So only messages that were
-//! [sent](rhio_core::messages::queue::sent) are acknowledged at the queue. Others need a *receipt*, the subscriber's
-//! signed statement that it stores them. There is one record for each log and subscription (a peer and its subjects).
+//! may have skipped them, or its pull may have had a watermark, for example because an earlier log listed the same
+//! messages. So only messages that were [sent](rhio_core::messages::queue::sent) are acknowledged at the queue. Others
+//! need a receipt. There is one record for each log and subscription (a peer and its subjects).
 
 use std::sync::Arc;
 

@@ -1,9 +1,7 @@
 //! Serves one of this node's signed logs, with its messages, to one subscriber.
 //!
-//! Each log entry (an *operation*) lists the digests of a batch of messages (*records*). Recent batches come from a
-//! ring buffer. Older records are read from the source stream again and checked against their digests. An *omission* is
-//! a signed list of the records that the subscriber's filter leaves out. A *queue* is a work-queue or interest stream.
-//! The *live* log is still being written, and a *closed* one has been replaced by a later log.
+//! Recent batches come from a ring buffer. Older records are read from the source stream again and checked against
+//! their digests. An [omission](rhio_core::log::omission) lists the records that the subscriber's filter leaves out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -274,7 +272,7 @@ impl ServedMessages {
     }
 }
 
-/// Tells the generic log server where the log is stored, how far it goes (its *head*), and who may read it.
+/// Tells the generic log server where the log is stored, what its head is, and who may read it.
 impl LogAccess for ServedMessages {
     type Watch = (watch::Receiver<LogProgress>, watch::Receiver<Logs>);
 

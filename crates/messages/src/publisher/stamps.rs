@@ -1,7 +1,7 @@
 //! Distinguishes replicated messages in a source stream from an application's own messages with copied `X-Rhio-` headers.
 //!
-//! rhio adds those headers (its *stamp*) to what it replicates, and never publishes a stamped message, or messages could
-//! loop. An application that forwards the headers that it received does not expect that, so its messages are reported.
+//! rhio stamps what it replicates with those headers, and never publishes a stamped message, or messages could loop. An
+//! application that forwards the headers that it received does not expect that, so its messages are reported.
 
 use std::collections::HashMap;
 

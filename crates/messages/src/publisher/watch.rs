@@ -1,8 +1,7 @@
 //! Serves a subscriber's *watch*, the long-lived QUIC stream on which it learns what there is to pull.
 //!
 //! It sends the list of this node's signed logs under the subscriber's filter, with each log's head, whenever that
-//! changes. It also sends the *forwarding grants* (`Charter` frames): signed statements of who may read those logs from
-//! a *replica*, a forwarding node.
+//! changes. It also sends the forwarding grants of those logs, in `Charter` frames.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Scans a destination stream to find which messages of an author's signed log it holds.
 //!
-//! The result goes into *receipts*, a subscriber's signed statements of what it stores. An audit runs when checkpoints
-//! and the stream's state no longer show that. Each log entry (an *operation*) lists the source positions of a batch of
-//! messages. `replica` is this node's stored copy of the log, whose oldest operations may have been pruned.
+//! The result goes into receipts. An audit runs when checkpoints and the stream's state no longer show what is stored.
+//! It gets the source positions from `replica`, this node's copy of the log, whose oldest operations may have been
+//! pruned.
 
 use anyhow::Result;
 use rhio_core::id::{LocalSeq, OpSeq};

@@ -1,10 +1,9 @@
-//! The task that keeps a subscription's *receipts* up to date: its signed lists of the source messages it stores.
+//! The task that keeps a subscription's receipts up to date.
 //!
-//! For each of the author's logs, of which this node keeps a copy (a *replica*), it tracks a [`Coverage`], the source
-//! sequences that the destination stream holds, and *posts* that to be signed. The sessions that write the stream
-//! report to it through the subscription's `journal`. Each checkpoint adds a [`CoverageDelta`], and the stream's
-//! [`Extent`] (bounds and message count) reveals removals. When those are inconclusive, an *audit* scans the stream;
-//! `Coverage::audit` is `Some` while one is due.
+//! For each of the author's logs, it tracks a [`Coverage`], the source sequences that the destination stream holds, and
+//! posts that to be signed. The sessions that write the stream report to it through the subscription's `journal`. Each
+//! checkpoint adds a [`CoverageDelta`], and the stream's [`Extent`] (bounds and message count) reveals removals. When
+//! those are inconclusive, an audit scans the stream; `Coverage::audit` is `Some` while one is due.
 
 use std::collections::HashMap;
 use std::sync::Arc;

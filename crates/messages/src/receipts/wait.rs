@@ -1,10 +1,10 @@
 //! The publishing node's side of a wait for replication: which of a stream's messages do the given subscribers still lack?
 //!
-//! It takes a snapshot of the stream's sequences. Each evaluation compares those with the sequences that this node's signed
-//! logs list, and with the subscribers' *receipts*, their signed statements of what they store.
+//! It takes a snapshot of the stream's sequences. Each evaluation compares those with the sequences that this node's
+//! signed logs list, and with the subscribers' receipts.
 //!
-//! Each log entry (an *operation*) lists a batch of messages and has a running count. Where the count grows as fast as
-//! the sequences, the range is *dense*, and its operations need not be read.
+//! Each operation has a running count of messages. Where the count grows as fast as the sequences, the range is
+//! *dense*, and its operations need not be read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

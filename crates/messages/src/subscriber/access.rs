@@ -1,8 +1,8 @@
 //! Locks the destination stream while a subscription replicates one of its author's signed logs.
 //!
-//! The lock is shared, except while the log delivers *copied history*: messages that another author's subscription can
-//! deliver too, as after a failback. The stream's other subscriptions then stop and wait. When they resume, they compare
-//! their logs with the stream again, so that no message is written twice.
+//! The lock is shared, except while the log delivers copied history: messages that another author's subscription can
+//! deliver too, as after a failback. The stream's other subscriptions then stop and wait. When they resume, they
+//! compare their logs with the stream again, so that no message is written twice.
 
 use std::pin::pin;
 use std::time::Duration;

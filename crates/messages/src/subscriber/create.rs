@@ -1,5 +1,5 @@
 //! Creates a subscription's missing destination stream, if it has `create`. The configuration is requested from the
-//! *author*, the node that publishes the source stream. The subjects cover all local uses of the stream.
+//! author. The subjects cover all local uses of the stream.
 
 use std::sync::Arc;
 use std::time::Duration;

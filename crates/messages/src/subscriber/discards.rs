@@ -1,4 +1,4 @@
-//! Warns when a destination stream can discard messages that come from a *queue*, a work-queue or interest stream.
+//! Warns when a destination stream can discard messages that come from a queue.
 //!
 //! The source deletes such a message once it is replicated, so the destination has the only copy. While a subscription
 //! replicates a queue, this task polls the destination. The finding degrades health, unless that stream is an archive.

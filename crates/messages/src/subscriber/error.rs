@@ -1,8 +1,5 @@
 //! The errors that end the replication of a signed log into a destination stream, their classification, and the
 //! timeouts that their messages name.
-//!
-//! The *author* signed the log. The *provider* is the peer that serves it: the author, or a *replica* that forwards it.
-//! An *operation* is a log entry that lists a batch of messages (*records*). Checkpoints are in rhio's *state stream*.
 
 use std::time::Duration;
 

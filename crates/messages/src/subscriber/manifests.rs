@@ -1,8 +1,7 @@
 //! Reads a peer's signed log to compare it with the destination stream, without acknowledging anything.
 //!
-//! Each log entry (an *operation*) has a *manifest*: the source positions and digests of a batch of messages. A request
-//! for a log (a *pull*) has *watermarks* (`floors`), the positions up to which no payloads are wanted. By default they
-//! cover the whole log.
+//! A manifest lists the source positions and digests of an operation's records. The pull's watermarks (`floors`) say up
+//! to where no payloads are wanted. By default they cover the whole log.
 
 use std::time::Duration;
 

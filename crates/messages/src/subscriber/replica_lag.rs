@@ -1,4 +1,4 @@
-//! Detects a slow *replica*: a forwarding node to which the publishing node (the *author*) has redirected this subscriber.
+//! Detects that a replica to which the author has redirected this subscriber is slow.
 //!
 //! The subscriber keeps watching the heads of the author's signed logs. It leaves a replica that lacks a log or does not
 //! keep up, because the waiting messages may expire at the author.

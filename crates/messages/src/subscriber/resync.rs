@@ -1,8 +1,8 @@
 //! `rhio resync`: appends the messages that the source holds and the destination stream has lost, up to the checkpoint.
 //!
-//! Each entry (*operation*) of the author's signed log lists a batch of messages (*records*). A resync reads those lists,
-//! looks the messages up in the destination, and pulls payloads only where some are missing. It deletes nothing and moves
-//! no checkpoint, so it can be interrupted anywhere and writes no message twice.
+//! A resync reads the manifests of the author's log, looks the messages up in the destination, and pulls payloads only
+//! where some are missing. It deletes nothing and moves no checkpoint, so it can be interrupted anywhere and writes no
+//! message twice.
 
 use std::collections::HashSet;
 

@@ -1,9 +1,9 @@
 //! The event loop that replicates one signed log into a destination stream. [`open`] starts it.
 //!
-//! The *provider*, which is the log's author or a *replica* that forwards it, sends batches: a signed log entry (an
-//! *operation*) with its messages (*records*). The *applier* verifies each, and the writer publishes it. Once the
-//! destination has acknowledged them, operations are *committed* to rhio's state stream as the checkpoint, and
-//! acknowledged to the provider. A *queue* is a stream with work-queue or interest retention.
+//! The provider sends batches, each an operation with its records. The
+//! [`Applier`](rhio_core::messages::subscriber::applier::Applier) verifies each, and the writer publishes it. Once the
+//! destination has acknowledged them, operations are committed to the state stream as the checkpoint, and acknowledged
+//! to the provider.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ use watchdog::{PollFailures, Watchdog};
 
 /// How long the author's advertised head counts for the lag while a replica serves.
 const ADVERTISEMENT_TTL: Duration = Duration::from_secs(90);
-/// How long to collect a replica's batches after an *incomplete* operation, one of which it lacks some records.
+/// How long to collect a replica's batches after an operation of which it lacks some records.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an interrupted session may take to finish a write, and then to commit. Both fit the worker's stop timeout.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(800);

@@ -1,6 +1,5 @@
-//! Records that a subscription has skipped messages while a forwarding node (a *replica*) served it, and later reports
-//! that to the publishing node (the *author*) if the source is a work-queue or interest stream. A message is skipped
-//! if the replica lacks it, or if it exceeds a limit of the destination.
+//! Records that a subscription has skipped messages while a replica served it, and later reports that to the author if
+//! the source is a queue. A message is skipped if the replica lacks it, or if it exceeds a limit of the destination.
 //!
 //! The author may have sent those payloads in an interrupted session, and would delete them on the subscriber's next
 //! acknowledgement. A replica does not report the source's retention, so skips are recorded for every stream.

@@ -1,9 +1,8 @@
-//! The task of one stream subscription. It watches the list of the publishing node's (the *author's*) signed logs, and
-//! replicates each in a *session*. While the subscription is paused it only tracks the lag, and on request it
-//! *resyncs*: it restores the messages that the destination has lost.
+//! The task of one stream subscription. It watches the list of the author's logs, and replicates each in a session.
+//! While the subscription is paused it only tracks the lag. On request it runs a resync, which restores the messages
+//! that the destination has lost.
 //!
-//! The list comes from the *provider*: the author, or a *replica* that forwards its logs. [`Subscriber`] selects the
-//! provider, and retries after errors.
+//! [`Subscriber`] selects the provider that sends the list, and retries after errors.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;

@@ -1,10 +1,10 @@
-//! Writes a signed log's verified messages (*records*) to the destination stream, one batch (*operation*) at a time,
-//! or a [`Group`] of small ones together.
+//! Writes a log's verified records to the destination stream, one operation at a time, or a [`Group`] of small ones
+//! together.
 //!
 //! The IO-free [`Writer`] chooses the write mode and tracks the acks. This module drives it over a NATS connection, and
 //! adds what depends on the records: it skips oversized ones, writes KV keys that have other writers only if the value
-//! is newer (a *conditional* record), and applies the source's *removals*, which are rollups and deletes. A *queue* is
-//! a work-queue or interest stream. An `exclusive` stream is configured to have no writer but rhio.
+//! is newer, and applies the source's rollups and deletes. An `exclusive` stream is configured to have no writer but
+//! rhio.
 
 use std::slice;
 use std::sync::Arc;
@@ -37,8 +37,8 @@ pub(crate) mod exclusive;
 mod oversize;
 mod removal;
 
-/// How many of the node's subscriptions write to this one's stream: at least 1. A subscription is *covered*, and writes
-/// nothing, if an overlapping one writes all of its subjects.
+/// How many of the node's subscriptions write to this one's stream: at least 1. A subscription writes nothing if an
+/// overlapping one writes all of its subjects.
 pub fn count_writers(cx: &Context, subscription: &Subscription) -> u64 {
     let all = cx.registry.subscriptions();
     all.iter().filter(|other| other.stream == subscription.stream && !other.scope.is_covered()).count().max(1) as u64

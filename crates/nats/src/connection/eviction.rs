@@ -1,8 +1,8 @@
 //! The subjects and socket options that let a standby process make NATS close the connections of a frozen leader.
 //!
-//! A *replica* here is one of the processes that run with the same node key for high availability, and not a copy of a
-//! stream. Its *evictable* connections subscribe to subjects of its own, to which a standby publishes a *flood* of
+//! An instance's *evictable* connections subscribe to subjects of its own, to which a standby publishes a *flood* of
 //! filler. A frozen process does not read it, so the server's write blocks and the server closes the connection.
+//! `replica` here means an instance, and not a copy of a stream.
 
 use std::io;
 use std::sync::Arc;

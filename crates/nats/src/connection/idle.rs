@@ -1,5 +1,5 @@
-//! How often idle streams and their connections are checked. Each replicated stream has a task that polls it, a
-//! *poller*. With many pollers, each polls less often, which bounds the load on an idle server.
+//! How often idle streams and their connections are checked. Each replicated stream has a task that polls it. With many
+//! such tasks, each polls less often, which bounds the load on an idle server.
 
 use std::time::Duration;
 

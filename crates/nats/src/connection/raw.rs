@@ -5,8 +5,8 @@
 //! bounded number of bytes, and then TCP applies backpressure. A write task sends all that was queued during its
 //! previous write at once.
 //!
-//! With high availability, a connection can be made *evictable*: it subscribes to subjects that a standby process
-//! floods with filler, so that the server closes it as a slow consumer if this process is frozen.
+//! With high availability, a connection can be made evictable: it subscribes to subjects that a standby process floods
+//! with filler, so that the server closes it as a slow consumer if this process is frozen.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Creates a stream with as many replicas as fit, also in an account that requires `max_bytes`. The *state stream*, in
-//! which rhio keeps its logs and checkpoints, sets the default number of replicas for the others.
+//! Creates a stream with as many replicas as fit, also in an account that requires `max_bytes`. The state stream sets
+//! the default number of replicas for the others.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! The error of every JetStream request, and how each operation classifies and describes its failures. No IO.
 //!
-//! A request uses either a *raw* connection of rhio's own client or async-nats's *reconnecting* one. On the latter, a
-//! denied request only times out, so the timeout is attributed to the server's most recent permission or authentication
-//! error.
+//! A request uses either a [raw or the reconnecting connection](crate::client). On the latter, a denied request only
+//! times out, so the timeout is attributed to the server's most recent permission or authentication error.
 
 use std::fmt;
 

@@ -2,8 +2,8 @@
 //!
 //! A client that reaches both sides of a partition gets a response from each, and the deposed leader's often comes
 //! first. Only `STREAM.INFO` identifies its sender: a stored message, "not found" and a rejected write do not. So
-//! before those, the gate collects the responses to `STREAM.INFO`, and opens for the *lease* of a sole leader: the time
-//! in which no successor can be elected. A `mark` is a reply id, the number that ends a request's reply subject.
+//! before those, the gate collects the responses to `STREAM.INFO`, and opens for the lease of a sole leader. A `mark`
+//! is a reply id.
 
 use std::collections::HashMap;
 use std::time::Duration;

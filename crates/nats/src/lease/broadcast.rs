@@ -1,5 +1,4 @@
-//! Messages about the leader lease between a node's replicas, over core NATS. A *replica* here is one of the processes
-//! that run with the same node key for high availability, and not a copy of a stream.
+//! Messages about the leader lease between a node's instances, over core NATS. `replica` here means an instance.
 //!
 //! The lease record is normally stored in rhio's state stream, and is broadcast while that is full. Applications may
 //! publish below the inbox prefix, so each message has a MAC.

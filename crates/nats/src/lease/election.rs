@@ -1,10 +1,10 @@
-//! The leader election among a node's replicas: a task that alternates between standing by and leading. A *replica*
-//! here is one of the processes that run with the same node key for high availability, and not a copy of a stream.
+//! The leader election among a node's instances: a task that alternates between standing by and leading. `replica` here
+//! means an instance.
 //!
 //! The lease is a record in rhio's state stream. A standby polls it, and acquires it by compare-and-set once it is
 //! released or has expired. The leader renews it until a renewal is late or another record supersedes it. While the
-//! stream is full, records are broadcast instead (*unrecorded*). A standby *fences* a leader that is late, by making
-//! NATS close its connections, and waits for an *unleased* process: one that has the node's key but takes no part in
+//! stream is full, records are broadcast instead (*unrecorded*). A standby fences a leader that is late, by making NATS
+//! close its connections, and waits for an *unleased* process: one that has the node's key but takes no part in
 //! elections.
 
 use std::convert::Infallible;

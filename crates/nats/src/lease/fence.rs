@@ -1,9 +1,8 @@
 //! Evicts the NATS connections of a leader that is frozen or cut off, so that it cannot write after a standby has taken
-//! over. A *replica* here is one of the processes that run with the same node key for high availability, and not a copy
-//! of a stream.
+//! over. `replica` here means an instance.
 //!
-//! Stream writers, the service connection and the readers of queue consumers subscribe to subjects of their replica, to
-//! which the standby publishes a *flood* of filler. A live process discards it. For any other, the server's write
+//! Stream writers, the service connection and the readers of queue consumers subscribe to subjects of their instance,
+//! to which the standby publishes a flood of filler. A live process discards it. For any other, the server's write
 //! blocks, and the server closes the connection at its write deadline.
 
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The leader lease, as the tasks that write see it. With high availability, several processes (replicas) run with one
-//! node key, and only the one that holds the lease may write. A *term* is one uninterrupted period of holding it.
+//! The leader lease, as the tasks that write see it. Of a node's instances, only the one that holds the lease may
+//! write, and only during that lease term.
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
-//! Publishes batches to the streams that rhio creates for its own data, pipelined, and matches their acks by *reply
-//! id*, the number that ends a reply subject.
+//! Publishes batches to the streams that rhio creates for its own data, pipelined, and matches their acks by
+//! [reply id](crate::connection::raw::exchange).
 //!
-//! Only the process that holds the node's leader [`Lease`] writes. A [`Writer`] also takes a *claim*, a lock that lasts
-//! until the server has read its connection to the end. It *floods* an earlier owner with filler, so that NATS closes
-//! that connection if it no longer reads.
+//! Only the process that holds the node's leader [`Lease`] writes. A [`Writer`] also takes a [claim](crate::sink),
+//! which lasts until the server has read its connection to the end. It floods an earlier owner with filler, so that
+//! NATS closes that connection if it no longer reads.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Reads a pull consumer over a pooled connection. It sends the next pull request before the previous one is exhausted,
-//! and bounds the messages and bytes in flight. A request's *reply id* is the number that ends its reply subject.
+//! and bounds the messages and bytes in flight.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Picks the destination stream's acks out of all replies to the replicated messages (records) that one connection
-//! writes. A record is identified by its *reply id*, the number that ends its reply subject.
+//! Picks the destination stream's acks out of all replies to the records that one connection writes. A record is
+//! identified by its reply id.
 //!
 //! Every receiver of a record can reply to it: core subscribers, and other streams behind a leaf node connection, which
 //! may even have the destination's name. An ack names its stream and domain, but a rejection names only the stream. So

@@ -1,5 +1,5 @@
-//! Tracks the current *burst*: replicated messages (records) that are written to the destination stream together. They
-//! are one fast ingest batch, or have consecutive *reply ids*, the numbers that end their reply subjects.
+//! Tracks the current *burst*: records that are written to the destination stream together. They are one fast ingest
+//! batch, or have consecutive reply ids.
 //!
 //! It parses their replies into a [`Tally`] of what is stored, and learns from them whether the server accepts batches.
 

@@ -1,8 +1,5 @@
 //! A destination stream as it was when a sink, the connection that writes to it, opened it: its identity, configuration
 //! and the user's publish permissions. Nothing here changes afterwards, so every part of a sink can borrow it.
-//!
-//! A *record* is a replicated message's subject, headers and payload, its *author* the node that published it, and a
-//! [`Stamp`] the headers that rhio adds to it.
 
 use std::borrow::Cow;
 use std::time::Duration;

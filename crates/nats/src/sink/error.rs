@@ -1,5 +1,4 @@
-//! The errors of writing replicated messages (records) to a destination stream. The *write claim* is a lock that only
-//! one connection holds at a time.
+//! The errors of writing records to a destination stream.
 
 use std::fmt;
 

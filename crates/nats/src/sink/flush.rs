@@ -2,8 +2,8 @@
 //! finds its last sequence at that point. A subscriber does this at its start, and when acks are missing.
 //!
 //! A server reads messages into the stream's ingest queue before it stores them, and stream info can overtake that
-//! queue. So these methods send a *probe* through it: a message that takes the path of a record and is never stored. A
-//! *reply id* (`mark`) is the number by which a reply is matched to its record or probe.
+//! queue. So these methods send a probe through it, which takes the path of a record and is never stored. A `mark` is a
+//! reply id.
 
 use std::time::Duration;
 

@@ -1,7 +1,4 @@
 //! Reads replicated messages back from a destination stream, so that this node can forward them to other subscribers.
-//! Their *author* has signed a *log* of *operations*, each of which lists *records* (subject, headers and payload) by
-//! their *position* (sequence and timestamp) in the source stream. An *incarnation* is one life of a stream, from its
-//! creation to its deletion.
 //!
 //! It removes the headers that rhio has added and reverses the subject mapping, which restores the signed bytes. Records are
 //! read sequentially. Those that are out of order are found through an index, which a scan of the stream builds.

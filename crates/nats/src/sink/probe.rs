@@ -1,6 +1,5 @@
-//! Probes: messages that follow the same path as replicated messages (records), and that no stream stores. The reply to
-//! one shows that the destination stream has processed all earlier writes, or which other streams a subject reaches. A
-//! *reply id* is the number by which a reply is matched to its message.
+//! Probes: messages that follow the same path as records, and that no stream stores. The reply to one shows that the
+//! destination stream has processed all earlier writes, or which other streams a subject reaches.
 //!
 //! From NATS 2.11 on, a probe is a message trace without delivery, which no NATS subscriber receives. A stream handles
 //! it in its ingest queue, but outside its Raft log. So a replicated stream is also sent a no-op API request that goes

@@ -1,9 +1,5 @@
 //! Sends records to the destination stream, and checks beforehand that the server and the stream would accept them. The
 //! checks protect the order: a server that rejects one pipelined record still stores those that follow it.
-//!
-//! A *record* is a replicated message's subject, headers and payload, and a [`Stamp`] the headers that rhio adds to it.
-//! A *burst* is several records in flight together. A *reply id* is the number by which an ack is matched to its
-//! record.
 
 use std::borrow::Cow;
 

@@ -1,9 +1,8 @@
 //! Reads what the destination stream holds, so that a subscriber that restarts neither repeats nor skips a message, and
 //! deletes messages that are out of order.
 //!
-//! A header of each replicated message (record) names its *position* (sequence and timestamp) in the source stream, and
-//! that stream's *incarnation*: one life of it, from creation to deletion. A *watermark* ([`Floor`]) is the position up
-//! to which an earlier log of the same author, the publishing node, has delivered some subjects.
+//! A header of each record names its position in the source stream, and that stream's incarnation. A [`Floor`] is the
+//! watermark up to which an earlier log of the same author has delivered some subjects.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,7 +1,6 @@
 //! Purges and deletes messages in a destination stream, on pooled connections that share the write claim of its sink.
 //!
-//! The *sink* is the connection that writes replicated messages. Its *claim* is a lock, held by membership in a queue
-//! group, that the next writer waits for. Sharing it makes that writer wait for these requests too.
+//! The next writer waits for the sink's claim. Sharing the claim makes that writer wait for these requests too.
 
 use std::time::Duration;
 

@@ -1,9 +1,8 @@
-//! Receives the replies to the replicated messages (records) that a [`Sink`] has written, and turns them into outcomes.
-//! A *reply id* is the number by which a reply is matched to its record.
+//! Receives the replies to the records that a [`Sink`] has written, and turns them into outcomes.
 //!
-//! Each reply goes to the [`Tally`] of the current *burst*, the records in flight together, and to
-//! [`Acks`](super::acks::Acks), which decides whether it is the destination stream's. *Foreign* acks, those of other
-//! streams, go to the guard that keeps records from looping back into their source.
+//! Each reply goes to the [`Tally`] of the current burst, and to [`Acks`](super::acks::Acks), which decides whether it
+//! is the destination stream's. The acks of other streams go to the guard that keeps records from looping back into
+//! their source.
 
 use std::time::Duration;
 

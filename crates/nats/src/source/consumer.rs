@@ -1,6 +1,6 @@
-//! The durable consumer through which a node publishes a subject filter of a *queue*, a stream with work-queue or
-//! interest retention. This file creates it, restores its settings, and frees it of deliveries that are never
-//! acknowledged. It also names the temporary consumers on other streams.
+//! The durable consumer through which a node publishes a subject filter of a queue. This file creates it, restores its
+//! settings, and frees it of deliveries that are never acknowledged. It also names the temporary consumers on other
+//! streams.
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
-//! Queries about a stream that this node publishes: its identity, which sequences it holds (its *extent*), and where
-//! its messages come from. NATS may change a stream's `Created` time on a restore or an edit, so rhio keeps an id of
-//! its own.
+//! Queries about a stream that this node publishes: its identity, which sequences it holds, and where its messages come
+//! from. NATS may change a stream's `Created` time on a restore or an edit, so rhio keeps an id of its own.
 //!
 //! The delivery counters of a work queue's consumers show whether the messages that have left the queue were consumed,
 //! and not lost.

@@ -1,4 +1,4 @@
-//! Reads a *queue*, a work-queue or interest stream, in stream order through a durable consumer.
+//! Reads a queue in stream order through a durable consumer.
 //!
 //! The consumer redelivers unacknowledged messages, possibly after newer ones, and deliveries can be lost. So missed
 //! messages are read from the stream itself before any later delivery. A [`Sequencer`] decides whether to yield a

@@ -1,5 +1,5 @@
-//! One consumer for the publications of a stream, instead of one each. A *publication* is a subject filter that this
-//! node offers to peers, and its [`Follower`] delivers its messages in order.
+//! One consumer for the publications of a stream, instead of one each. Each publication's [`Follower`] delivers its
+//! messages in order.
 //!
 //! The consumer has one filter that covers them all. With a list of filters, NATS searches every subject of a block for each
 //! message that it delivers from a backlog.

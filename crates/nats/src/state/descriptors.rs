@@ -1,9 +1,7 @@
 //! Stores and lists log descriptors in the state stream, and deletes logs that are no longer needed.
 //!
-//! A *log* is the chain of signed *operations* in which a node, its *author*, lists what it publishes from one stream
-//! or bucket. Its *descriptor* names the author, the source and the *epoch*, a generation that grows when the log
-//! starts over. Each subscription stores a *copy* of the log, in *commits* of which the last is its checkpoint. *Format
-//! 1* is that of the first release.
+//! Each subscription stores a copy of a log, in commits of which the last is its checkpoint. Format 1 is that of the
+//! first release.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,4 @@
-//! The logs that the first release (`f4e52a8`) has left in the state stream, where a node keeps its durable state. A
-//! *log* is the chain of signed *operations* in which a node, its *author*, lists what it publishes from one stream or
-//! bucket. Its *descriptor* names the author, the source and the *epoch*, its generation. A *catalog* is the log of a
-//! bucket.
+//! The logs that the first release (`f4e52a8`) has left in the state stream.
 //!
 //! They are signed, so they cannot be rewritten in the current format. They are read in place as older epochs, and
 //! purged once a current log has superseded them. They are never served.

@@ -1,9 +1,7 @@
 //! Queries across the subjects of the state stream, where a node keeps its durable state: which logs, copies and
 //! checkpoints it holds.
 //!
-//! A *log* is the chain of signed *operations* in which a node, its *author*, lists what it publishes from one stream
-//! or bucket. Its *descriptor* names its author, source and start time. Each subscription stores a *copy* of the
-//! log, in *commits* (messages of operations), of which the last is its checkpoint.
+//! Each subscription stores a copy of a log, in commits of which the last is its checkpoint.
 
 use std::collections::BTreeMap;
 

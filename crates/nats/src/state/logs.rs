@@ -1,7 +1,5 @@
 //! Appends, reads, searches and prunes the commits of one log in the state stream, which has a node's durable state.
 //!
-//! A *log* is the chain of signed *operations* in which a node, its *author*, lists what it publishes from one stream
-//! or bucket. Its *descriptor* names the author and the source. A *commit* is one message with one or more operations.
 //! A log's commits share a subject: one for the author's own log, and one for each subscription's copy of it.
 
 use bytes::Bytes;
@@ -20,8 +18,8 @@ use crate::read::range::RangeReader;
 
 /// The header whose JSON lists which of a commit's messages the destination has stored. Earlier versions ignore it.
 const SUMMARY_HEADER: &str = "X-Rhio-Stored";
-/// A log is *outgrown*, and worth replacing, when it mostly lists messages (records) that its stream no longer has. One
-/// with up to this many records never is.
+/// A log is *outgrown*, and worth replacing, when it mostly lists records that its stream no longer has. One with up to
+/// this many records never is.
 const MIN_OUTGROWN_RECORDS: u64 = 100_000;
 /// A log is outgrown when it lists more than this many records per message in its stream.
 const OUTGROWN_RATIO: u64 = 8;

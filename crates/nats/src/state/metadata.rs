@@ -1,10 +1,5 @@
 //! The records in a node's state stream that have a format of their own instead of JSON. Callers decode what is
 //! returned as bytes.
-//!
-//! A *log* is an author's signed list of what it publishes, and a *catalog* the log of a bucket. A *forwarding grant*
-//! is an author's statement of who may read its data from other nodes, a *receipt* a subscriber's statement of what it
-//! stores, and a *fork* two signed entries that contradict each other. An *incarnation* is one life of a stream, from
-//! its creation to its deletion.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,7 @@
 //! The subjects of the state stream, where a node keeps its durable state. They all begin with `$RHIO.<node>.`, so
 //! nodes can share a stream.
 //!
-//! A *log* is the chain of signed *operations* in which a node, its *author*, lists what it publishes from one stream
-//! or bucket. A bucket's log is a *catalog*, and a *commit* is one message of operations. A *queue* is a work-queue or
-//! interest stream. An *incarnation* is one life of a stream, from its creation to its deletion. `<key>` identifies the
-//! publication, subscription or stream that a record is about.
+//! `<key>` identifies the publication, subscription or stream that a record is about.
 //!
 //! | subject | content |
 //! | --- | --- |

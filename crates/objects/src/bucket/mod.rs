@@ -1,7 +1,6 @@
 //! Properties and conventions of a local bucket that publications and subscriptions both depend on.
 //!
-//! An object's *origin* is the metadata in which rhio records the content hash and the author (the publishing node) of
-//! each object that it replicates. It distinguishes replicas from objects that local applications wrote.
+//! An object's origin metadata distinguishes the copies that rhio has written from the objects of local applications.
 
 pub mod probe;
 pub(crate) mod side_files;

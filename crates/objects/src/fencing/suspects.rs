@@ -99,7 +99,7 @@ impl Fence {
         self.update(|rechecks| rechecks.apply(operations, |key| self.key_id(key)));
     }
 
-    /// Whether some suspects wait for a *lookup*, which finds their entries in the stored catalog.
+    /// Whether some suspects wait for their entries to be looked up in the stored catalog.
     pub fn has_unscheduled(&self) -> bool {
         *self.has_unscheduled.borrow()
     }

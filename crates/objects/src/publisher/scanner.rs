@@ -5,8 +5,8 @@
 //! which gets a listing of its own. Of the requests, `Read` hashes an object, `Find` confirms a delete, `Glance`
 //! follows a notification, and `Witness` checks a known object to prove that the bucket is available.
 //!
-//! A bucket may be a local folder. If a drive in it was unmounted or swapped, `publication.folder` *holds* the deletes
-//! below that drive, so that they are not replicated. On S3 it allows every delete.
+//! A bucket may be a local folder. If a drive in it was unmounted or swapped, `publication.folder` holds back the
+//! deletes below that drive, so that they are not replicated. On S3 it allows every delete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -135,7 +135,7 @@ impl Scanner {
     }
 
     /// Schedules a `Glance` at keys that may have changed, or a listing if too many keys are waiting. It skips rhio's
-    /// probe objects and backups, and running *imports*: files, uploads or blobs that rhio itself is writing to the bucket.
+    /// probe objects and backups, and running imports.
     pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
         for key in keys.into_iter().filter(|key| !is_probe(key)) {
             let is_published = self.publication.filter.admits(key.as_str());

@@ -1,7 +1,6 @@
 //! Audits a subscription's destination bucket: checks that the objects which its [`TransferPlan`] counts as stored are
-//! still there and intact. It runs when the publishing node (the *author*) requests it, after a read of a copy has
-//! failed, and at startup if losses are on record. Lost objects are recorded, so that receipts (signed statements of
-//! what this node stores) leave them out. It changes no object.
+//! still there and intact. It runs when the author requests it, after a read of a copy has failed, and at startup if
+//! losses are on record. Lost objects are recorded, so that receipts leave them out. It changes no object.
 
 use std::collections::BTreeSet;
 

@@ -2,9 +2,9 @@
 //! copies that this node stores but no longer owns, has the owners verify theirs, deletes its own, and retries until
 //! none is left.
 //!
-//! The bucket is listed when the subscription starts, so this works after rhio's state is lost. The catalog is the
-//! author's log of the bucket's objects. A probe object detects an owner that uses the same bucket as this node. A
-//! *leaving* member is one that the shard's configuration no longer lists. A key that an operator has *pinned* stays.
+//! The bucket is listed when the subscription starts, so this works after rhio's state is lost. A probe object detects
+//! an owner that uses the same bucket as this node. A *leaving* member is one that the shard's configuration no longer
+//! lists. A key that an operator has pinned stays.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

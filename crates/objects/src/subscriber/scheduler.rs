@@ -451,7 +451,7 @@ fn drop_obsolete_downloads(destination: &Destination, plan: &TransferPlan, is_in
         .retain(|key, hash| is_in_flight(key) || plan.wanted(key).is_some_and(|put| put.hash == *hash));
 }
 
-/// Aborts the multipart uploads of versions that the plan no longer wants. Local uploads and backups (*imports*) stay.
+/// Aborts the multipart uploads of versions that the plan no longer wants. Those of imports and backups stay.
 pub async fn abort_obsolete_uploads(
     destination: &Destination,
     plan: &TransferPlan,

@@ -2,8 +2,8 @@
 //! the catalog, the author's signed log of the bucket's changes. The generic [`Subscriber`] connects and retries.
 //!
 //! An entry is checkpointed only after the bucket has its object whole. After a crash, the entries since the last
-//! checkpoint are applied again and find their objects. Between sessions the catalog is *parked*: it is left in
-//! `queries`, so that the API can still read it and the next attempt need not load it.
+//! checkpoint are applied again and find their objects. Between sessions the catalog is parked in `queries`, so that
+//! the API can still read it and the next attempt need not load it.
 //!
 //! The author's denial of access is persisted. The node serves reads from its stored catalog, so otherwise a restart
 //! would make a revoked bucket readable while the author is offline.
@@ -97,8 +97,8 @@ async fn deleted(cx: &Context, subscription: &BucketSubscription, generation: Op
     }
 }
 
-/// With high availability, records the writes in flight in a *journal* in NATS, for the next leader to recheck.
-/// `opened` is the journal's version at recovery. Ends when another process takes over or the journal fails.
+/// With high availability, records the writes in flight in a journal in NATS, for the next leader to recheck. `opened`
+/// is the journal's version at recovery. Ends when another process takes over or the journal fails.
 async fn fence(destination: &Destination, opened: Option<JournalVersion>) -> SubscribeError {
     let Some((fence, opened)) = destination.fence.as_ref().zip(opened) else { return pending().await };
     fence.run(opened).await.map_or_else(SubscribeError::State, |()| SubscribeError::Reload)

@@ -3,7 +3,7 @@
 //! An object becomes visible whole or not at all, and only verified bytes are sent. Its origin metadata, with the hash
 //! and the author, distinguishes a replica from an application's object, also after a crash. An identical object that
 //! is there already is adopted: it counts as a replica without a transfer. `before` is what this node last stored under
-//! the key. An *outboard* is an object's BLAKE3 hash tree, with which ranges are verified.
+//! the key.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::{AtomicBool, Ordering};

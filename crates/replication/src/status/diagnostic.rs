@@ -3,9 +3,8 @@
 //! Errors of the lower crates are mapped to codes here, by exhaustive matches and never by their text. The router's own
 //! errors are mapped beside their types.
 //!
-//! Errors in the replication of a *collection* have remedies of their own. That is a document store whose members
-//! exchange signed changes (deltas) through streams that rhio manages itself, so the usual advice to edit a stream or
-//! subscription would be wrong.
+//! Errors in the replication of a collection have remedies of their own. Its members exchange deltas through streams
+//! that rhio manages itself, so the usual advice to edit a stream or subscription would be wrong.
 
 mod codes;
 mod nats;

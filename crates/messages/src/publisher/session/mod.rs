@@ -1,9 +1,8 @@
 //! The event loop that signs a source stream into a log, from one recovery to the next error.
 //!
-//! It batches the messages that a NATS consumer (the [`Follower`]) delivers, signs each batch as one *operation*, and
-//! appends that to rhio's state stream. Only then may subscribers get it, from the `live` log. If the source is a
-//! *queue* (work-queue or interest retention), the *ledger* holds each message's ack until a subscriber has stored it.
-//! A message is *stranded* if subscribers have passed it and none is known to have stored it.
+//! It batches the messages that a NATS consumer (the [`Follower`]) delivers, signs each batch as one operation, and
+//! appends that to the state stream. Only then may subscribers get it, from the live log. If the source is a queue, the
+//! [`AckLedger`](rhio_core::messages::queue::AckLedger) holds each message's ack until a subscriber has stored it.
 //!
 //! [`Ingest`](rhio_core::messages::publisher::ingest::Ingest) decides whether to sign, skip or reject each delivery. A
 //! message with rhio's headers (`stamped`) is not signed: it was replicated here, or an application copied those

@@ -1,9 +1,8 @@
 //! Starts the session that signs a publication's source stream, at startup and after each error.
 //!
 //! It identifies the stream, recovers what a restore or failback has changed, finds the end of the signed log, and
-//! starts a NATS consumer (the [`Follower`]) after it. A *queue* is a stream with work-queue or interest retention. A
-//! *failback* copies this node's messages back from a subscriber. Those *returned* messages are signed in *closed*
-//! (final) logs, which precede the live one.
+//! starts a NATS consumer (the [`Follower`]) after it. The messages that a failback has returned are signed in closed
+//! logs, which precede the live one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,7 @@
-//! The periodic work of the session that signs a source stream: polls the stream's bounds, reports messages that left it
-//! unsigned, and prunes the signed log's entries (*operations*).
+//! The periodic work of the session that signs a source stream: polls the stream's bounds, reports messages that left
+//! it unsigned, and prunes the log.
 //!
-//! For a *queue* (work-queue or interest retention) it also maintains rhio's consumer, and checks the *stranded* messages:
-//! those that subscribers have passed, and that none is known to have stored.
+//! For a queue it also maintains rhio's consumer, and checks the stranded messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -143,8 +142,8 @@ impl Session {
     }
 }
 
-/// Drops the operations whose messages have left the stream, and replaces an *outgrown* log, which lists many times
-/// more messages than the stream holds. `drained` says how far a queue's messages have been acknowledged.
+/// Drops the operations whose messages have left the stream, and replaces a log that lists many times more messages
+/// than the stream holds. `drained` says how far a queue's messages have been acknowledged.
 async fn prune(
     state: &StateStore,
     live: &LiveLog,

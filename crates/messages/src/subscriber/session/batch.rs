@@ -1,7 +1,7 @@
-//! Handles one batch that a peer has sent: a signed log entry (an *operation*) with its messages (*records*).
+//! Handles one batch that a peer has sent: an operation with its records.
 //!
-//! The *applier* verifies the batch. The records that must not be written are then filtered out, and the rest go to the
-//! writer. The *tracker* notes what is stored, for the signed receipts that the log's author gets.
+//! The applier verifies the batch. The records that must not be written are then filtered out, and the rest go to the
+//! writer. The tracker notes what is stored, for receipts.
 
 use rhio_core::id::SourceSeq;
 use rhio_core::log::operation::Operation;
@@ -77,8 +77,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Advances the accepted position, and stores the *peaks* on the way: the positions after which the source's clock
-    /// went back.
+    /// Advances the accepted position, and stores each position on the way after which the source's clock went back.
     async fn store_peaks(&mut self, operation: &Operation) -> Result<(), ApplyError> {
         let previous = std::mem::replace(&mut self.accepted, operation.through());
         let found = find_peaks(previous, operation.records().iter().map(|entry| entry.position));

@@ -1,8 +1,7 @@
 //! Checkpoints replication, and then updates the counters, metrics and receipts (signed statements of what is stored).
 //!
-//! Once the destination stream has acknowledged all messages of a signed log entry (an *operation*), the entry is appended
-//! to rhio's state stream in a *commit*. Only then does the sending peer (*provider*) get an ack of its *head*,
-//! its number and hash.
+//! Once the destination stream has acknowledged all records of an operation, the operation is committed to the state
+//! stream. Only then does the provider get an ack of the new head.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};

@@ -1,7 +1,8 @@
 //! The first step in replicating a signed log: connects to the destination stream, and fences earlier writers.
 //!
-//! Each writing connection (a [`Sink`]) holds a named *claim* in NATS, which ends when the connection closes. A new session
-//! waits until no earlier connection has a claim on the log's messages. Only then does the stream show what is stored.
+//! Each writing connection (a [`Sink`]) holds a named [claim](rhio_nats::sink) in NATS, which ends when the connection
+//! closes. A new session waits until no earlier connection has a claim on the log's messages. Only then does the stream
+//! show what is stored.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Handles the frames of the *provider*, the peer that sends a signed log: its author, or a *replica* that forwards it.
+//! Handles the frames that a log's provider sends.
 //!
-//! Most frames are batches: a log entry (an *operation*) with its messages (*records*). The *applier* verifies each. The
-//! writer may collect small ones in a *group*, which is written as soon as no further frame has arrived.
+//! Most frames are batches, each an operation with its records, which the applier verifies. The writer may collect
+//! small ones in a group, which is written as soon as no further frame has arrived.
 
 use futures_util::FutureExt;
 use rhio_core::messages::subscriber::applier::Violation;

@@ -1,7 +1,7 @@
 //! Opens and runs the session that replicates one of an author's signed logs into a destination stream.
 //!
-//! [`fence`] waits until no earlier connection can write, [`recover`] finds the checkpoint and what the destination already
-//! has, and [`pull`] requests the rest from the *provider*: the author, or a node that forwards its log.
+//! [`fence`] waits until no earlier connection can write, [`recover`] finds the checkpoint and what the destination
+//! already has, and [`pull`] requests the rest from the provider.
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,7 @@
 //! Keeps overlapping subscriptions from one author into one stream in order.
 //!
-//! Where two subscriptions match a message, only one writes it, which is called the *primary*. A batch, which is one entry
-//! (*operation*) of the author's signed log, waits here until every primary has checkpointed that operation. So each
-//! subscription's checkpoint covers its whole filter.
+//! Where two subscriptions match a message, only one writes it, which is called the *primary*. An operation waits here
+//! until every primary has checkpointed it. So each subscription's checkpoint covers its whole filter.
 
 use std::time::Duration;
 

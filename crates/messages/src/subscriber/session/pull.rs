@@ -1,7 +1,7 @@
-//! The last step before a signed log is replicated: opens a *pull*, the request for its entries after the checkpoint.
+//! The last step before a signed log is replicated: opens a pull for its operations after the checkpoint.
 //!
-//! It goes to the *provider*: the log's author, or a *replica* that forwards it. A pull from a replica waits until that
-//! lists more than the checkpoint. The *applier*, which will verify the batches, builds the request.
+//! A pull from a replica waits until that lists more than the checkpoint. The applier, which will verify the batches,
+//! builds the request.
 
 use std::convert::Infallible;
 use std::sync::Arc;

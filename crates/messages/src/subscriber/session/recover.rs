@@ -1,8 +1,7 @@
 //! The second step in replicating a signed log, after earlier writers are fenced: finds what the destination already has.
 //!
-//! That is the checkpoint, and *watermarks* ([`Floor`]): source positions up to which messages are not written, because
-//! something else has delivered them. From these it builds the *applier*, which verifies the batches that the *provider*
-//! (the log's author, or a *replica* that forwards it) sends.
+//! That is the checkpoint, and the watermarks ([`Floor`]) up to which something else has delivered the messages, so
+//! that they are not written. From these it builds the applier, which verifies the provider's batches.
 
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::messages::identity::source::precedes;

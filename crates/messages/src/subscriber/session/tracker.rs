@@ -1,8 +1,7 @@
-//! Tracks which source messages a replication session stores, for *receipts*: the signed statements that the author gets.
+//! Tracks which source messages a replication session stores, for receipts.
 //!
-//! Each signed log entry (an *operation*) lists a batch of messages (*records*), and yields a [`CoverageDelta`] that is
-//! reported once it is checkpointed. A record below a *watermark* is not written, because the destination may have it
-//! from elsewhere. Only an *audit*, a scan of the stream, can then show whether it is stored.
+//! Each operation yields a [`CoverageDelta`] that is reported once it is checkpointed. A record below a watermark is
+//! not written, because the destination may have it from elsewhere. Only an audit can then show whether it is stored.
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,7 @@
 //! The periodic checks while a signed log is replicated: reports the lag, polls the destination stream, detects stalls.
 //!
-//! The *provider* is the peer that serves the log's entries (*operations*): its author, or a *replica* that forwards
-//! it. A slow replica is left for another peer. An *advertisement* is a node's gossiped statement of how much of a log
-//! it has. The *applier* verifies operations; it is idle when all are committed, and `durable` is its checkpoint.
+//! A slow replica is left for another provider. Availability advertisements show how much of the log each peer has. The
+//! applier is idle when all operations are committed, and `durable` is its checkpoint.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! Decides which replicated messages (*records*) are written only if they are newer than their subject's last message.
+//! Decides which records are written only if they are newer than their subject's last message.
 //!
-//! That gives last-writer-wins for KV keys and object names that several sites write, which are *contested*. No IO.
+//! That gives last-writer-wins for contested keys. No IO.
 
 use rhio_core::id::PublicKey;
 use rhio_core::messages::headers::is_max_age_marker;

@@ -3,7 +3,7 @@
 //! New metadata is stored without its rollup. The old chunks are purged next, and the old metadata last. So the stream
 //! itself records unfinished work, and a *sweep* completes it: at the start of a session, and with backoff after a
 //! failure. A failure degrades health and never stops replication. Chunks without metadata are an *upload*. They are
-//! purged once a *probe* shows that the publishing node (the *author*) no longer has them.
+//! purged once a probe shows that the author no longer has them.
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::ControlFlow;

@@ -1,7 +1,7 @@
 //! Purges subjects of a destination stream, to replicate deletes in KV buckets and object stores.
 //!
-//! A peer's messages decide what is purged. So every purge, and every read that decides one, is confined to the *scope*:
-//! the subjects that are subscribed from that peer.
+//! A peer's messages decide what is purged. So every purge, and every read that decides one, is confined to the
+//! subjects that are subscribed from that peer.
 
 use std::ops::ControlFlow;
 

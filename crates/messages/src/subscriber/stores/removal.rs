@@ -1,10 +1,9 @@
 //! Finds the removals to replicate: subject rollups, and KV deletes that the source has compacted away.
 //!
-//! Each entry (*operation*) of the author's signed log lists a batch of messages (*records*). A *gap* is a source
-//! sequence that did not arrive, and may have been a delete marker. Only a destination with `allow_rollup_hdrs` takes
-//! part, and only within the subjects that are both published and subscribed. `Nats-Rollup: all` is never forwarded: it
-//! would empty the stream. Of two overlapping subscriptions, the *primary* writes the subjects that both match. Keys
-//! are *contested* if local applications or other authors write them too.
+//! A *gap* is a source sequence that did not arrive, and may have been a delete marker. Only a destination with
+//! `allow_rollup_hdrs` takes part, and only within the subjects that are both published and subscribed.
+//! `Nats-Rollup: all` is never forwarded: it would empty the stream. Of two overlapping subscriptions, only the primary
+//! writes the subjects that both match.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,9 +1,8 @@
 //! Tracks the chunks in a destination object store that no metadata names yet, so that abandoned ones can be purged.
 //!
 //! They belong to an upload in progress, or to one whose metadata never comes: it was aborted, or the object was
-//! overwritten before its metadata was read. Only the publishing node (the *author*) can distinguish them, so a *probe*
-//! requests the last chunk from it again. An *operation* is an entry of the author's signed log, and lists a batch of
-//! messages. A *session* is one attempt to replicate that log.
+//! overwritten before its metadata was read. Only the author can distinguish them, so a *probe* requests the last chunk
+//! from it again.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,11 +1,10 @@
-//! Writes replicated messages (*records*) to KV keys and object names that others may write concurrently. Each is
-//! written only if it is newer than the key's last value.
+//! Writes records to KV keys and object names that others may write concurrently. Each is written only if it is newer
+//! than the key's last value.
 //!
 //! This is a compare-and-set. The write names the message that was read, and the server rejects it if an application
 //! has put another value since. The key is then read again. The same read shows the outcome of a write without a reply,
-//! so none is written twice. A *burst* is a group of records in flight, and a *mark* is the number that matches an ack
-//! to its record. Keys are *contested* if local applications or other authors write them too. A record is already
-//! `There` if an unacknowledged write has stored it, and `Passed` if it must not replace the stored value.
+//! so none is written twice. A `mark` is the reply id that matches an ack to its record. A record is already `There` if
+//! an unacknowledged write has stored it, and `Passed` if it must not replace the stored value.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;

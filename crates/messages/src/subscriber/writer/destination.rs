@@ -1,7 +1,6 @@
 //! The IO of the core's [stream writer](rhio_core::messages::subscriber::writer), on a NATS connection. It decides
-//! nothing. A *burst* is a group of messages (*records*) in flight, and a *mark* matches an ack to its record. An
-//! *intent* is a write-ahead record that assigns the next sequences of an `exclusive` stream to messages. Only rhio may
-//! write to such a stream, and the node's writers take *turns* under a lock.
+//! nothing. A `mark` is the reply id that matches an ack to its record. The node's writers of an `exclusive` stream
+//! take turns under a lock, and store an [intent](rhio_core::messages::subscriber::intent) before each write.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! A session's access to a destination stream that only rhio should write (`exclusive`). Writers take *turns* under a
-//! lock, and first store an *intent*: a write-ahead record that assigns the next sequences to their messages. After a
-//! failed write, the stream's last sequence then shows how many were stored, even if consumers have removed them. An
-//! intent is *open* until its outcome is known. `Evidence` says, for each sequence after the intent's `base`, whether
-//! the intended message or another client's (a *foreign* write) took it.
+//! A session's access to a destination stream that only rhio should write (`exclusive`). Writers take turns under a
+//! lock, and first store an [intent](rhio_core::messages::subscriber::intent), which assigns the next sequences to
+//! their messages. After a failed write, the stream's last sequence then shows how many were stored, even if consumers
+//! have removed them. `Evidence` says, for each sequence after the intent's `base`, whether the intended message or
+//! another client's took it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Skips replicated messages (*records*) that exceed a size limit of the destination, so that they do not block the rest.
+//! Skips records that exceed a size limit of the destination, so that they do not block the rest.
 //!
 //! [`OversizePolicy`](rhio_core::messages::subscriber::write_strategy::OversizePolicy) decides when to stop retrying
-//! one. Sizes include the *stamp*, the headers that rhio adds.
+//! one. Sizes include the headers that rhio adds.
 
 use std::time::Duration;
 

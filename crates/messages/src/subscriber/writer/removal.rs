@@ -1,8 +1,8 @@
-//! Writes a batch (*operation*) of replicated messages (*records*) to a stream in which they can remove earlier messages.
+//! Writes an operation's records to a stream in which they can remove earlier messages.
 //!
-//! Most removals are a rollup header. Three kinds of record need a purge too, and are written one at a time: object metadata
-//! that replaces an object, a rollup at a per-subject limit, and a *recovered* KV delete marker. The source has compacted
-//! such a marker away, which left a *gap* in the batch, and it was reconstructed from its signed digest.
+//! Most removals are a rollup header. Three kinds of record need a purge too, and are written one at a time: object
+//! metadata that replaces an object, a rollup at a per-subject limit, and a *recovered* KV delete marker. The source
+//! has compacted such a marker away, which left a gap in the batch, and it was reconstructed from its signed digest.
 
 use std::collections::{BTreeSet, HashSet};
 use std::slice;

@@ -1,5 +1,5 @@
-//! A lock between NATS connections, called a *claim*. Holding it means being the only member of a queue group on its
-//! subject, so it lasts until the server has read its owner's connection to the end. A *flood* of filler on that
+//! The [claim](crate::sink), a lock between NATS connections. Holding it means being the only member of a queue group
+//! on its subject, so it lasts until the server has read its owner's connection to the end. A flood of filler on that
 //! subject makes the server close an owner that no longer reads.
 
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Predicts whether a destination stream that rejects messages when it is full (`discard: new`) has capacity for a
-//! write. A *record* is a replicated message's subject, headers and payload, a [`Stamp`] the headers that rhio adds to
-//! it, and a *burst* several records in flight together.
+//! write.
 
 use rhio_core::messages::headers::{Condition, Stamp};
 use rhio_core::messages::subscriber::applier::Outgoing;

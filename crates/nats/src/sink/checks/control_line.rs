@@ -1,5 +1,4 @@
-//! Keeps replicated messages (records) with long subjects within the server's `max_control_line`. A [`Stamp`] is the
-//! headers that rhio adds to a record, and its *reply id* the number by which its ack is matched.
+//! Keeps records with long subjects within the server's `max_control_line`.
 //!
 //! A publish's control line holds its subject, its reply subject and two sizes. A server closes a connection whose line is
 //! too long, and does not announce the limit, so lengths are probed on a pooled connection. Where the usual reply subject

@@ -3,8 +3,8 @@
 //!
 //! A leaf node connection carries a record to every stream that captures its subject; such a second stream is an
 //! [`Overlap`]. Before the first write, the guard traces the subjects. Afterwards, and where message tracing is
-//! unavailable, it watches for *foreign* acks, those of other streams. A stream with the source's name is a *suspect*
-//! until a [`SourceCheck`] shows that it is another stream.
+//! unavailable, it watches for acks of other streams. A stream with the source's name is a *suspect* until a
+//! [`SourceCheck`] shows that it is another stream.
 
 use std::time::Duration;
 

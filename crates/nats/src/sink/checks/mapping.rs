@@ -1,7 +1,6 @@
 //! Detects an account's subject mappings, which rewrite a subject before the destination stream receives the message.
 //!
-//! No API reports them, so the first replicated message (record) of each writing connection is read back, and its
-//! subject is compared. Its *reply id* is the number by which its ack is matched.
+//! No API reports them, so the first record of each writing connection is read back, and its subject is compared.
 
 use rhio_core::id::LocalSeq;
 

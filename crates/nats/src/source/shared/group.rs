@@ -1,10 +1,8 @@
-//! The task that reads one stream through one consumer for many *publications*, the subject filters that this node
-//! offers to peers.
+//! The task that reads one stream through one consumer for many publications.
 //!
-//! A publication *offers* its own reader, and becomes a *member* if it is close enough to the others. The group
-//! collects messages for a short *round*, and then *releases* them into the members' mailboxes. A member that delays
-//! the others, or is delayed by them, is *evicted*: it gets its own reader again. A *handover* is any such change of
-//! consumers.
+//! A publication offers its own reader, and becomes a member if it is close enough to the others. The group collects
+//! messages for a short *round*, and then releases them into the members' mailboxes. A member that delays the others,
+//! or is delayed by them, is evicted, and gets its own reader again. A *handover* is any such change of consumers.
 //!
 //! An interrupted consumer is the sign of a restarted or restored stream. So a handover opens the new consumer first,
 //! and takes effect only if the one that it replaces still exists afterwards.

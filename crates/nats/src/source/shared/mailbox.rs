@@ -1,6 +1,6 @@
-//! The queue from a *group*, the task that reads a stream for several publications (subject filters offered to peers),
-//! to one of those publications. The group collects messages for a short *round* and then adds them. It stops reading
-//! while all mailboxes together hold too many bytes. A publication that leaves gets its own reader as the last item.
+//! The queue from a group, which reads a stream for several publications, to one of them. The group adds the messages
+//! of each round at its end. It stops reading while all mailboxes together hold too many bytes. A publication that
+//! leaves gets its own reader as the last item.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

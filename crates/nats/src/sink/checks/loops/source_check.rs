@@ -1,5 +1,5 @@
-//! Runs when the replicated messages (records) that rhio writes also reach a second stream with the name of their
-//! source stream. It decides whether that *suspect* is the source itself, so that writing would loop.
+//! Runs when the records that rhio writes also reach a second stream with the name of their source stream. It decides
+//! whether that suspect is the source itself, so that writing would loop.
 //!
 //! The suspect is the source if it has the source's `Created` time, or a message with the sequence and timestamp that
 //! one of the records had at the source.
