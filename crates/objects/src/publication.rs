@@ -286,12 +286,13 @@ impl BucketPublication {
         self.view.subscribe()
     }
 
-    /// Describes a put entry for content validation, in which nodes vote on whether an object's content is valid. The
-    /// last argument of `Candidate::of` is the local bucket and key, which at the author are the published ones.
+    /// Describes a put entry for content validation, in which nodes vote on whether an object's content is valid.
     pub fn candidate(&self, me: PublicKey, entry: &CatalogEntry) -> Option<Candidate> {
         let CatalogEntry::Put(put) = entry else { return None };
         let bucket = self.bucket.name();
-        Some(Candidate::of(me, bucket, put, Some((bucket.to_owned(), put.key.to_string()))))
+        // At the author, the local bucket and key are the published ones.
+        let local = (bucket.to_owned(), put.key.to_string());
+        Some(Candidate::of(me, bucket, put, Some(local)))
     }
 
     pub fn has_log(&self, log: LogId) -> bool {

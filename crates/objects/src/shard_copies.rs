@@ -95,8 +95,13 @@ impl ShardCopies {
     pub fn verify(&self, expected: &ExpectedContent) -> Verification {
         let mut state = self.state.lock();
         match state.results.get(expected).copied() {
-            Some(None) => Verification::Done(state.results.remove(expected).flatten()),
-            Some(matches) => Verification::Done(matches),
+            Some(matches) => {
+                let has_failed = matches.is_none();
+                if has_failed {
+                    state.results.remove(expected);
+                }
+                Verification::Done(matches)
+            }
             None if state.reading.len() >= MAX_READS || state.reading.contains(expected) => Verification::Busy,
             None => {
                 state.reading.push(expected.clone());

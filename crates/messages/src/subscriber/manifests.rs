@@ -69,8 +69,10 @@ impl<'a> ManifestReader<'a> {
         let next = self.head.map_or(OpSeq(0), |head| head.seq.next());
         let (writer, mut reader) = match self.page.take().filter(|(_, reader)| reader.received() < PAGE_BYTES) {
             Some(page) => page,
-            // The last argument would be an operation to acknowledge.
-            None => client::pull::<ApplyError>(self.connection, self.pull(next), None).await?,
+            None => {
+                let ack = None;
+                client::pull::<ApplyError>(self.connection, self.pull(next), ack).await?
+            }
         };
         let Some(batch) = next_batch(&mut reader, self.connection, grace).await? else { return Ok(None) };
         let operation = Operation::verify(batch.operation).map_err(Violation::from)?;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use noq_proto::RttEstimator;
 use noq_proto::congestion::{Bbr3Config, Controller, ControllerFactory, ControllerMetrics, CubicConfig};
 
-use super::estimator::{Estimator, INITIAL_WINDOW};
+use super::estimator::{Estimator, INITIAL_WINDOW, WallClock};
 use super::keep_alive::PingHold;
 use super::send_state::{LOW_RTT, MAX_BURST, SendState};
 
@@ -37,7 +37,8 @@ impl ControllerFactory for PathControllerFactory {
     fn build(self: Arc<Self>, now: Instant, current_mtu: u16) -> Box<dyn Controller> {
         static PATHS: AtomicU64 = AtomicU64::new(1);
         let path = PATHS.fetch_add(1, Ordering::Relaxed);
-        let estimator = Estimator::new(current_mtu, (now, UNIX_EPOCH.elapsed().unwrap_or_default()));
+        let clock = WallClock { at: now, since_epoch: UNIX_EPOCH.elapsed().unwrap_or_default() };
+        let estimator = Estimator::new(current_mtu, clock);
         let library = self.forced.map(|controller| build_library_controller(controller, now, current_mtu));
         let is_forced = library.is_some();
         let send_state = Arc::clone(&self.send_state);

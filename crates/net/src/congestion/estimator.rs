@@ -64,6 +64,13 @@ enum Stage {
     ProbeBandwidth(usize, Instant),
 }
 
+/// An instant, and its time since the Unix epoch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WallClock {
+    pub at: Instant,
+    pub since_epoch: Duration,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Estimator {
     mtu: u64,
@@ -93,12 +100,12 @@ pub(crate) struct Estimator {
     target: f64,
     /// Present while a queue would hold the rate below the target. Its window is the target times the current RTT.
     probe: Option<Probe>,
-    /// An instant, and its time since the Unix epoch. Probes follow this clock, so that connections probe together.
-    clock: (Instant, Duration),
+    /// Probes follow this clock, so that connections probe together.
+    clock: WallClock,
 }
 
 impl Estimator {
-    pub(crate) fn new(mtu: u16, clock: (Instant, Duration)) -> Self {
+    pub(crate) fn new(mtu: u16, clock: WallClock) -> Self {
         Self {
             mtu: mtu.into(),
             delivered: 0,
@@ -139,7 +146,7 @@ impl Estimator {
     }
 
     fn wall_clock(&self, now: Instant) -> Duration {
-        self.clock.1 + now.saturating_duration_since(self.clock.0)
+        self.clock.since_epoch + now.saturating_duration_since(self.clock.at)
     }
 
     pub(crate) fn on_loss(&mut self, bytes: u64) {

@@ -82,12 +82,9 @@ pub(super) async fn classify(cx: &Context, bucket: &str, key: &ObjectKey, object
 pub(super) async fn was_adopted(cx: &Context, bucket: &str, key: &ObjectKey, replica: &Object) -> bool {
     let Some(publication) = cx.registry.publication(bucket) else { return false };
     let logged = publication.read_inventory(|it| it.holds(key).then(|| it.get(key).map(|known| known.hash())));
-    let published = match logged {
-        Some(Some(published)) => published,
-        Some(None) => return false,
-        // Without an inventory, an adoption cannot be ruled out.
-        None => return true,
-    };
+    // Without an inventory, an adoption cannot be ruled out.
+    let Some(logged) = logged else { return true };
+    let Some(published) = logged else { return false };
     // Folder markers, and objects that are written again in place of a server-side copy, get no flag. The catalog has no
     // hash for a key that it lists as unreadable, as it does once an adoption is reported.
     let has_same_content = published.is_none_or(|hash| Some(hash) == origin_hash(replica));

@@ -38,7 +38,7 @@ pub struct Pod {
     /// Whether it was deleted without a grace period.
     pub is_forced: bool,
     /// Why its container does not run.
-    pub trouble: Option<String>,
+    pub error: Option<String>,
 }
 
 impl Pod {
@@ -59,12 +59,12 @@ impl Pod {
             is_ready: status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True"),
             deadline: object.metadata.deletion_timestamp.as_ref().map(|time| time.0),
             is_forced: object.metadata.deletion_grace_period_seconds == Some(0),
-            trouble: trouble(&status),
+            error: pod_error(&status),
         })
     }
 }
 
-fn trouble(status: &PodStatus) -> Option<String> {
+fn pod_error(status: &PodStatus) -> Option<String> {
     let unscheduled = status.conditions.iter().flatten().find(|it| it.type_ == "PodScheduled" && it.status == "False");
     if let Some(condition) = unscheduled {
         return condition.message.clone();

@@ -137,7 +137,8 @@ fn unfinished(applied: &Applied, replicas: &[Replica]) -> Option<Problem> {
     let Applied { revision, rollout, .. } = applied;
     let current = replicas.iter().filter(|replica| is_up(&replica.pod) && rollout.is_current(&replica.pod)).count();
     if current != replicas.len() || i32::try_from(current) != Ok(rollout.replicas) {
-        let cause = trouble(replicas).or_else(|| wait(replicas)).map(|cause| format!("; {cause}")).unwrap_or_default();
+        let cause =
+            first_error(replicas).or_else(|| wait(replicas)).map(|cause| format!("; {cause}")).unwrap_or_default();
         let message = format!("{current} of {} pods are updated and ready{cause}", rollout.replicas);
         return Some(Problem::new("RollingOut", message));
     }
@@ -147,16 +148,16 @@ fn unfinished(applied: &Applied, replicas: &[Replica]) -> Option<Problem> {
 
 /// Why no pod responds with a status, according to Kubernetes.
 pub fn unavailable(operation: ClusterOperation, replicas: &[Replica]) -> Problem {
-    match trouble(replicas) {
+    match first_error(replicas) {
         _ if operation.stopped => Problem::new("Stopped", "spec.clusterOperation.stopped is set"),
-        Some(trouble) => Problem::new("PodNotRunning", trouble),
+        Some(error) => Problem::new("PodNotRunning", error),
         None if replicas.is_empty() => Problem::new("NoPods", "there is no pod; see the StatefulSet's events"),
         None => Problem::new("Unreachable", "no pod answers the operator on port 8080"),
     }
 }
 
-fn trouble(replicas: &[Replica]) -> Option<String> {
-    replicas.iter().find_map(|Replica { pod, .. }| Some(format!("pod {}: {}", pod.name, pod.trouble.as_ref()?)))
+fn first_error(replicas: &[Replica]) -> Option<String> {
+    replicas.iter().find_map(|Replica { pod, .. }| Some(format!("pod {}: {}", pod.name, pod.error.as_ref()?)))
 }
 
 fn wait(replicas: &[Replica]) -> Option<String> {

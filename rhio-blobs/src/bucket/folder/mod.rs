@@ -329,7 +329,7 @@ impl Bucket for FolderBucket {
         let labels = labels.clone();
         let condition = condition.clone();
         self.run_blocking(move |dir| {
-            dir.install(file.path(), &key, &labels, &condition, sidecar::Provenance::Written).map(verified)
+            dir.install(file.path(), &key, &labels, &condition, write::Provenance::Written).map(verified)
         })
         .await
     }
@@ -350,7 +350,7 @@ impl Bucket for FolderBucket {
         // Two steps, so that a copy that is dropped meanwhile is not installed.
         let file = self.run_blocking(move |dir| dir.copy_to_temporary(&from, &version)).await?;
         self.run_blocking(move |dir| {
-            dir.install(file.path(), &key, &labels, &condition, sidecar::Provenance::Written).map(verified)
+            dir.install(file.path(), &key, &labels, &condition, write::Provenance::Written).map(verified)
         })
         .await
     }
@@ -364,7 +364,7 @@ impl Bucket for FolderBucket {
         let labels = labels.clone();
         let condition = Condition::Is(version.clone());
         self.run_blocking(move |dir| {
-            dir.install(file.path(), &key, &labels, &condition, sidecar::Provenance::Adopted).map(verified)
+            dir.install(file.path(), &key, &labels, &condition, write::Provenance::Adopted).map(verified)
         })
         .await
     }

@@ -19,19 +19,11 @@ use serde::{Deserialize, Serialize};
 
 use super::BucketDir;
 use super::read::{ctime, etag, fingerprint, is_absent};
-use super::write::{sync_folder, unique_id};
+use super::write::{Provenance, sync_folder, unique_id};
 use crate::bucket::{BucketError, Labels, Origin};
 
 /// Larger sidecars are ignored. In bytes.
 const MAX_SIDECAR_LEN: u64 = 64 << 10;
-
-/// How a file came to be an object of rhio's. Its sidecar records that.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Provenance {
-    Written,
-    /// rhio did not fetch the object, but took over an application's file with the same content.
-    Adopted,
-}
 
 /// The JSON form of an object's labels.
 #[derive(Debug, Default, Serialize, Deserialize)]

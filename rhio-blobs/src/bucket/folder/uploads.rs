@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use tokio::io::AsyncSeekExt as _;
 
 use super::read::{is_absent, millis};
-use super::sidecar::{Provenance, Sidecar};
-use super::write::{allocate, sync_folder, unique_id, write_content};
+use super::sidecar::Sidecar;
+use super::write::{Provenance, allocate, sync_folder, unique_id, write_content};
 use super::{BucketDir, MAX_PARTS, MAX_PUT};
 use crate::bucket::{BucketError, Condition, Content, Etag, Labels, ListedUpload, Part, Upload};
 

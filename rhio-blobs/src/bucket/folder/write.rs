@@ -15,7 +15,6 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::BucketDir;
 use super::read::{etag, fingerprint, is_absent, millis, parse_mtime};
-use super::sidecar::Provenance;
 use crate::bucket::{BucketError, CheckedBody, Condition, Content, Etag, Labels};
 
 /// A temporary file that has not been modified for this long is abandoned.
@@ -97,6 +96,14 @@ fn set_time(file: &Path, labels: &Labels) -> io::Result<()> {
         Some(time) => File::open(file)?.set_times(FileTimes::new().set_modified(time)),
         None => Ok(()),
     }
+}
+
+/// How a file came to be an object of rhio's. Its sidecar records that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Provenance {
+    Written,
+    /// rhio did not fetch the object, but took over an application's file with the same content.
+    Adopted,
 }
 
 impl BucketDir {

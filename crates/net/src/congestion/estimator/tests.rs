@@ -97,7 +97,7 @@ fn simulate(link: Link, flows: &[(bool, u64)], seconds: std::ops::Range<u64>) ->
     let at = |seconds| epoch + Duration::from_secs(seconds);
     let send_state = |&(is_own, start): &(bool, u64)| {
         let sender = if is_own {
-            Sender::Own(Box::new(Estimator::new(1452, (epoch, Duration::ZERO))))
+            Sender::Own(Box::new(Estimator::new(1452, WallClock { at: epoch, since_epoch: Duration::ZERO })))
         } else {
             Sender::Cubic { window: 10.0, max: 0.0, reduced: None, reno: 0.0, ssthresh: link.ssthresh }
         };
