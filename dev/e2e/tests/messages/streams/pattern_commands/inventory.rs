@@ -396,7 +396,7 @@ async fn deleted_messages_and_keys_do_not_return_with_the_move_back() {
     api(&b.client().await, "STREAM.MSG.DELETE.D", json!({ "seq": 3 })).await;
     api(&b.client().await, "STREAM.PURGE.KV_k", json!({ "filter": "$KV.k.1" })).await;
     expect(&b, "demote --all", 0, "demoted").await;
-    expect_gaps(&a, "promote --all", &[("all:D", "rmm D 3"), ("all:KV_k", "no longer has '$KV.k.1'")]).await;
+    expect_gaps(&a, "promote --all", &[("all:D", "rmm 'D' 3"), ("all:KV_k", "no longer has '$KV.k.1'")]).await;
 
     api(&a.client().await, "STREAM.MSG.DELETE.D", json!({ "seq": 3 })).await;
     api(&a.client().await, "STREAM.PURGE.KV_k", json!({ "filter": "$KV.k.1" })).await;
