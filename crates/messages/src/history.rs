@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::messages::identity::source::precedes;
+use rhio_core::messages::subscriber::dedup::io::Skipped;
 use rhio_core::subject::Filter;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
@@ -14,7 +15,7 @@ use rhio_replication::runtime::clock::now_nanos;
 use rhio_replication::status::diagnostic::Diagnostic;
 use serde::{Deserialize, Serialize};
 
-use super::presumed::{self, Remedy, Skipped};
+use super::presumed::{self, Remedy};
 use super::records::StoredPosition;
 
 /// As many as one subscription can be offered logs.

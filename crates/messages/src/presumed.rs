@@ -3,28 +3,9 @@
 //! The destination holds later messages, and may have removed these. That is usual after a loss of the state stream, so
 //! the notice does not degrade health. It is stored, and lasts until a resync.
 
-use rhio_core::log::record::Position;
 use rhio_core::shell;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use serde::{Deserialize, Serialize};
-
-/// Skipped messages of one publication.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Skipped {
-    /// An upper bound, because a log shows neither a message's subject nor whether the source still has it.
-    pub at_most: u64,
-    /// The last of them.
-    pub through: Position,
-}
-
-impl Skipped {
-    pub fn extend(&mut self, later: Self) {
-        if later.at_most > 0 {
-            self.at_most += later.at_most;
-            self.through = later.through;
-        }
-    }
-}
 
 /// How to get skipped messages. A resync fetches nothing if either stream is a work queue or an interest stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

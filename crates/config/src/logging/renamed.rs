@@ -43,6 +43,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("rhio_router::messages::subscriber::dedup", "rhio_messages::subscriber::recovery::dedup"),
     ("rhio_router::messages::subscriber::identity", "rhio_messages::subscriber::recovery::identity"),
     ("rhio_router::messages::subscriber::original", "rhio_messages::subscriber::recovery::original"),
+    ("rhio_router::messages::subscriber::recovery::dedup::holes", "rhio_messages::subscriber::recovery::dedup::state"),
     ("rhio_router::messages::subscriber::recovery::rejections", "rhio_messages::subscriber::recovery::retry"),
     ("rhio_router::messages::subscriber::rejections", "rhio_messages::subscriber::recovery::retry"),
     ("rhio_router::messages::subscriber::retry", "rhio_messages::subscriber::recovery::retry"),

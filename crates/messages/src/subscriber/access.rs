@@ -8,10 +8,11 @@ use std::pin::pin;
 use std::time::Duration;
 
 use rhio_core::messages::subscriber::applier::Cursor;
+use rhio_core::messages::subscriber::dedup::Recheck;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::error::{ApplyError, Recheck};
+use super::error::ApplyError;
 use super::recovery::retry::RetryState;
 use super::session::{self, Assignment};
 use crate::{Context, Subscription};

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use rhio_core::id::{LocalSeq, OpSeq, PublicKey, SourceSeq};
+use rhio_core::id::{LocalSeq, PublicKey, SourceSeq};
 use rhio_core::messages::subscriber::applier::Violation;
 use rhio_core::messages::subscriber::burst::OutOfOrder;
+use rhio_core::messages::subscriber::dedup::Recheck;
 use rhio_core::messages::subscriber::write_strategy::SessionEnd;
 use rhio_core::messages::subscriber::writer::{ACK_TIMEOUT, DestinationError, ELECTION_TIMEOUT, WriteError};
 use rhio_core::sources::providers::Gap;
@@ -130,17 +131,6 @@ pub enum ApplyError {
     /// The log has to be compared with the destination again.
     #[error("the destination stream may already contain the next messages; checking for duplicates")]
     Recheck(Recheck),
-}
-
-/// How the next attempt compares a log with the destination.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Recheck {
-    /// No other subscription may write to the stream meanwhile.
-    pub exclusive: bool,
-    /// The whole stream is scanned, not only what follows the checkpoint.
-    pub full_scan: bool,
-    /// An operation that the provider is known to have.
-    pub seen: Option<OpSeq>,
 }
 
 impl ApplyError {

@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct ManifestReader<'a> {
     connection: &'a Connection,
-    descriptor: &'a LogDescriptor,
+    descriptor: LogDescriptor,
     filter: &'a Filter,
     floors: Vec<Floor>,
     head: Option<Head>,
@@ -40,15 +40,10 @@ pub struct ManifestReader<'a> {
 
 impl<'a> ManifestReader<'a> {
     /// Starts after the operation `head`.
-    pub fn new(
-        connection: &'a Connection,
-        descriptor: &'a LogDescriptor,
-        filter: &'a Filter,
-        head: Option<Head>,
-    ) -> Self {
+    pub fn new(connection: &'a Connection, descriptor: &LogDescriptor, filter: &'a Filter, head: Option<Head>) -> Self {
         let everything = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
         let floors = vec![Floor { filter: filter.clone(), through: everything }];
-        Self { connection, descriptor, filter, floors, head, page: None }
+        Self { connection, descriptor: descriptor.clone(), filter, floors, head, page: None }
     }
 
     /// Also requests the payloads that these watermarks do not cover.

@@ -126,7 +126,7 @@ pub fn run<'a>(
             is_from_queue: false,
             connection: target.connection,
             destination: target.destination.id,
-            floors: target.start.into_iter().map(floor).chain(subscription.scope.watermarks()).collect(),
+            watermarks: target.start.into_iter().map(floor).chain(subscription.scope.watermarks()).collect(),
             is_resync: true,
         };
         let mut resync = Resync {

@@ -16,6 +16,7 @@ use rhio_core::log::record::Position;
 use rhio_core::log::total::Total;
 use rhio_core::messages::publisher::signer::Tail;
 use rhio_core::messages::subscriber::applier::{Applier, Cursor};
+use rhio_core::messages::subscriber::dedup::DedupGuard;
 use rhio_core::messages::subscriber::write_strategy::SessionEnd;
 use rhio_core::messages::subscriber::writer::ACK_TIMEOUT;
 use rhio_core::sources::providers::Gap;
@@ -35,7 +36,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::error::ApplyError;
-use super::recovery::dedup::DedupGuard;
 use super::recovery::{checkpoint, original};
 use super::writer::StreamWriter;
 use crate::subscriber::recovery::identity::DestinationIdentity;

@@ -5,6 +5,9 @@ pub mod applier;
 #[allow(missing_docs)]
 pub mod backfill;
 pub mod burst;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+pub mod dedup;
 mod found;
 #[cfg(feature = "unstable")]
 pub mod intent;
@@ -15,6 +18,12 @@ mod outgoing;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
 pub mod overlap;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+pub mod peaks;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+pub mod readers;
 pub mod resume;
 #[cfg(feature = "unstable")]
 pub mod start;

@@ -4,6 +4,8 @@
 //! and may drop a message that equals an earlier one. So a record is matched by content with the earliest unused copy that was
 //! stored after it. Where that is in doubt, the record is written.
 
+pub mod deliveries;
+
 use std::collections::HashSet;
 
 use crate::messages::headers;

@@ -1,8 +1,7 @@
 //! Finds where a subscription resumes an author's signed log, and prunes the commits that this can no longer need.
 //!
-//! A *commit* is a record in rhio's state stream of the log entries that the destination has stored; the last one is the
-//! *checkpoint*. If the destination has lost messages, recovery rewinds to an earlier commit. [`resume`] decides, and this
-//! module does its IO. A *scope* is a subscription's filter without those of the overlapping subscriptions (*primaries*).
+//! If the destination has lost messages, recovery rewinds to an earlier commit. [`resume`] decides, and this module does
+//! its IO.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -12,6 +11,8 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::applier::{Cursor, EarlyRecords, FoundRecords, Lost};
+use rhio_core::messages::subscriber::dedup::other_logs::OtherLog;
+use rhio_core::messages::subscriber::dedup::{Scopes, StoredScope};
 use rhio_core::messages::subscriber::overlap::SubscriptionScope;
 use rhio_core::messages::subscriber::resume::{self, Committed, Copies, EarlierSubscription, LocalStream, ResumePoint};
 use rhio_core::subject::Filter;
@@ -24,7 +25,6 @@ use tracing::{info, warn};
 
 use super::early;
 use super::identity::DestinationIdentity;
-use super::other_logs::{OtherLog, Scopes};
 use super::retry::RetryState;
 use crate::records::{self, StoredPosition};
 use crate::subscriber::error::{ApplyError, SETTLE_DELAY};
@@ -42,9 +42,9 @@ pub struct Recovery<'a> {
     pub id: &'a str,
     pub scopes: &'a Scopes,
     /// The checkpoints of the subscriptions from which its subjects may have moved. Empty once it has passed them all.
-    pub predecessors: &'a [OtherLog],
+    pub predecessors: &'a [OtherLog<LogSubject>],
     /// Another node's checkpoint, which is read in place of those under `id` and never changed.
-    pub inherited: Option<&'a OtherLog>,
+    pub inherited: Option<&'a OtherLog<LogSubject>>,
     pub descriptor: &'a LogDescriptor,
     pub sink: &'a Sink,
     pub destination: DestinationIdentity,
@@ -59,14 +59,14 @@ impl<'a> Recovery<'a> {
     }
 
     /// Other nodes' checkpoints in the same author's logs of the same source stream.
-    pub fn inherited_logs(&self) -> impl Iterator<Item = &'a OtherLog> {
+    fn inherited_logs(&self) -> impl Iterator<Item = &'a OtherLog<LogSubject>> {
         self.predecessors.iter().filter(|other| other.descriptor.same_origin(self.descriptor))
     }
 
     /// The same messages' checkpoints under the subscription's previous ids, and under other node keys.
     fn earlier_subscriptions(&self) -> Vec<EarlierSubscription<Self>> {
         let wanted = &self.subscription.filter;
-        let own = self.scopes.earlier.iter().map(|(id, scope)| (scope, Recovery { id, ..*self }));
+        let own = self.scopes.earlier.iter().map(|StoredScope { id, scope }| (scope, Recovery { id, ..*self }));
         let inherited = self.inherited_logs().map(|log| (&log.scope, Recovery { inherited: Some(log), ..*self }));
         let earlier = own.chain(inherited).filter_map(|(SubscriptionScope { filter, primaries }, copies)| {
             // The earlier scope is wider if it wrote subjects that this one does not, and narrower in the reverse case.
@@ -185,12 +185,12 @@ impl LocalStream for Recovery<'_> {
         Ok(self.sink.check_presence(local, &log.incarnation(), through, committed).await? == Presence::Present)
     }
 
-    /// Scans the destination after `after` for this log's messages. Those up to a position in `floors` are skipped.
+    /// Scans the destination after `after` for this log's messages. Those that a watermark covers are skipped.
     async fn find(
         &self,
         log: &LogDescriptor,
         after: LocalSeq,
-        floors: &[Floor],
+        watermarks: &[Floor],
     ) -> Result<(FoundRecords, Option<Position>), ApplyError> {
         let subscription = self.subscription;
         // A subscription whose subjects are all left to overlapping ones writes nothing, so it has nothing to find.
@@ -198,8 +198,8 @@ impl LocalStream for Recovery<'_> {
         let Some(covered) = covered.filter(|_| !subscription.scope.is_covered()) else {
             return Ok((FoundRecords::default(), None));
         };
-        let floors = subscription.local_watermarks(floors);
-        Ok(self.sink.find_records(&subscription.local_filter, &covered, &log.incarnation(), after, &floors).await?)
+        let watermarks = subscription.local_watermarks(watermarks);
+        Ok(self.sink.find_records(&subscription.local_filter, &covered, &log.incarnation(), after, &watermarks).await?)
     }
 
     /// Waits until the servers have stored the writes that they have received.
@@ -244,7 +244,7 @@ impl LocalStream for Recovery<'_> {
     /// Where uncommitted messages lie before the checkpoint, because missing ones were appended after them.
     async fn early_records(&self, log: &LogDescriptor) -> Result<Vec<EarlyRecords>, ApplyError> {
         let mut ranges = Vec::from_iter(Box::pin(early::load(&self.cx.state, log, self.id)).await?);
-        for (id, _) in &self.scopes.earlier {
+        for StoredScope { id, .. } in &self.scopes.earlier {
             ranges.extend(Box::pin(early::load(&self.cx.state, log, id)).await?);
         }
         Ok(ranges)
@@ -272,8 +272,8 @@ impl LocalStream for Recovery<'_> {
 }
 
 /// Takes over from earlier logs of the same messages, which have a lower `epoch`. Waits until the last one's writes in
-/// flight are stored, because they may be sent again, and returns whether there were any. Deletes the local copy
-/// (*replica*) of a log that the author has dropped from `listed`, once a later replica has durably passed it.
+/// flight are stored, because they may be sent again, and returns whether there were any. Deletes the local copy of
+/// a log that the author has dropped from `listed`, once the copy of a later log has durably passed it.
 pub async fn take_over(
     cx: &Context,
     subscription: &Subscription,
@@ -295,7 +295,6 @@ pub async fn take_over(
         if durable.is_some_and(is_passed) {
             if !listed.iter().any(|log| log.descriptor == replica.descriptor) {
                 subscription.replicas.remove(replica.log);
-                // Delete its *peaks* too: the stored positions after which the source's clock went back.
                 let (peaks, _) = cx.state.record::<Vec<StoredPosition>>(&records::peaks(replica.log, id)).await?;
                 cx.state.delete_log(&replica.descriptor, &replica.subject, Some(&peaks)).await?;
             }
@@ -385,7 +384,7 @@ pub async fn prune_if_full(recovery: &Recovery<'_>, last: u64, records: u64) -> 
     }
 }
 
-/// Prunes commits whose messages (*records*) have left the destination, since recovery cannot check them. With a
+/// Prunes commits whose messages have left the destination, since recovery cannot check them. With a
 /// per-subject limit its first sequence may never advance, so durable commits are pruned too once the log lists many
 /// times more records than the stream holds (`is_outgrown`). The newest prunable commit stays, and so does the
 /// checkpoint. `last` is the checkpoint's state sequence, and `records` its record total.

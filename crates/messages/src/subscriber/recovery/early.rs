@@ -1,4 +1,4 @@
-//! Records where a destination stream holds *early* messages: those stored while preceding ones were still missing.
+//! Records where a destination stream has [early messages](EarlyRecords).
 //!
 //! If early messages cannot be deleted, the missing ones are appended after them, and the checkpoint passes both.
 //! Recovery scans only after the checkpoint, so without this record it would write the early ones again.

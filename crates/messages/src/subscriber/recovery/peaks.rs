@@ -1,12 +1,10 @@
-//! Stores and loads *peaks*: the position of the last message before each point where a source's clock went back.
-//!
-//! A *watermark* ([`Floor`]) keeps a new signed log from repeating what an earlier log of the same stream has delivered. It
-//! covers the messages up to both its sequence and its timestamp, so each peak has to be a watermark of its own.
+//! Stores and loads a log's [peaks](rhio_core::messages::identity::peaks).
 
 use rhio_core::id::LogId;
+use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::identity::peaks;
-use rhio_core::messages::subscriber::resume::Copies;
+use rhio_core::messages::identity::peaks::merge;
+use rhio_core::messages::subscriber::peaks::{self, StoredPeaks};
 use rhio_core::wire::Floor;
 use rhio_nats::state::{StateError, StateStore};
 
@@ -18,24 +16,19 @@ use crate::subscriber::error::ApplyError;
 pub async fn store(state: &StateStore, log: LogId, subscription: &str, new: Vec<Position>) -> Result<(), StateError> {
     let (record, stored) = state.record::<Vec<StoredPosition>>(&records::peaks(log, subscription)).await?;
     let mut stored: Vec<Position> = stored.into_iter().flatten().map(Position::from).collect();
-    peaks::merge(&mut stored, new);
+    merge(&mut stored, new);
     state.write_record(record, &stored.into_iter().map(StoredPosition::from).collect::<Vec<_>>()).await
 }
 
-/// The watermarks from the peaks of the author's other logs of this stream, each limited to that log's checkpoint.
-pub async fn floors(recovery: &Recovery<'_>) -> Result<Vec<Floor>, ApplyError> {
-    let mut floors = Vec::new();
-    for other in recovery.subscription.replicas.all() {
-        let is_related = other.descriptor != *recovery.descriptor && other.descriptor.same_origin(recovery.descriptor);
-        let Some(filter) = other.descriptor.filter().filter(|_| is_related) else { continue };
-        if let (_, Some(stored)) =
-            recovery.cx.state.record::<Vec<StoredPosition>>(&records::peaks(other.log, recovery.id)).await?
-            && let Some(last) = recovery.last(&other.descriptor).await?
-        {
-            let stored: Vec<Position> = stored.into_iter().map(Position::from).collect();
-            let watermarks = peaks::watermarks(&stored, last.cursor.through);
-            floors.extend(watermarks.map(|through| Floor { filter: filter.clone(), through }));
-        }
+/// The watermarks from the peaks of the subscription's other logs.
+pub async fn watermarks(recovery: &Recovery<'_>) -> Result<Vec<Floor>, ApplyError> {
+    let known: Vec<_> = recovery.subscription.replicas.all().iter().map(|copy| copy.descriptor.clone()).collect();
+    peaks::watermarks(recovery, &known, recovery.descriptor).await
+}
+
+impl StoredPeaks for Recovery<'_> {
+    async fn peaks(&self, log: &LogDescriptor) -> Result<Option<Vec<Position>>, ApplyError> {
+        let (_, stored) = self.cx.state.record::<Vec<StoredPosition>>(&records::peaks(log.id(), self.id)).await?;
+        Ok(stored.map(|stored| stored.into_iter().map(Position::from).collect()))
     }
-    Ok(floors)
 }

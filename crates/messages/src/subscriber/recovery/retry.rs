@@ -1,6 +1,5 @@
 //! The state that a failed replication session passes to the next one: why the destination stream rejected writes, the
-//! reduced write limits, and the messages that were acknowledged but not checkpointed. A session replicates one of an
-//! author's signed logs, from the author or from a *replica*, a node that forwards it.
+//! reduced write limits, and the messages that were acknowledged but not checkpointed.
 //!
 //! All of it is in memory, except for [`Rejections`]: where a work queue or interest stream has rejected a write, for
 //! example because it was full. Recovery presumes that the messages (jobs) before the first one that it finds in the

@@ -7,6 +7,7 @@ use rhio_core::id::SourceSeq;
 use rhio_core::log::operation::Operation;
 use rhio_core::messages::identity::peaks::find as find_peaks;
 use rhio_core::messages::subscriber::applier::Write;
+use rhio_core::messages::subscriber::dedup::GuardState;
 use rhio_core::messages::subscriber::writer::CheckpointLen;
 use rhio_core::wire::{Batch, Slot};
 use rhio_replication::status::Count;
@@ -14,7 +15,7 @@ use tokio::time::Instant;
 
 use super::{PendingBatch, Session};
 use crate::subscriber::error::ApplyError;
-use crate::subscriber::recovery::{early, peaks};
+use crate::subscriber::recovery::{dedup, early, peaks};
 use crate::subscriber::skipped;
 use crate::subscriber::stores::keys::KeyPolicy;
 
@@ -44,7 +45,7 @@ impl Session<'_> {
         let present = count(&batch);
         let checkpoint_len = CheckpointLen::of(&batch);
         if let Some(guard) = &self.guard
-            && !guard.check(self.cx, self.subscription, &batch)?
+            && guard.check(&dedup::rivals(self.cx, self.subscription), &batch)? == GuardState::Done
         {
             self.guard = None;
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::messages::subscriber::overlap::SubscriptionScope;
+use rhio_core::messages::subscriber::dedup::{Scopes, StoredScope};
 use rhio_core::wire::CloseCode;
 use rhio_nats::fault::ServerFault;
 use rhio_nats::sink::{Sink, SinkError};
@@ -20,8 +20,8 @@ use tokio::time::Instant;
 use super::Opening;
 use crate::subscriber::error::ApplyError;
 use crate::subscriber::recovery::checkpoint;
+use crate::subscriber::recovery::dedup::load_scopes;
 use crate::subscriber::recovery::identity::DestinationIdentity;
-use crate::subscriber::recovery::other_logs::Scopes;
 use crate::subscriber::recovery::retry::RetryState;
 use crate::subscriber::writer::exclusive::Exclusive;
 use crate::{Context, Subscription};
@@ -86,7 +86,7 @@ pub async fn claim(cx: &Context, sink: &mut Sink, replica: &LogSubject) -> Resul
 pub(super) async fn fence(opening: Opening<'_>, mut sink: Sink) -> Result<Fenced, ApplyError> {
     let Opening { cx, subscription, assignment, descriptor, halt, .. } = opening;
     let destination = assignment.destination.id;
-    let scopes = Scopes::load(cx, subscription, destination).await?;
+    let scopes = load_scopes(cx, subscription, destination).await?;
     let mut logs = assignment.logs.clone();
     let is_interrupted = tokio::select! {
         waited = outlive_writers(opening, &scopes.earlier, &mut sink) => waited?,
@@ -101,15 +101,11 @@ pub(super) async fn fence(opening: Opening<'_>, mut sink: Sink) -> Result<Fenced
 
 /// Waits for the connections that write this log, under this id or a previous one, or the log before it. Returns
 /// whether there was one.
-async fn outlive_writers(
-    opening: Opening<'_>,
-    earlier: &[(String, SubscriptionScope)],
-    sink: &mut Sink,
-) -> Result<bool, ApplyError> {
+async fn outlive_writers(opening: Opening<'_>, earlier: &[StoredScope], sink: &mut Sink) -> Result<bool, ApplyError> {
     let Opening { cx, subscription, assignment, descriptor, id, .. } = opening;
     let subject = |id: &str| cx.state.copy_subject(subscription.author, descriptor.id(), id);
     let mut has_waited = claim(cx, sink, &subject(id)).await?;
-    for (id, _) in earlier {
+    for StoredScope { id, .. } in earlier {
         has_waited |= sink.wait_for_release(subject(id).as_str()).await?;
     }
     let listed = assignment.logs.borrow().clone();

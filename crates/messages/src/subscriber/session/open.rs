@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use rhio_core::messages::subscriber::applier::{Cursor, Violation};
+use rhio_core::messages::subscriber::dedup::Recheck;
 use rhio_core::peers::grant::RetainedRange;
 use rhio_replication::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT};
 use tokio::time::Instant;
@@ -17,7 +18,7 @@ use super::primaries::Primaries;
 use super::pull::{Pulling, pull};
 use super::recover::{Recovered, Resumption, recover};
 use super::{Assignment, Opening, Session};
-use crate::subscriber::error::{ApplyError, Recheck};
+use crate::subscriber::error::ApplyError;
 use crate::subscriber::recovery::original;
 use crate::subscriber::recovery::retry::RetryState;
 use crate::subscriber::writer::{Purpose, StreamWriter};
@@ -93,7 +94,7 @@ pub async fn run(
             is_from_queue: state.consumed,
             connection: &provider.connection,
             destination: destination.id,
-            floors: unwanted,
+            watermarks: unwanted,
             is_resync: false,
         },
         accepted: checkpoint.through,

@@ -6,6 +6,7 @@
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::messages::identity::source::precedes;
 use rhio_core::messages::subscriber::applier::{Applier, Cursor, LossBounds};
+use rhio_core::messages::subscriber::dedup::{self, DedupGuard, Recheck, StoredScope, Target, other_logs};
 use rhio_core::messages::subscriber::resume::ResumePoint;
 use rhio_core::peers::grant::{Admission, Offer, RetainedRange};
 use rhio_core::subject::Filter;
@@ -18,11 +19,11 @@ use super::tracker::ReceiptTracker;
 use super::{Assignment, Opening};
 use crate::context::Context;
 use crate::records;
-use crate::subscriber::error::{ApplyError, Recheck};
+use crate::subscriber::error::ApplyError;
 use crate::subscriber::recovery::checkpoint::{self, Recovery};
-use crate::subscriber::recovery::dedup::{self, DedupGuard};
+use crate::subscriber::recovery::dedup::DedupIo;
+use crate::subscriber::recovery::peaks;
 use crate::subscriber::recovery::retry::RetryState;
-use crate::subscriber::recovery::{other_logs, peaks};
 use crate::subscriber::writer::count_writers;
 
 pub(super) enum Recovered {
@@ -64,11 +65,14 @@ pub(super) async fn recover(
     let log = descriptor.id();
     let destination = assignment.destination;
     let has_intents = exclusive.as_ref().is_some_and(|exclusive| !exclusive.stored.is_empty());
+    let Assignment { provider, logs, .. } = assignment;
+    let io = DedupIo { cx, subscription, id, descriptor, sink, destination, provider, logs };
+    let target = io.target(scopes, assignment.start);
     let predecessors = match retry.has_passed_predecessors {
         true => Vec::new(),
-        false => Box::pin(other_logs::predecessors(cx, subscription, scopes, descriptor, sink)).await?,
+        false => Box::pin(other_logs::predecessors(&target)).await?,
     };
-    for (id, _) in scopes.earlier.iter().rev() {
+    for StoredScope { id, .. } in scopes.earlier.iter().rev() {
         subscription.history.inherit(&cx.state, records::history(subscription.author, id)).await?;
     }
     let recovery = Recovery {
@@ -87,7 +91,8 @@ pub(super) async fn recover(
     if let Some(end) = checkpoint::completed(&recovery, state).await? {
         return Ok(Recovered::Complete(end));
     }
-    let (point, transformed, guard) = find_stored(opening, &recovery, &filter, *is_interrupted, recheck).await?;
+    let (point, transformed, guard) =
+        find_stored(opening, &recovery, &target, &filter, *is_interrupted, recheck).await?;
     let ResumePoint { cursor: checkpoint, state_seq, found, mut floors, .. } = point;
     // Recovery has now rewound to before any committed message of this log that a restore had replaced.
     retry.overwritten.take_if(|(of, _)| *of == log);
@@ -109,7 +114,7 @@ pub(super) async fn recover(
     let skipped = assignment.start.map(|through| Floor { filter: subscription.filter.clone(), through });
     let unwanted: Vec<Floor> = skipped.into_iter().chain(subscription.scope.watermarks()).collect();
     floors.splice(..0, unwanted.iter().cloned());
-    let guard = guard.map(|guard| guard.with_floors(&floors));
+    let guard = guard.map(|guard| guard.with_watermarks(&floors));
 
     cx.state.put_descriptor(descriptor).await?;
     failpoint::hit("descriptor-stored");
@@ -138,12 +143,13 @@ pub(super) async fn recover(
 async fn find_stored(
     opening: Opening<'_>,
     recovery: &Recovery<'_>,
+    target: &Target<'_, DedupIo<'_>>,
     filter: &Filter,
     is_interrupted: bool,
     recheck: Recheck,
 ) -> Result<(ResumePoint, TransformedRecords, Option<DedupGuard>), ApplyError> {
     let Recovery { cx, subscription, descriptor, sink, retry, .. } = *recovery;
-    let Assignment { provider, logs, earlier_logs_end, start, .. } = opening.assignment;
+    let Assignment { earlier_logs_end, .. } = opening.assignment;
     // Related logs and previous filters.
     let mut point = checkpoint::load(recovery, is_interrupted).await?;
     let transformed = match count_writers(cx, subscription) {
@@ -156,7 +162,7 @@ async fn find_stored(
     let acknowledged = retry.acknowledged(descriptor.id(), sink);
     point.floors.extend(acknowledged.map(|kept| Floor { filter: filter.clone(), through: kept.through }));
     // Related logs, before the source's clock went back.
-    point.floors.extend(peaks::floors(recovery).await?);
+    point.floors.extend(peaks::watermarks(recovery).await?);
     // No session notices a power cut between two logs. The messages that it took from the earlier one must come first.
     if point.cursor.through.time < *earlier_logs_end
         && point.floors.iter().all(|floor| floor.through.time < *earlier_logs_end)
@@ -164,7 +170,7 @@ async fn find_stored(
         return Err(ApplyError::DestinationChanged);
     }
     // Other origins: a backup or mirror, the author's earlier key, or a failback.
-    let comparing = Box::pin(dedup::compare(recovery, &mut point, *start, provider, logs, recheck));
+    let comparing = Box::pin(dedup::compare(target, recovery.predecessors, &mut point, recheck));
     let guard = opening.halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Halted)??;
     Ok((point, transformed, guard))
 }

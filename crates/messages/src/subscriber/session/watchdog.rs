@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use rhio_core::id::{LogId, OpSeq, PublicKey};
 use rhio_core::log::total::Total;
+use rhio_core::messages::subscriber::dedup::DedupGuard;
 use rhio_core::messages::subscriber::writer::ELECTION_TIMEOUT;
 use rhio_core::wire::LogState;
 use rhio_nats::client::Client;
@@ -24,7 +25,6 @@ use super::{Session, advertised_total, replica_may_lag};
 use crate::context::Context;
 use crate::journal::Journal;
 use crate::subscriber::error::{ApplyError, STALL_TIMEOUT};
-use crate::subscriber::recovery::dedup::DedupGuard;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 const STREAM_POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,20 +1,19 @@
-//! Tells whether another log's checkpoint is in the same source stream as a signed log, although the two authors know
+//! Decides whether another log's checkpoint is in the same source stream as the compared log, although the two authors know
 //! that stream under different ids. It compares manifests only, so an unrelated author costs no scan of the destination.
 
-use rhio_core::id::LocalSeq;
-use rhio_core::log::manifest::ManifestEntry;
-use rhio_core::messages::identity::source::precedes;
-use rhio_core::messages::subscriber::applier::Cursor;
-use rhio_core::wire::LogState;
-use rhio_net::connection::Connection;
-use tokio::sync::watch;
+use super::continuation::BACKLOG_GRACE;
+use super::io::{Io, Payloads};
+use super::listing::state_of;
+use super::other_logs::{OtherLog, is_pruned, listed_record};
+use super::target::Target;
+use crate::id::LocalSeq;
+use crate::log::manifest::ManifestEntry;
+use crate::log::record::Position;
+use crate::messages::identity::source::precedes;
+use crate::messages::subscriber::applier::Cursor;
+use crate::messages::subscriber::readers::{OperationReader, ReadOperation};
 
-use super::BACKLOG_GRACE;
-use crate::subscriber::error::ApplyError;
-use crate::subscriber::manifests::ManifestReader;
-use crate::subscriber::recovery::checkpoint::Recovery;
-use crate::subscriber::recovery::other_logs::OtherLog;
-
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// The other log lists the [last](Evidence::last) record.
     Same,
@@ -45,40 +44,44 @@ impl Evidence {
         Self { is_resumed: checkpoint > LocalSeq(0), ..Self::default() }
     }
 
-    /// Adds the compared log's next record.
-    pub fn add(&mut self, record: &ManifestEntry, log: &OtherLog) {
+    /// Adds the compared log's next record. The other log's checkpoint is at `through`.
+    pub fn add(&mut self, record: &ManifestEntry, through: Position) {
         let position = record.position;
         self.oldest.get_or_insert(position.time);
-        if precedes(position, log.through) {
+        if precedes(position, through) {
             self.last = Some(*record);
         }
-        let by_time = position.time.cmp(&log.through.time);
-        self.is_contradicted |= by_time.is_ne() && by_time != position.seq.cmp(&log.through.seq);
-        self.has_crossed |= position.seq > log.through.seq;
+        let by_time = position.time.cmp(&through.time);
+        self.is_contradicted |= by_time.is_ne() && by_time != position.seq.cmp(&through.seq);
+        self.has_crossed |= position.seq > through.seq;
     }
 
-    pub async fn verdict(&self, recovery: &Recovery<'_>, log: &OtherLog) -> Result<Verdict, ApplyError> {
+    pub async fn verdict<I: Io>(
+        &self,
+        target: &Target<'_, I>,
+        log: &OtherLog<I::Subject>,
+    ) -> Result<Verdict, I::Error> {
         let Some(last) = self.last else { return Ok(Verdict::Different) };
-        Ok(match log.record(&recovery.cx.state, last.position.seq).await? {
+        let listed = listed_record(target.io, log, last.position.seq).await?;
+        Ok(match listed {
             Some(listed) if listed == last => Verdict::Same,
-            None if self.is_probable(recovery, log, last).await? => Verdict::Probable,
+            None if self.is_probable(target, log, last).await? => Verdict::Probable,
             Some(_) | None => Verdict::Different,
         })
     }
 
-    async fn is_probable(
+    async fn is_probable<I: Io>(
         &self,
-        recovery: &Recovery<'_>,
-        log: &OtherLog,
+        target: &Target<'_, I>,
+        log: &OtherLog<I::Subject>,
         last: ManifestEntry,
-    ) -> Result<bool, ApplyError> {
-        let descriptor = recovery.descriptor;
-        let Some((theirs, ours)) = log.descriptor.source().zip(descriptor.source()) else { return Ok(false) };
+    ) -> Result<bool, I::Error> {
+        let Some((theirs, ours)) = log.descriptor.source().zip(target.log.source()) else { return Ok(false) };
         // This stream is a restored copy with messages from the other's lifetime.
         let is_copy = self.oldest.is_some_and(|oldest| (theirs.created..ours.created).contains(&oldest));
         // The compared log would list the other's last records, unless the source has lost them.
         let is_wider = ours.filter.covers(&theirs.filter);
-        if log.has_source_id_of(descriptor) || is_copy && !is_wider {
+        if log.has_source_id_of(target.log) || is_copy && !is_wider {
             return Ok(true);
         }
         // A log that ends before the checkpoint is also what an unrelated stream with fewer messages looks like. That counts only
@@ -86,45 +89,40 @@ impl Evidence {
         let fits = !self.is_contradicted && (self.has_crossed || !is_wider && !self.is_resumed);
         // If neither filter covers the other, the commits may lack the record because of its subject.
         let is_partial = !is_wider && !theirs.filter.covers(&ours.filter);
-        Ok((is_copy || fits) && (is_partial || log.is_pruned(&recovery.cx.state, last.position.seq).await?))
+        Ok((is_copy || fits) && (is_partial || is_pruned(target.io, log, last.position.seq).await?))
     }
 }
 
-struct Candidate<'a> {
-    log: &'a OtherLog,
+struct Candidate<'a, S> {
+    log: &'a OtherLog<S>,
     evidence: Evidence,
     is_confirmed: bool,
 }
 
-/// Those of `others` that list a record which the log has after `cursor`, or probably did before they were pruned. `logs`
-/// are those that the peer announces.
-pub(super) async fn confirm<'a>(
-    recovery: &Recovery<'_>,
-    others: Vec<&'a OtherLog>,
+/// Those of `others` that list a record which the log has after `cursor`, or probably did before they were pruned.
+pub(super) async fn confirm<'a, I: Io>(
+    target: &Target<'_, I>,
+    others: Vec<&'a OtherLog<I::Subject>>,
     cursor: &Cursor,
-    connection: &Connection,
-    logs: &watch::Receiver<Vec<LogState>>,
-) -> Result<Vec<&'a OtherLog>, ApplyError> {
-    let descriptor = recovery.descriptor;
+) -> Result<Vec<&'a OtherLog<I::Subject>>, I::Error> {
     let mut candidates: Vec<_> = others
         .into_iter()
         .map(|log| Candidate { log, evidence: Evidence::new(cursor.local), is_confirmed: false })
         .collect();
-    let mut manifests = ManifestReader::new(connection, descriptor, &recovery.subscription.filter, cursor.head);
+    let mut manifests = target.io.read_log(target.log, cursor.head, Payloads::None);
     let mut next = cursor.next();
     let mut through = cursor.through;
     while candidates.iter().any(|candidate| !candidate.is_confirmed && precedes(through, candidate.log.through)) {
-        let state = logs.borrow().iter().find(|state| state.descriptor == *descriptor).cloned();
-        let grace = match state {
+        let grace = match target.io.with_logs(|logs| state_of(logs, target.log)) {
             Some(state) if state.head.is_some_and(|head| head.seq >= next) => None,
             Some(state) if !state.closed && state.pending.is_some_and(|pending| pending > 0) => Some(BACKLOG_GRACE),
             _ => break,
         };
-        let Some(operation) = manifests.next(grace).await? else { break };
+        let Some(ReadOperation { operation, .. }) = manifests.next(grace).await? else { break };
         for Candidate { log, evidence, is_confirmed } in &mut candidates {
             for record in operation.records() {
                 *is_confirmed |= precedes(record.position, log.through) && log.anchors.contains(record);
-                evidence.add(record, log);
+                evidence.add(record, log.through);
             }
         }
         next = operation.seq().next();
@@ -133,7 +131,7 @@ pub(super) async fn confirm<'a>(
     drop(manifests);
     let mut confirmed = Vec::new();
     for Candidate { log, evidence, is_confirmed } in candidates {
-        if is_confirmed || !matches!(evidence.verdict(recovery, log).await?, Verdict::Different) {
+        if is_confirmed || evidence.verdict(target, log).await? != Verdict::Different {
             confirmed.push(log);
         }
     }

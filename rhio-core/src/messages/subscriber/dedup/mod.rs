@@ -1,0 +1,24 @@
+//! Finds the part of a log that the destination already has from another origin: a backup or mirror of the source, the
+//! same author under an earlier key, or a failback. See `docs/design/stream-identity.md`.
+//!
+//! Before a log is replicated, [`compare`] reads its manifests, and looks for their records among the destination's messages
+//! and in [other logs](other_logs)' checkpoints. A match is a *twin*. The result is a set of watermarks, and a [`DedupGuard`]
+//! for the operations that follow. The daemon and the simulation supply the [`io`].
+
+mod comparison;
+mod continuation;
+mod error;
+mod guard;
+mod holes;
+pub mod io;
+pub mod listing;
+pub mod other_logs;
+mod same_source;
+mod target;
+mod twins;
+mod undecided;
+
+pub use comparison::compare;
+pub use error::{DedupError, Recheck};
+pub use guard::{DedupGuard, GuardState};
+pub use target::{Scopes, StoredScope, Target};

@@ -1,0 +1,34 @@
+//! Derives a log's watermarks from the [peaks](crate::messages::identity::peaks) of the stream's other logs.
+
+use super::resume::Copies;
+use crate::log::descriptor::LogDescriptor;
+use crate::log::record::Position;
+use crate::messages::identity::peaks;
+use crate::wire::Floor;
+
+/// The peaks that a subscription has stored beside its checkpoints.
+pub trait StoredPeaks: Copies {
+    /// `None` if the source's clock never went back in this log.
+    fn peaks(&self, log: &LogDescriptor) -> impl Future<Output = Result<Option<Vec<Position>>, Self::Error>>;
+}
+
+/// The watermarks from the peaks of those `known` logs that have the same source stream as `log`. Each is limited to its
+/// log's checkpoint.
+pub async fn watermarks<C: StoredPeaks>(
+    copies: &C,
+    known: &[LogDescriptor],
+    log: &LogDescriptor,
+) -> Result<Vec<Floor>, C::Error> {
+    let mut watermarks = Vec::new();
+    for other in known {
+        let is_related = other != log && other.same_origin(log);
+        let Some(filter) = other.filter().filter(|_| is_related) else { continue };
+        if let Some(stored) = copies.peaks(other).await?
+            && let Some(last) = copies.last(other).await?
+        {
+            let positions = peaks::watermarks(&stored, last.cursor.through);
+            watermarks.extend(positions.map(|through| Floor { filter: filter.clone(), through }));
+        }
+    }
+    Ok(watermarks)
+}
