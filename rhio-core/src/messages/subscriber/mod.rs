@@ -34,3 +34,7 @@ pub mod write_strategy;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
 pub mod writer;
+
+#[cfg(test)]
+#[cfg(feature = "unstable")]
+mod tests;

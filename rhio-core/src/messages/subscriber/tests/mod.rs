@@ -1,0 +1,9 @@
+//! The rules that decide which messages are never written, against an in-memory site.
+
+mod guard;
+mod holes;
+mod listing;
+mod original;
+mod peaks;
+mod site;
+mod twins;

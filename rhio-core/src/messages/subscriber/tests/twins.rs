@@ -1,0 +1,79 @@
+use super::site::{Log, Site, at, descriptor};
+use crate::id::LocalSeq;
+use crate::messages::subscriber::applier::Cursor;
+use crate::messages::subscriber::dedup::io::Rival;
+
+#[test]
+fn an_empty_destination_gives_no_watermark() {
+    assert_eq!(Site::new(Log::new(1, 1..=6)).watermarks(), Ok(vec![]));
+}
+
+#[test]
+fn a_backup_covers_the_log_up_to_its_last_message() {
+    let mut site = Site::new(Log::new(1, 1..=6));
+    site.restore(3..=4);
+    assert_eq!(site.watermarks(), Ok(vec![4]));
+    assert_eq!(site.uncompared_until.get(), Some(at(4).time), "the watermark itself is not stored");
+}
+
+#[test]
+fn a_message_with_the_same_position_and_other_content_is_no_twin() {
+    let mut site = Site::new(Log::new(1, 1..=6));
+    site.restore(1..=3);
+    site.messages[2].payload = "other".into();
+    assert_eq!(site.watermarks(), Ok(vec![2]));
+}
+
+#[test]
+fn an_earlier_key_covers_what_it_has_written_after_its_checkpoint() {
+    let earlier = Log::new(2, 1..=2);
+    let mut site = Site::new(Log::new(1, 1..=6));
+    site.replicate(&earlier.state.descriptor, 1..=4);
+    site.checkpoints.push((earlier, LocalSeq(2)));
+    assert_eq!(site.watermarks(), Ok(vec![4]));
+}
+
+#[test]
+fn a_checkpoint_covers_consumed_messages_but_not_lost_ones() {
+    let mut site = Site::new(Log::new(1, 1..=6));
+    site.checkpoints.push((Log::new(2, 1..=4), LocalSeq(4)));
+    site.last = LocalSeq(4);
+    assert_eq!(site.watermarks(), Ok(vec![4]));
+    site.last = LocalSeq(3);
+    assert_eq!(site.watermarks(), Ok(vec![]));
+}
+
+#[test]
+fn a_rival_covers_only_an_unbroken_prefix() {
+    let rival = descriptor(2, 1, 2);
+    let mut site = Site::new(Log::new(1, 1..=6));
+    site.replicate(&rival, [1, 2, 6]);
+    assert_eq!(site.watermarks(), Ok(vec![6]), "an author that is no longer subscribed");
+    site.rivals.push(Rival { author: rival.author, logs: vec![rival] });
+    assert_eq!(site.watermarks(), Ok(vec![2]));
+}
+
+/// The subscription has committed message 1 after the last message of a backup.
+fn resumed_after_a_backup() -> Site {
+    let mut site = Site::new(Log::new(1, 1..=6));
+    site.restore(2..=4);
+    let head = Some(site.log.operations[0].operation.head());
+    site.cursor = Cursor { head, through: at(1), local: LocalSeq(4), ..Cursor::default() };
+    site
+}
+
+#[test]
+fn only_an_unfinished_comparison_scans_before_the_checkpoint() {
+    let site = resumed_after_a_backup();
+    assert_eq!(site.watermarks(), Ok(vec![]));
+    site.uncompared_until.set(Some(at(4).time));
+    assert_eq!(site.watermarks(), Ok(vec![4]));
+}
+
+#[test]
+fn nothing_is_scanned_once_the_checkpoint_has_passed_the_start_of_the_log() {
+    let mut site = resumed_after_a_backup();
+    site.cursor.through.time = site.log.state.descriptor.epoch * 1_000_000;
+    assert!(site.compare().unwrap().guard.is_none());
+    assert_eq!(site.scans.get(), 0);
+}
