@@ -135,4 +135,12 @@ pub enum Broken {
     SkipLeaderGate,
     /// A stream counts as truncated without a majority's confirmation.
     SkipQuorum,
+    /// The subscriber does not look for twins.
+    SkipComparison,
+    /// The subscriber does not check whether its comparison covers a batch.
+    SkipGuard,
+    /// An earlier key's checkpoint counts although the destination has lost its messages.
+    TrustOtherCheckpoint,
+    /// The subscriber does not store where the source's clock went back.
+    SkipPeaks,
 }

@@ -114,7 +114,9 @@ fn check_order(world: &World, reader: NodeId, stored: &[usize], findings: &mut F
 fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, findings: &mut Findings) {
     let history = &world.history;
     let (from, to) = (name(author), name(reader));
-    let replicas = world.sites[reader].data.received().into_iter().filter(|m| is_replica(m)).map(id_of);
+    // A backup has all subjects.
+    let is_subscribed = |m: &&Message| is_replica(m) && (!m.is_from_backup || filter.matches(m.subject.as_bytes()));
+    let replicas = world.sites[reader].data.received().into_iter().filter(is_subscribed).map(id_of);
     let here: Vec<_> = replicas.filter(|id| history.published[*id].site == author).collect();
     for id in here.iter().filter(|id| !filter.matches(&history.published[**id].subject)) {
         let detail = format!("{to} holds message {id} of {from}, which it did not ask for");

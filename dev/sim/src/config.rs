@@ -252,6 +252,17 @@ impl Destination {
     }
 }
 
+/// What happens to the first node's messages apart from faults. Durations are from the start of the run.
+#[derive(Clone, Copy, Debug)]
+pub enum Discontinuity {
+    /// The subscribers restore a backup of the source, and only then subscribe.
+    Backup { after: u64 },
+    /// The author gets a new key, and signs its stream again.
+    KeyChange { after: u64 },
+    /// The source's clock goes back, with this mean time between two steps.
+    ClockSteps { mean: u64 },
+}
+
 /// A run.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -281,6 +292,8 @@ pub struct Config {
     pub destination: Destination,
     /// The leader changes, if the streams are replicated.
     pub cluster: Option<Cluster>,
+    /// Subscribers look for twins and peaks only in runs that have one.
+    pub discontinuity: Option<Discontinuity>,
     /// The rule that is broken.
     pub broken: Option<Broken>,
 }
@@ -316,6 +329,7 @@ impl Config {
             queue: None,
             destination: Destination::SHARED,
             cluster: None,
+            discontinuity: None,
             broken: None,
         }
     }
@@ -326,6 +340,47 @@ impl Config {
         // Where power cuts strike too, the world helps the author to identify its stream: see `node::identity::source_id`.
         drawn.faults.mean_restore = rng.between(5, 60) * SECOND / 10;
         drawn
+    }
+
+    /// Draws a run in which only the first node publishes.
+    fn draw_one_way(rng: &mut Rng) -> Self {
+        let mut drawn = Self::draw(rng);
+        drawn.nodes[0].subscriptions.clear();
+        drawn.nodes[1].publishes = None;
+        drawn
+    }
+
+    /// Draws a run whose subscribers look for twins and peaks. `docs/design/simulation.md` says under "Known failures" why
+    /// these runs leave some faults out.
+    fn draw_comparing(rng: &mut Rng) -> Self {
+        let mut drawn = Self::draw_one_way(rng);
+        drawn.faults.mean_recreate = 0;
+        drawn
+    }
+
+    /// Draws a run whose destinations start from a backup of the source.
+    pub fn draw_backups(rng: &mut Rng) -> Self {
+        let drawn = Self::draw_comparing(rng);
+        Self { discontinuity: Some(Discontinuity::Backup { after: rng.below(drawn.active) }), ..drawn }
+    }
+
+    /// Draws a run in which the author gets a new key.
+    pub fn draw_key_changes(rng: &mut Rng) -> Self {
+        let drawn = Self::draw_comparing(rng);
+        let faults = Faults { lost_request: 0, hole: 0, ..drawn.faults };
+        Self { discontinuity: Some(Discontinuity::KeyChange { after: rng.below(drawn.active) }), faults, ..drawn }
+    }
+
+    /// Draws a run in which the source's clock goes back.
+    pub fn draw_clock_steps(rng: &mut Rng) -> Self {
+        let mut drawn = Self::draw_comparing(rng);
+        // The third node has a narrower filter.
+        drawn.nodes.truncate(2);
+        let faults = Faults { lost_request: 0, hole: 0, mean_remove: 0, ..drawn.faults };
+        let mean = rng.between(1, 8) * SECOND;
+        // An author signs its whole stream again when it has too many closed logs.
+        let max_closed = if rng.chance(500) { 1 } else { drawn.max_closed };
+        Self { discontinuity: Some(Discontinuity::ClockSteps { mean }), faults, max_closed, ..drawn }
     }
 
     /// Draws a run about a work queue, with one subscriber, two that split its subjects, or a wide one and a narrower replica.
@@ -385,10 +440,8 @@ impl Config {
 
     /// Draws a run about fast ingest, `exclusive`, `deduplicate`, `strict_order` and destination queues.
     pub fn draw_write_modes(rng: &mut Rng) -> Self {
-        let mut drawn = Self::draw(rng);
         // A queue cannot be published and consumed by workers at once, so messages flow in one direction.
-        drawn.nodes[0].subscriptions.clear();
-        drawn.nodes[1].publishes = None;
+        let mut drawn = Self::draw_one_way(rng);
         // These runs are short and write in few bursts, so single writes fail more often.
         drawn.faults.lost_request *= 3;
         drawn.faults.lost_answer *= 3;
@@ -490,6 +543,7 @@ impl Config {
             queue: None,
             destination: Destination::SHARED,
             cluster: None,
+            discontinuity: None,
             broken: None,
         }
     }

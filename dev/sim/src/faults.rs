@@ -43,11 +43,12 @@ impl World {
                 [(cluster.mean_election, Self::strike_election), (cluster.mean_partition, Self::strike_partition)];
             kinds.into_iter().filter(|(mean, _)| *mean > 0).for_each(|(mean, strike)| self.strike_later(mean, strike));
         }
+        self.begin_discontinuity();
         let active = self.config.active;
         self.after(active, Self::heal);
     }
 
-    fn strike_later(&mut self, mean: u64, strike: Strike) {
+    pub(crate) fn strike_later(&mut self, mean: u64, strike: Strike) {
         let delay = self.rng.below(2 * mean);
         self.after(delay, move |w| {
             if w.faulty {
@@ -105,7 +106,7 @@ impl World {
         let mut payload = BytesMut::new();
         payload.put_u64(id as u64);
         payload.put_bytes(b'.', self.rng.below(20) as usize);
-        let now = self.stamp();
+        let now = self.stamp() - self.sites[site].clock_lag;
         let stream = &mut self.sites[site].data;
         if let Ok(message) = stream.append(now, subject, vec![], payload.freeze(), None) {
             let created = stream.life;
@@ -203,7 +204,7 @@ impl World {
             procs.into_iter().for_each(|proc| self.kill(proc));
             self.start_later(site);
         }
-        self.restart(site, data as usize, state as usize);
+        self.restart(site, if self.sites[site].syncs_data { 0 } else { data as usize }, state as usize);
     }
 
     fn restart(&mut self, site: NodeId, data: usize, state: usize) {

@@ -14,7 +14,7 @@
 //! | [`bucket`] | buckets, the apps that change them, and what must hold of them |
 //! | [`network`] | connections and streams between nodes, with real frames as bytes |
 //! | [`node`] | the daemon's driver logic, as thin as it can be, around rhio-core |
-//! | [`config`], [`faults`] | what a run is made of, and what goes wrong in it |
+//! | [`config`], [`faults`], [`discontinuity`] | what a run is made of, and what goes wrong in it |
 //! | [`broken`] | rules that a run breaks on purpose, to test the checker |
 //! | [`invariant`], [`excuse`], [`checker`] | the invariants, their exceptions, and their check at the end of a run |
 //! | [`run`] | a seed, from beginning to verdict |
@@ -29,6 +29,7 @@ pub mod broken;
 pub mod bucket;
 pub mod checker;
 pub mod config;
+pub mod discontinuity;
 pub mod excuse;
 pub mod exec;
 pub mod faults;

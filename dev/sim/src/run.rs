@@ -43,11 +43,17 @@ pub enum Scenario {
     WriteModes,
     /// The same on replicated streams, with leader changes and stale leaders.
     Clusters,
+    /// Destinations that start from a backup of the source.
+    Backups,
+    /// An author that gets a new key.
+    KeyChanges,
+    /// A source whose clock goes back.
+    ClockSteps,
 }
 
 impl Scenario {
     /// Every scenario.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 12] = [
         Self::Messages,
         Self::Buckets,
         Self::Replicas,
@@ -57,6 +63,9 @@ impl Scenario {
         Self::Destinations,
         Self::WriteModes,
         Self::Clusters,
+        Self::Backups,
+        Self::KeyChanges,
+        Self::ClockSteps,
     ];
 
     /// The scenario's name on the command line.
@@ -71,6 +80,9 @@ impl Scenario {
             Self::Destinations => "destinations",
             Self::WriteModes => "write-modes",
             Self::Clusters => "clusters",
+            Self::Backups => "backups",
+            Self::KeyChanges => "key-changes",
+            Self::ClockSteps => "clock-steps",
         }
     }
 
@@ -85,6 +97,9 @@ impl Scenario {
             Self::Destinations => Config::draw_destinations(rng),
             Self::WriteModes => Config::draw_write_modes(rng),
             Self::Clusters => Config::draw_clusters(rng),
+            Self::Backups => Config::draw_backups(rng),
+            Self::KeyChanges => Config::draw_key_changes(rng),
+            Self::ClockSteps => Config::draw_clock_steps(rng),
         }
     }
 

@@ -40,6 +40,8 @@ pub struct World {
     pub config: Config,
     /// Whether faults still strike.
     pub faulty: bool,
+    /// The subscribers have yet to restore their backups.
+    pub awaits_backup: bool,
     /// Readers that may not read at present, and since when.
     pub revoked: BTreeMap<NodeId, u64>,
     /// Readers whose state stream lost a copy that others wanted.
@@ -76,6 +78,8 @@ impl World {
             up: true,
             identity: 1000 * (id as u64 + 1),
             unnoticed: 0,
+            clock_lag: 0,
+            syncs_data: false,
             data: Stream::new(EPOCH + id as u64),
             consumer: Consumer::default(),
             state: Stream::new(EPOCH),
@@ -94,6 +98,7 @@ impl World {
             queue: BTreeMap::new(),
             rng,
             faulty: true,
+            awaits_backup: false,
             forgetful: BTreeSet::new(),
             revoked: BTreeMap::new(),
             sites: (0..count).map(site).collect(),
@@ -160,6 +165,11 @@ impl World {
     /// A node's key.
     pub fn key(&self, node: NodeId) -> SigningKey {
         self.keys[node].clone()
+    }
+
+    /// Gives a node a key that no node had at the start.
+    pub fn replace_key(&mut self, node: NodeId) {
+        self.keys[node] = SigningKey::from_bytes(&[u8::MAX - node as u8; 32]);
     }
 
     /// The node with this name.

@@ -90,9 +90,9 @@ pub fn id_in(payload: &[u8]) -> usize {
     payload.first_chunk::<8>().map_or(usize::MAX, |bytes| u64::from_be_bytes(*bytes) as usize)
 }
 
-/// Whether the message came through rhio.
+/// Whether the message is a copy of another site's: it came through rhio, or with a backup.
 pub fn is_replica(message: &Message) -> bool {
-    message.header(headers::PUBLIC_KEY).is_some()
+    message.header(headers::PUBLIC_KEY).is_some() || message.is_from_backup
 }
 
 impl History {

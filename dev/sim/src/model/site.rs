@@ -25,6 +25,10 @@ pub struct Site {
     pub identity: u64,
     /// Until when a process may act on what was true before its server lost something.
     pub unnoticed: u64,
+    /// How far the timestamps of applications' messages are behind the world's clock.
+    pub clock_lag: u64,
+    /// A power cut takes nothing from the users' stream.
+    pub syncs_data: bool,
     /// The users' stream.
     pub data: Stream,
     /// The publisher's consumer, if that stream is a work queue.

@@ -4,8 +4,7 @@
 //! acknowledgement is no fsync: [`Stream::forget`] undoes the last appends and deletes, as a power cut does, and their
 //! sequences are assigned again.
 //!
-//! Not modelled: limits by size or age (faults delete and expire messages instead), the end of the duplicate window, and
-//! clocks that step back.
+//! Not modelled: limits by size or age (faults delete and expire messages instead), and the end of the duplicate window.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +52,8 @@ pub struct Message {
     pub headers: Rc<[(String, String)]>,
     /// Its payload.
     pub payload: Bytes,
+    /// It came with a backup of another site's stream. Only the checker knows this.
+    pub is_from_backup: bool,
     /// Its decoded payload, shared by all clones.
     pub decoded: Rc<Decoded>,
 }
@@ -142,6 +143,12 @@ impl Stream {
         }
     }
 
+    /// A backup of it, as another site restores it. No power cut undoes that.
+    pub fn backup(&self, created: u64) -> Self {
+        let copy = |message: &Message| (message.seq, Message { is_from_backup: true, ..message.clone() });
+        Self { messages: self.from(0).map(copy).collect(), last: self.last, peak: self.last, ..Self::new(created) }
+    }
+
     /// Its info, as sent by `leader`.
     pub fn info(&self, leader: Option<Leadership>) -> Info {
         Info { created: self.created, first: self.first(), last: self.last, leader }
@@ -207,7 +214,15 @@ impl Stream {
         }
         self.peak = self.peak.max(self.last);
         let (subject, headers) = (subject.into(), headers.into());
-        let message = Message { seq: self.last, time: now, subject, headers, payload, decoded: Rc::default() };
+        let message = Message {
+            seq: self.last,
+            time: now,
+            subject,
+            headers,
+            payload,
+            is_from_backup: false,
+            decoded: Rc::default(),
+        };
         self.messages.insert(self.last, message.clone());
         self.ids.extend(message.header(MESSAGE_ID).map(|id| (id.to_owned(), message.seq)));
         self.changes.push(Change::Appended(self.last));

@@ -74,6 +74,7 @@ fn open(nats: &Nats, shared: &Rc<RefCell<Shared>>, start: &Writable) {
     }
     let current = OwnLog { descriptor: start.descriptor.clone(), tail: start.tail, closed: false };
     shared.logs.insert(start.descriptor.id(), current);
+    shared.after = start.after;
     shared.nats = Some(nats.clone());
 }
 

@@ -86,7 +86,7 @@ async fn watch(cx: &Cx, conn: &Connection, wire: &Wire, shared: &Rc<RefCell<Shar
                 head: log.tail.head,
                 through: log.tail.through,
                 total: log.tail.total,
-                pending: None,
+                pending: pending(cx, &shared.borrow(), log),
                 consumed: cx.with(|w| w.config.queue.is_some()),
                 settled: None,
             };
@@ -101,6 +101,19 @@ async fn watch(cx: &Cx, conn: &Connection, wire: &Wire, shared: &Rc<RefCell<Shar
     if !may_read(cx, conn.peer) {
         wire.finish();
     }
+}
+
+/// How many messages the author has yet to sign. Only comparisons use it, so other runs are spared the updates.
+fn pending(cx: &Cx, shared: &Shared, log: &OwnLog) -> Option<u64> {
+    cx.with(|w| w.config.discontinuity)?;
+    if log.closed {
+        return Some(0);
+    }
+    let next = log.tail.through.seq.max(shared.after.seq).next();
+    let filter = &source(&log.descriptor).filter;
+    Some(
+        cx.with(|w| w.sites[cx.node].data.from(next.0).filter(|m| filter.matches(m.subject.as_bytes())).count() as u64),
+    )
 }
 
 fn may_read(cx: &Cx, reader: NodeId) -> bool {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rhio_core::id::{LogId, OpHash};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Head;
+use rhio_core::log::record::Position;
 use rhio_core::log::session::Mismatch;
 use rhio_core::messages::publisher::ingest::losses::LossHistory;
 use rhio_core::messages::publisher::ingest::recovery::RecoveryCause;
@@ -56,6 +57,8 @@ pub struct Shared {
     /// NATS, while the logs are in order and may be read.
     pub nats: Option<Nats>,
     pub logs: BTreeMap<LogId, OwnLog>,
+    /// The source position after which the open log began, or was continued.
+    pub after: Position,
     pub ring: VecDeque<Rc<SignedBatch>>,
     /// Readers' connections, the latest last.
     pub conns: Vec<Connection>,

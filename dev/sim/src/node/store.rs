@@ -9,6 +9,9 @@
 //! | `log.<author>.<log>` | the log's descriptor |
 //! | `intents.<created>` | the uncommitted writes to an exclusive stream |
 //! | `rejected.<incarnation>.<created>` | where a destination queue last rejected a write |
+//! | `subscribed.<created>` | nothing; its time is when the subscription first ran |
+//! | `uncompared.<incarnation>.<created>` | the timestamp up to which a comparison is unfinished |
+//! | `peaks.<log>.<created>` | the positions after which the source's clock went back |
 //! | `drained` | the sequence and time below which a queue's messages were acknowledged |
 //! | `grant.<author>` | forwarding grants; the newest counts |
 //! | `server.<log>` | which run of the NATS server the author of the log knew when it last made sure of its end, and where |
@@ -128,8 +131,16 @@ pub fn catalogs_of(messages: &[Message], author: PublicKey) -> Vec<LogDescriptor
 }
 
 fn all_of(messages: &[Message], author: PublicKey) -> Vec<LogDescriptor> {
-    let prefix = format!("log.{author}.");
-    let described = messages.iter().filter(|message| message.subject.starts_with(&prefix));
+    described_under(messages, &format!("log.{author}."))
+}
+
+/// The descriptors of every author's logs in the state stream, oldest epoch first.
+pub fn all_descriptors(messages: &[Message]) -> Vec<LogDescriptor> {
+    described_under(messages, "log.")
+}
+
+fn described_under(messages: &[Message], prefix: &str) -> Vec<LogDescriptor> {
+    let described = messages.iter().filter(|message| message.subject.starts_with(prefix));
     let read = |message: &Message| LogDescriptor::read(&mut Decoder::new(message.payload.clone()));
     let mut logs: Vec<_> = described.map(|message| read(message).expect("a descriptor of ours")).collect();
     logs.sort_by_key(|log| log.epoch);

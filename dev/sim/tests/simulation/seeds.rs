@@ -133,6 +133,21 @@ fn leader_changes_keep_the_guarantees_whatever_goes_wrong() {
     assert_invariants_hold(Scenario::Clusters, 400);
 }
 
+#[test]
+fn a_restored_backup_is_continued_whatever_goes_wrong() {
+    assert_invariants_hold(Scenario::Backups, 300);
+}
+
+#[test]
+fn a_new_key_repeats_and_skips_nothing_whatever_goes_wrong() {
+    assert_invariants_hold(Scenario::KeyChanges, 300);
+}
+
+#[test]
+fn a_clock_that_goes_back_repeats_and_skips_nothing_whatever_goes_wrong() {
+    assert_invariants_hold(Scenario::ClockSteps, 300);
+}
+
 fn violates(problems: &[Problem], invariant: Invariant) -> bool {
     problems.iter().any(|problem| problem.invariant == invariant)
 }
@@ -302,6 +317,17 @@ broken_rules! {
     restores: Restores {
         skip_identity: SkipIdentity violates Once, seed 1;
         trust_refilled_sequence: TrustRefilledSequence violates Delivered, seed 1263;
+    }
+    backups: Backups {
+        skip_comparison: SkipComparison violates Once, seed 0;
+        skip_guard: SkipGuard violates Once, seed 567;
+    }
+    key_changes: KeyChanges {
+        skip_comparison: SkipComparison violates Once, seed 0;
+        trust_other_checkpoint: TrustOtherCheckpoint violates StoredBeforeCheckpoint, seed 21;
+    }
+    clock_steps: ClockSteps {
+        skip_peaks: SkipPeaks violates Once, seed 34;
     }
     queues: Queues {
         trust_delivery_order: TrustDeliveryOrder violates Delivered, seed 4;

@@ -1,6 +1,7 @@
 //! Why a subscriber's session ends.
 
 use rhio_core::messages::subscriber::burst::OutOfOrder;
+use rhio_core::messages::subscriber::dedup::DedupError;
 use rhio_core::messages::subscriber::write_strategy::SessionEnd;
 use rhio_core::messages::subscriber::writer::{DestinationError, WriteError};
 use rhio_core::sources::providers::Gap;
@@ -26,6 +27,8 @@ pub enum SessionError {
     OutOfOrder,
     /// A message exceeds the destination's limit.
     Oversized,
+    /// A comparison with the destination is undecided, or has to be repeated.
+    Dedup(DedupError),
     Network,
     Stalled,
     /// The provider does not serve the log.
@@ -79,6 +82,12 @@ impl From<Lost> for SessionError {
 impl From<WriteError> for SessionError {
     fn from(error: WriteError) -> Self {
         Self::Write(error)
+    }
+}
+
+impl From<DedupError> for SessionError {
+    fn from(error: DedupError) -> Self {
+        Self::Dedup(error)
     }
 }
 

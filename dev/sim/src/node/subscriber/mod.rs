@@ -1,9 +1,12 @@
 //! The subscriber: chooses a provider, and replicates an author's logs one after another.
 
 mod burst;
+mod dedup;
 mod early;
 mod error;
 mod intents;
+mod peaks;
+mod peer;
 mod pull;
 mod recovery;
 mod rejections;
@@ -32,6 +35,7 @@ use crate::exec::Cx;
 use crate::nats::{Nats, Which};
 use crate::network::{Connection, SILENCE};
 use error::SessionError;
+use peer::Peer;
 use pull::Pull;
 use session::{RetryState, Session};
 
@@ -51,6 +55,7 @@ struct Provider {
 type AllPieces = BTreeMap<LogId, PartialOperations>;
 
 pub async fn run(cx: Cx, author: NodeId, filter: Filter) {
+    cx.until(|| cx.with(|w| !w.awaits_backup).then_some(())).await;
     let mut providers = Providers::new(cx.with(|w| w.public_key(author)), cx.with(|w| w.public_key(cx.node)));
     let mut pieces = AllPieces::new();
     let retry = RefCell::new(RetryState::default());
@@ -188,10 +193,13 @@ async fn follow<'a>(
             }
         } else if let Some(state) = pick(&listed, &done, broken) {
             let kept = pieces.remove(&state.descriptor.id()).unwrap_or_default();
-            *active = Pull::start(session, conn, state, listing.conceded(&state.descriptor), kept).await?;
+            let peer = Peer { conn, watch: &watch, logs: RefCell::new(std::mem::take(&mut listing.logs)) };
+            *active = Pull::start(session, &peer, state, listing.conceded(&state.descriptor), kept).await?;
             if active.is_none() {
                 done.insert(state.descriptor.id());
             }
+            listing.logs = peer.logs.into_inner();
+            listed = listing.listed();
             progress_at = cx.now();
             continue;
         }

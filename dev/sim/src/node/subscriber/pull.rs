@@ -7,7 +7,9 @@ use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::log::operation::Head;
 use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::applier::{Applier, LossBounds, PartialOperations, Violation, Write};
+use rhio_core::messages::subscriber::dedup::{DedupError, DedupGuard, GuardState};
 use rhio_core::messages::subscriber::intent::Stored;
+use rhio_core::messages::subscriber::peaks::watermarks as peak_watermarks;
 use rhio_core::messages::subscriber::resume::{self, Copies, ResumePoint};
 use rhio_core::messages::subscriber::write_strategy::{Oversized, SessionEnd};
 use rhio_core::messages::subscriber::writer::{
@@ -18,10 +20,11 @@ use rhio_core::sources::providers::Gap;
 use rhio_core::wire::{Batch, Floor, Frame, LogState, Slot};
 
 use super::error::SessionError;
+use super::peer::Peer;
 use super::recovery::Recovery;
 use super::session::{Acknowledged, RejectedRange, Session};
 use super::sink::Sink;
-use super::{early, rejections};
+use super::{dedup, early, peaks, rejections};
 use crate::base::MS;
 use crate::broken::Broken;
 use crate::exec::{Job, ended};
@@ -29,7 +32,7 @@ use crate::invariant::Invariant;
 use crate::model::publish::Rejection;
 use crate::model::site::SKIPPED;
 use crate::nats::{Lost, Request, Which};
-use crate::network::{Connection, Wire};
+use crate::network::Wire;
 use crate::node::store::{descriptor_subject, source};
 
 /// How long an oversized message blocks the rest.
@@ -49,6 +52,7 @@ pub struct Pull<'a> {
     group: Group,
     history: WriteHistory,
     sink: Sink<'a>,
+    guard: Option<DedupGuard>,
     /// The uncommitted messages that earlier sessions' intents show as stored.
     stored: Stored,
     /// The sequence of the last checkpoint in the state stream.
@@ -69,32 +73,45 @@ fn skips_missing(session: &Session<'_>) -> bool {
     session.cx.with(|w| w.config.queue.as_ref().is_some_and(|queue| queue.skips_missing))
 }
 
-/// Finds where to resume, and returns the applier with the checkpoint's state sequence.
-async fn recover(recovery: &Recovery<'_>, end: LocalSeq) -> Result<(Applier, u64), SessionError> {
+struct Recovered {
+    applier: Applier,
+    /// The sequence of the checkpoint in the state stream.
+    state_seq: u64,
+    guard: Option<DedupGuard>,
+}
+
+/// Finds where to resume in a destination that ends at `end`.
+async fn recover(recovery: &Recovery<'_>, peer: &Peer<'_>, end: LocalSeq) -> Result<Recovered, SessionError> {
     let Recovery { session, log, .. } = *recovery;
-    let ResumePoint { mut cursor, state_seq, mut found, mut floors, bygone } =
-        resume::load(recovery, &[], recovery, log, false).await?;
+    let mut point = resume::load(recovery, &[], recovery, log, false).await?;
+    if session.breaks(Broken::IgnoreFloors) {
+        point.floors.clear();
+    }
+    let filter = &source(log).filter;
+    let acknowledged = session.acknowledged(log.id(), end);
+    point.floors.extend(acknowledged.as_ref().map(|kept| Floor { filter: filter.clone(), through: kept.through }));
+    let mut guard = None;
+    // Other runs make no requests for this, so that their seeds keep their runs.
+    if session.cx.with(|w| w.config.discontinuity.is_some()) && !session.breaks(Broken::SkipComparison) {
+        point.floors.extend(peak_watermarks(recovery, &recovery.known().await?, log).await?);
+        guard = dedup::compare(recovery, peer, &mut point).await?.filter(|_| !session.breaks(Broken::SkipGuard));
+    }
+    let ResumePoint { mut cursor, state_seq, mut found, floors, bygone } = point;
     if bygone > 0 {
         session.cx.note(|| format!("has lost up to {bygone} records of earlier incarnations of the source"));
     }
     if session.breaks(Broken::OneLogOnly) {
         cursor.local = recovery.last(log).await?.map_or(LocalSeq(0), |commit| commit.cursor.local);
     }
-    if session.breaks(Broken::IgnoreFloors) {
-        floors.clear();
-    }
     if session.destination.options.is_idempotent() {
         found = found.without_deletes();
     }
-    let filter = &source(log).filter;
-    let acknowledged = session.acknowledged(log.id(), end);
-    floors.extend(acknowledged.as_ref().map(|kept| Floor { filter: filter.clone(), through: kept.through }));
     // A conflict means that it is stored already.
     session.nats.put(&descriptor_subject(log.author, log.id()), log.encode(), Some(0)).await?;
     session.cx.note(|| format!("pulls {:?} from {:?}, found {found:?}, floors {floors:?}", log.id(), cursor.next()));
     let losses = acknowledged.filter(|_| !session.breaks(Broken::DropPendingLosses)).map(|kept| kept.losses);
     let applier = Applier::new((log.author, log.id(), filter.clone()), session.filter.clone(), floors, cursor, found);
-    Ok((applier.with_pending_losses(losses.unwrap_or_default()), state_seq))
+    Ok(Recovered { applier: applier.with_pending_losses(losses.unwrap_or_default()), state_seq, guard })
 }
 
 impl<'a> Pull<'a> {
@@ -102,12 +119,13 @@ impl<'a> Pull<'a> {
     /// provider is a replica.
     pub async fn start(
         session: Session<'a>,
-        conn: &Connection,
+        peer: &Peer<'_>,
         state: &LogState,
         conceded: Option<LossBounds>,
         pieces: PartialOperations,
     ) -> Result<Option<Self>, SessionError> {
         let Session { cx, nats, destination, .. } = session;
+        let conn = peer.conn;
         let log = &state.descriptor;
         rejections::flush(&session).await;
         let info = nats.info(Which::Data).await?;
@@ -121,7 +139,7 @@ impl<'a> Pull<'a> {
         if state.closed && resume::is_done(state, &resume::end(&recovery, &[], &recovery, log).await?) {
             return Ok(None);
         }
-        let (mut applier, state_seq) = recover(&recovery, end).await?;
+        let Recovered { mut applier, state_seq, guard } = recover(&recovery, peer, end).await?;
         let cursor = applier.durable();
         sink.committed(cursor.through.seq);
         if let Some(conceded) = conceded {
@@ -151,6 +169,7 @@ impl<'a> Pull<'a> {
             group: Group::default(),
             history: session.retry.borrow().history,
             sink,
+            guard,
             stored,
             state_seq,
             committing: None,
@@ -218,6 +237,12 @@ impl<'a> Pull<'a> {
 
     /// Verifies a batch. If it is valid, writes its records or adds them to the group.
     async fn accept(&mut self, batch: Batch) -> Result<Result<(), Violation>, SessionError> {
+        if let Some(guard) = &self.guard
+            && guard.check(&[], &batch)? == GuardState::Done
+        {
+            self.guard = None;
+        }
+        let previous = self.accepted.map_or(self.applier.durable().through, |(_, through)| through);
         let lacks_records = batch.slots.contains(&Slot::Gone);
         let checkpoint_len = CheckpointLen::of(&batch);
         let expected = self.accepted.map_or(self.applier.durable().next(), |(head, _)| head.seq.next());
@@ -226,6 +251,7 @@ impl<'a> Pull<'a> {
             Err(violation) => return Ok(Err(violation)),
         };
         self.accepted = Some((write.operation.head(), write.operation.through()));
+        peaks::store(&self.session, previous, &write.operation).await?;
         if self.is_from_replica {
             self.record_skip(&write, lacks_records || write.operation.seq() > expected).await?;
         }
@@ -382,6 +408,9 @@ impl<'a> Pull<'a> {
                 self.history.throttle.overrun(self.writer.unacknowledged(), self.sink.now());
             }
             SessionError::Write(WriteError::Recreated) => self.session.retry.borrow_mut().acknowledged = None,
+            SessionError::Dedup(DedupError::Recheck(recheck)) => {
+                self.session.retry.borrow_mut().recheck = Some((self.id, *recheck));
+            }
             _ => {}
         }
         self.keep_acknowledged(error);

@@ -6,6 +6,7 @@ use rhio_core::id::{LocalSeq, LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::applier::{FoundRecords, PendingLosses};
+use rhio_core::messages::subscriber::dedup::Recheck;
 use rhio_core::messages::subscriber::intent::Intents;
 use rhio_core::messages::subscriber::write_strategy::OversizePolicy;
 use rhio_core::messages::subscriber::writer::WriteHistory;
@@ -43,6 +44,8 @@ pub struct RetryState {
     /// A queue's last rejection and its state subject, until it is stored.
     pub rejection: Option<(String, RejectedRange)>,
     pub intents: IntentLog,
+    /// The comparison that a log's guard has requested.
+    pub recheck: Option<(LogId, Recheck)>,
 }
 
 /// Messages that the destination has acknowledged and no checkpoint covers.
