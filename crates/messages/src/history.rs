@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::messages::identity::source::precedes;
+use rhio_core::messages::subscriber::dedup::TwinsEnd;
 use rhio_core::messages::subscriber::dedup::io::Skipped;
 use rhio_core::subject::Filter;
 use rhio_nats::state::subject::StateSubject;
@@ -28,6 +29,7 @@ struct Publication {
     filter: String,
     /// Until the checkpoint reaches this source timestamp, copies of later records may precede it in the destination.
     uncompared_until: Option<u64>,
+    twins_end: Option<TwinsEnd>,
     /// How many messages are presumed delivered, at most.
     presumed: u64,
     /// The last of them. It outlasts a resync, so that they are not counted again.
@@ -128,6 +130,24 @@ impl History {
         until: Option<u64>,
     ) -> Result<(), StateError> {
         self.update(state, |record| record.change(log, |it| it.uncompared_until = until)).await
+    }
+
+    pub fn twins_end(&self, log: &LogDescriptor) -> Option<TwinsEnd> {
+        self.record.lock().publications.iter().filter(|it| it.overlaps(log)).find_map(|it| it.twins_end)
+    }
+
+    /// Replaces those of overlapping publications too. This must precede the session's first commit.
+    pub async fn set_twins_end(
+        &self,
+        state: &StateStore,
+        log: &LogDescriptor,
+        end: Option<TwinsEnd>,
+    ) -> Result<(), StateError> {
+        let replace = |record: &mut Record| {
+            record.publications.iter_mut().filter(|it| it.overlaps(log)).for_each(|it| it.twins_end = None);
+            record.change(log, |it| it.twins_end = end);
+        };
+        self.update(state, replace).await
     }
 
     /// The position up to which a log's presumed messages are counted already.

@@ -135,6 +135,8 @@ fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, finding
         first.entry(published.created).and_modify(|at| *at = published.place.min(*at)).or_insert(published.place);
     }
     let mut gone = Vec::new();
+    let has_current_key = |log| history.logs.get(&log).is_some_and(|(_, log)| log.author == world.public_key(author));
+    let listed = covered(world, reader, author, has_current_key);
     let covered = covered(world, reader, author, |_| true);
     for (id, published) in history.published.iter().enumerate() {
         let wanted = published.site == author && filter.matches(&published.subject);
@@ -161,6 +163,8 @@ fn check(world: &World, reader: NodeId, author: NodeId, filter: &Filter, finding
         } else if covered.contains(&published.place) {
             if is_before_first && history.lost_commits.contains(&reader) {
                 excuses.add(Excuse::PresumedExpired);
+            } else if !listed.contains(&published.place) {
+                excuses.add(Excuse::LostUnderEarlierKey);
             } else {
                 gone.push(id);
             }

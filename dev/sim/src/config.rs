@@ -367,8 +367,7 @@ impl Config {
     /// Draws a run in which the author gets a new key.
     pub fn draw_key_changes(rng: &mut Rng) -> Self {
         let drawn = Self::draw_comparing(rng);
-        let faults = Faults { lost_request: 0, hole: 0, ..drawn.faults };
-        Self { discontinuity: Some(Discontinuity::KeyChange { after: rng.below(drawn.active) }), faults, ..drawn }
+        Self { discontinuity: Some(Discontinuity::KeyChange { after: rng.below(drawn.active) }), ..drawn }
     }
 
     /// Draws a run in which the source's clock goes back.

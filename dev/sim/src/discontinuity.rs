@@ -57,10 +57,6 @@ impl World {
         let procs: Vec<_> = self.procs.keys().copied().collect();
         procs.into_iter().for_each(|proc| self.kill(proc));
         self.replace_key(AUTHOR);
-        for subscriber in self.config.readers(AUTHOR) {
-            // See "Known failures" in `docs/design/simulation.md`.
-            self.sites[subscriber].syncs_data = true;
-        }
         for node in 0..self.sites.len() {
             self.start(node);
         }

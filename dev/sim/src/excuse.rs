@@ -43,6 +43,8 @@ pub enum Excuse {
     DeletedAndRestored,
     /// A power cut has removed the message from the source.
     LostAtSource,
+    /// Both sites have lost a message, and only a log of the author's earlier key lists it.
+    LostUnderEarlierKey,
     /// A subscriber that has lost its checkpoints does not count a loss before its first message.
     PresumedExpired,
     /// A checkpoint moves back after its site has lost data.

@@ -143,6 +143,17 @@ fn a_new_key_repeats_and_skips_nothing_whatever_goes_wrong() {
     assert_invariants_hold(Scenario::KeyChanges, 300);
 }
 
+/// In the first seed, an application's message lies in the gap. In the second, the gap starts the new key's log.
+#[test]
+fn a_new_key_repairs_a_dropped_write_of_the_earlier_one() {
+    for seed in [2018, 3917] {
+        let verdict = run(Scenario::KeyChanges, seed, None, true);
+        assert!(verdict.problems.is_empty(), "{seed}: {:?}", verdict.problems);
+        let mut after_change = verdict.trace.iter().skip_while(|line| !line.contains("gets a new key"));
+        assert!(after_change.any(|line| line.contains("NATS B: Data deletes")), "seed {seed} is stale");
+    }
+}
+
 #[test]
 fn a_clock_that_goes_back_repeats_and_skips_nothing_whatever_goes_wrong() {
     assert_invariants_hold(Scenario::ClockSteps, 300);

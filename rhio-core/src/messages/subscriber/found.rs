@@ -202,6 +202,16 @@ impl FoundRecords {
         }
     }
 
+    /// Adds records that precede the others in the destination.
+    pub(super) fn prepend(&mut self, records: &[(Position, LocalSeq)]) {
+        for &(source, local) in records.iter().rev() {
+            self.records.push_front(FoundRecord { seq: source.seq, time: Some(source.time), local, subject: 0 });
+        }
+        if self.fixed {
+            *self = std::mem::take(self).without_deletes();
+        }
+    }
+
     /// The range of the records; `None` if there are none.
     pub(super) fn range(&self) -> Option<EarlyRecords> {
         let after = LocalSeq(self.records.front()?.local.0.saturating_sub(1));

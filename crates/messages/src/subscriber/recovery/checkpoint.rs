@@ -12,7 +12,7 @@ use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::applier::{Cursor, EarlyRecords, FoundRecords, Lost};
 use rhio_core::messages::subscriber::dedup::other_logs::OtherLog;
-use rhio_core::messages::subscriber::dedup::{Scopes, StoredScope};
+use rhio_core::messages::subscriber::dedup::{Scopes, StoredScope, TwinsEnd};
 use rhio_core::messages::subscriber::overlap::SubscriptionScope;
 use rhio_core::messages::subscriber::resume::{self, Committed, Copies, EarlierSubscription, LocalStream, ResumePoint};
 use rhio_core::subject::Filter;
@@ -45,6 +45,8 @@ pub struct Recovery<'a> {
     pub predecessors: &'a [OtherLog<LogSubject>],
     /// Another node's checkpoint, which is read in place of those under `id` and never changed.
     pub inherited: Option<&'a OtherLog<LogSubject>>,
+    /// The destination has lost these.
+    pub lost_twins: Option<TwinsEnd>,
     pub descriptor: &'a LogDescriptor,
     pub sink: &'a Sink,
     pub destination: DestinationIdentity,
@@ -173,6 +175,9 @@ impl LocalStream for Recovery<'_> {
         through: Position,
         committed: u64,
     ) -> Result<bool, ApplyError> {
+        if log.same_origin(self.descriptor) && self.lost_twins.is_some_and(|twins| twins.supports(local)) {
+            return Ok(false);
+        }
         // Sequence 0 means that nothing was written. Such a commit may rely on messages that came from a backup, so it
         // counts only if it is newer than the destination's last known restore (`since`). Repeating it is safe.
         if local == LocalSeq(0) && log.same_origin(self.descriptor) {

@@ -82,6 +82,7 @@ pub(super) async fn recover(
         scopes,
         predecessors: &predecessors,
         inherited: None,
+        lost_twins: Box::pin(dedup::lost_twins(&io)).await?,
         descriptor,
         sink,
         destination,
@@ -170,7 +171,7 @@ async fn find_stored(
         return Err(ApplyError::DestinationChanged);
     }
     // Other origins: a backup or mirror, the author's earlier key, or a failback.
-    let comparing = Box::pin(dedup::compare(target, recovery.predecessors, &mut point, recheck));
+    let comparing = Box::pin(dedup::compare(target, recovery.predecessors, &mut point, recheck, recovery.lost_twins));
     let guard = opening.halt.run_until_cancelled(comparing).await.ok_or(ApplyError::Halted)??;
     Ok((point, transformed, guard))
 }

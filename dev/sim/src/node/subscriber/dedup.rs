@@ -16,7 +16,7 @@ use rhio_core::messages::subscriber::dedup::io::{
     StreamState,
 };
 use rhio_core::messages::subscriber::dedup::listing::{Next, announced};
-use rhio_core::messages::subscriber::dedup::{self, DedupGuard, Scopes, Target, other_logs};
+use rhio_core::messages::subscriber::dedup::{self, DedupGuard, Scopes, Target, TwinsEnd, other_logs};
 use rhio_core::messages::subscriber::overlap::SubscriptionScope;
 use rhio_core::messages::subscriber::readers::{MessageReader, StoredMessage};
 use rhio_core::messages::subscriber::resume::{LocalStream, ResumePoint};
@@ -62,8 +62,17 @@ pub async fn compare(
     };
     let predecessors = other_logs::predecessors(&target).await?;
     let recheck = requested.map(|(_, recheck)| recheck).unwrap_or_default();
-    let guard = dedup::compare(&target, &predecessors, point, recheck).await?;
+    let guard = dedup::compare(&target, &predecessors, point, recheck, recovery.lost_twins).await?;
     Ok(guard.map(|guard| guard.with_watermarks(&point.floors)))
+}
+
+/// Runs without a discontinuity make no requests for this, so that their seeds keep their runs.
+pub async fn lost_twins(recovery: &Recovery<'_>, peer: &Peer<'_>) -> Result<Option<TwinsEnd>, SessionError> {
+    let session = recovery.session;
+    if session.cx.with(|w| w.config.discontinuity.is_none()) {
+        return Ok(None);
+    }
+    dedup::lost_twins(&DedupIo { recovery, session, peer, state: session.nats.state(None).await? }).await
 }
 
 fn subscription_subject(session: &Session<'_>) -> String {
@@ -122,6 +131,10 @@ impl DedupIo<'_> {
     fn commits(&self, log: &LogDescriptor) -> Vec<Stored> {
         let subject = Session { author: log.author, ..self.session }.subject(log.id());
         self.state.iter().filter(|message| *message.subject == *subject).map(Stored::read).collect()
+    }
+
+    fn twins_end_subject(&self) -> String {
+        format!("twins-end.{}.{}", self.recovery.log.incarnation(), self.session.id)
     }
 
     fn uncompared_subject(&self) -> String {
@@ -226,6 +239,17 @@ impl State for DedupIo<'_> {
     async fn set_uncompared_until(&self, until: Option<u64>) -> Result<(), SessionError> {
         let record = serde_json::to_vec(&until).expect("JSON");
         self.session.nats.put(&self.uncompared_subject(), record.into(), None).await?;
+        Ok(())
+    }
+
+    fn twins_end(&self) -> Option<TwinsEnd> {
+        let record = self.last_of(&self.twins_end_subject())?;
+        serde_json::from_slice(&record.payload).expect("our record")
+    }
+
+    async fn set_twins_end(&self, end: Option<TwinsEnd>) -> Result<(), SessionError> {
+        let record = serde_json::to_vec(&end).expect("JSON");
+        self.session.nats.put(&self.twins_end_subject(), record.into(), None).await?;
         Ok(())
     }
 

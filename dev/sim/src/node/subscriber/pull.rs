@@ -135,7 +135,8 @@ impl<'a> Pull<'a> {
         let end = LocalSeq(info.last);
         let sink = Sink::new(session, log.clone(), end);
         let stored = if destination.options.exclusive { sink.open_intents().await? } else { Stored::default() };
-        let recovery = Recovery { session, log, has_intents: !stored.is_empty() };
+        let mut recovery = Recovery { session, log, has_intents: !stored.is_empty(), lost_twins: None };
+        recovery.lost_twins = dedup::lost_twins(&recovery, peer).await?;
         if state.closed && resume::is_done(state, &resume::end(&recovery, &[], &recovery, log).await?) {
             return Ok(None);
         }

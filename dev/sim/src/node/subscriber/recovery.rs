@@ -4,6 +4,7 @@ use rhio_core::id::LocalSeq;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::applier::{EarlyRecords, FoundRecords};
+use rhio_core::messages::subscriber::dedup::TwinsEnd;
 use rhio_core::messages::subscriber::resume::{Committed, Copies, LocalStream};
 use rhio_core::messages::subscriber::write_strategy::StreamCapabilities;
 use rhio_core::wire::Floor;
@@ -26,6 +27,8 @@ pub struct Recovery<'a> {
     pub log: &'a LogDescriptor,
     /// Intents record exactly which uncommitted messages were stored.
     pub has_intents: bool,
+    /// The destination has lost these.
+    pub lost_twins: Option<TwinsEnd>,
 }
 
 impl Recovery<'_> {
@@ -84,6 +87,9 @@ impl LocalStream for Recovery<'_> {
         committed: u64,
     ) -> Result<bool, SessionError> {
         let Session { nats, destination, .. } = self.session;
+        if log.same_origin(self.log) && self.lost_twins.is_some_and(|twins| twins.supports(local)) {
+            return Ok(false);
+        }
         if local.0 == 0 || self.session.breaks(Broken::SkipPresence) {
             return Ok(true);
         }

@@ -1,39 +1,59 @@
 //! The steps of a comparison: choose what to scan, read the manifests, search for holes, and derive the watermarks.
 
 use super::continuation::{BACKLOG_GRACE, SIGNING_GRACE};
-use super::error::Recheck;
+use super::error::{DedupError, Recheck};
 use super::guard::DedupGuard;
 use super::holes::HoleSearch;
 use super::io::{Io, Payloads, Rival};
 use super::listing::state_of;
 use super::other_logs::OtherLog;
+use super::overtaken::Tail;
 use super::same_source;
 use super::target::{Target, start_time};
 use super::twins::{Twin, Twins, Watermarks};
+use super::twins_end::TwinsEnd;
 use super::undecided::{Trust, apply_start, refuse_refuted, refuse_unrecorded};
 use crate::id::{LocalSeq, OpSeq};
 use crate::log::record::Position;
 use crate::messages::identity::prefix::TwinPrefix;
 use crate::messages::identity::source::precedes;
-use crate::messages::subscriber::applier::Cursor;
+use crate::messages::subscriber::applier::{Cursor, FoundRecords};
 use crate::messages::subscriber::readers::{OperationReader, ReadOperation};
 use crate::messages::subscriber::resume::ResumePoint;
 use crate::wire::Floor;
 
+/// The twins that earlier commits rely on, if the destination has lost some. Recovery must refute the commits that they
+/// [support](TwinsEnd::supports).
+pub async fn lost_twins<I: Io>(io: &I) -> Result<Option<TwinsEnd>, I::Error> {
+    let Some(end) = io.twins_end() else { return Ok(None) };
+    let stored_at = io.message(end.last).await?.map(|message| message.time);
+    Ok(end.is_lost(io.last_seq().await?, stored_at).then_some(end))
+}
+
 /// Compares a log from the checkpoint in `point` on, and adds the resulting watermarks there. `recheck` is the request
-/// of the previous session's guard, if there was one.
+/// of the previous session's guard, if there was one. `refuted` is what [`lost_twins`] returned before that checkpoint
+/// was loaded.
 pub async fn compare<I: Io>(
     target: &Target<'_, I>,
     predecessors: &[OtherLog<I::Subject>],
     point: &mut ResumePoint,
     recheck: Recheck,
+    refuted: Option<TwinsEnd>,
 ) -> Result<Option<DedupGuard>, I::Error> {
     if target.scope.is_covered() {
         // Other subscriptions write all of this one's subjects.
         return Ok(None);
     }
     let comparison = Comparison::new(target, predecessors, point, recheck);
-    let Outcome { guard, uncompared_until } = comparison.find_watermarks(&mut point.floors).await?;
+    let Outcome { guard, uncompared_until, twins_end } =
+        comparison.find_watermarks(&mut point.floors, &mut point.found).await?;
+    if twins_end.is_some() || refuted.is_some() {
+        // The new record would hide a loss since the checkpoint was loaded.
+        if refuted.is_none() && lost_twins(target.io).await?.is_some() {
+            return Err(DedupError::Recheck(recheck).into());
+        }
+        target.io.set_twins_end(twins_end).await?;
+    }
     let until = uncompared_until.filter(|until| *until > comparison.reached);
     if until != comparison.uncompared_until {
         target.io.set_uncompared_until(until).await?;
@@ -46,11 +66,13 @@ struct Outcome {
     /// The source timestamp up to which later sessions have to scan the whole destination, because twins of records after
     /// their checkpoint may precede this session's writes.
     uncompared_until: Option<u64>,
+    /// `None` unless twins have given a watermark.
+    twins_end: Option<TwinsEnd>,
 }
 
 impl Outcome {
     fn finished(guard: Option<DedupGuard>) -> Self {
-        Self { guard, uncompared_until: None }
+        Self { guard, uncompared_until: None, twins_end: None }
     }
 }
 
@@ -103,7 +125,11 @@ impl<'a, I: Io> Comparison<'a, I> {
         }
     }
 
-    async fn find_watermarks(&self, watermarks: &mut Vec<Floor>) -> Result<Outcome, I::Error> {
+    async fn find_watermarks(
+        &self,
+        watermarks: &mut Vec<Floor>,
+        found: &mut FoundRecords,
+    ) -> Result<Outcome, I::Error> {
         let Target { io, log, start, .. } = *self.target;
         let mut guard = DedupGuard::new(log, self.recheck, self.cursor.next());
         let ahead = Box::pin(self.delivered_ahead()).await?;
@@ -124,7 +150,8 @@ impl<'a, I: Io> Comparison<'a, I> {
             self.test_for_holes(&twins, self.recheck.seen, watermarks).await?;
             return Ok(Outcome::finished(Some(guard)));
         };
-        let prefix = self.read_manifests(&mut twins, horizon, &mut guard).await?;
+        let mut tail = Tail::new(self.cursor.local);
+        let prefix = self.read_manifests(&mut twins, horizon, &mut guard, &mut tail).await?;
         let last_compared = guard.compared.0.checked_sub(1).map(OpSeq).max(self.recheck.seen);
         if self.test_for_holes(&twins, last_compared, watermarks).await? == Trust::Withdrawn {
             return Ok(Outcome::finished(Some(guard)));
@@ -136,11 +163,19 @@ impl<'a, I: Io> Comparison<'a, I> {
         let unpassed = verified.iter().map(|watermark| watermark.through.time).max();
         let uncompared_until =
             guard.horizon.and(twins.newest_unattributed_twin).max(self.awaited_until(&guard)).max(unpassed);
+        let mut twins_end = None;
+        if !verified.is_empty() {
+            let stored_at = io.message(twins.last).await?.map(|message| message.time);
+            twins_end = Some(TwinsEnd { checkpoint: self.cursor.local, last: twins.last, stored_at });
+            if let Some(overtaken) = Box::pin(tail.find(self.target, self.cursor.head)).await? {
+                overtaken.apply(&mut verified, found);
+            }
+        }
         for watermark in verified {
             io.report_present(watermark.through);
             watermarks.push(watermark);
         }
-        Ok(Outcome { guard: Some(guard), uncompared_until })
+        Ok(Outcome { guard: Some(guard), uncompared_until, twins_end })
     }
 
     /// The latest source timestamp after `reached` up to which another author has delivered the log's subjects, before they
@@ -188,6 +223,7 @@ impl<'a, I: Io> Comparison<'a, I> {
         twins: &mut Twins<'_, I>,
         horizon: u64,
         guard: &mut DedupGuard,
+        tail: &mut Tail,
     ) -> Result<TwinPrefix<Twin>, I::Error> {
         let Target { io, log, .. } = *self.target;
         let mut prefix = TwinPrefix::new(log.source().map_or(0, |source| source.created));
@@ -207,7 +243,7 @@ impl<'a, I: Io> Comparison<'a, I> {
             let Some(ReadOperation { operation, .. }) = manifests.next(grace).await? else { break };
             for record in operation.records() {
                 if !self.covered.iter().any(|through| precedes(record.position, *through)) {
-                    twins.compare(record, &mut prefix).await?;
+                    tail.add(record.position, twins.compare(record, &mut prefix).await?);
                 }
             }
             guard.compared = operation.seq().next();

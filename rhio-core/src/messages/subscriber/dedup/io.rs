@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::error::DedupError;
 use super::listing::Next;
+use super::twins_end::TwinsEnd;
 use crate::id::{LocalSeq, OpSeq, PublicKey, SourceSeq};
 use crate::log::descriptor::LogDescriptor;
 use crate::log::operation::{Head, Operation};
@@ -159,6 +160,11 @@ pub trait State: Driver {
     fn uncompared_until(&self) -> Option<u64>;
 
     fn set_uncompared_until(&self, until: Option<u64>) -> impl Future<Output = Result<(), Self::Error>>;
+
+    fn twins_end(&self) -> Option<TwinsEnd>;
+
+    /// This has to precede the commit that skips the twins.
+    fn set_twins_end(&self, end: Option<TwinsEnd>) -> impl Future<Output = Result<(), Self::Error>>;
 
     /// The position up to which the log's presumed messages are reported already.
     fn presumed_through(&self) -> Position;

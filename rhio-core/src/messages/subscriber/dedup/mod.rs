@@ -13,12 +13,15 @@ mod holes;
 pub mod io;
 pub mod listing;
 pub mod other_logs;
+mod overtaken;
 mod same_source;
 mod target;
 mod twins;
+mod twins_end;
 mod undecided;
 
-pub use comparison::compare;
+pub use comparison::{compare, lost_twins};
 pub use error::{DedupError, Recheck};
 pub use guard::{DedupGuard, GuardState};
 pub use target::{Scopes, StoredScope, Target};
+pub use twins_end::TwinsEnd;

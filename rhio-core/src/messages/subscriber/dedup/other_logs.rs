@@ -29,7 +29,7 @@ pub struct OtherLog<S> {
     pub(super) filter: Filter,
     /// The last messages that it lists.
     pub(super) anchors: Vec<ManifestEntry>,
-    local: LocalSeq,
+    pub(super) local: LocalSeq,
     /// When it was stored, in nanoseconds since the Unix epoch.
     committed: u64,
 }

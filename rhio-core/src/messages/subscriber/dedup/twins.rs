@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::io::{Io, Rival};
 use super::other_logs::{self, OtherLog};
+use super::overtaken::Sighting;
 use super::same_source::{Evidence, Verdict};
 use super::target::Target;
 use crate::id::{Digest, LocalSeq};
@@ -82,6 +83,10 @@ pub(super) struct Twins<'a, I: Io> {
     last_unrecorded: Option<Position>,
     /// When the state stream first recorded the subscription. Earlier messages are not its own, unless that state was lost.
     subscribed_at: u64,
+    /// The first scanned message that is not earlier.
+    first_since_subscribed: Option<LocalSeq>,
+    /// The destination's last sequence before the scan.
+    pub last: LocalSeq,
     /// The greatest source timestamp of an [unattributed](Self::is_unattributed) message.
     pub newest_unattributed: Option<u64>,
     /// The same among those from another origin.
@@ -107,6 +112,7 @@ impl<'a, I: Io> Twins<'a, I> {
         if last == LocalSeq(0) {
             return Ok(twins);
         }
+        twins.last = last;
         twins.read_checkpoints(checkpoint).await?;
         twins.subscribed_at = io.subscribed_at().await?.unwrap_or_default();
         let author = target.author.to_string();
@@ -114,6 +120,9 @@ impl<'a, I: Io> Twins<'a, I> {
         while let Some(message) = messages.next().await? {
             let stamped = message.source_header().map(|source| source.position);
             let position = twins.position(&message);
+            if message.time >= twins.subscribed_at {
+                twins.first_since_subscribed.get_or_insert(message.local);
+            }
             if twins.is_unattributed(&message) {
                 twins.newest_unattributed = twins.newest_unattributed.max(stamped.map(|at| at.time));
                 twins.newest_unattributed_twin = twins.newest_unattributed_twin.max(position.map(|at| at.time));
@@ -144,6 +153,8 @@ impl<'a, I: Io> Twins<'a, I> {
             has_new_filter: !has_checkpoint && scopes.earlier.iter().any(|earlier| is_published(&earlier.scope.filter)),
             last_unrecorded: None,
             subscribed_at: 0,
+            first_since_subscribed: None,
+            last: LocalSeq(0),
             newest_unattributed: None,
             newest_unattributed_twin: None,
             index: DestinationIndex::default(),
@@ -293,18 +304,25 @@ impl<'a, I: Io> Twins<'a, I> {
     /// to hide all earlier ones. So its twin vouches for that record alone (`is_exact`): it must match the digest, and
     /// `accepts` refuses it once any record has lacked a twin. The exception is a record that is older than its source
     /// stream, which the log's author has itself copied from elsewhere.
-    pub async fn compare(&mut self, record: &ManifestEntry, prefix: &mut TwinPrefix<Twin>) -> Result<(), I::Error> {
-        let mut has_twin = false;
+    pub async fn compare(
+        &mut self,
+        record: &ManifestEntry,
+        prefix: &mut TwinPrefix<Twin>,
+    ) -> Result<Sighting, I::Error> {
+        let mut sighting = Sighting::Missing;
         for Match { origin, twin } in self.find(record.position).await? {
             if let Some(&Origin { writer, .. }) = self.origins.get(origin)
                 && prefix.accepts(record, writer)
                 && (!prefix.is_exact(record, writer) || self.has_digest(twin, record.digest).await?)
             {
                 prefix.twin(*record, origin, writer, twin);
-                has_twin = true;
+                // A message in the destination comes first, and says more than a checkpoint's record.
+                if matches!(sighting, Sighting::Missing) {
+                    sighting = self.sighting(record.position, origin, twin);
+                }
             }
         }
-        if !has_twin {
+        if matches!(sighting, Sighting::Missing) {
             prefix.miss();
         }
         for Namesake { log, evidence } in &mut self.namesakes {
@@ -312,7 +330,27 @@ impl<'a, I: Io> Twins<'a, I> {
                 evidence.add(record, log.through);
             }
         }
-        Ok(())
+        Ok(sighting)
+    }
+
+    fn sighting(&self, position: Position, origin: usize, twin: Twin) -> Sighting {
+        let local = match twin {
+            Twin::Message(local) => local,
+            Twin::Checkpoint(anchor) => return Sighting::Settled(self.logs.get(anchor.log).map(|log| log.local)),
+        };
+        let is_uncommitted = |origin: &&Origin| {
+            origin.writer == TwinWriter::Predecessor
+                && self.first_since_subscribed.is_some_and(|first| first <= local)
+                && !self.logs.iter().any(|log| precedes(position, log.through) && log.filter.covers(&origin.filter))
+        };
+        match self.origins.get(origin).filter(is_uncommitted) {
+            Some(Origin { filter, .. }) => {
+                let checkpoints = self.logs.iter().filter(|log| log.local < local && log.filter.covers(filter));
+                let checkpoint = checkpoints.map(|log| log.local).max().unwrap_or_default();
+                Sighting::Uncommitted { local, filter: filter.clone(), checkpoint }
+            }
+            None => Sighting::Settled(Some(local)),
+        }
     }
 
     pub async fn has_digest(&self, twin: Twin, digest: Digest) -> Result<bool, I::Error> {

@@ -27,7 +27,9 @@ use crate::messages::subscriber::dedup::io::{
     StreamState,
 };
 use crate::messages::subscriber::dedup::listing::{Next, announced};
-use crate::messages::subscriber::dedup::{DedupError, DedupGuard, Recheck, Scopes, Target, compare, other_logs};
+use crate::messages::subscriber::dedup::{
+    DedupError, DedupGuard, Recheck, Scopes, Target, TwinsEnd, compare, other_logs,
+};
 use crate::messages::subscriber::overlap::SubscriptionScope;
 use crate::messages::subscriber::readers::{MessageReader, OperationReader, ReadOperation, StoredMessage};
 use crate::messages::subscriber::resume::ResumePoint;
@@ -158,6 +160,7 @@ pub struct Site {
     pub replica: Option<PublicKey>,
     pub subscribed_at: u64,
     pub uncompared_until: Cell<Option<u64>>,
+    pub twins_end: Cell<Option<TwinsEnd>>,
     pub presumed: Cell<Option<Skipped>>,
     pub is_marked: Cell<bool>,
     pub scans: Cell<usize>,
@@ -184,6 +187,7 @@ impl Site {
             replica: None,
             subscribed_at: 0,
             uncompared_until: Cell::default(),
+            twins_end: Cell::default(),
             presumed: Cell::default(),
             is_marked: Cell::default(),
             scans: Cell::default(),
@@ -233,7 +237,7 @@ impl Site {
         let found = FoundRecords::default();
         let mut point = ResumePoint { cursor: self.cursor, state_seq: 0, found, floors: Vec::new(), bygone: 0 };
         let predecessors = now(other_logs::predecessors(&target))?;
-        let guard = now(compare(&target, &predecessors, &mut point, self.recheck))?;
+        let guard = now(compare(&target, &predecessors, &mut point, self.recheck, None))?;
         let mut watermarks: Vec<_> = point.floors.iter().map(|watermark| watermark.through.seq.0).collect();
         watermarks.dedup();
         Ok(Compared { watermarks, guard: guard.map(|guard| guard.with_watermarks(&point.floors)) })
@@ -339,6 +343,15 @@ impl State for Site {
 
     async fn set_uncompared_until(&self, until: Option<u64>) -> Result<(), DedupError> {
         self.uncompared_until.set(until);
+        Ok(())
+    }
+
+    fn twins_end(&self) -> Option<TwinsEnd> {
+        self.twins_end.get()
+    }
+
+    async fn set_twins_end(&self, end: Option<TwinsEnd>) -> Result<(), DedupError> {
+        self.twins_end.set(end);
         Ok(())
     }
 

@@ -1,7 +1,8 @@
-use super::site::{Log, Site, at, descriptor};
+use super::site::{Log, Site, at, descriptor, now};
 use crate::id::LocalSeq;
 use crate::messages::subscriber::applier::Cursor;
 use crate::messages::subscriber::dedup::io::Rival;
+use crate::messages::subscriber::dedup::lost_twins;
 
 #[test]
 fn an_empty_destination_gives_no_watermark() {
@@ -34,6 +35,26 @@ fn an_earlier_key_covers_what_it_has_written_after_its_checkpoint() {
 }
 
 #[test]
+fn an_earlier_key_does_not_cover_a_write_that_later_ones_have_overtaken() {
+    let earlier = Log::new(2, 1..=2);
+    let mut site = Site::new(Log::new(1, 1..=6));
+    site.replicate(&earlier.state.descriptor, [1, 2, 4, 5]);
+    site.checkpoints.push((earlier, LocalSeq(2)));
+    assert_eq!(site.watermarks(), Ok(vec![2]));
+}
+
+#[test]
+fn a_destination_that_loses_its_twins_refutes_the_commits_without_a_write() {
+    let mut site = Site::new(Log::new(1, 1..=6));
+    site.restore(1..=4);
+    assert_eq!(site.watermarks(), Ok(vec![4]));
+    assert_eq!(now(lost_twins(&site)), Ok(None));
+    site.messages.pop();
+    site.last = LocalSeq(3);
+    assert!(now(lost_twins(&site)).unwrap().is_some_and(|end| end.supports(LocalSeq(0))));
+}
+
+#[test]
 fn a_checkpoint_covers_consumed_messages_but_not_lost_ones() {
     let mut site = Site::new(Log::new(1, 1..=6));
     site.checkpoints.push((Log::new(2, 1..=4), LocalSeq(4)));
@@ -48,6 +69,7 @@ fn a_rival_covers_only_an_unbroken_prefix() {
     let rival = descriptor(2, 1, 2);
     let mut site = Site::new(Log::new(1, 1..=6));
     site.replicate(&rival, [1, 2, 6]);
+    site.checkpoints.push((Log::new(2, [1, 2, 6]), LocalSeq(3)));
     assert_eq!(site.watermarks(), Ok(vec![6]), "an author that is no longer subscribed");
     site.rivals.push(Rival { author: rival.author, logs: vec![rival] });
     assert_eq!(site.watermarks(), Ok(vec![2]));

@@ -3,6 +3,7 @@
 use rhio_core::id::{PublicKey, SourceSeq};
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::Position;
+use rhio_core::messages::subscriber::dedup::TwinsEnd;
 use rhio_core::messages::subscriber::dedup::io::{Checkpoint, Checkpoints, OwnLog, Rival, Skipped, State};
 use rhio_nats::state::{self, LogSubject, StateError};
 use rhio_replication::logs::format1;
@@ -95,6 +96,14 @@ impl State for DedupIo<'_> {
 
     async fn set_uncompared_until(&self, until: Option<u64>) -> Result<(), ApplyError> {
         Ok(self.subscription.history.set_uncompared_until(&self.cx.state, self.descriptor, until).await?)
+    }
+
+    fn twins_end(&self) -> Option<TwinsEnd> {
+        self.subscription.history.twins_end(self.descriptor)
+    }
+
+    async fn set_twins_end(&self, end: Option<TwinsEnd>) -> Result<(), ApplyError> {
+        Ok(self.subscription.history.set_twins_end(&self.cx.state, self.descriptor, end).await?)
     }
 
     fn presumed_through(&self) -> Position {

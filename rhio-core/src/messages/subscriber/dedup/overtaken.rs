@@ -1,0 +1,173 @@
+//! Finds a write that the destination has dropped while it stored later ones, among the uncommitted writes of an earlier
+//! log. That log's session would have repaired the gap, so its last twin must not cover it.
+
+use super::io::{Io, Payloads, StreamState};
+use super::target::Target;
+use crate::id::{LocalSeq, SourceSeq};
+use crate::log::operation::Head;
+use crate::log::record::Position;
+use crate::messages::identity::source::precedes;
+use crate::messages::subscriber::applier::Outgoing;
+use crate::messages::subscriber::found::FoundRecords;
+use crate::messages::subscriber::readers::{MessageReader, OperationReader, ReadOperation};
+use crate::messages::subscriber::write_strategy::StreamCapabilities;
+use crate::subject::Filter;
+use crate::wire::{Floor, Slot};
+
+/// No session has that many writes in flight.
+const MAX_GAPS: usize = 65_536;
+
+/// What the destination has of one record.
+pub(super) enum Sighting {
+    Missing,
+    /// A twin that a checkpoint covers, or that this state stream's subscriptions have not written.
+    Settled(Option<LocalSeq>),
+    /// A twin that an earlier log has written under `filter`, after its checkpoint at the destination sequence `checkpoint`.
+    Uncommitted {
+        local: LocalSeq,
+        filter: Filter,
+        checkpoint: LocalSeq,
+    },
+}
+
+/// Consecutive records without a twin, before an uncommitted one.
+struct Gap {
+    first: Position,
+    last: Position,
+    /// The subjects that were written in order with the twin.
+    filter: Filter,
+    /// The destination sequences of the twins around it.
+    after: LocalSeq,
+    before: LocalSeq,
+}
+
+impl Gap {
+    /// Whether neither workers nor limits can have removed the records, so that they were never stored.
+    fn is_unexplained(&self, stream: &StreamState, capabilities: StreamCapabilities) -> bool {
+        let has_holes = stream.messages < (stream.last.0 + 1).saturating_sub(stream.first.0);
+        let may_have_removed = has_holes && (capabilities.is_queue || capabilities.is_short_lived);
+        self.before == self.after.next() || stream.first <= self.after.next() && !may_have_removed
+    }
+
+    /// The earlier log's messages from the twin after the gap on. The compared log may not list all of them yet.
+    async fn later<I: Io>(
+        &self,
+        target: &Target<'_, I>,
+        last: LocalSeq,
+    ) -> Result<Vec<(Position, LocalSeq)>, I::Error> {
+        let mut messages = target.io.read_headers(self.before, last);
+        let mut incarnation = None;
+        let mut later = Vec::new();
+        while later.len() < FoundRecords::MAX
+            && let Some(message) = messages.next().await?
+        {
+            if let Some(source) = message.source_header()
+                && *incarnation.get_or_insert_with(|| source.incarnation.to_vec()) == source.incarnation
+                && source.incarnation != target.log.incarnation().as_bytes()
+                && self.filter.matches(&target.source_subject(&message))
+            {
+                later.push((source.position, message.local));
+            }
+        }
+        Ok(later)
+    }
+
+    fn has(&self, record: &Outgoing) -> bool {
+        precedes(self.first, record.position)
+            && precedes(record.position, self.last)
+            && self.filter.matches(&record.parts.subject)
+    }
+}
+
+/// The log's records after the last settled twin.
+pub(super) struct Tail {
+    /// The destination sequence of the last twin.
+    end: LocalSeq,
+    /// The first and last record since then.
+    missing: Option<(Position, Position)>,
+    gaps: Vec<Gap>,
+}
+
+/// A wanted record that later ones have overtaken.
+pub(super) struct Overtaken {
+    record: Position,
+    later: Vec<(Position, LocalSeq)>,
+}
+
+impl Overtaken {
+    /// Ends the watermarks before the record. The applier then reorders the later twins, as it does its own writes.
+    pub fn apply(self, watermarks: &mut [Floor], found: &mut FoundRecords) {
+        for watermark in watermarks.iter_mut().filter(|watermark| precedes(self.record, watermark.through)) {
+            watermark.through = just_before(self.record);
+        }
+        found.prepend(&self.later);
+    }
+}
+
+impl Tail {
+    pub fn new(checkpoint: LocalSeq) -> Self {
+        Self { end: checkpoint, missing: None, gaps: Vec::new() }
+    }
+
+    /// Adds the log's next record.
+    pub fn add(&mut self, position: Position, sighting: Sighting) {
+        match sighting {
+            Sighting::Missing => self.missing = Some((self.missing.map_or(position, |(first, _)| first), position)),
+            Sighting::Settled(local) => *self = Self::new(local.unwrap_or(self.end)),
+            Sighting::Uncommitted { local, filter, checkpoint } => {
+                if let Some((first, last)) = self.missing.take().filter(|_| self.gaps.len() < MAX_GAPS) {
+                    self.gaps.push(Gap { first, last, filter, after: self.end.max(checkpoint), before: local });
+                }
+                self.end = local;
+            }
+        }
+    }
+
+    /// Manifests show no subjects, so this reads the payloads of the gaps. The records were read after `head`.
+    pub async fn find<I: Io>(
+        mut self,
+        target: &Target<'_, I>,
+        head: Option<Head>,
+    ) -> Result<Option<Overtaken>, I::Error> {
+        // A writer skips the outdated messages of such a stream.
+        if self.gaps.is_empty() || target.io.settings().replaces {
+            return Ok(None);
+        }
+        let stream = target.io.stream_state().await?;
+        self.gaps.retain(|gap| gap.is_unexplained(&stream, target.io.settings().capabilities));
+        let Some((first, last)) = self.gaps.first().zip(self.gaps.last()) else { return Ok(None) };
+        let mut reader =
+            target.io.read_log(target.log, head, Payloads::Above(target.watermark(just_before(first.first))));
+        while let Some(read) = reader.next(None).await? {
+            if let Some((record, gap)) = self.first_wanted(target, &read) {
+                return Ok(Some(Overtaken { record, later: gap.later(target, stream.last).await? }));
+            }
+            if read.operation.through().seq >= last.last.seq {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    fn first_wanted<I: Io>(&self, target: &Target<'_, I>, read: &ReadOperation) -> Option<(Position, &Gap)> {
+        let slots = read.operation.records().iter().zip(&read.slots).enumerate();
+        let present = slots.filter_map(|(index, (entry, slot))| match slot {
+            Slot::Present(_, parts) => Some(Outgoing { index, position: entry.position, parts: parts.clone() }),
+            _ => None,
+        });
+        let is_wanted = |record: &Outgoing| {
+            let subject = &record.parts.subject;
+            target.skipped.is_none_or(|through| !precedes(record.position, through))
+                && std::str::from_utf8(subject).is_ok()
+                && !target.scope.primaries.iter().any(|filter| filter.matches(subject))
+                && target.io.fits(&read.operation, record)
+        };
+        present
+            .filter(is_wanted)
+            .find_map(|record| Some((record.position, self.gaps.iter().find(|gap| gap.has(&record))?)))
+    }
+}
+
+fn just_before(record: Position) -> Position {
+    Position { seq: SourceSeq(record.seq.0.saturating_sub(1)), time: record.time }
+}
