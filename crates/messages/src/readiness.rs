@@ -32,8 +32,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// While producers may run, this site's messages may take this long to reach the source.
 const IN_FLIGHT_NANOS: u64 = 10_000_000_000;
-/// A release before 0.6 sends no summary.
-const NO_SUMMARY: &str = "the author's release cannot summarize it; upgrade it";
 
 /// The producers at the source, during a comparison.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,8 +64,9 @@ pub fn compare_settings<'a>(cx: &'a Context, subscription: &'a Subscription) -> 
         let create = subscription.create();
         create.iter().for_each(|create| local.mark_overridden(create));
         let coverage = if create.is_some() { Coverage::CreatedForSubjects } else { Coverage::Subjects };
-        for stream in &description.streams {
-            let source = &stream.summary.as_ref().context(NO_SUMMARY)?.settings;
+        // A release before 0.6 sends no summary, and a move by subject from there has to keep working.
+        for Summary { settings: source, .. } in description.streams.iter().filter_map(|stream| stream.summary.as_ref())
+        {
             let differences = Comparison { source, local: &local, copy_at: CopyAt::Unknown, coverage }.differences();
             ensure!(differences.is_empty(), "stream '{}' differs from its source: {differences}", subscription.stream);
         }
@@ -199,7 +198,7 @@ pub fn require_equal(found: &Verification) -> Result<()> {
 }
 
 fn summary_in(mut streams: Vec<DescribedStream>) -> Result<Summary> {
-    streams.pop().and_then(|stream| stream.summary).context(NO_SUMMARY)
+    streams.pop().and_then(|stream| stream.summary).context("the author's release cannot summarize it; upgrade it")
 }
 
 fn side(summary: &Summary) -> Result<Side<'_>> {

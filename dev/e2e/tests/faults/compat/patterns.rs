@@ -80,36 +80,9 @@ async fn a_whole_site_moves_to_a_released_one_and_back(old: Version) {
     move_and_back(Current, old).await;
 }
 
-async fn a_move_by_subject_from_a_released_node_needs_force(old: Version) {
-    let (mut old, mut new) = tokio::join!(cluster("old", Kind::Folder, old), cluster("new", Kind::Folder, Current));
-    testkit::link(&mut old, &mut new);
-    for site in [&mut old, &mut new] {
-        site.create_stream("S", &["s.>"]).await;
-        expect_restarts(site);
-    }
-    share_by_subject(&mut old, &new);
-    share_by_subject(&mut new, &old);
-    admin::send(&old, 1..4).await;
-    consume(&old, &["1"]).await;
-    start(&mut old, &mut new).await;
-    admin::holds(&new, 1..4).await;
-    move_to(Current, &old, &new).await;
-    consume(&new, &["2", "3"]).await;
-    finish(old, new).await;
-}
-
-fn share_by_subject(site: &mut Cluster, peer: &Cluster) {
-    let key = peer.rhio.public_key();
-    let entry = "subject: 's.>', stream: S, consumers: ['*']";
-    site.rhio.config.extra = format!(
-        "publish: {{ nats_subjects: [{{ {entry} }}] }}\nsubscribe: {{ nats_subjects: [{{ {entry}, public_key: '{key}' }}] }}\n"
-    );
-}
-
 with_release!(
     v0_5,
     V0_5,
-    a_move_by_subject_from_a_released_node_needs_force,
     a_whole_site_moves_to_an_upgraded_one_and_back,
     a_whole_site_moves_to_a_released_one_and_back
 );
