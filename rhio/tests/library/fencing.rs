@@ -25,7 +25,9 @@ async fn a_lost_lease_ends_retries_and_refuses_every_mutation() {
     let store = ObjectStore::new(Buckets::open(config.s3.as_ref()).unwrap(), outboards, indexes, metrics);
     let lease = Lease::new(1, false, tokio::time::Instant::now() + FAILOVER);
     let bucket = store.for_term(lease.clone(), CancellationToken::new()).bucket_in("inbox", "").unwrap();
-    let (key, labels, any) = (ObjectKey::new("key").unwrap(), Labels::default(), Condition::None);
+    let key = ObjectKey::new("key").unwrap();
+    let labels = Labels::default();
+    let any = Condition::None;
     let body = || Content::from_bytes("content".into());
     let etag = bucket.put(&key, body(), &labels, &any).await.unwrap().what;
     let upload = bucket.begin(&key, &labels).await.unwrap();
