@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use rhio_core::messages::subscriber::applier::Lost;
 use rhio_core::throttle::Throttle;
+use rhio_nats::lease::Lease;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{Span, debug, info, warn};
@@ -74,6 +75,8 @@ struct Inner {
     is_deferred: bool,
     /// While it is paused, its failures are neither logged nor shown as its state.
     is_paused: bool,
+    /// Without it every write is refused, which `leadership_lost` reports once for all entries.
+    lease: Lease,
     /// An outage of a dependency that the worker itself has not run into.
     outage: Option<Diagnostic>,
     /// When the lag was last known to be zero.
@@ -193,7 +196,7 @@ impl Inner {
             self.foreign_writes.add(1, now);
         }
         // A repeated error is logged only as the first of a window.
-        (new || self.error_log.is_expired(now)) && self.error_log.allow(now)
+        self.lease.is_held() && (new || self.error_log.is_expired(now)) && self.error_log.allow(now)
     }
 }
 
@@ -208,6 +211,7 @@ impl EntryStatus {
             grace_from: None,
             is_deferred: false,
             is_paused: false,
+            lease: Lease::default(),
             outage: None,
             caught_up_at: None,
             missing_since: None,
@@ -278,6 +282,11 @@ impl EntryStatus {
 
     pub fn set_pattern(&self, pattern: Option<String>) {
         self.inner.lock().pattern = pattern;
+    }
+
+    /// Once this lease has expired, the entry's errors are no longer logged.
+    pub fn set_lease(&self, lease: &Lease) {
+        self.inner.lock().lease = lease.clone();
     }
 
     pub fn set_collection(&self, is_collection: bool) {
@@ -397,7 +406,7 @@ impl EntryStatus {
             if due {
                 inner.logged_at = Some(Instant::now());
             }
-            due && !inner.is_paused
+            due && !inner.is_paused && inner.lease.is_held()
         };
         if log {
             self.log_waiting(&diagnostic);
@@ -473,7 +482,7 @@ impl EntryStatus {
     fn due_reminder(&self, now: Instant) -> Option<Diagnostic> {
         let mut inner = self.inner.lock();
         let diagnostic = match &inner.report.state {
-            _ if inner.is_paused => return None,
+            _ if inner.is_paused || !inner.lease.is_held() => return None,
             State::Active | State::Paused => return None,
             State::Waiting(diagnostic) if inner.is_in_grace(diagnostic) => return None,
             State::Waiting(diagnostic) => diagnostic.clone(),

@@ -146,6 +146,7 @@ fn reconcile_messages(
                 desired.readers(&desired.nodes, entry.allow.as_deref()),
                 stop,
             ));
+            publication.status.set_lease(&cx.lease);
             update(&publication, entry);
             let worker = rhio_messages::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication));
             let issuer = rhio_messages::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
@@ -164,6 +165,7 @@ fn reconcile_messages(
         },
         |&(entry, author, ref scope)| {
             let subscription = Arc::new(Subscription::new(entry, scope.clone(), author, tasks.stop.child_token()));
+            subscription.status.set_lease(&cx.lease);
             subscription.status.set_collection(desired.repaired_streams.contains(&entry.stream));
             record_author_name(&subscription.status, desired, author);
             tasks.spawn(
@@ -212,6 +214,7 @@ fn reconcile_objects(
             update(&publication, entry);
             let publication = Arc::new(publication);
             tasks.spawn("inventory-counts", cx.registry.counts.follow(Arc::clone(&publication)));
+            publication.status.set_lease(&cx.lease);
             let worker = rhio_objects::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication), requests);
             let issuer = rhio_objects::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
             spawn_publisher(tasks, gate, &*publication, worker, issuer);
@@ -238,6 +241,7 @@ fn reconcile_objects(
             let author = entry.author.resolve(&desired.nodes)?;
             let subscription =
                 Arc::new(BucketSubscription::new(entry, bucket, author, cx.me, tasks.stop.child_token()));
+            subscription.status.set_lease(&cx.lease);
             update(&subscription, entry);
             tasks.spawn(
                 "bucket-subscriber",

@@ -137,3 +137,16 @@ async fn an_entry_of_a_pattern_reports_a_missing_source_after_a_grace_period() {
     entry.set_waiting(denied.clone());
     assert_eq!(entry.report().state, State::Waiting(denied));
 }
+
+#[test]
+fn a_former_leader_does_not_log_its_refused_writes() {
+    let entry = EntryStatus::new(String::new(), "e".to_owned(), Span::none());
+    let lease = Lease::new(1, false, Instant::now() + LOG_INTERVAL);
+    entry.set_lease(&lease);
+    let is_logged = |text| entry.inner.lock().record_error(&Diagnostic::new(ErrorCode::BucketUnavailable, text));
+    assert!(is_logged("first"));
+    lease.set_deadline(Instant::now());
+    assert!(!is_logged("second"));
+    entry.set_waiting(Diagnostic::new(ErrorCode::BucketUnavailable, "third"));
+    assert_eq!(entry.due_reminder(Instant::now() + 2 * LOG_INTERVAL), None);
+}
