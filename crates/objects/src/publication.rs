@@ -49,6 +49,7 @@ pub(crate) mod notified;
 pub(crate) mod read_failures;
 pub(crate) mod recent;
 pub(crate) mod source_folder;
+pub(crate) mod tags_request;
 
 const QUEUE_LEN: usize = 64;
 /// How long an import waits for its catalog entry to be durable.

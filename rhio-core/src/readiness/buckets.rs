@@ -1,52 +1,69 @@
-//! Judges the objects of a standby's bucket that the source's catalog does not list. A move must not undo their deletion.
+//! The differences between a standby's bucket and its source that `rhio verify` excuses and a move does not.
+
+use std::fmt;
 
 use thiserror::Error;
 
 /// How many keys an error names.
 const MAX_NAMED: usize = 10;
 
+/// A count of keys, and the first of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeySample {
+    pub count: u64,
+    first: Vec<String>,
+}
+
+impl KeySample {
+    pub fn add(&mut self, key: String) {
+        self.count += 1;
+        if self.first.len() < MAX_NAMED {
+            self.first.push(key);
+        }
+    }
+}
+
+impl fmt::Display for KeySample {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, such as '{}'", self.count, self.first.join("', '"))
+    }
+}
+
 #[derive(Clone, Debug, Default)]
-pub struct Unlisted {
+pub struct BucketGaps {
     /// Replicas that `deletes: keep` retains.
-    pub kept: u64,
-    first_kept: Vec<String>,
-    /// Objects that this site has written and publishes.
-    pub originals: u64,
-    /// Replicas of any node's objects in the source's bucket. `None` if the source does not report them.
-    pub replicas_at_source: Option<u64>,
+    pub kept: KeySample,
+    /// Objects that this site has written and publishes, and whose replica the source lacks.
+    pub not_at_source: KeySample,
+    pub other_tags: KeySample,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Leftover {
+pub enum BucketGap {
     #[error(
-        "this site keeps objects that the source has deleted ({count}, such as '{}'); delete them here, and set 'deletes: \
-         follow' for later ones",
-        .first.join("', '")
+        "this site keeps objects that the source has deleted ({0}); delete them here, and set 'deletes: follow' for later \
+         ones"
     )]
-    Kept { count: u64, first: Vec<String> },
+    Kept(KeySample),
+    #[error("the source lacks objects that this site wrote ({0}); delete them here too, or run `rhio resync` there")]
+    NotAtSource(KeySample),
     #[error(
-        "the source lacks objects that this site wrote ({0}); `rhio verify` there names them; delete them here too, or run \
-         `rhio resync` there"
+        "objects have other tags at the source (at least {0}); set the same tags at both sites, or add the bucket to \
+         'exclude'"
     )]
-    NotAtSource(u64),
-    #[error("the author's release does not count its replicas; upgrade it")]
-    Uncounted,
+    OtherTags(KeySample),
 }
 
-impl Unlisted {
-    pub fn add_kept(&mut self, key: String) {
-        self.kept += 1;
-        if self.first_kept.len() < MAX_NAMED {
-            self.first_kept.push(key);
-        }
-    }
-
-    pub fn check(self) -> Result<(), Leftover> {
-        match self.replicas_at_source {
-            _ if self.kept > 0 => Err(Leftover::Kept { count: self.kept, first: self.first_kept }),
-            None if self.originals > 0 => Err(Leftover::Uncounted),
-            Some(replicas) if replicas < self.originals => Err(Leftover::NotAtSource(self.originals - replicas)),
-            _ => Ok(()),
+impl BucketGaps {
+    pub fn check(self) -> Result<(), BucketGap> {
+        if self.kept.count > 0 {
+            Err(BucketGap::Kept(self.kept))
+        } else if self.not_at_source.count > 0 {
+            Err(BucketGap::NotAtSource(self.not_at_source))
+        } else if self.other_tags.count > 0 {
+            Err(BucketGap::OtherTags(self.other_tags))
+        } else {
+            Ok(())
         }
     }
 }
@@ -56,12 +73,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_original_needs_a_replica_at_the_source() {
-        let check =
-            |originals, replicas_at_source| Unlisted { originals, replicas_at_source, ..Unlisted::default() }.check();
-        assert_eq!(check(3, Some(3)), Ok(()));
-        assert_eq!(check(0, None), Ok(()));
-        assert_eq!(check(3, Some(1)), Err(Leftover::NotAtSource(2)));
-        assert_eq!(check(3, None), Err(Leftover::Uncounted));
+    fn a_gap_counts_all_keys_and_names_the_first() {
+        let mut gaps = BucketGaps::default();
+        assert_eq!(gaps.clone().check(), Ok(()));
+        (0..12).for_each(|key| gaps.not_at_source.add(key.to_string()));
+        let error = gaps.check().unwrap_err().to_string();
+        assert!(error.contains("(12, such as '0', '1', ") && error.contains("'9');"), "{error}");
     }
 }

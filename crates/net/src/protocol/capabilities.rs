@@ -32,6 +32,7 @@ const LOCAL: &[&str] = &[
     super::service::DIGESTS,
     super::service::INSTANCE,
     super::service::LOCATE,
+    super::service::OBJECT_TAGS,
     super::service::OMISSIONS,
     super::service::PUBLICATIONS,
     super::shard::CAPABILITY,

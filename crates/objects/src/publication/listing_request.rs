@@ -33,9 +33,6 @@ pub struct ListingResponse {
     pub ticket: Ticket,
     #[serde(flatten)]
     pub state: ListingState,
-    /// Once it is published: how many of the listed objects are replicas of other nodes' objects.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replicas: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,5 +16,6 @@ pub mod redirect;
 mod response_stream;
 pub(crate) mod scanner;
 pub mod served_log;
+pub mod tags_server;
 pub mod watch;
 pub mod worker;

@@ -21,13 +21,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const PAGE_TIMEOUT: Duration = Duration::from_secs(300);
 const SEE_STATUS: &str = "run 'rhio status' on the author";
 
-/// Succeeds once the author's catalog has every change that was made before the call. Returns the number of
-/// replicas in its bucket, if it reports that.
-pub async fn await_published(
-    cx: &Context,
-    subscription: &BucketSubscription,
-    progress: &Progress,
-) -> Result<Option<u64>> {
+/// Succeeds once the author's catalog has every change that was made before the call.
+pub async fn await_published(cx: &Context, subscription: &BucketSubscription, progress: &Progress) -> Result<()> {
     let mut request = ListingRequest { bucket: subscription.remote.clone(), ticket: None };
     let mut delays = POLL_BACKOFF.start();
     let mut previous = None;
@@ -54,12 +49,12 @@ pub async fn await_published(
                 continue;
             }
         };
-        let ListingResponse { ticket, state, replicas } = response;
+        let ListingResponse { ticket, state } = response;
         request.ticket = Some(ticket);
         responded_at = Instant::now();
         let has_advanced = previous.replace(state) != Some(state);
         match state {
-            ListingState::Published { skipped: 0 } => return Ok(replicas),
+            ListingState::Published { skipped: 0 } => return Ok(()),
             ListingState::Published { skipped } => {
                 bail!("files that the author cannot publish: {skipped}; {SEE_STATUS}")
             }

@@ -9,6 +9,7 @@
 mod check;
 mod listing;
 mod report;
+mod tags;
 
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use rhio_blobs::bucket::Listed;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::{Expectation, Outstanding, TransferPlan};
 use rhio_core::objects::writer::bucket::is_folder_marker;
-use rhio_core::readiness::buckets::Unlisted;
+use rhio_core::readiness::buckets::BucketGaps;
 use rhio_core::wire::{Interest, LogState};
 use rhio_replication::client::log_watch::LogWatch;
 use rhio_replication::runtime::progress::Progress;
@@ -57,44 +58,53 @@ pub fn run<'a>(
     progress: &'a Progress,
 ) -> BoxFuture<'a, Verification> {
     Box::pin(async move {
-        let report = examine(cx, subscription, depth, progress).await;
+        let (report, _) = examine(cx, subscription, depth, progress).await;
         let is_part = empty == Empty::IsEqualIfWhole && !subscription.keys.prefix.is_empty();
         report.finish(subscription.control.is_paused(), if is_part { Empty::Fails } else { empty })
     })
 }
 
-/// Like [`run`], and also returns the objects that `rhio verify` excuses but a move would bring back.
+/// Like [`run`], and also finds what `rhio verify` excuses and a move does not.
 pub fn for_move<'a>(
     cx: &'a Context,
     subscription: &'a BucketSubscription,
     progress: &'a Progress,
-) -> BoxFuture<'a, (Verification, Unlisted)> {
+) -> BoxFuture<'a, (Verification, BucketGaps)> {
     Box::pin(async move {
-        let report = examine(cx, subscription, Depth::Shallow, progress).await;
-        let unlisted = report.unlisted.clone();
-        (report.finish(subscription.control.is_paused(), Empty::IsEqual), unlisted)
+        let (mut report, checker) = examine(cx, subscription, Depth::Shallow, progress).await;
+        if let Some(checker) = checker.filter(|_| report.is_clean() && report.gaps.kept.count == 0)
+            && let Err(error) = Box::pin(tags::compare(&checker, &mut report.gaps)).await
+        {
+            report.abort(&error);
+        }
+        let gaps = report.gaps.clone();
+        (report.finish(subscription.control.is_paused(), Empty::IsEqual), gaps)
     })
 }
 
-async fn examine(cx: &Context, subscription: &BucketSubscription, depth: Depth, progress: &Progress) -> Report {
+/// Also returns the checker, if the comparison has reached its end.
+async fn examine<'a>(
+    cx: &'a Context,
+    subscription: &'a BucketSubscription,
+    depth: Depth,
+    progress: &'a Progress,
+) -> (Report, Option<Checker<'a>>) {
     let name = subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned());
     let mut report = Report::new(Verification::new(name, depth == Depth::Deep), subscription.keys.local_prefix.clone());
-    if let Err(error) = Box::pin(compare(cx, subscription, &mut report, progress)).await {
-        report.abort(&error);
-    }
-    report
+    let compared = Box::pin(compare(cx, subscription, &mut report, progress)).await;
+    let checker = compared.inspect_err(|error| report.abort(error)).ok();
+    (report, checker)
 }
 
-async fn compare(
-    cx: &Context,
-    subscription: &BucketSubscription,
+async fn compare<'a>(
+    cx: &'a Context,
+    subscription: &'a BucketSubscription,
     report: &mut Report,
-    progress: &Progress,
-) -> Result<()> {
+    progress: &'a Progress,
+) -> Result<Checker<'a>> {
     ensure!(subscription.has_bucket(), "the subscription has no 'local_bucket'");
-    match listing::await_published(cx, subscription, progress).await {
-        Ok(replicas) => report.unlisted.replicas_at_source = replicas,
-        Err(error) => report.inconclusive(format!("{error:#}")),
+    if let Err(error) = listing::await_published(cx, subscription, progress).await {
+        report.inconclusive(format!("{error:#}"));
     }
     progress.phase("waiting for the catalog", None);
     match await_catalog(cx, subscription).await {
@@ -119,7 +129,7 @@ async fn compare(
             rhio_core::shell::operand(subscription.destination())
         ));
     }
-    Ok(())
+    Ok(checker)
 }
 
 /// Reports the extra objects. Returns the catalog entry of each copy that is listed with the source's size and ETag.

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use rhio_api::model::{Difference, DifferenceKind, Verification};
 use rhio_core::object::ObjectKey;
-use rhio_core::readiness::buckets::Unlisted;
+use rhio_core::readiness::buckets::BucketGaps;
 use rhio_replication::verify::Empty;
 
 /// After this many failed checks, the bucket is taken to be unavailable.
@@ -32,7 +32,7 @@ pub struct Report {
     pub verification: Verification,
     /// The author has confirmed that its catalog lacks no change.
     pub is_catalog_current: bool,
-    pub unlisted: Unlisted,
+    pub gaps: BucketGaps,
     local_prefix: String,
     /// The first reason why the copy cannot be called equal.
     unknown: Option<String>,
@@ -42,8 +42,13 @@ pub struct Report {
 
 impl Report {
     pub fn new(verification: Verification, local_prefix: String) -> Self {
-        let unlisted = Unlisted::default();
-        Self { verification, is_catalog_current: false, unlisted, local_prefix, unknown: None, behind: 0, errors: 0 }
+        let gaps = BucketGaps::default();
+        Self { verification, is_catalog_current: false, gaps, local_prefix, unknown: None, behind: 0, errors: 0 }
+    }
+
+    /// Whether nothing so far keeps the copy from being equal.
+    pub fn is_clean(&self) -> bool {
+        self.unknown.is_none() && self.behind == 0 && self.verification.differences.is_empty()
     }
 
     pub fn inconclusive(&mut self, reason: String) {
@@ -61,12 +66,8 @@ impl Report {
             }
             Ok(Finding::InFlight) => self.verification.in_flight += 1,
             Ok(Finding::Behind) => self.behind += 1,
-            Ok(Finding::OutOfScope) => self.verification.excused += 1,
-            Ok(Finding::Original) => {
-                self.verification.excused += 1;
-                self.unlisted.originals += 1;
-            }
-            Ok(Finding::Kept) => self.unlisted.add_kept(format!("{}{key}", self.local_prefix)),
+            Ok(Finding::OutOfScope | Finding::Original) => self.verification.excused += 1,
+            Ok(Finding::Kept) => self.gaps.kept.add(format!("{}{key}", self.local_prefix)),
             Ok(Finding::Unreadable) => self.inconclusive(format!("the author cannot read '{key}'")),
             Ok(Finding::AbsentOnBothSides) => {}
             Err(error) => {
@@ -101,7 +102,7 @@ impl Report {
             Empty::IsEqual => true,
         };
         let behind = self.behind;
-        let kept = self.unlisted.kept;
+        let kept = self.gaps.kept.count;
         self.verification.in_flight += behind;
         self.verification.excused += kept;
         if is_paused && self.verification.in_flight > 0 {

@@ -13,7 +13,7 @@ use rhio_messages::{consumers, describe, verify};
 use rhio_net::links::Incoming;
 use rhio_net::protocol::service::{self, CAPABILITY, MAX_LEN};
 use rhio_net::rpc::{self, IdleTimeout};
-use rhio_objects::publisher::listing_server;
+use rhio_objects::publisher::{listing_server, tags_server};
 use rhio_objects::writer::omitted;
 use rhio_replication::runtime::quotas::Quotas;
 use rhio_replication::runtime::timeouts::{FRAME_TIMEOUT, PeerTimeout, within};
@@ -53,6 +53,7 @@ impl PeerRequests {
             consumers::backlog::route(Arc::clone(messages)),
             verify::server::route(Arc::clone(messages)),
             listing_server::route(Arc::clone(objects)),
+            tags_server::route(Arc::clone(objects)),
             omitted::route(Arc::clone(objects)),
             author_queries::route(contexts.clone()),
         ];

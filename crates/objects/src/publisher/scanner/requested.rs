@@ -35,10 +35,7 @@ impl Scanner {
         let latest = self.requested.latest;
         let ticket = ticket.filter(|ticket| ticket.scan == latest.scan && (1..=latest.number).contains(&ticket.number));
         let ticket = ticket.unwrap_or_else(|| self.issue_ticket());
-        let state = self.listing_state(ticket);
-        let is_published = matches!(state, ListingState::Published { .. });
-        let replicas = is_published.then(|| self.publication.inventory().foreign_count() as u64);
-        ListingResponse { ticket, state, replicas }
+        ListingResponse { ticket, state: self.listing_state(ticket) }
     }
 
     fn issue_ticket(&mut self) -> Ticket {

@@ -59,10 +59,9 @@ impl Checker<'_> {
             Target::Bucket(entry) if !entry.has_bucket() || entry.fetch != Fetch::All => return Ok(()),
             Target::Bucket(entry) => {
                 let _scan = self.scans.lock().await;
-                let (found, unlisted) =
-                    rhio_objects::verify::for_move(&self.contexts.objects, entry, self.progress).await;
+                let (found, gaps) = rhio_objects::verify::for_move(&self.contexts.objects, entry, self.progress).await;
                 require_equal(&found)?;
-                unlisted.check()?;
+                gaps.check()?;
                 bucket_scope(entry)
             }
         };
