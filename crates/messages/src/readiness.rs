@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::future::BoxFuture;
 use rhio_api::model::{Comparison as Outcome, Verification};
-use rhio_core::messages::verify::content::has_ttl;
-use rhio_core::readiness::contents::{Imbalance, Pair, Side};
+use rhio_core::messages::verify::content::expires_by;
+use rhio_core::readiness::contents::{Imbalance, Pair, Side, max_age_of};
 use rhio_core::readiness::settings::{Comparison, CopyAt, Coverage};
 use rhio_core::shell;
 use rhio_core::subject::Filter;
@@ -170,7 +170,9 @@ async fn count_purged(cx: &Context, name: &str, pair: &Pair<'_>) -> Result<u64> 
     let mut walk = stream.read_range(&Filter::all(), 1..=pair.local.contents.last_seq, Content::HeadersOnly);
     let mut count = 0;
     while let Some(message) = walk.next().await?.filter(|it| pair.precedes_source(source_position(it).time)) {
-        let has_expired = has_ttl(&message.headers) || pair.has_expired(source_position(&message).time, now_nanos());
+        let time = source_position(&message).time;
+        let now = now_nanos();
+        let has_expired = expires_by(&message.headers, max_age_of(time, now)) || pair.has_expired(time, now);
         count += u64::from(!has_expired);
     }
     Ok(count)

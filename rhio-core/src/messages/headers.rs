@@ -11,6 +11,8 @@ mod transform;
 pub use sendable::{Unsendable, check};
 #[cfg(feature = "unstable")]
 pub use transform::Condition;
+#[cfg(feature = "unstable")]
+pub(crate) use transform::ttl_nanos;
 pub use transform::{Stamp, Stamped, TtlPolicy, read_source, restore};
 
 /// Names the author: 64 hex digits. A message that carries it came through rhio and is never published again.

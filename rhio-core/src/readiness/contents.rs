@@ -14,6 +14,16 @@ use super::settings::{CopyAt, StreamSettings};
 /// How far the sites' clocks and expiry timers may differ.
 pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
+/// The largest message of a stream without `max_msg_size`: the highest `max_payload` that NATS recommends.
+const MAX_MESSAGE_SIZE: u64 = 8 << 20;
+/// The most that storage adds to a message, with its subject.
+const MAX_RECORD_OVERHEAD: u64 = 8 << 10;
+
+/// How old a message with this origin time can be by the other site's clock.
+pub fn max_age_of(time: u64, now: u64) -> Duration {
+    Duration::from_nanos(now.saturating_sub(time)) + MAX_CLOCK_SKEW
+}
+
 /// A stream at one moment. Times are in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contents {
@@ -59,13 +69,16 @@ pub struct Side<'a> {
 impl Side<'_> {
     /// Whether `max_age` is about to remove a message with this origin time, or would have at its first site.
     fn is_expiring(&self, time: u64, now: u64) -> bool {
-        let age = Duration::from_nanos(now.saturating_sub(time)) + MAX_CLOCK_SKEW;
-        self.settings.limit("max_age").is_some_and(|limit| age >= Duration::from_nanos(limit))
+        self.settings.limit("max_age").is_some_and(|limit| max_age_of(time, now) >= Duration::from_nanos(limit))
     }
 
-    /// Whether `max_bytes` may have removed messages. That limit differs between the sites.
+    /// Whether `max_bytes` may have removed messages, because another one may not fit. That limit differs between the
+    /// sites. With `discard: new`, as in a KV bucket, it removes none.
     fn is_full(&self) -> bool {
-        self.settings.limit("max_bytes").is_some_and(|limit| self.contents.bytes >= limit / 2)
+        let largest =
+            self.settings.limit("max_msg_size").unwrap_or(MAX_MESSAGE_SIZE).saturating_add(MAX_RECORD_OVERHEAD);
+        let is_reached = |limit: u64| self.contents.bytes >= limit - largest.min(limit / 2);
+        !self.settings.has("discard") && self.settings.limit("max_bytes").is_some_and(is_reached)
     }
 }
 
@@ -208,6 +221,18 @@ mod tests {
             };
             assert_eq!(found.map(|pair| pair.imbalance(purged(&pair), NOW)), expected, "{settings:?}");
         }
+    }
+
+    #[test]
+    fn max_bytes_explains_a_surplus_only_if_it_can_have_removed_messages() {
+        let mut settings = limited("max_bytes", 1 << 30);
+        let has_surplus = |settings: &StreamSettings, bytes| {
+            pair(Contents { bytes, ..since(60) }, since(50), settings).imbalance(0, NOW).is_some()
+        };
+        assert!(has_surplus(&settings, 1000 << 20));
+        assert!(!has_surplus(&settings, 1020 << 20));
+        settings.values.insert("discard".to_owned(), Setting::Word("new".to_owned()));
+        assert!(has_surplus(&settings, 1 << 30));
     }
 
     #[test]

@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::Result;
 use rhio_api::model::{Difference, DifferenceKind, Verification};
 use rhio_core::log::record::Position;
-use rhio_core::messages::verify::content::{has_ttl, is_tombstone, is_versioned};
+use rhio_core::messages::verify::content::{expires_by, is_tombstone, is_versioned};
 use rhio_core::messages::verify::matches::{MatchedSequences, OrderCheck};
 use rhio_core::messages::verify::wire::MAX_BATCH;
-use rhio_core::readiness::contents::MAX_CLOCK_SKEW;
+use rhio_core::readiness::contents::max_age_of;
 use rhio_core::subject::Filter;
 use rhio_nats::read::{Content, ScannedMessage};
 use rhio_nats::source::SourceStream;
@@ -196,7 +196,7 @@ impl Pass<'_> {
         }
         let difference = difference(DifferenceKind::Extra, message, Some(seq));
         let is_in_range = seq >= self.current.first_seq;
-        let expires = has_ttl(&message.headers);
+        let expires = expires_by(&message.headers, max_age_of(position.time, now_nanos()));
         let revision = Revision::of(self.source, message).filter(|_| !expires && !self.has_expired(position));
         // It is extra if the source never reached its sequence, or cannot have removed it. Otherwise only the author
         // can tell, unless the source has trimmed it and it is not a key's value that could have outlived a delete.
@@ -216,7 +216,7 @@ impl Pass<'_> {
     }
 
     fn has_expired(&self, position: Position) -> bool {
-        let age = Duration::from_nanos(now_nanos().saturating_sub(position.time)) + MAX_CLOCK_SKEW;
+        let age = max_age_of(position.time, now_nanos());
         self.current.limit("max_age").is_some_and(|max| age >= Duration::from_nanos(max))
     }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use rhio_core::messages::consumers::cursor::Location;
 use rhio_core::messages::headers::HeaderFlags;
-use rhio_core::messages::verify::content::{has_ttl, is_server_marker, is_tombstone, is_versioned};
+use rhio_core::messages::verify::content::{expires_by, is_server_marker, is_tombstone, is_versioned};
 use rhio_core::messages::verify::wire::MAX_BATCH;
-use rhio_core::readiness::contents::{OwnMessage, Pair};
+use rhio_core::readiness::contents::{OwnMessage, Pair, max_age_of};
 use rhio_core::shell;
 use rhio_core::subject::Filter;
 use rhio_nats::read::{Content, ScannedMessage};
@@ -39,10 +39,15 @@ pub async fn check(cx: &Context, subscription: &Subscription, pair: &Pair<'_>, s
     let mut batch = Vec::new();
     let mut trimmed = 0;
     while let Some(message) = walk.next().await? {
-        if !is_own(&message, &me) || has_ttl(&message.headers) || message.time >= stored_before {
+        let time = source_position(&message).time;
+        let now = now_nanos();
+        if !is_own(&message, &me)
+            || expires_by(&message.headers, max_age_of(time, now))
+            || message.time >= stored_before
+        {
             continue;
         }
-        match pair.own_message(source_position(&message).time, now_nanos()) {
+        match pair.own_message(time, now) {
             OwnMessage::MustBeAtSource => batch.push(message),
             OwnMessage::Trimmed => trimmed += 1,
             OwnMessage::MayHaveExpired => {}

@@ -390,8 +390,12 @@ fn must_be_prefixed(line: &[u8], expires: bool) -> bool {
 fn is_valid_ttl(value: &[u8]) -> bool {
     let Some(Ok(value)) = value.strip_prefix(b":").map(std::str::from_utf8) else { return false };
     let value = value.trim_start_matches(' ');
-    let nanoseconds = decimal(value.as_bytes()).map(|seconds| seconds as f64 * 1e9).or_else(|| nanoseconds(value));
-    value.eq_ignore_ascii_case("never") || nanoseconds.is_some_and(|time| (1e9..9e18).contains(&time))
+    value.eq_ignore_ascii_case("never") || ttl_nanos(value).is_some_and(|time| (1e9..9e18).contains(&time))
+}
+
+/// Reads a TTL, which is a number of seconds or a duration.
+pub(crate) fn ttl_nanos(value: &str) -> Option<f64> {
+    decimal(value.as_bytes()).map(|seconds| seconds as f64 * 1e9).or_else(|| nanoseconds(value))
 }
 
 /// Reads a duration as Go writes it, such as `1h30m` or `1.5s`. `None` also for one with more digits than a float has.

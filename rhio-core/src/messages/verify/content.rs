@@ -1,5 +1,7 @@
 //! What a message's content means for a comparison.
 
+use std::time::Duration;
+
 use crate::codec::decimal;
 use crate::messages::headers::{self, CRLF};
 
@@ -67,10 +69,11 @@ pub fn is_tombstone(block: &[u8]) -> bool {
     is_server_marker(block) || matches!(headers::get(block, "KV-Operation"), Some(b"DEL" | b"PURGE"))
 }
 
-/// Whether the message has a TTL at its source, whether or not the destination applies it.
-pub fn has_ttl(block: &[u8]) -> bool {
+/// Whether the message's TTL ends by this age, whether or not the destination applies it.
+pub fn expires_by(block: &[u8], age: Duration) -> bool {
     let ttl = headers::get(block, "Nats-TTL").or_else(|| headers::get(block, "X-Rhio-Nats-TTL"));
-    ttl.is_some_and(|ttl| !ttl.eq_ignore_ascii_case(b"never"))
+    let nanos = ttl.and_then(|ttl| headers::ttl_nanos(std::str::from_utf8(ttl).ok()?.trim()));
+    nanos.is_some_and(|nanos| nanos <= age.as_nanos() as f64)
 }
 
 #[cfg(test)]
@@ -82,6 +85,13 @@ mod tests {
 
     const SHALLOW: Fingerprinter = Fingerprinter { salt: 1, deep: false };
     const DEEP: Fingerprinter = Fingerprinter { salt: 1, deep: true };
+
+    #[test]
+    fn a_ttl_explains_an_absence_only_once_it_has_ended() {
+        let expires = |name, ttl| expires_by(&headers::block([(name, ttl)]), Duration::from_secs(60));
+        assert!(expires("Nats-TTL", "60") && expires("X-Rhio-Nats-TTL", "1m"));
+        assert!(!expires("Nats-TTL", "1m1s") && !expires("Nats-TTL", "never") && !expires("Other", "1s"));
+    }
 
     #[test]
     fn a_copy_matches_its_original_however_either_is_read() {
