@@ -115,16 +115,16 @@ impl<'a> Demotion<'a> {
 
     /// The other site cannot take over from an unshared consumer, so pausing one would leave it without any.
     async fn require_at_peer(&self, unshared: &[String]) -> Result<(), CommandError> {
-        if unshared.is_empty() {
-            return Ok(());
-        }
+        let Some(first) = unshared.first() else { return Ok(()) };
         let Self { cx, subscription, batch, .. } = *self;
         let Ok(peer) = batch
             .request(subscription, COMPARE_TIMEOUT, describe::fetch(cx, subscription, describe::Consumers::Included))
             .await
         else {
-            // Its note then says that the other site did not reply.
-            return Ok(());
+            return Err(CommandError::unavailable(format!(
+                "this site does not publish consumer '{first}', and the other site did not reply whether it has one; repeat \
+                 the command, or name the other consumers with --consumer"
+            )));
         };
         match unshared.iter().find(|name| peer.streams.iter().all(|stream| stream.consumer(name).is_none())) {
             Some(name) => Err(CommandError::conflict(format!(

@@ -319,11 +319,15 @@ async fn an_exclude_with_the_name_of_a_kv_bucket_is_reported() {
     finish(a, b).await;
 }
 
-/// Sites that also replicate their buckets `files*` to each other.
 async fn sites_with_buckets(named: &[Value]) -> (Cluster, Cluster) {
     let (a, b) = tokio::join!(Cluster::with_folder("a"), Cluster::with_folder("b"));
+    with_buckets(a, b, named).await
+}
+
+/// Sites that also replicate their buckets `files*` to each other.
+async fn with_buckets(a: Cluster, b: Cluster, named: &[Value]) -> (Cluster, Cluster) {
     let (mut a, mut b) = prepare(a, b).await;
-    let with_buckets = |peer: &Cluster, named: &[Value]| {
+    let entries = |peer: &Cluster, named: &[Value]| {
         let mut entries = sections(peer, &[]);
         entries["publish"]["s3_buckets"] = named.iter().cloned().chain([json!("files*")]).collect();
         entries["subscribe"]["s3_buckets"] = json!([
@@ -331,8 +335,8 @@ async fn sites_with_buckets(named: &[Value]) -> (Cluster, Cluster) {
         ]);
         entries
     };
-    configure(&mut a, &[&b], &with_buckets(&b, named));
-    configure(&mut b, &[&a], &with_buckets(&a, &[]));
+    configure(&mut a, &[&b], &entries(&b, named));
+    configure(&mut b, &[&a], &entries(&a, &[]));
     a.create_bucket("files").await;
     put(&a, "files", "k", "first").await;
     (a, b)
@@ -374,10 +378,61 @@ async fn deleted_objects_do_not_return_with_a_move_or_the_move_back() {
     expect_soon(&a, DRY_RUN, 0, "would promote").await;
 
     delete(&b, "files", "late").await;
-    expect_gaps(&a, DRY_RUN, &[("buckets:files", "lacks objects that this site wrote (1)")]).await;
-    expect(&b, "verify buckets:files", 1, "late").await;
+    expect_gaps(&a, DRY_RUN, &[("buckets:files", "lacks objects that this site wrote (1, such as 'late')")]).await;
     delete(&a, "files", "late").await;
     move_site(&b, &a).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_move_replicates_changed_tags_and_refuses_those_of_a_replica() {
+    let (a, b) = tokio::join!(Cluster::with_s3("a"), Cluster::with_s3("b"));
+    let (mut a, mut b) = with_buckets(a, b, &[]).await;
+    let source = a.bucket("files").unwrap();
+    let copy = b.bucket("files").unwrap();
+    let keys: Vec<_> = (0..140).map(|number| format!("{number:03}")).collect();
+    for key in &keys {
+        put(&a, "files", key, "content").await;
+        source.tag(key, &[("expire", "yes")]).await;
+    }
+    start_ready(&mut a, &mut b).await;
+    for key in &keys {
+        source.tag(key, &[("hold", key)]).await;
+    }
+    move_site(&a, &b).await;
+    for key in &keys {
+        assert_eq!(copy.tags(key).await, [("hold".to_owned(), key.clone())]);
+    }
+
+    copy.tag("139", &[("hold", "longer")]).await;
+    expect(&b, "demote --all", 0, "demoted").await;
+    expect_gaps(&a, "promote --all", &[("other tags at the source", "'139'")]).await;
+    source.tag("139", &[("hold", "longer")]).await;
+    expect(&a, "promote --all", 0, "promoted").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_message_that_is_deleted_before_its_ttl_ends_returns_with_neither_move() {
+    let (mut a, mut b) = sites().await;
+    api(&a.client().await, "STREAM.CREATE.T", json!({ "name": "T", "subjects": ["t"], "allow_msg_ttl": true })).await;
+    for text in ["1", "2", "3", "4", "5"] {
+        publish(&a, "t", &[("Nats-TTL", "1h")], text).await;
+    }
+    start_ready(&mut a, &mut b).await;
+    wait_for_len(&b, "T", 5).await;
+    let delete =
+        async |site: &Cluster, seq: u64| api(&site.client().await, "STREAM.MSG.DELETE.T", json!({ "seq": seq })).await;
+    delete(&a, 2).await;
+    expect_gaps(&b, DRY_RUN, &[("all:T", "1 extra")]).await;
+    delete(&b, 2).await;
+    move_site(&a, &b).await;
+
+    delete(&b, 4).await;
+    expect(&b, "demote --all", 0, "demoted").await;
+    expect_gaps(&a, "promote --all", &[("all:T", "rmm 'T' 4")]).await;
+    delete(&a, 4).await;
+    expect(&a, "promote --all", 0, "promoted").await;
     finish(a, b).await;
 }
 
@@ -416,6 +471,9 @@ async fn a_consumer_that_the_publication_leaves_out_is_not_paused() {
     start_ready(&mut a, &mut b).await;
     wait_for_match(&a, SUBSCRIBE, "S0", Some("matched")).await;
     expect(&a, "demote --all", 1, "cannot take over consumer 'audit'").await;
+    common::expect_restarts(&mut a);
+    b.rhio.terminate().await;
+    expect(&a, "demote --all", 1, "does not publish consumer 'audit'").await;
     assert!(!is_paused(&a).await);
     finish(a, b).await;
 }
