@@ -156,11 +156,8 @@ impl Tail {
             _ => None,
         });
         let is_wanted = |record: &Outgoing| {
-            let subject = &record.parts.subject;
             target.skipped.is_none_or(|through| !precedes(record.position, through))
-                && std::str::from_utf8(subject).is_ok()
-                && !target.scope.primaries.iter().any(|filter| filter.matches(subject))
-                && target.io.fits(&read.operation, record)
+                && target.would_write(&read.operation, record)
         };
         present
             .filter(is_wanted)

@@ -2,10 +2,13 @@
 
 use std::borrow::Cow;
 
+use super::io::Io;
 use crate::id::PublicKey;
 use crate::log::descriptor::LogDescriptor;
+use crate::log::operation::Operation;
 use crate::log::record::Position;
 use crate::messages::subject_map::SubjectMap;
+use crate::messages::subscriber::applier::Outgoing;
 use crate::messages::subscriber::overlap::SubscriptionScope;
 use crate::messages::subscriber::readers::StoredMessage;
 use crate::messages::subscriber::start::Start;
@@ -91,6 +94,16 @@ impl<I> Target<'_, I> {
 
     pub(super) fn source_subject<'m>(&self, message: &'m StoredMessage) -> Cow<'m, [u8]> {
         self.subjects.to_source(&message.subject).unwrap_or_default()
+    }
+}
+
+impl<I: Io> Target<'_, I> {
+    /// Whether the subscription writes a record that its filter matches.
+    pub(super) fn would_write(&self, operation: &Operation, record: &Outgoing) -> bool {
+        let subject = &record.parts.subject;
+        std::str::from_utf8(subject).is_ok()
+            && !self.scope.primaries.iter().any(|filter| filter.matches(subject))
+            && self.io.fits(operation, record)
     }
 }
 

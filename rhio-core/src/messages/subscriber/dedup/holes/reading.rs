@@ -234,10 +234,7 @@ impl<I: Io> Reading<'_, I> {
 
     /// Whether this subscription would have written a record, and the scan would have seen it.
     fn is_wanted(&self, operation: &Operation, record: &Outgoing) -> bool {
-        let subject = &record.parts.subject;
-        std::str::from_utf8(subject).is_ok()
-            && !self.target.scope.primaries.iter().any(|filter| filter.matches(subject))
-            && !self.twins.is_checkpointed(record.position, subject)
-            && self.target.io.fits(operation, record)
+        !self.twins.is_checkpointed(record.position, &record.parts.subject)
+            && self.target.would_write(operation, record)
     }
 }
