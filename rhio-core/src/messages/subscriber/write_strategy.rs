@@ -100,7 +100,8 @@ impl StreamCapabilities {
     /// A power cut can bring back a checkpoint from before the stream was refilled. Its sequence may hold an earlier message then.
     pub fn confirms(self, message: Position, stored: u64, through: Position, committed: u64) -> bool {
         let skew = if self.may_drop { MAX_CLOCK_SKEW_NANOS } else { 0 };
-        let is_covered = message.seq <= through.seq && message.time <= through.time;
+        // A later timestamp means that the source has reused the sequence, or that its clock went back.
+        let is_covered = message.seq <= through.seq && (message.time <= through.time || stored <= committed);
         message == through || is_covered && stored <= committed.saturating_add(skew)
     }
 

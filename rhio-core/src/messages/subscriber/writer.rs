@@ -12,6 +12,9 @@
 //! | deduplicated bursts | `deduplicate` | the rest is resent, and the server skips known ids |
 //! | exclusive bursts | `exclusive` | the stream's end and a durable intent show the stored prefix |
 //!
+//! Where the source's clock went back, the earlier records are stored before the later ones are sent. If one were dropped and
+//! overtaken, recovery would take the record ahead of it for one that the source has lost, and write that again.
+//!
 //! A driver can pass a [`Group`] of operations to one [`Writer::write`]. Its bursts then span operations.
 //!
 //! After an error or a cancelled write, the operations in flight can still be completed, and [`Writer::acknowledged`]
@@ -136,6 +139,8 @@ pub struct Writer {
     last_seq: LocalSeq,
     /// The sequence of the last record before those in flight, if that is known.
     previous_seq: Option<LocalSeq>,
+    /// The source timestamp of the last pipelined record.
+    pipelined_time: u64,
     last_ack_at: u64,
     /// A burst has stored a record. Until then each is sent alone, because recovery without a checkpoint starts at the
     /// first one that it finds.
@@ -157,6 +162,7 @@ impl Writer {
             acknowledged: None,
             last_seq,
             previous_seq: None,
+            pipelined_time: 0,
             last_ack_at: 0,
             has_stored: false,
             has_written_parts: false,
@@ -249,7 +255,7 @@ impl Writer {
         writes: &[Write],
     ) -> Result<(), D::Error> {
         let strategy = self.strategy(history, destination.allows_batches(), destination.now());
-        if strategy != WriteStrategy::Bursts {
+        if strategy != WriteStrategy::Bursts && !self.has_clock_step(writes) {
             for write in writes {
                 self.pipeline(destination, history, write, strategy).await?;
             }
@@ -265,6 +271,7 @@ impl Writer {
         let records = records_of(writes);
         let last = bursts::write(self, destination, history, &records).await?;
         self.previous_seq = Some(self.last_seq);
+        self.pipelined_time = 0;
         for remaining in (0..writes.len()).rev() {
             let may_checkpoint = remaining == 0;
             let stored = StoredOperation { last: last.filter(|_| may_checkpoint), may_checkpoint };
@@ -365,6 +372,12 @@ impl Writer {
         Some(operation.stored)
     }
 
+    /// Whether the source's clock went back among these records, or since the last pipelined one.
+    fn has_clock_step(&self, writes: &[Write]) -> bool {
+        let times = writes.iter().flat_map(|write| &write.records).map(|record| record.position.time);
+        !std::iter::once(self.pipelined_time).chain(times).is_sorted()
+    }
+
     /// Sends an operation's records, and waits for acks only while the window is full.
     async fn pipeline<D: Destination>(
         &mut self,
@@ -384,6 +397,7 @@ impl Writer {
             through: Some(write.operation.through()),
             started_at: destination.now(),
         });
+        self.pipelined_time = write.records.last().map_or(self.pipelined_time, |last| last.position.time);
         let mut rest = write.records.as_slice();
         while !rest.is_empty() {
             let window = match destination.is_route_verified() {

@@ -58,9 +58,20 @@ pub(super) async fn write<D: IntentStore>(
     history: &mut WriteHistory,
     records: &[Outgoing],
 ) -> Result<Option<LocalSeq>, D::Error> {
-    if records.is_empty() {
-        return Ok(None);
+    let mut last = None;
+    for run in records.chunk_by(|earlier, later| earlier.position.time <= later.position.time) {
+        last = last.max(write_run(writer, destination, history, run).await?);
     }
+    Ok(last)
+}
+
+/// Writes records among which the source's clock did not go back.
+async fn write_run<D: IntentStore>(
+    writer: &mut Writer,
+    destination: &mut D,
+    history: &mut WriteHistory,
+    records: &[Outgoing],
+) -> Result<Option<LocalSeq>, D::Error> {
     let options = writer.config.effective_options();
     let _turn = match writer.config.options.exclusive && !options.exclusive {
         true => Some(Box::pin(untracked_turn(destination)).await?),

@@ -99,6 +99,21 @@ fn pipelined_operations_are_stored_only_after_their_acks() {
 }
 
 #[test]
+fn no_record_overtakes_a_dropped_one_across_a_step_of_the_sources_clock() {
+    for capabilities in [LOSSLESS, CLUSTERED] {
+        for split in [4, 6] {
+            let mut writes = [operation(1..=split), operation(split + 1..=9)];
+            let records = writes.iter_mut().flat_map(|write| &mut write.records);
+            records.take(6).for_each(|record| record.position.time += 100);
+            let mut driver = Driver::new(capabilities, PLAIN, &[(6, Fault::Dropped)]);
+            let result = writes.iter().try_for_each(|write| driver.write(std::slice::from_ref(write)));
+            let count = if result.and_then(|()| driver.drain()).is_ok() { 9 } else { 5 };
+            assert_eq!(driver.stream.stored(), (1..=count).collect::<Vec<_>>(), "{capabilities:?}, {split}");
+        }
+    }
+}
+
+#[test]
 fn a_single_ack_detects_a_dropped_record_and_another_writer() {
     for (fault, error) in [(Fault::Dropped, WriteError::Dropped), (Fault::ForeignWrite, WriteError::Shared)] {
         let mut driver = Driver::new(LOSSLESS, PLAIN, &[(5, fault)]);
