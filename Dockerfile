@@ -22,9 +22,9 @@ COPY . .
 RUN --mount=type=cache,id=rhio-registry,target=/usr/local/cargo/registry,sharing=locked \
     --mount=type=cache,id=rhio-target,target=/target,sharing=locked \
     find . -type f -exec touch {} + && \
-    cargo build --release --locked --target-dir /target --package rhio --bin rhio --package rhio-operator --bin rhio-operator && \
+    cargo build --profile dist --locked --target-dir /target --package rhio --bin rhio --package rhio-operator --bin rhio-operator && \
     mkdir -p /image/bin /image/state && \
-    cp /target/release/rhio /target/release/rhio-operator /image/bin/
+    cp /target/dist/rhio /target/dist/rhio-operator /image/bin/
 
 # glibc, libgcc and CA certificates. Beside debian:trixie-slim it is a third of the size and has no shell and no package
 # manager to keep up to date. musl would be smaller still; its allocator is slow with many threads. The tag moves with

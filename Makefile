@@ -131,12 +131,17 @@ demo: servers ## Two clusters on this machine, replicating until Ctrl-C (ONCE=1:
 	@$(CARGO) build --bin rhio --bin rhio-client --bin demo
 	@$(CARGO) run --quiet --bin demo -- $(if $(filter 1 yes true,$(ONCE)),--once)
 
-# RHIO_BIN=… measures that daemon instead of building one. PROFILE=profiling builds with that Cargo profile.
+# RHIO_BIN=… measures that daemon instead of building one. PROFILE is a Cargo profile: dist or profiling.
+BENCH_BUILD = --profile $(or $(PROFILE),release) $(if $(filter dist,$(PROFILE)),--target-dir "$(or $(CARGO_TARGET_DIR),target)/lto")
 .PHONY: bench
 bench: servers ## Measures speed beside NATS's own replication and rclone (ARGS=--quick, ARGS=--help)
 	@scripts/servers rclone minio
-	@$(CARGO) build --profile $(or $(PROFILE),release) $(if $(RHIO_BIN),,--bin rhio) --bin bench
-	@PATH="$$PATH:$(CURDIR)/.servers/bin" $(CARGO) run --quiet --profile $(or $(PROFILE),release) --bin bench -- $(ARGS)
+	@$(CARGO) build $(BENCH_BUILD) $(if $(RHIO_BIN),,--bin rhio) --bin bench
+	@PATH="$$PATH:$(CURDIR)/.servers/bin" $(CARGO) run --quiet $(BENCH_BUILD) --bin bench -- $(ARGS)
+
+.PHONY: build-times
+build-times: ## Times a cold release build, and the way from an edit to a test and to a benchmark
+	@scripts/build-times
 
 .PHONY: bench-failover
 bench-failover: ## Measures failover times on real pods (ARGS='--runs 5', ARGS=--help)

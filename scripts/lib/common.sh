@@ -76,6 +76,16 @@ create_environment() {
         micromamba create --quiet --yes --prefix "$work/conda" --override-channels --channel conda-forge "$@" >&2
 }
 
+# Prints the folder of the programs that `build_dist_programs` builds.
+dist_programs() {
+    realpath -m "${CARGO_TARGET_DIR:-$root/target}/lto/dist"
+}
+
+# Builds rhio and rhio-client with the `dist` profile. Cargo's usual folder for it, target/dist, holds the packages.
+build_dist_programs() {
+    "${CARGO:-cargo}" build --profile dist --locked --target-dir "$(dirname "$(dist_programs)")" --package rhio --package rhio-client
+}
+
 # export_commit <commit> <folder>: extracts a commit's files. They get the current time, because cargo compares times.
 export_commit() {
     need git "install it; released versions come from the history"

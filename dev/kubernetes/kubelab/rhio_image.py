@@ -80,15 +80,16 @@ def write_archive(
 
 
 def release_binary() -> Path:
-    """RHIO_BIN, or else the release build, which this brings up to date together with the operator."""
+    """RHIO_BIN, or else the `dist` build, which this brings up to date together with the operator."""
     if named := os.environ.get("RHIO_BIN"):
         if not os.access(named, os.X_OK):
             raise Failure(f"RHIO_BIN names {named}, which is not executable")
         return Path(named).absolute()
     # As in the Dockerfile, naming the packages keeps out the features that test crates enable.
-    build = [os.environ.get("CARGO", "cargo"), "build", "--release", "--locked"]
+    build = [os.environ.get("CARGO", "cargo"), "build", "--profile", "dist", "--locked"]
+    build += ["--target-dir", str(TARGET / "lto")]
     for program in ("rhio", OPERATOR):
         build += ["--package", program, "--bin", program]
     if subprocess.run(build, cwd=ROOT).returncode != 0:
         raise Failure("could not build rhio")
-    return TARGET / "release/rhio"
+    return TARGET / "lto/dist/rhio"

@@ -27,9 +27,9 @@ def test_the_first_running_engine_builds_the_dockerfile(tmp_path, running):
 
 
 def test_without_an_engine_the_release_binary_gets_the_settings_of_the_dockerfile(tmp_path):
-    (tmp_path / "release").mkdir()
+    (tmp_path / "lto/dist").mkdir(parents=True)
     for program in ("rhio", "rhio-operator"):
-        shutil.copy(shutil.which("true"), tmp_path / "release" / program)
+        shutil.copy(shutil.which("true"), tmp_path / "lto/dist" / program)
     output = make_image(tmp_path, CARGO="true", CARGO_TARGET_DIR=str(tmp_path))
     assert f"skopeo copy oci-archive:{tmp_path}/rhio-image.tar docker://example.org:5000/rhio:7" in output
 
