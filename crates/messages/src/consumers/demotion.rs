@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow, bail};
 use futures_util::future::BoxFuture;
 use rhio_api::CommandError;
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
-use rhio_core::messages::consumers::promotion::PromotionCandidate;
+use rhio_core::messages::consumers::promotion::{PromotionCandidate, PromotionMode};
 use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation};
 use rhio_nats::consumers::{Change, ConsumerError, ConsumerSnapshot};
 use tracing::{debug, info};
@@ -263,13 +263,12 @@ fn candidate(destination: &Destination<'_>, source: Option<&Description>, name: 
 }
 
 /// Explains what happens to a demoted consumer's position. `None` if the other site is about to take it, as expected.
-/// `yields(false)` is whether a promotion without `--force` would replace it with the other site's position.
 fn note(destination: &Destination<'_>, source: Option<&Description>, name: &str) -> Option<String> {
     destination.ownership.entries.get(name).filter(|entry| entry.is_demoted)?;
     let position = destination.consumers.get(name)?.position();
     let candidate = candidate(destination, source, name);
     let gives_up = format!("consumer '{name}' gives up its position at sequence {position}");
-    Some(match candidate.map(|candidate| (candidate.relation(), candidate.yields(false))) {
+    Some(match candidate.map(|candidate| (candidate.relation(), candidate.yields(PromotionMode::Planned))) {
         Some((SiteRelation::Follows, _))
             if candidate.is_some_and(|it| it.source.promotion() == Some(PromotionKind::Forced)) =>
         {

@@ -21,7 +21,7 @@ use anyhow::{Result, bail};
 use futures_util::future::BoxFuture;
 use rhio_api::CommandError;
 use rhio_api::model::{ConsumerRole, Move, Verification};
-use rhio_core::messages::consumers::promotion::PromotionPlan;
+use rhio_core::messages::consumers::promotion::{PromotionMode, PromotionPlan};
 use rhio_core::messages::consumers::roles::{Role, SiteRelation};
 use rhio_replication::runtime::progress::Progress;
 use rhio_replication::status::diagnostic::ErrorCode;
@@ -67,6 +67,12 @@ pub struct PromoteOptions {
     pub timeout: Duration,
     /// The command covers no other subscription, so none moves a consumer that this one does not manage.
     pub is_alone: bool,
+}
+
+impl PromoteOptions {
+    fn mode(&self) -> PromotionMode {
+        if self.force { PromotionMode::Forced } else { PromotionMode::Planned }
+    }
 }
 
 /// One subscription's promotion: [`Self::prove`], [`Self::confirm`], then [`Self::activate`]. Each is safe to cancel.
@@ -260,6 +266,7 @@ impl<'a> Promotion<'a> {
     /// Decides, or returns what prevents that. A final blocker is one that retrying cannot remove: a refusal.
     async fn attempt(&mut self) -> Result<Vec<Blocker>> {
         let PromoteOptions { dry_run, force, .. } = *self.options;
+        let mode = self.options.mode();
         let only = self.options.consumer.as_deref();
         let follower = self.cx.consumers.follower(self.subscription.status.id());
         let record = self.cx.consumers.record(&self.subscription.stream);
@@ -280,7 +287,7 @@ impl<'a> Promotion<'a> {
         let is_drained = !force && drain_blockers.is_empty();
         let mut destination = Box::pin(Destination::lock(self.cx, self.subscription, &record)).await?;
         let budget = if is_drained || force { self.remaining() } else { SCAN_BUDGET };
-        let promotion = (!dry_run).then_some(Promoting { consumer: only, force });
+        let promotion = (!dry_run).then_some(Promoting { consumer: only, mode });
         // Makes the round check again whether a local stream captures a push consumer's delivery subject.
         cache.targets.clear();
         let options = Options { source_replied, is_replicated: is_drained, promotion, budget };
@@ -303,7 +310,7 @@ impl<'a> Promotion<'a> {
         });
         let mut blockers = self.blockers(&checks, &drain_blockers, leaderless);
         if !self.changes.is_stored {
-            let reporter = Reporter { destination: &destination, cache: &cache, source_replied, dry_run, force };
+            let reporter = Reporter { destination: &destination, cache: &cache, source_replied, dry_run, mode };
             Box::pin(reporter.fill(&mut self.report, &checks)).await;
             if force {
                 self.report.notes.extend(unreachable.into_iter().chain(drain_blockers));
@@ -323,7 +330,7 @@ impl<'a> Promotion<'a> {
         if !blockers.is_empty() || dry_run || self.fatal_error.is_some() {
             return Ok(blockers);
         }
-        let decision = Decision::new(&destination, &checks, decision::sources(&cache, only), force);
+        let decision = Decision::new(&destination, &checks, decision::sources(&cache, only), mode);
         if !self.is_released {
             self.decision = Some(decision);
             return Ok(blockers);
@@ -481,8 +488,8 @@ impl<'a> Promotion<'a> {
     /// the command leaves a consumer as it is, and not because another subscription manages it (`has_other_owner`).
     fn nothing_to_do(&self, checks: &[ConsumerCheck<'_>], unmatched: &[String]) -> Option<CommandError> {
         let PromoteOptions { ref consumer, dry_run, force, .. } = *self.options;
-        let is_left =
-            |check: &ConsumerCheck<'_>| check.action(force) == Action::Leave && !check.outcome.has_other_owner;
+        let mode = self.options.mode();
+        let is_left = |check: &ConsumerCheck<'_>| check.action(mode) == Action::Leave && !check.outcome.has_other_owner;
         let is_done =
             |check: &ConsumerCheck<'_>| check.outcome.role == ConsumerRole::Promoted || check.outcome.starts_at_end;
         let was_forced = checks.iter().any(|check| check.plan() == Some(PromotionPlan::RefuseForced));
@@ -503,7 +510,7 @@ impl<'a> Promotion<'a> {
             // with deliver policy `new` (`starts_at_end`) is never marked as promoted, so it is done once it exists.
             _ if checks.iter().any(is_done) && !was_forced => return None,
             // The consumers are active through such a forced promotion, or without any, as at the primary site.
-            _ => checks.iter().filter_map(|check| check.note(force)).take(MAX_LISTED).collect::<Vec<_>>().join("; "),
+            _ => checks.iter().filter_map(|check| check.note(mode)).take(MAX_LISTED).collect::<Vec<_>>().join("; "),
         };
         Some(CommandError::conflict(format!("nothing to promote: {reason}")))
     }

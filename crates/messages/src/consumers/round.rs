@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use rhio_api::model::ConsumerRole;
 use rhio_core::messages::consumers::cursor::{ConsumerCursor, DestinationVisitor, StopReason};
+use rhio_core::messages::consumers::promotion::PromotionMode;
 use rhio_core::messages::consumers::roles::{Role, SiteRelation};
 use rhio_nats::consumers::{Change, Mode};
 use tokio::time::Instant;
@@ -40,7 +41,7 @@ pub struct Options<'a> {
 pub struct Promoting<'a> {
     /// The only consumer that it moves.
     pub consumer: Option<&'a str>,
-    pub force: bool,
+    pub mode: PromotionMode,
 }
 
 /// Applies the cached snapshot. One consumer's failure becomes its reason, and does not stop the others.
@@ -166,7 +167,7 @@ async fn start(
         let promotion = options.promotion.filter(|it| it.consumer.is_none_or(|only| only == name));
         // An old snapshot may advance a copy, but only a command lets it replace an application's position.
         let follows = candidate.relation() == SiteRelation::Follows && (options.source_replied || !had_own_position);
-        if !follows && !promotion.is_some_and(|promotion| candidate.yields(promotion.force)) {
+        if !follows && !promotion.is_some_and(|promotion| candidate.yields(promotion.mode)) {
             return Ok(None);
         }
     }

@@ -213,8 +213,6 @@ async fn complete(
     condition: &Condition,
 ) -> Result<Written<Etag>, TransferError> {
     let id = &upload.id;
-    // Some versioned buckets always reject `If-None-Match: *` for a deleted key. `rejected(true)` counts such a
-    // spurious rejection, for a key that a HEAD finds absent. After several, `requires_absent` drops the condition.
     let mut attempts = WriteAttempts::new(true);
     let completed = loop {
         let condition = if attempts.requires_absent() { condition } else { &Condition::None };
@@ -224,7 +222,7 @@ async fn complete(
         };
         match completed {
             Err(BucketError::Conflict) if *condition == Condition::Absent && bucket.head(&id.key).await?.is_none() => {
-                attempts.rejected(true);
+                attempts.rejected_spuriously();
             }
             completed => break completed,
         }

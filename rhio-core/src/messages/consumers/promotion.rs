@@ -45,13 +45,26 @@ pub struct BacklogDifference {
     pub first_removed: Option<u64>,
 }
 
+/// Whether the operator has given `--force`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PromotionMode {
+    Planned,
+    Forced,
+}
+
+impl PromotionMode {
+    pub fn is_forced(self) -> bool {
+        self == Self::Forced
+    }
+}
+
 impl PromotionCandidate {
     pub fn relation(&self) -> SiteRelation {
         compare(self.local, self.source, self.is_shared)
     }
 
     /// Whether a promotion first turns the demoted consumer into a copy, so that it takes the source's position.
-    pub fn yields(&self, force: bool) -> bool {
+    pub fn yields(&self, mode: PromotionMode) -> bool {
         let Self { local, source, .. } = *self;
         if local.role != Role::Demoted || source.role == Role::Copy || source.is_drill() {
             return false;
@@ -59,7 +72,7 @@ impl PromotionCandidate {
         match self.relation() {
             SiteRelation::Follows => true,
             // With both positions at hand, `--force` chooses the local one.
-            SiteRelation::Diverged if !(force && self.is_source_current) => {
+            SiteRelation::Diverged if !(mode.is_forced() && self.is_source_current) => {
                 local.is_drill() || (source.term.is_none() && !source.is_unused)
             }
             _ => false,

@@ -3,6 +3,7 @@
 
 use anyhow::{Result, ensure};
 use rhio_api::model::ConsumerRole;
+use rhio_core::messages::consumers::promotion::PromotionMode;
 use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role};
 use rhio_nats::consumers::{Change, ConsumerSnapshot, Mode};
 
@@ -47,11 +48,11 @@ impl Decision {
         destination: &Destination<'_>,
         checks: &[ConsumerCheck<'_>],
         sources: Vec<(String, ConsumerAtSite)>,
-        force: bool,
+        mode: PromotionMode,
     ) -> Self {
         let step = |check: &ConsumerCheck<'_>| Step {
             name: check.outcome.name.clone(),
-            action: check.action(force),
+            action: check.action(mode),
             source: check.outcome.source.clone(),
             local: local_state(destination, &check.outcome.name),
         };

@@ -5,6 +5,7 @@
 //! the result of comparing a consumer's backlog at both sites.
 
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
+use rhio_core::messages::consumers::promotion::PromotionMode;
 use rhio_core::messages::consumers::roles::SiteRelation;
 use rhio_nats::consumers::ConsumerSnapshot;
 use rhio_replication::status::text::counted;
@@ -26,19 +27,19 @@ pub struct Reporter<'a> {
     /// False if the source is unreachable, so that the snapshot in `cache` is old.
     pub source_replied: bool,
     pub dry_run: bool,
-    pub force: bool,
+    pub mode: PromotionMode,
 }
 
 impl Reporter<'_> {
     /// Replaces the report's consumers and notes.
     pub async fn fill(&self, report: &mut Move, checks: &[ConsumerCheck<'_>]) {
-        report.notes = checks.iter().filter_map(|check| check.note(self.force)).collect();
+        report.notes = checks.iter().filter_map(|check| check.note(self.mode)).collect();
         // These warn of consumers that are still active at the source, which is normal during a readiness check.
-        if self.force || !self.dry_run {
-            report.notes.extend(verdict::source_notes(checks, self.force));
+        if self.mode.is_forced() || !self.dry_run {
+            report.notes.extend(verdict::source_notes(checks, self.mode));
         }
         report.consumers = checks.iter().map(|check| self.consumer(check)).collect();
-        if !self.force {
+        if !self.mode.is_forced() {
             return;
         }
         if !self.cache.streams().iter().all(|stream| describe::is_applied(self.destination.subscription, stream)) {
@@ -52,7 +53,7 @@ impl Reporter<'_> {
 
     fn consumer(&self, check: &ConsumerCheck<'_>) -> MovedConsumer {
         let ConsumerCheck { outcome, local, proof, .. } = check;
-        let action = check.action(self.force);
+        let action = check.action(self.mode);
         let role = match outcome.role {
             _ if action != Action::Leave => ConsumerRole::Promoted,
             // It was meant to be a copy, but could not be created.
@@ -70,11 +71,12 @@ impl Reporter<'_> {
         // The position is as old as the snapshot only if rhio has just moved the copy to it (it has a `cursor`).
         moved.age_seconds = outcome.cursor.as_ref().and(self.cache.snapshot.as_ref()).map(|it| age(it.time));
         // A consumer has a `plan` if this subscription manages it and it exists at both sites.
-        if action != Action::Leave || (self.force && check.plan().is_some()) {
+        if action != Action::Leave || (self.mode.is_forced() && check.plan().is_some()) {
             // It `Leads` if the source's consumer is paused and follows this one. The whole backlog may be replayed,
             // unless the source has just confirmed that relation, or an unforced promotion has compared the backlogs.
             let leads = outcome.relation() == Some(SiteRelation::Leads);
-            let is_exact = (leads && self.source_replied) || (!self.force && !self.dry_run && proof.is_some());
+            let is_exact =
+                (leads && self.source_replied) || (!self.mode.is_forced() && !self.dry_run && proof.is_some());
             moved.replayed = if is_exact { Some(0) } else { moved.pending };
             moved.skipped = if leads { Some(0) } else { proof.map(|proof| proof.skipped) };
         }
@@ -82,7 +84,7 @@ impl Reporter<'_> {
     }
 
     /// A note on where the backlog of an unsupported consumer starts, so that the operator can read it by hand. If the
-    /// forced promotion (`action(true)`) creates the consumer at the end, `moved` counts that backlog as skipped.
+    /// forced promotion creates the consumer at the end, `moved` counts that backlog as skipped.
     async fn lost_backlog(
         &self,
         check: &ConsumerCheck<'_>,
@@ -95,7 +97,7 @@ impl Reporter<'_> {
         let found = found.ok().flatten();
         let count = source.consumer.backlog().max(found.map_or(0, |(_, count)| count));
         let start = found.map_or_else(|| "an unknown sequence".to_owned(), |(first, _)| format!("sequence {first}"));
-        moved.skipped = (check.action(true) == Action::Create).then_some(count);
+        moved.skipped = (check.action(PromotionMode::Forced) == Action::Create).then_some(count);
         (count > 0).then(|| {
             format!(
                 "the backlog of consumer '{}' has {}, and starts here at {start}",

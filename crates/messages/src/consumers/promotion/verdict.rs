@@ -6,7 +6,7 @@
 //! source has just replied. A consumer with deliver policy `new` (`starts_at_end`) cannot follow, but can be created.
 
 use rhio_api::model::ConsumerRole;
-use rhio_core::messages::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionPlan};
+use rhio_core::messages::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionMode, PromotionPlan};
 use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation};
 use rhio_nats::consumers::ConsumerSnapshot;
 use rhio_replication::status::text::counted;
@@ -72,11 +72,11 @@ impl ConsumerCheck<'_> {
 
     /// What to do if nothing blocks the promotion. `forced_kind` is `None` if no new term may start, as when this site
     /// is already active and the source is unreachable. A paused consumer without a plan resumes where it is.
-    pub fn action(&self, force: bool) -> Action {
+    pub fn action(&self, mode: PromotionMode) -> Action {
         let Outcome { candidate, starts_at_end, .. } = self.outcome;
         match (self.plan(), candidate) {
             _ if *starts_at_end && self.local.is_none() => Action::Create,
-            (Some(_), Some(candidate)) if force => match candidate.forced_kind() {
+            (Some(_), Some(candidate)) if mode.is_forced() => match candidate.forced_kind() {
                 None if !self.is_paused() => Action::Leave,
                 kind => Action::Activate(kind),
             },
@@ -84,7 +84,7 @@ impl ConsumerCheck<'_> {
                 Action::Activate(Some(candidate.planned_kind()))
             }
             (None, _) if self.is_paused() => {
-                Action::Activate(Some(if force { PromotionKind::Forced } else { PromotionKind::Planned }))
+                Action::Activate(Some(if mode.is_forced() { PromotionKind::Forced } else { PromotionKind::Planned }))
             }
             _ => Action::Leave,
         }
@@ -232,21 +232,25 @@ impl ConsumerCheck<'_> {
     }
 
     /// What the operator has to know about a consumer that is not moved, or not moved exactly.
-    pub fn note(&self, force: bool) -> Option<String> {
+    pub fn note(&self, mode: PromotionMode) -> Option<String> {
         let Outcome { name, role, source, candidate, has_other_owner, starts_at_end, .. } = self.outcome;
         let note = match (self.plan(), candidate) {
-            _ if *has_other_owner || self.action(force) == Action::Create => return None,
-            (Some(_), Some(candidate)) if force && candidate.local.role == Role::Active => forced_active(candidate),
+            _ if *has_other_owner || self.action(mode) == Action::Create => return None,
+            (Some(_), Some(candidate)) if mode.is_forced() && candidate.local.role == Role::Active => {
+                forced_active(candidate)
+            }
             (Some(PromotionPlan::RefuseForced), _) => ALREADY_FORCED,
             (Some(PromotionPlan::Keep), _) if *role == ConsumerRole::Promoted => "is already promoted",
             (Some(PromotionPlan::Keep), _) => "is already active here",
-            (Some(_), Some(candidate)) if force && candidate.relation() == SiteRelation::Diverged => {
+            (Some(_), Some(candidate)) if mode.is_forced() && candidate.relation() == SiteRelation::Diverged => {
                 "keeps this site's position, which the source does not follow"
             }
-            (None, _) if *role == ConsumerRole::Unsupported && force && self.local.is_some() && *starts_at_end => {
+            (None, _)
+                if *role == ConsumerRole::Unsupported && mode.is_forced() && self.local.is_some() && *starts_at_end =>
+            {
                 "keeps this site's position, so it may repeat or skip messages"
             }
-            (None, _) if *role == ConsumerRole::Unsupported && force => {
+            (None, _) if *role == ConsumerRole::Unsupported && mode.is_forced() => {
                 "cannot follow, so it may repeat or skip messages; create it here at the right position before its \
                  application starts"
             }
@@ -304,7 +308,7 @@ fn forced_active(candidate: &PromotionCandidate) -> &'static str {
 }
 
 /// Notes about the source's consumers that stay active beside this site's.
-pub fn source_notes(checks: &[ConsumerCheck<'_>], force: bool) -> Vec<String> {
+pub fn source_notes(checks: &[ConsumerCheck<'_>], mode: PromotionMode) -> Vec<String> {
     let mut notes = Vec::new();
     let mut active = Vec::new();
     for check in checks.iter().filter(|check| check.plan().is_some()) {
@@ -318,7 +322,7 @@ pub fn source_notes(checks: &[ConsumerCheck<'_>], force: bool) -> Vec<String> {
         }
         active.extend(candidate.is_source_current.then_some(name.as_str()));
     }
-    let remedy = if force {
+    let remedy = if mode.is_forced() {
         "to end a drill, run 'rhio demote NAME' here; if their applications are gone for good, run 'rhio demote NAME' there and \
          repeat this command"
     } else {

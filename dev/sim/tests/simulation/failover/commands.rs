@@ -1,6 +1,6 @@
 //! `rhio promote` and `rhio demote` at one site, in the order of the router's `promotion.rs` and `demotion.rs`.
 
-use rhio_core::messages::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionPlan};
+use rhio_core::messages::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionMode, PromotionPlan};
 use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation, compare};
 use rhio_core::messages::consumers::tally::{Backlog, BacklogScan, Checksum};
 use testkit::failover::{CONSUMERS, Command, Consumer, Moved, Verb};
@@ -25,7 +25,8 @@ pub fn demote(node: &mut Node, peer: Option<&Node>, command: Command) -> Vec<Mov
         let source = peer.and_then(|peer| peer.describe(consumer));
         let local = node.describe(consumer).expect("a local consumer").site;
         let yields = |source: Snapshot| {
-            PromotionCandidate { local, source: source.site, is_shared: true, is_source_current: true }.yields(false)
+            PromotionCandidate { local, source: source.site, is_shared: true, is_source_current: true }
+                .yields(PromotionMode::Planned)
         };
         let gives_up_position = local.role == Role::Demoted && source.is_none_or(yields);
         Moved { consumer, gives_up_position, ..Moved::default() }
@@ -72,11 +73,12 @@ pub fn promote(node: &mut Node, peer: Option<&Node>, command: Command) -> Result
 
 fn examine(node: &mut Node, peer: Option<&Node>, command: Command, consumer: Consumer) -> Result<Case, String> {
     let force = command.verb == Verb::Force;
-    node.round(consumer, peer, Some(force));
+    let mode = if force { PromotionMode::Forced } else { PromotionMode::Planned };
+    node.round(consumer, peer, Some(mode));
     if !force && prove(node, peer, consumer).is_some_and(|proof| proof.skipped > 0) {
         // The rest of the backlog may lie before the position.
         node.memory.looked_back[consumer] = None;
-        node.round(consumer, peer, Some(force));
+        node.round(consumer, peer, Some(mode));
     }
     let local = node.describe(consumer).expect("a local consumer");
     let source = node.snapshots[consumer].expect("a snapshot");

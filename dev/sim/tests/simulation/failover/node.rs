@@ -2,7 +2,7 @@
 
 use rhio_core::messages::consumers::cursor::{ConsumerCursor, DestinationVisitor, Location};
 use rhio_core::messages::consumers::ownership::{ConsumerAction, Entry, Ownership};
-use rhio_core::messages::consumers::promotion::PromotionCandidate;
+use rhio_core::messages::consumers::promotion::{PromotionCandidate, PromotionMode};
 use rhio_core::messages::consumers::roles::{self, Role, SiteRelation};
 use rhio_core::subject::Filter;
 use testkit::failover::{Active, CONSUMERS, Consumer, Problem, Site, Status, selects, subject};
@@ -109,7 +109,12 @@ impl Node {
     }
 
     /// Updates one consumer. `force` is set if the round is part of its promotion. Returns the scan, if it follows.
-    pub fn round(&mut self, consumer: Consumer, peer: Option<&Self>, force: Option<bool>) -> Option<ConsumerCursor> {
+    pub fn round(
+        &mut self,
+        consumer: Consumer,
+        peer: Option<&Self>,
+        mode: Option<PromotionMode>,
+    ) -> Option<ConsumerCursor> {
         if let Some(peer) = peer {
             self.snapshots[consumer] = peer.describe(consumer);
         }
@@ -118,7 +123,7 @@ impl Node {
         let looked_back = self.memory.looked_back[consumer].take();
         let roles = [local, source].map(|snapshot| snapshot.map(|snapshot| snapshot.site.role));
         let cursor = match (self.ownership.claim(name(consumer), roles[0], roles[1], false), source, local) {
-            (ConsumerAction::Follow, Some(source), _) if self.follows(consumer, peer.is_some(), force) => {
+            (ConsumerAction::Follow, Some(source), _) if self.follows(consumer, peer.is_some(), mode) => {
                 Some(self.follow(consumer, source, peer, looked_back))
             }
             (ConsumerAction::Local | ConsumerAction::Promoted, Some(source), Some(local)) => {
@@ -133,11 +138,11 @@ impl Node {
         cursor
     }
 
-    fn follows(&self, consumer: Consumer, is_fresh: bool, force: Option<bool>) -> bool {
+    fn follows(&self, consumer: Consumer, is_fresh: bool, mode: Option<PromotionMode>) -> bool {
         self.candidate(consumer, is_fresh).is_none_or(|candidate| {
             let may_move = is_fresh || candidate.local.role == Role::Copy;
             (may_move && candidate.relation() == SiteRelation::Follows)
-                || force.is_some_and(|force| candidate.yields(force))
+                || mode.is_some_and(|mode| candidate.yields(mode))
         })
     }
 

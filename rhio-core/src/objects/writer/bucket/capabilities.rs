@@ -281,10 +281,15 @@ impl WriteAttempts {
         self.spurious < MAX_SPURIOUS_REJECTIONS
     }
 
-    /// Records a failed precondition. `is_spurious`: it was `If-None-Match: *`, and a HEAD finds no object.
+    /// Records that `If-None-Match: *` has failed, although a HEAD finds no object.
+    pub fn rejected_spuriously(&mut self) {
+        self.spurious = self.spurious.saturating_add(1);
+    }
+
+    /// Records a failed precondition, which may be [spurious](Self::rejected_spuriously).
     pub fn rejected(&mut self, is_spurious: bool) {
         if is_spurious {
-            self.spurious = self.spurious.saturating_add(1);
+            self.rejected_spuriously();
         } else {
             self.left = self.left.saturating_sub(1);
         }
