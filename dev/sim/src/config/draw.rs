@@ -200,8 +200,7 @@ impl Config {
         // faults can leave a gap that no replica fills and no grant excuses, where subscribers wait by design.
         let lossless = Faults { mean_cut: 0, mean_recreate: 0, mean_remove: 0, ..drawn.clone() };
         let faults = if author_leaves { lossless } else { drawn };
-        let (replicas, common) = (Some(replicas), Self::draw(rng));
-        Self { nodes, faults, replicas, ..common }
+        Self { nodes, faults, replicas: Some(replicas), ..Self::draw(rng) }
     }
 
     /// Draws a run about buckets.
@@ -261,7 +260,8 @@ impl Config {
         drawn.nodes = vec![Node { publishes: None, subscriptions: vec![] }; count];
         if let Some(buckets) = &mut drawn.buckets {
             // The second node is the replica here, so it publishes nothing itself.
-            (buckets.both, buckets.severed) = (false, (2..count).collect());
+            buckets.both = false;
+            buckets.severed = (2..count).collect();
         }
         drawn
     }
@@ -320,7 +320,8 @@ impl Destination {
     fn draw(rng: &mut Rng, faults: &Faults, has_apps: bool) -> Self {
         let max_buffered = rng.chance(400).then(|| rng.between(1, 6) as usize);
         // Without other writers the sequence numbers reveal a rejection.
-        let (may_drop, may_reject) = (faults.lost_request > 0, has_apps && max_buffered.is_some());
+        let may_reject = has_apps && max_buffered.is_some();
+        let may_drop = faults.lost_request > 0;
         let capabilities = StreamCapabilities { may_drop, may_reject, ..Self::SHARED.capabilities };
         let max_payload = rng.chance(400).then(|| rng.between(22, 26) as usize);
         Self { capabilities, has_apps, is_known_shared: false, max_buffered, max_payload, ..Self::SHARED }
