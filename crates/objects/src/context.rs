@@ -10,6 +10,8 @@ use std::time::Duration;
 use p2panda_core::SigningKey;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::object::ObjectKey;
+use rhio_core::peers::access::Readers;
+use rhio_core::settings::patterns::matches;
 use rhio_nats::client::Client;
 use rhio_nats::lease::Lease;
 use rhio_nats::state::StateStore;
@@ -62,6 +64,8 @@ impl Context {
 pub struct Registry {
     publications: watch::Sender<Vec<Arc<BucketPublication>>>,
     subscriptions: watch::Sender<Vec<Arc<BucketSubscription>>>,
+    /// The patterns of published bucket names, each with its readers.
+    patterns: watch::Sender<Vec<(String, Readers)>>,
     pub counts: InventoryCounts,
     /// Held while a subscription selects the numbered slot under which its checkpoints are stored.
     pub slots: Mutex<()>,
@@ -90,6 +94,15 @@ impl Registry {
 
     pub fn set_subscriptions(&self, subscriptions: Vec<Arc<BucketSubscription>>) {
         self.subscriptions.send_replace(subscriptions);
+    }
+
+    pub fn set_patterns(&self, patterns: Vec<(String, Readers)>) {
+        self.patterns.send_replace(patterns);
+    }
+
+    /// Whether a pattern would publish `bucket` to `peer` once a listing finds it.
+    pub fn pattern_admits(&self, bucket: &str, peer: &PublicKey) -> bool {
+        self.patterns.borrow().iter().any(|(pattern, readers)| matches(pattern, bucket) && readers.admit(peer))
     }
 
     pub fn publication(&self, bucket: &str) -> Option<Arc<BucketPublication>> {

@@ -126,11 +126,19 @@ fn is_just_unpublished(cx: &Context, peer: &PublicKey, bucket: &str) -> bool {
     let grant = signed.statement();
     // The grant is about to be revoked, or its version is the time of that.
     let is_recent = grant.until > 0 || Duration::from_millis(now_millis().abs_diff(grant.version)) < PATTERN_GRACE;
-    is_recent && grant.admission.admits(peer) && cx.registry.publication(bucket).is_none()
+    is_recent && grant.admission.admits(peer)
+}
+
+/// Whether the peer may read the bucket, and asks while it is not published yet or no longer.
+fn is_expected(cx: &Context, peer: &PublicKey, bucket: &str) -> bool {
+    match cx.registry.publication(bucket) {
+        Some(publication) => publication.readership.admits(peer),
+        None => cx.registry.pattern_admits(bucket, peer) || is_just_unpublished(cx, peer, bucket),
+    }
 }
 
 async fn refuse(cx: &Context, writer: &mut FrameWriter, peer: PublicKey, bucket: &str) -> Result<(), SessionError> {
-    if !is_just_unpublished(cx, &peer, bucket) && cx.replication.log_throttle.should_log(peer, bucket) {
+    if !is_expected(cx, &peer, bucket) && cx.replication.log_throttle.should_log(peer, bucket) {
         warn!(
             code = "bucket_subscription_denied",
             peer = %peer,

@@ -191,11 +191,14 @@ fn reconcile_objects(
 ) {
     let published = &desired.publish.s3_buckets;
     let subscribed = &desired.subscribe.s3_buckets;
+    let readers_of = |entry: &PublishBucket| desired.readers(&desired.nodes, entry.allow.as_deref());
+    cx.registry
+        .set_patterns(desired.publish.bucket_patterns.iter().map(|it| (it.bucket.clone(), readers_of(it))).collect());
     let update = |running: &BucketPublication, entry: &PublishBucket| {
         running.status.set_label(entry.name.clone());
         running.status.set_pattern(entry.pattern.clone());
         running.set_max_direct(entry.max_direct);
-        running.set_readers(desired.readers(&desired.nodes, entry.allow.as_deref()));
+        running.set_readers(readers_of(entry));
     };
     cx.registry.set_publications(reconcile(
         &cx.registry.publications(),
@@ -208,8 +211,8 @@ fn reconcile_objects(
         update,
         |entry| {
             let bucket = cx.store.bucket_in(&entry.bucket, &entry.filter.prefix)?;
-            let readers = desired.readers(&desired.nodes, entry.allow.as_deref());
-            let (mut publication, requests) = BucketPublication::new(bucket, readers, tasks.stop.child_token());
+            let (mut publication, requests) =
+                BucketPublication::new(bucket, readers_of(entry), tasks.stop.child_token());
             (publication.filter, publication.commit_markers) = (entry.filter.clone(), entry.commit_markers.clone());
             update(&publication, entry);
             let publication = Arc::new(publication);

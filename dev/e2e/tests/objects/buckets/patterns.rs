@@ -326,6 +326,9 @@ async fn an_unmounted_root_is_an_error_and_no_empty_list() {
     fs::create_dir(&root).unwrap();
     a.start().await;
     wait_for_pattern(&a, PUBLISH, |pattern| pattern["code"] == "bucket-root").await;
+    // A subscriber that asks before the pattern has listed is refused, and is no cause for a warning at the author.
+    b.rhio.restart().await;
+    common::waits_with(&b, "author-publishes-nothing", "").await;
     put(&a, "drive/cam-1", "later", "later").await;
     fs::rename(a.folder().join("drive"), &root).unwrap();
     wait_for_keys(&b, "cam-1", &["k", "later"]).await;
