@@ -197,6 +197,9 @@
   # Prefix of reply subjects.
 #  inbox_prefix: "_INBOX"
 
+  # Leaf node ports of the same servers. Only subscriptions with "mirror" need them.
+#  leaf_endpoint: "localhost:7422"
+
   # JetStream domain of the streams. Default: the server's.
 #  domain: "hub"
 
@@ -316,6 +319,8 @@
 #    - "KV_*"
 #    - match: "orders-*"
 #      exclude: ["orders-test"]
+      # Publishes them for mirrors, instead of copies.
+#      mirror: false
 #      allow: ["hamburg"]
 #      consumers: ["*"]
 
@@ -365,6 +370,8 @@
 #      max_streams: 1000
       # Overrides of the source's settings, as in "nats_subjects" but without "subjects".
 #      create: { num_replicas: 3 }
+      # Keeps the source's sequences, timestamps and settings. The publication needs it too.
+#      mirror: false
 
   # Each remote bucket needs its own destination bucket. The publisher is given by "node", the name of a peer, or by
   # "public_key". An entry whose node has not joined yet waits for it.

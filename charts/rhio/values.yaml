@@ -204,7 +204,7 @@ networkPolicy:
       podSelector:
         matchLabels:
           app.kubernetes.io/name: nats
-  # TCP ports of the NATS pods. Empty: those in config.nats.endpoint.
+  # TCP ports of the NATS pods. Empty: those in config.nats.endpoint and config.nats.leaf_endpoint.
   natsPorts: []
   # Allowed S3 destinations. Empty: any.
   s3To: []

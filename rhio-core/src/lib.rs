@@ -35,6 +35,9 @@ pub mod log;
 pub mod messages;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
+pub mod mirrors;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod notation;
 pub mod object;
 pub mod objects;

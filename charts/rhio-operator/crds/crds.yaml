@@ -227,6 +227,11 @@ spec:
                         description: Servers of one cluster, separated by commas.
                         minLength: 1
                         type: string
+                      leafEndpoint:
+                        description: Leaf node ports of the same servers. Only subscriptions with `mirror` need them.
+                        minLength: 1
+                        nullable: true
+                        type: string
                       stateReplicas:
                         description: >-
                           Replicas of rhio's state stream, if rhio creates it. The default is 3 where
@@ -851,6 +856,12 @@ spec:
                       description: The streams' name. `*` matches any characters.
                       minLength: 1
                       type: string
+                    mirror:
+                      description: |-
+                        Mirrors, with the source's sequences, instead of copies. Set it at both sites. The subscribing service needs
+                        `nats.leafEndpoint`.
+                      nullable: true
+                      type: boolean
                     name:
                       description: A name for the daemon's status, metrics and commands.
                       nullable: true
@@ -1225,6 +1236,12 @@ spec:
                       minimum: 1.0
                       nullable: true
                       type: integer
+                    mirror:
+                      description: |-
+                        Mirrors, with the source's sequences, instead of copies. Set it at both sites. The subscribing service needs
+                        `nats.leafEndpoint`.
+                      nullable: true
+                      type: boolean
                     name:
                       description: A name for the daemon's status, metrics and commands.
                       nullable: true

@@ -15,6 +15,7 @@ config:
   forwarding: { enabled: true, valid_for: 12h }
   nats:
     endpoint: "nats-0.nats-headless:4222, nats-1.nats-headless:4222"
+    leaf_endpoint: "nats-0.nats-headless:7422, nats-1.nats-headless:7422"
     state: { stream: RHIO, replicas: 1, storage: file }
     # Secrets in here go into a Secret that the chart makes.
     credentials:

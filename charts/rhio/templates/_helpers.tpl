@@ -334,8 +334,10 @@ cannot start a second active process. The one that is running keeps its configur
 {{- fail "config.http_bind_address is a loopback address, so the probes would fail. Remove it, and restrict access with networkPolicy.httpFrom." }}
 {{- end }}
 {{- $nats := get $config "nats" | default dict }}
-{{- if contains "@" (get $nats "endpoint" | default "" | toString) }}
-{{- fail "config.nats.endpoint contains credentials, which the ConfigMap would expose. Store them in a Secret and set nats.auth.existingSecret." }}
+{{- range $key := list "endpoint" "leaf_endpoint" }}
+{{- if contains "@" (get $nats $key | default "" | toString) }}
+{{- fail (printf "config.nats.%s contains credentials, which the ConfigMap would expose. Store them in a Secret and set nats.auth.existingSecret." $key) }}
+{{- end }}
 {{- end }}
 {{- $s3 := get $config "s3" | default dict }}
 {{- if contains "@" (get $s3 "endpoint" | default "" | toString) }}

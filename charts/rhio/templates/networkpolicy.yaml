@@ -7,6 +7,11 @@
 {{- range splitList "," $nats }}
 {{- $natsPorts = append $natsPorts (regexFind ":[0-9]+$" (trim .) | trimPrefix ":" | default "4222" | int) }}
 {{- end }}
+{{- with get (get .Values.config "nats" | default dict) "leaf_endpoint" }}
+{{- range splitList "," . }}
+{{- $natsPorts = append $natsPorts (regexFind ":[0-9]+$" (trim .) | trimPrefix ":" | default "4222" | int) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- $s3 := get (get .Values.config "s3" | default dict) "endpoint" | default "" }}
 {{- $s3Ports := $policy.s3Ports }}

@@ -20,5 +20,6 @@ pub mod version;
 
 pub(crate) use protocol::encode::Publish;
 pub(crate) use protocol::parse::Message;
+pub use raw::WriteError;
 pub(crate) use raw::exchange::{AskError, Exchange};
-pub(crate) use raw::{Incoming, Lost, WriteError};
+pub(crate) use raw::{Incoming, Lost};

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::connection::pool::Pool;
 use crate::connection::raw::exchange::{AskError, Exchange};
@@ -26,7 +26,7 @@ mod error;
 pub mod facts;
 pub mod limits;
 mod raw;
-pub(crate) mod settings;
+pub mod settings;
 mod stream;
 pub(crate) mod stream_info;
 pub(crate) mod subjects;
@@ -132,6 +132,14 @@ impl JetStream {
     /// one. Errors of its requests have been through this already.
     pub fn explain(&self, error: impl Into<Error>) -> Error {
         error.into().explained_by(&self.connection.server_errors)
+    }
+
+    /// Sends `STREAM.<verb>` about one stream, for callers that keep its configuration as JSON.
+    pub async fn stream_call<T: DeserializeOwned>(&self, verb: &str, name: &str, body: &Value) -> Result<T, Error> {
+        let operation = if verb == "INFO" { Operation::OpenStream } else { Operation::Modify };
+        operation.check_name(name)?;
+        let request = format!("STREAM.{verb}.{name}");
+        self.request(operation, &request, body).await
     }
 
     async fn stream_request(

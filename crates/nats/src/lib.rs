@@ -13,6 +13,7 @@ mod leader;
 pub mod lease;
 pub mod listing;
 pub mod managed;
+pub mod mirror;
 pub mod provision;
 pub mod read;
 pub mod sender;

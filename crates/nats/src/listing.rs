@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use rhio_core::id::PublicKey;
+use rhio_core::mirrors::names;
 use rhio_core::patterns::{LocalStream, StreamKind};
 use rhio_core::readiness::settings::StreamSettings;
 use rhio_core::subject::Filter;
@@ -76,8 +78,14 @@ impl Info {
             upstreams: mirror.into_iter().chain(self.list("sources")).map(local_name).collect(),
             has_no_consumers: false,
             has_whole_history: self.state.messages == self.state.last_seq,
+            mirror_of: mirror_author(&self.config),
         }
     }
+}
+
+/// The author of a stream with this configuration, if it is a mirror that rhio feeds.
+pub fn mirror_author(config: &Map<String, Value>) -> Option<PublicKey> {
+    names::author_of(config.get("mirror")?.get("external")?.get("api")?.as_str()?)
 }
 
 /// Much cheaper than [`streams`], for which a cluster queries the leader of every stream.

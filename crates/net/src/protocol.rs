@@ -8,6 +8,7 @@ pub mod exists;
 pub mod extension;
 mod header;
 pub mod join;
+pub mod mirror;
 pub mod notices;
 pub mod partial;
 pub mod receipts;

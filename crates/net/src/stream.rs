@@ -393,7 +393,12 @@ impl FrameWriter {
 
     /// Whether compression pays on this path, according to its speed and `network.compression`.
     pub fn is_compression_worthwhile(&self) -> bool {
-        self.send_state.as_ref().is_some_and(|send_state| send_state.effort().is_some())
+        self.effort().is_some()
+    }
+
+    /// The compression that pays on this path, if any.
+    pub fn effort(&self) -> Option<packed::Effort> {
+        self.send_state.as_ref()?.effort()
     }
 
     /// Sends an encoded frame, and compresses a batch if that pays on this path. It times out only if it stops making

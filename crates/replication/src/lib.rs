@@ -10,6 +10,7 @@
 //! | [`receipts`], [`receipt_store`] | subscribers' signed statements of what they store |
 //! | [`notices`] | warnings about what a publication does not deliver |
 //! | [`control`] | pause and resync |
+//! | [`consumer_config`] | the configuration of a consumer's standby copy |
 //! | [`services`] | requests to a peer's named services |
 //! | [`duplicate_keys`], [`instances`] | detect several nodes with one key |
 //! | [`clock_skew`], [`peer_clocks`] | measure peers' clocks |
@@ -24,6 +25,7 @@
 pub mod client;
 pub mod clock_skew;
 pub mod coalescing;
+pub mod consumer_config;
 pub mod context;
 pub mod control;
 pub mod duplicate_keys;

@@ -31,7 +31,7 @@ const REMIND_INTERVAL: Duration = Duration::from_secs(10);
 
 pub fn start(router: &Router, inbound: Inbound, gate: &RosterGate) {
     let Router { tasks, contexts, settings, reconciler, .. } = router;
-    let Contexts { replication, messages, objects } = contexts;
+    let Contexts { replication, messages, mirrors, objects } = contexts;
     let Inbound { connections, streams } = inbound;
     start_reconciler_inputs(router, gate.clone());
     tasks.spawn_cancellable("placeholder-reminders", remind_of_placeholders(Arc::clone(reconciler)));
@@ -47,6 +47,7 @@ pub fn start(router: &Router, inbound: Inbound, gate: &RosterGate) {
     tasks.spawn_cancellable("notices", notices::run(contexts.clone()));
     tasks.spawn_cancellable("receipt-store", persist_receipts(contexts.clone()));
     tasks.spawn_cancellable("consumers", consumers::run(Arc::clone(messages)));
+    tasks.spawn_cancellable("mirror-origin", Arc::clone(&mirrors.origin).run());
     tasks.spawn_cancellable("state-monitor", state_monitor::run(Arc::clone(objects)));
     tasks.spawn_with_stop("blob-worker", |stop| blob_worker::run(Arc::clone(objects), settings.import.clone(), stop));
     if let Some(subject) = settings.s3.as_ref().and_then(|s3| s3.events.clone()) {

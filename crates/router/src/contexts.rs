@@ -1,4 +1,4 @@
-//! Bundles the shared state of the data path's three layers: signed logs of any kind, streams, and buckets.
+//! Bundles the shared state of the data path's layers: signed logs of any kind, streams, mirrors, and buckets.
 
 use std::sync::Arc;
 
@@ -10,18 +10,19 @@ use rhio_nats::state::StateError;
 use rhio_objects::blob_requests::BlobRequests;
 use rhio_replication::runtime::clock::now_millis;
 
-/// Only the router sees all three. A worker receives the context of its own layer.
+/// Only the router sees them all. A worker receives the context of its own layer.
 #[derive(Clone)]
 pub struct Contexts {
     pub replication: Arc<rhio_replication::context::Context>,
     pub messages: Arc<rhio_messages::context::Context>,
+    pub mirrors: Arc<rhio_mirrors::Context>,
     pub objects: Arc<rhio_objects::context::Context>,
 }
 
 impl Contexts {
     /// Whether `reader` may read an author's log from this node, which publishes or forwards it.
     pub fn may_read(&self, reader: &PublicKey, author: &PublicKey, log: LogId) -> bool {
-        let Self { replication, messages, objects } = self;
+        let Self { replication, messages, objects, .. } = self;
         if *author != replication.me {
             return replication.forwarding.enabled && replication.grants.admits_to(reader, author, log, now_millis());
         }

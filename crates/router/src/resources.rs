@@ -110,6 +110,12 @@ pub fn build_contexts(
         settle: settings.s3.as_ref().map_or(Duration::ZERO, S3::settle),
         started,
     });
+    let mirrors = rhio_mirrors::Context::new(
+        client.clone(),
+        objects.lease.clone(),
+        Arc::clone(&replication),
+        settings.leaf.as_ref(),
+    );
     let messages = Arc::new(rhio_messages::context::Context {
         me,
         key,
@@ -129,5 +135,5 @@ pub fn build_contexts(
         traces,
         started,
     });
-    (Contexts { replication, messages, objects }, Inbound { connections, streams })
+    (Contexts { replication, messages, mirrors: Arc::new(mirrors), objects }, Inbound { connections, streams })
 }

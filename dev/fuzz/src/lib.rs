@@ -24,6 +24,7 @@ mod digests;
 mod filter;
 mod join;
 mod landing;
+mod mirrors;
 mod mounts;
 pub mod mutate;
 mod nats;
@@ -51,7 +52,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 44] = [
+pub const TARGETS: [Target; 46] = [
     Target { name: "frame", run: protocol::run, seeds: protocol::seeds },
     Target { name: "compact", run: compact::run, seeds: compact::seeds },
     Target { name: "join_token", run: join::token, seeds: join::tokens },
@@ -92,6 +93,8 @@ pub const TARGETS: [Target; 44] = [
     Target { name: "signed", run: signed::run, seeds: signed::seeds },
     Target { name: "filter", run: filter::run, seeds: seeds::filters },
     Target { name: "nats", run: nats::run, seeds: nats::seeds },
+    Target { name: "nats_leaf", run: nats::run_as_leaf, seeds: nats::leaf_seeds },
+    Target { name: "mirror_span", run: mirrors::run, seeds: mirrors::seeds },
     Target { name: "relaying", run: relaying::run, seeds: relaying::seeds },
     Target { name: "session", run: session::run, seeds: seeds::scripts },
     Target { name: "landing", run: landing::run, seeds: seeds::scripts },

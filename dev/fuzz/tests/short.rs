@@ -79,7 +79,7 @@ macro_rules! short {
     };
 }
 
-short! { frame compact join_token join_frame record body descriptor charter fork whereabouts claim invitation omission nearby commit operation progress checkpoint receipt proof delta entity_state seen json_integers lines duration rate_schedule proxy_setting anti_entropy blob_request content_chunks block_hashes digests omissions s3_response s3_gateway mounts signed filter nats relaying session landing applier }
+short! { frame compact join_token join_frame record body descriptor charter fork whereabouts claim invitation omission nearby commit operation progress checkpoint receipt proof delta entity_state seen json_integers lines duration rate_schedule proxy_setting anti_entropy blob_request content_chunks block_hashes digests omissions s3_response s3_gateway mounts signed filter nats nats_leaf mirror_span relaying session landing applier }
 
 mod release {
     use super::*;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::{Input, Record, SourceId};
 use super::listing::{
-    Cause, Inventory, ListedSubject, Listing, MAX_NAME_LEN, MAX_SOURCES, Omission, ReadablePatterns, Source, SourceKind,
+    Cause, Inventory, ListedSubject, Listing, MAX_NAME_LEN, MAX_SOURCES, Mirrors, Omission, ReadablePatterns, Source,
+    SourceKind,
 };
 use super::report::Report;
 use crate::id::PublicKey;
@@ -12,6 +13,7 @@ use crate::peers::grant::Offer;
 use crate::readiness::settings::StreamSettings;
 use crate::settings::patterns::matches;
 use crate::settings::router::{DesiredEntries, Node, PeerRef, Publish, SubscribeBucket, SubscribeSubject};
+use crate::settings::streams::{PublishMirror, SubscribeMirror};
 use crate::subject::Filter;
 use crate::text::plain;
 
@@ -19,6 +21,10 @@ use crate::text::plain;
 pub struct Expansion {
     /// The configured entries, followed by the expanded ones.
     pub entries: DesiredEntries,
+    /// By stream.
+    pub published_mirrors: BTreeMap<String, PublishMirror>,
+    /// The subscribed ones, by stream.
+    pub mirrors: BTreeMap<String, SubscribeMirror>,
     pub reports: Vec<Report>,
     /// The peers whose listings are needed.
     pub authors: BTreeSet<PublicKey>,
@@ -59,7 +65,7 @@ impl Expansion {
         match offer {
             Offer::Messages { stream, filter } => {
                 (self.unlisted.contains(&Input::Streams) && *filter == Filter::all())
-                    && streams.iter().any(|entry| entry.selector.selects(stream))
+                    && streams.iter().any(|entry| !entry.mirror && entry.selector.selects(stream))
             }
             Offer::Bucket(name) => {
                 self.unlisted.contains(&Input::Buckets) && bucket_patterns.iter().any(|it| matches(&it.bucket, name))
@@ -90,14 +96,21 @@ impl Expansion {
             let copy_of = self.bucket_origins.get(&entry.bucket).copied();
             listing.buckets.push(Source { name: entry.bucket.clone(), copy_of, ..Source::default() });
         }
-        let streams: Vec<_> = publish.streams.iter().filter(|it| admits(&it.allow)).map(|it| &it.selector).collect();
+        let streams: Vec<_> = publish.streams.iter().filter(|it| admits(&it.allow)).collect();
+        let patterns =
+            |mirror: bool| streams.iter().filter(move |it| it.mirror == mirror).map(|it| &it.selector.pattern);
+        let mirrored = self.published_mirrors.values().filter(|it| it.readers.admit(peer));
+        listing.mirrors = Some(Mirrors {
+            streams: mirrored.map(|it| it.stream.clone()).collect(),
+            patterns: patterns(true).cloned().collect(),
+        });
         let buckets: Vec<_> =
             publish.bucket_patterns.iter().filter(|it| admits(&it.allow)).map(|it| it.bucket.clone()).collect();
         self.add_inventory(&mut listing, |kind, name| match kind {
-            SourceKind::Stream => streams.iter().any(|selector| selector.selects(name)),
+            SourceKind::Stream => streams.iter().any(|entry| entry.selector.selects(name)),
             SourceKind::Bucket => buckets.iter().any(|pattern| matches(pattern, name)),
         });
-        let streams = streams.iter().map(|selector| selector.pattern.clone()).collect();
+        let streams = patterns(false).cloned().collect();
         Listing { patterns: Some(ReadablePatterns { streams, buckets }), ..listing }
     }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::listing::{Inventory, Listing, Omission, Source, SourceKind};
 use crate::id::PublicKey;
+use crate::mirrors::names::KEPT_PREFIX;
 use crate::readiness::settings::StreamSettings;
 use crate::settings::patterns::{is_pattern, matches};
 use crate::settings::router::{DesiredEntries, Node, PeerRef};
@@ -64,6 +65,8 @@ pub struct LocalStream {
     pub has_no_consumers: bool,
     /// It holds every message that it has ever stored.
     pub has_whole_history: bool,
+    /// The author, if it is a mirror that rhio feeds.
+    pub mirror_of: Option<PublicKey>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -257,6 +260,7 @@ impl Facts {
         name == self.state_stream
             || name.starts_with(DELTAS_PREFIX)
             || name.starts_with(INDEX_PREFIX)
+            || name.starts_with(KEPT_PREFIX)
             || name.strip_prefix(VIEW_PREFIX).is_some_and(has_deltas)
             || subjects.any(|subject| subject.as_str().starts_with("$RHIO."))
     }

@@ -3,6 +3,8 @@
 //! An item is proven, excluded by the operator, or a *gap*. A pattern does not select what is excluded, and every
 //! outcome that [`judge`] does not prove is a gap. A command then compares the messages and consumers of the rest.
 
+use std::collections::BTreeMap;
+
 use super::expansion::Expansion;
 use super::facts::{Context, StreamKind};
 use super::listing::SourceKind;
@@ -11,6 +13,7 @@ use super::streams;
 use crate::id::PublicKey;
 use crate::readiness::settings::{Comparison, CopyAt, Coverage};
 use crate::settings::router::SubscribeSubject;
+use crate::settings::streams::SubscribeMirror;
 
 /// What a pattern's gaps are needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +51,7 @@ pub fn find(cx: &Context, expansion: &mut Expansion) {
         let mut gaps = Vec::new();
         for found in &report.matches {
             let Some(author) = found.author else { continue };
-            let Err(cause) = judge(cx, entries, report, found, author) else { continue };
+            let Err(cause) = judge(cx, entries, &expansion.mirrors, report, found, author) else { continue };
             let is_own_original = origin(cx, report, author, &found.source) == Some(cx.me);
             gaps.push(Gap { source: found.source.clone(), node: found.node.clone(), cause, is_own_original });
         }
@@ -64,11 +67,15 @@ pub fn find(cx: &Context, expansion: &mut Expansion) {
 fn judge(
     cx: &Context,
     entries: &[SubscribeSubject],
+    mirrors: &BTreeMap<String, SubscribeMirror>,
     report: &Report,
     found: &Match,
     author: PublicKey,
 ) -> Result<(), GapCause> {
     match &found.outcome {
+        // A mirror's subscription follows the settings, and reports what differs.
+        Outcome::Matched if report.is_mirror => Ok(()),
+        Outcome::Skipped(Reason::OtherEntry) if report.is_mirror && mirrors.contains_key(&found.source) => Ok(()),
         Outcome::Matched | Outcome::Skipped(Reason::OtherEntry) if report.is_standby() => {
             let covers = |entry: &&SubscribeSubject| {
                 entry.source_stream.as_ref() == Some(&found.source)

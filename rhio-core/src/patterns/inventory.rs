@@ -45,11 +45,11 @@ pub fn take(cx: &Context, expansion: &mut Expansion) {
     }
 }
 
-/// Why a pattern's reader may not get a match. `None` if it does not exist.
+/// Why a pattern's reader may not get a match. `None` if it does not exist, or is a standby of another node's stream.
 fn cause(outcome: &Outcome) -> Option<Cause> {
     let (Outcome::Skipped(reason) | Outcome::Refused(reason)) = outcome else { return Some(Cause::Other) };
     Some(match reason {
-        Reason::Missing => return None,
+        Reason::Missing | Reason::Standby => return None,
         Reason::Queue => Cause::Queue,
         Reason::Derived => Cause::Derived,
         Reason::Mirror => Cause::Mirror,

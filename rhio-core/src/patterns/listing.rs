@@ -34,6 +34,28 @@ pub struct Listing {
     pub patterns: Option<ReadablePatterns>,
     /// `None` from rhio 0.5, whose `omitted` is incomplete.
     pub inventory: Option<Inventory>,
+    /// `None` from a release without mirrors.
+    pub mirrors: Option<Mirrors>,
+}
+
+/// What the peer may mirror.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Mirrors {
+    pub streams: Vec<String>,
+    /// As in [`ReadablePatterns`].
+    pub patterns: Vec<String>,
+}
+
+impl Mirrors {
+    /// Like [`Listing::denies`].
+    pub fn denies(&self, pattern: &str) -> bool {
+        !self.patterns.iter().any(|it| overlap(it, pattern))
+    }
+
+    fn is_valid(&self) -> bool {
+        self.streams.len() <= MAX_SOURCES && self.streams.iter().all(|name| is_jetstream_name(name))
+    }
 }
 
 /// With this, a listing names everything that the author's readable patterns select: as a source, in `omitted`, or in
@@ -128,6 +150,7 @@ impl Listing {
             && self.subjects.iter().all(|entry| is_jetstream_name(&entry.stream))
             && self.buckets.iter().all(|bucket| is_bucket_name(&bucket.name) && bucket.subjects.is_empty())
             && self.inventory.as_ref().is_none_or(Inventory::is_valid)
+            && self.mirrors.as_ref().is_none_or(Mirrors::is_valid)
     }
 
     pub fn sources(&self, kind: SourceKind) -> &[Source] {

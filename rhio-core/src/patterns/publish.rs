@@ -1,9 +1,13 @@
 //! Expands `publish.streams`, and the patterns in `publish.s3_buckets`.
 
+use std::collections::BTreeSet;
+
 use super::expansion::Expansion;
 use super::facts::{Context, Input, LocalStream, Record, StreamKind};
 use super::listing::{MAX_SOURCES, MAX_SUBJECT_BYTES, MAX_SUBJECTS, Source, SourceKind, subject_bytes};
+use super::mirrors;
 use super::report::{Outcome, Reason, Report};
+use crate::peers::access::Readers;
 use crate::settings::patterns::{is_bucket_name, matches};
 use crate::settings::router::{PeerRef, PublishBucket, PublishStreams, PublishSubject, SharedConsumers};
 use crate::settings::streams::is_jetstream_name;
@@ -22,6 +26,11 @@ pub fn streams(cx: &Context, expansion: &mut Expansion) {
         expansion.unlisted.extend(report.missing.clone());
         for (name, stream) in cx.facts.streams.iter().flatten().filter(|(name, _)| selector.selects(name)) {
             if cx.facts.is_rhio_state(name) && !selector.is_exact() {
+                continue;
+            }
+            if entry.mirror {
+                let outcome = mirrors::publish(cx, expansion, entry, &report, name, stream);
+                report.add(None, name, outcome);
                 continue;
             }
             if let Err(outcome) = check(cx, expansion, entry, name, stream) {
@@ -52,8 +61,10 @@ pub fn streams(cx: &Context, expansion: &mut Expansion) {
 /// Entries add readers, so an empty `allow` list does not close a stream that another entry publishes.
 fn warn_of_other_readers(cx: &Context, expansion: &mut Expansion) {
     let published = &expansion.entries.publish.nats_subjects;
+    let mirrored = &expansion.published_mirrors;
     let has_readers = |name: &String| {
         published.iter().any(|it| it.stream == *name && it.allow.as_ref().is_none_or(|allow| !allow.is_empty()))
+            || mirrored.get(name).is_some_and(|it| it.readers != Readers::Listed(BTreeSet::new()))
     };
     let reports = expansion.reports.iter_mut().filter(|report| report.section == STREAMS);
     for (entry, report) in cx.configured.publish.streams.iter().zip(reports) {

@@ -29,6 +29,8 @@ pub struct Report {
     pub listings: Vec<(PublicKey, SourceKind)>,
     /// The consumers that its subscriptions follow.
     pub consumers: ConsumerPatterns,
+    /// Its subscriptions are mirrors.
+    pub is_mirror: bool,
     /// The matches that are not proven to be at this node.
     pub gaps: Vec<Gap>,
     /// Probable mistakes in the entry.
@@ -59,6 +61,16 @@ pub enum Reason {
     Internal,
     #[error("it is a mirror; replicate its origin")]
     Mirror,
+    #[error("it is this node's mirror of another node's stream")]
+    Standby,
+    #[error("the author publishes it without 'mirror'; add an entry with 'mirror: true' there, or add it to 'exclude'")]
+    NotMirrored,
+    #[error(
+        "the author publishes it only with 'mirror'; set 'mirror: true' here too, or add an entry without it there"
+    )]
+    OnlyMirrored,
+    #[error("the author's release has no mirrors; upgrade it")]
+    NoMirrors,
     #[error("NATS fills it from streams that are replicated; create it here when applications need it")]
     Rebuildable,
     #[error("its original at this site is sealed or a counter, and cannot take what is written to the copy")]
@@ -193,6 +205,7 @@ impl Report {
             missing: BTreeSet::new(),
             listings: Vec::new(),
             consumers: ConsumerPatterns::default(),
+            is_mirror: false,
             gaps: Vec::new(),
             warnings: Vec::new(),
         }

@@ -32,7 +32,7 @@ pub fn expand(cx: &Context, expansion: &mut Expansion) {
         accepted: Vec::new(),
     };
     // An exact name takes precedence over a wildcard.
-    let mut entries: Vec<_> = cx.configured.subscribe.streams.iter().collect();
+    let mut entries: Vec<_> = cx.configured.subscribe.streams.iter().filter(|entry| !entry.mirror).collect();
     entries.sort_by_key(|entry| !entry.selector.is_exact());
     entries.into_iter().for_each(|entry| planner.expand(entry));
 }
@@ -128,6 +128,14 @@ impl Planner<'_> {
     fn report_unlisted(&self, entry: &SubscribeStreams, author: Author, report: &mut Report) {
         let Some(listing) = self.cx.facts.listings.get(&author.key).filter(|it| it.has_all_streams) else { return };
         let whole: BTreeSet<&str> = listing.streams.iter().map(|source| source.name.as_str()).collect();
+        let mirrored: BTreeSet<&str> = listing.mirrors.iter().flat_map(|it| &it.streams).map(String::as_str).collect();
+        for name in mirrored.difference(&whole).filter(|name| entry.selector.selects(name)) {
+            let outcome = match self.expansion.mirrors.get(*name) {
+                Some(_) => Outcome::Skipped(Reason::OtherEntry),
+                None => Outcome::Refused(Reason::OnlyMirrored),
+            };
+            report.add(Some(author), name, outcome);
+        }
         if entry.selector.is_exact() {
             let name = entry.selector.pattern.as_str();
             if !whole.contains(name) && !report.matches.iter().any(|it| it.node == Some(author.title())) {
@@ -150,7 +158,9 @@ impl Planner<'_> {
             let is_covered = upstreams.iter().all(|upstream| entry.selector.selects(upstream));
             unlisted.insert(name, if is_covered { Reason::Rebuildable } else { Reason::Omitted(Cause::Derived) });
         }
-        for (name, reason) in unlisted.into_iter().filter(|(name, _)| entry.selector.selects(name)) {
+        for (name, reason) in
+            unlisted.into_iter().filter(|(name, _)| entry.selector.selects(name) && !mirrored.contains(name))
+        {
             let subjects = partial.remove(name).unwrap_or_default();
             report.add(Some(author), name, self.omit(author.key, &subjects, reason));
         }
@@ -168,6 +178,14 @@ impl Planner<'_> {
 
     /// Checks a subscription against the others into its stream.
     fn check_entries(&self, new: &SubscribeSubject) -> Result<(), Outcome> {
+        if let Some(mirror) = self.expansion.mirrors.get(&new.stream) {
+            let is_same_author = new.author.resolve(self.cx.nodes) == Some(mirror.author);
+            return Err(if is_same_author {
+                Outcome::Skipped(Reason::OtherEntry)
+            } else {
+                Outcome::Refused(Reason::Conflict(new.stream.clone()))
+            });
+        }
         let all = self.expansion.entries.subscribe.nats_subjects.iter().chain(&self.accepted);
         let others: Vec<_> = all.filter(|other| other.stream == new.stream).collect();
         if others.iter().any(|other| other.author.resolve(self.cx.nodes) == new.author.resolve(self.cx.nodes)) {

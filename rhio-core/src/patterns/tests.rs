@@ -42,13 +42,20 @@ impl Site {
 
     fn publishing(mut self, pattern: &str, allow: Option<u8>) -> Self {
         let allow = allow.map(|number| vec![PeerRef::Key(key(number))]);
-        let entry = PublishStreams { name: None, selector: selector(pattern), allow, consumers: Default::default() };
+        let entry = PublishStreams {
+            name: None,
+            selector: selector(pattern),
+            allow,
+            consumers: Default::default(),
+            mirror: false,
+        };
         self.configured.publish.streams.push(entry);
         self
     }
 
     fn subscribing(mut self, node: &str, pattern: &str) -> Self {
         self.configured.subscribe.streams.push(SubscribeStreams {
+            mirror: false,
             name: None,
             author: PeerRef::Name(node.into()),
             selector: selector(pattern),
@@ -374,4 +381,32 @@ fn a_copy_takes_the_order_of_its_sources_subjects() {
         site.fetch(&two_way(1).with("S", subjects, StreamKind::Plain));
         assert_eq!(site.streams()["S"].subjects, filters(subjects));
     }
+}
+
+impl Site {
+    fn with_mirrors(mut self) -> Self {
+        self.configured.publish.streams.iter_mut().for_each(|entry| entry.mirror = true);
+        self.configured.subscribe.streams.iter_mut().for_each(|entry| entry.mirror = true);
+        self
+    }
+}
+
+#[test]
+fn a_mirror_is_not_published_again() {
+    let primary = author().with_mirrors();
+    let mut standby = two_way(2).with_mirrors().with("S", "s.>", StreamKind::Plain);
+    standby.streams().get_mut("S").unwrap().mirror_of = Some(primary.me);
+    assert_eq!(standby.fetch(&primary), [Outcome::Matched]);
+    let expansion = standby.expand();
+    assert_eq!((expansion.mirrors.len(), expansion.published_mirrors.len()), (1, 0));
+}
+
+#[test]
+fn an_author_without_mirrors_is_refused_and_no_copy_is_made() {
+    let mut standby = Site::new(2).subscribing("n1", "*").with_mirrors();
+    assert_eq!(standby.fetch(&author()), [Outcome::Refused(Reason::NotMirrored)]);
+    standby.facts.listings.get_mut(&key(1)).unwrap().mirrors = None;
+    let expansion = standby.expand();
+    assert_eq!(expansion.reports[0].matches[0].outcome, Outcome::Refused(Reason::NoMirrors));
+    assert!(expansion.mirrors.is_empty() && expansion.entries.subscribe.nats_subjects.is_empty());
 }

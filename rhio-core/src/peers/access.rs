@@ -14,6 +14,16 @@ pub enum Readers {
 }
 
 impl Readers {
+    /// The readers that either admits.
+    #[cfg(feature = "unstable")]
+    #[must_use]
+    pub fn union(&self, other: &Self) -> Self {
+        match (self, other) {
+            (Self::Listed(one), Self::Listed(other)) => Self::Listed(one | other),
+            _ => Self::Anyone,
+        }
+    }
+
     /// The rule for one publication: its `allow` list if it has one, else any node if `open`, else the `known` nodes.
     pub fn of(open: bool, known: &BTreeSet<PublicKey>, allow: Option<&[PublicKey]>) -> Self {
         match allow {

@@ -87,6 +87,15 @@ pub struct Nats {
     pub state: State,
 }
 
+/// The leaf node ports of the local NATS. TLS is as for its clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Leaf {
+    /// Tried in random order. At least one.
+    pub endpoint: Vec<Endpoint>,
+    /// Those in the address. Default: the client's.
+    pub credentials: Option<Credentials>,
+}
+
 /// How to authenticate at NATS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credentials {

@@ -4,9 +4,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::nats::Leaf;
 use super::net::NodeEndpoint;
 pub use super::patterns::Selector;
-pub use super::streams::{ConsumerPatterns, CreateStream};
+pub use super::streams::{ConsumerPatterns, CreateStream, SharedConsumers};
 use crate::id::PublicKey;
 use crate::messages::signed::Signatures;
 use crate::messages::subject_map::SubjectMap;
@@ -43,6 +44,8 @@ pub struct Settings {
     pub forwarding: Forwarding,
     /// The local object store, if there is one.
     pub s3: Option<S3>,
+    /// Where mirrors are fed.
+    pub leaf: Option<Leaf>,
     pub import: Import,
 }
 
@@ -167,6 +170,8 @@ pub struct PublishStreams {
     pub selector: Selector,
     pub allow: Option<Vec<PeerRef>>,
     pub consumers: ConsumerPatterns,
+    /// They are published for mirrors, and not for copies.
+    pub mirror: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -203,36 +208,6 @@ pub struct PublishSubject {
     pub consumers: SharedConsumers,
 }
 
-/// The durable consumers that a publication's subscribers may follow. Several entries can publish one stream, and each
-/// shares its consumers only with the peers that it allows.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SharedConsumers(Vec<(Readers, ConsumerPatterns)>);
-
-impl SharedConsumers {
-    /// For the only entry of a publication: shared with whoever may read it.
-    pub fn with_all_readers(patterns: ConsumerPatterns) -> Self {
-        Self::with(Readers::Anyone, patterns)
-    }
-
-    pub fn with(readers: Readers, patterns: ConsumerPatterns) -> Self {
-        Self(if patterns.is_empty() { Vec::new() } else { vec![(readers, patterns)] })
-    }
-
-    pub fn extend(&mut self, other: Self) {
-        self.0.extend(other.0);
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// The patterns of the entries whose readers are selected.
-    pub fn patterns(&self, is_selected: impl Fn(&Readers) -> bool) -> ConsumerPatterns {
-        let selected = self.0.iter().filter(|(readers, _)| is_selected(readers));
-        ConsumerPatterns(selected.flat_map(|(_, patterns)| patterns.0.iter().cloned()).collect())
-    }
-}
-
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subscribe {
     /// Other nodes' buckets. No two go into the same local bucket.
@@ -260,6 +235,8 @@ pub struct SubscribeStreams {
     pub writes: WriteOptions,
     pub consumers: ConsumerPatterns,
     pub paused: bool,
+    /// The local streams are mirrors, and not copies.
+    pub mirror: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

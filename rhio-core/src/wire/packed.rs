@@ -1,4 +1,4 @@
-//! Compression of batch frames, for slow links. No other frame is large enough to benefit.
+//! Compression of frames that carry messages, for slow links.
 //!
 //! A compressed frame has the high bit of its kind set. Its payload is the uncompressed length as a u32, followed by
 //! one zstd frame.
@@ -56,20 +56,42 @@ pub fn is_worth_a_try(frame: &[u8]) -> bool {
 /// the ratio limit.
 pub fn pack(frame: &Bytes, effort: Effort) -> Option<Bytes> {
     let (header, payload) = frame.split_first_chunk::<HEADER_LEN>().filter(|_| is_worth_a_try(frame))?;
-    // The undersized buffer makes compression fail as soon as it saves too little.
-    let mut out = BytesMut::zeroed(HEADER_LEN + PREFIX_LEN + payload.len() / 8 * 7);
-    let mut compressor = Compressor::new(effort.level()).ok()?;
-    let compressed = compressor.compress_to_buffer(payload, &mut out[HEADER_LEN + PREFIX_LEN..]).ok()?;
-    if !is_allowed(payload.len(), compressed) {
-        return None;
-    }
-    out.truncate(HEADER_LEN + PREFIX_LEN + compressed);
+    let mut out = compress_after(HEADER_LEN, payload, effort)?;
+    let len = out.len() - HEADER_LEN;
     let mut head = &mut out[..];
     head.put_u8(header[0]);
     head.put_u8(header[1] | COMPRESSED);
-    head.put_u32((PREFIX_LEN + compressed) as u32);
-    head.put_u32(payload.len() as u32);
+    head.put_u32(len as u32);
     Some(out.freeze())
+}
+
+/// A compressed payload after `offset` zero bytes, under the conditions of [`pack`].
+fn compress_after(offset: usize, payload: &[u8], effort: Effort) -> Option<BytesMut> {
+    // The undersized buffer makes compression fail as soon as it saves too little.
+    let mut out = BytesMut::zeroed(offset + PREFIX_LEN + payload.len() / 8 * 7);
+    let mut compressor = Compressor::new(effort.level()).ok()?;
+    let compressed = compressor.compress_to_buffer(payload, &mut out[offset + PREFIX_LEN..]).ok()?;
+    if !is_allowed(payload.len(), compressed) {
+        return None;
+    }
+    out.truncate(offset + PREFIX_LEN + compressed);
+    (&mut out[offset..]).put_u32(payload.len() as u32);
+    Some(out)
+}
+
+/// Compresses the payload of another frame than a batch, under the conditions of [`pack`].
+#[cfg(feature = "unstable")]
+pub fn pack_payload(payload: &[u8], effort: Effort) -> Option<Bytes> {
+    (payload.len() >= MIN_PAYLOAD_LEN).then(|| compress_after(0, payload, effort)).flatten().map(BytesMut::freeze)
+}
+
+/// Reverses [`pack_payload`].
+///
+/// # Errors
+/// If the result would exceed `max` bytes, or the data is corrupt.
+#[cfg(feature = "unstable")]
+pub fn unpack_payload(payload: Bytes, max: usize) -> Result<Bytes, DecodeError> {
+    decompress(payload, max)
 }
 
 /// Decompresses a payload to at most `max` bytes.

@@ -16,6 +16,7 @@ const CRATES: &[&str] = &[
     "crates/api",
     "crates/replication",
     "crates/messages",
+    "crates/mirrors",
     "crates/objects",
     "crates/router",
     "rhio",

@@ -36,6 +36,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rhio-collections", &["rhio-core", "rhio-crdt", "rhio-failpoint", "rhio-nats"]),
     ("rhio-replication", &["rhio-api", "rhio-blobs", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net"]),
     ("rhio-messages", &["rhio-api", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net", "rhio-replication"]),
+    ("rhio-mirrors", &["rhio-api", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net", "rhio-replication"]),
     (
         "rhio-objects",
         &["rhio-api", "rhio-blobs", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net", "rhio-replication"],
@@ -48,6 +49,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rhio-core",
             "rhio-failpoint",
             "rhio-messages",
+            "rhio-mirrors",
             "rhio-nats",
             "rhio-net",
             "rhio-objects",
@@ -130,7 +132,7 @@ fn an_edit_of_the_data_path_compiles_no_end_to_end_test() {
     let manifest = include_str!("../../../dev/e2e/Cargo.toml");
     let used: Vec<_> = manifest.lines().filter_map(|line| line.split(['.', ' ']).next()).collect();
     assert!(used.contains(&"testkit"));
-    for name in ["rhio", "rhio-router", "rhio-messages", "rhio-objects", "rhio-replication"] {
+    for name in ["rhio", "rhio-router", "rhio-messages", "rhio-mirrors", "rhio-objects", "rhio-replication"] {
         assert!(!used.contains(&name), "dev/e2e must not depend on {name}");
     }
 }

@@ -178,6 +178,9 @@ pub struct Publication {
     pub name: String,
     /// The local stream; `null` for buckets.
     pub stream: Option<String>,
+    /// Whether the stream is published for mirrors.
+    #[serde(default)]
+    pub mirror: bool,
     /// The bucket; `null` for subjects.
     pub bucket: Option<String>,
     /// Only keys that start with this are published; `null` unless the entry has a `prefix`.
@@ -269,6 +272,12 @@ pub struct Subscription {
     pub name: String,
     /// The local stream; `null` for buckets.
     pub stream: Option<String>,
+    /// Whether the local stream is a mirror, with the source's sequences.
+    #[serde(default)]
+    pub mirror: bool,
+    /// For a mirror, the source stream's configuration as JetStream has last reported it; otherwise `null`.
+    #[serde(default)]
+    pub source_config: Option<serde_json::Value>,
     /// The local bucket; `null` for subjects, and for a subscription that follows only the catalog.
     pub bucket: Option<String>,
     /// The subject filter in the local stream; `null` unless the entry has a `local_subject`.

@@ -24,6 +24,7 @@ pub struct Context<'a> {
     collection_streams: HashMap<String, (String, bool)>,
     /// Whether there is a `validation` section.
     pub has_validation: bool,
+    pub has_leaf_endpoint: bool,
     /// Whether `s3.storage_class` makes written objects unreadable.
     pub archives_objects: bool,
     /// Names that entries use and `nodes` lacks.
@@ -39,6 +40,7 @@ impl<'a> Context<'a> {
             own_name,
             collection_streams: HashMap::new(),
             has_validation: false,
+            has_leaf_endpoint: false,
             archives_objects: false,
             unknown: RefCell::default(),
         }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use rhio_core::secret::Secret;
 use rhio_core::settings::address;
 use rhio_core::settings::nats::{
-    ClientCert, Credentials, DEFAULT_INBOX_PREFIX, DEFAULT_STATE_STREAM, Endpoint, Nats, State, Storage, Tls,
+    ClientCert, Credentials, DEFAULT_INBOX_PREFIX, DEFAULT_STATE_STREAM, Endpoint, Leaf, Nats, State, Storage, Tls,
 };
 use rhio_core::subject::Filter;
 use serde_json::json;
@@ -23,6 +23,9 @@ keys! {
     /// [Servers](../guides/nats.md) of one cluster, separated by commas: `host:port`, `nats://` (or `tcp://`),
     /// `tls://`, `ws://` or `wss://`. Servers that they advertise are the fallback.
     ENDPOINT: Key<Servers> = key("nats.endpoint", &SERVERS).secret().role(Role::Url).default("localhost:4222");
+    /// Leaf node ports of the same servers, written like `endpoint`. Only a subscription with `mirror` needs them. They
+    /// get the same `tls`, and the same `credentials` unless the address has its own.
+    LEAF_ENDPOINT: Key<Servers> = key("nats.leaf_endpoint", &SERVERS).secret().role(Role::Url);
     /// The login method. Of several, the first in the following order is used, with a warning.
     CREDENTIALS: Key = raw("nats.credentials", &values::SECTION);
     /// User name; requires `password`.
@@ -70,7 +73,7 @@ keys! {
         .default_doc("unlimited, or [automatic](../guides/nats.md#accounts-that-require-a-size-limit)");
 }
 
-pub fn decode(root: &Table) -> Nats {
+pub fn decode(root: &Table) -> (Nats, Option<Leaf>) {
     let table = SECTION.section_or_empty(root);
     let servers = ENDPOINT.value(&table);
     let credentials = CREDENTIALS.section(&table).and_then(credentials);
@@ -92,8 +95,10 @@ pub fn decode(root: &Table) -> Nats {
     if handshake_first == Some(true) {
         nats.handshake_first();
     }
+    // The leaf node port has its own `handshake_first`, which is detected.
+    let leaf = LEAF_ENDPOINT.get(&table).map(|it| Leaf { endpoint: it.endpoints, credentials: it.credentials });
     table.done();
-    nats
+    (nats, leaf)
 }
 
 fn state(table: Table) -> State {

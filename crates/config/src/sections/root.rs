@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use rhio_core::id::PublicKey;
 use rhio_core::secret::Secret;
-use rhio_core::settings::nats::Nats;
+use rhio_core::settings::nats::{Leaf, Nats};
 use rhio_core::settings::router::{
     DesiredEntries, Forwarding, Import, Node, PeerRef, Publish, S3, Settings, Subscribe,
 };
@@ -114,6 +114,8 @@ pub struct Config {
     pub network: Network,
     pub relay: Relay,
     pub nats: Nats,
+    /// `nats.leaf_endpoint`.
+    pub nats_leaf: Option<Leaf>,
     pub s3: Option<S3>,
     pub s3_gateway: Option<S3Gateway>,
     pub import: Import,
@@ -130,6 +132,7 @@ pub fn decode(table: Table) -> Config {
     let api = api::decode(&table);
     let blobs_max_size = BLOBS_MAX_SIZE.value(&table);
     let is_small_disk = BLOBS_MAX_SIZE.default_value().is_some_and(|default| blobs_max_size < default);
+    let (nats, nats_leaf) = nats::decode(&table);
     let mut config = Config {
         name: NAME.get(&table),
         revision: REVISION.get(&table),
@@ -156,7 +159,8 @@ pub fn decode(table: Table) -> Config {
         index_max_size: INDEX_MAX_SIZE.get(&table).or(is_small_disk.then_some(blobs_max_size / 4)),
         network: network::decode(&table),
         relay: relay::decode(&table),
-        nats: nats::decode(&table),
+        nats,
+        nats_leaf,
         s3: s3::decode(&table),
         s3_gateway: None,
         import: import::decode(&table),
@@ -179,6 +183,7 @@ fn decode_entries(table: &Table, config: &mut Config) {
     let mut context = Context::new(&config.nodes, &config.nats.state.stream, config.name.as_deref());
     config.collections = collections::decode(table, &context);
     config.validation = collections::decode_validation(table, &context);
+    context.has_leaf_endpoint = config.nats_leaf.is_some();
     context.has_validation = config.validation.is_some();
     let class = config.s3.as_ref().and_then(|s3| s3.storage_class.as_deref()).unwrap_or_default();
     context.archives_objects = ["GLACIER", "DEEP_ARCHIVE"].iter().any(|name| name.eq_ignore_ascii_case(class));
@@ -224,6 +229,7 @@ impl Config {
             addresses: self.network.addresses.clone(),
             forwarding: self.forwarding,
             s3: self.s3.clone(),
+            leaf: self.nats_leaf.clone(),
             import: self.import.clone(),
         }
     }
@@ -333,6 +339,7 @@ impl Config {
             forwarding: _,
             relay: _,
             nats: _,
+            nats_leaf: _,
             s3: _,
             import: _,
             tracing: _,

@@ -16,12 +16,12 @@ use rhio_nats::consumers::{self, ConsumerSnapshot};
 use rhio_nats::read::Content;
 use rhio_nats::source::SourceStream;
 use rhio_net::protocol::service::BACKLOG;
+use rhio_replication::consumer_config as config;
 use rhio_replication::services::{Json, Route, Service};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 use tracing::debug;
 
-use super::config;
 use crate::context::Context;
 use crate::description::DescribedStream;
 

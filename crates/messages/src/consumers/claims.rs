@@ -13,9 +13,9 @@ use rhio_api::model::ConsumerRole;
 use rhio_core::messages::consumers::ownership::ConsumerAction;
 use rhio_core::messages::consumers::roles::Role;
 use rhio_nats::client::inspector::AccountInspector;
+use rhio_replication::consumer_config as config;
 use rhio_replication::runtime::clock::now_millis;
 
-use super::config;
 use super::destination::Destination;
 use super::outcome::{Outcome, SourceConsumer};
 use crate::consumer_state::{RoundCache, age};

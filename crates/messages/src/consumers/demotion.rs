@@ -12,13 +12,14 @@ use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
 use rhio_core::messages::consumers::promotion::{PromotionCandidate, PromotionMode};
 use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation};
 use rhio_nats::consumers::{Change, ConsumerError, ConsumerSnapshot};
+use rhio_replication::consumer_config as config;
 use tracing::{debug, info};
 
 use super::batch::Batch;
 use super::destination::{Destination, begin_move};
 use super::outcome::CONFLICT_REMEDY;
 use super::round::{self, Options, SCAN_BUDGET};
-use super::{config, snapshot, view};
+use super::{snapshot, view};
 use crate::description::Description;
 use crate::{Context, Subscription, describe};
 

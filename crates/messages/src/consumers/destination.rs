@@ -17,11 +17,11 @@ use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role};
 use rhio_nats::consumers::{self, Change, ConsumerSnapshot, MINIMUM_VERSION, Mode, THRESHOLD};
 use rhio_nats::source::SourceStream;
 use rhio_nats::state::RecordGuard;
+use rhio_replication::consumer_config::{self as config, Config};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::config::{self, Config};
 use crate::consumer_state::StreamRecord;
 use crate::{Context, Subscription};
 

@@ -8,7 +8,6 @@
 pub mod backlog;
 mod batch;
 mod claims;
-mod config;
 mod demotion;
 mod destination;
 pub mod locate;

@@ -15,12 +15,13 @@ use rhio_core::messages::consumers::cursor::{ConsumerCursor, DestinationVisitor,
 use rhio_core::messages::consumers::promotion::PromotionMode;
 use rhio_core::messages::consumers::roles::{Role, SiteRelation};
 use rhio_nats::consumers::{Change, Mode};
+use rhio_replication::consumer_config as config;
 use tokio::time::Instant;
 
 use super::destination::Destination;
 use super::outcome::{Outcome, SourceConsumer, effective_floor};
 use super::scan::Scanner;
-use super::{claims, config, view};
+use super::{claims, view};
 use crate::consumer_state::{BackwardScan, RoundCache};
 use crate::description::DescribedStream;
 

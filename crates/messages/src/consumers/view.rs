@@ -11,10 +11,10 @@ use rhio_core::messages::consumers::cursor::StopReason;
 use rhio_core::messages::consumers::roles::{Role, SiteRelation};
 use rhio_core::settings::router::ConsumerPatterns;
 use rhio_nats::consumers::ConsumerSnapshot;
+use rhio_replication::consumer_config as config;
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::status::text::counted;
 
-use super::config;
 use super::destination::Destination;
 use super::outcome::{CONFLICT_REMEDY, Outcome, both_active_remedy};
 use crate::consumer_state::{ConsumerStatus, MAX_AGE_SECONDS, RoundCache, age};

@@ -110,7 +110,7 @@ impl Listener {
             match reader.next().await {
                 Ok(Incoming::Message(message)) => return Ok(message),
                 Ok(Incoming::Denied(denied)) => return Err(AskError::Denied(denied)),
-                Ok(Incoming::Info(_)) => {}
+                Ok(Incoming::Info(_) | Incoming::Interest(_)) => {}
                 Err(lost) => {
                     self.connection = None;
                     return Err(lost.into());

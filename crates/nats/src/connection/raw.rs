@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::eviction::GROUP;
 use super::protocol::encode::{EncodeError, Publish, WriteBuffer};
 use super::protocol::info::ServerInfo;
-use super::protocol::parse::{Message, ParseError, Parser};
+use super::protocol::parse::{Interest, Message, ParseError, Parser};
 use super::servers::Servers;
 use crate::fault::{is_auth_error, is_connection_limit, is_control_line_error};
 
@@ -109,6 +109,8 @@ pub enum Incoming {
     Denied(Denied),
     /// An `INFO` update, for example for lame duck mode.
     Info(Arc<ServerInfo>),
+    /// Only on a leaf node connection.
+    Interest(Interest),
 }
 
 /// Events that were read together, and their share of the read-ahead budget.
@@ -244,7 +246,17 @@ impl WriteHalf {
         if max > 0 && len as u64 > max {
             return Err(WriteError::TooLarge { len, max });
         }
-        Ok(self.enqueue(|out| out.publish(message)).await??)
+        Ok(self.enqueue(|out| out.publish_as(self.shared.servers.dialect, message)).await??)
+    }
+
+    /// Subscribes on a leaf node connection.
+    pub(crate) async fn add_interest(&self, subject: &[u8]) -> Result<(), WriteError> {
+        Ok(self.enqueue(|out| out.add_interest(subject)).await??)
+    }
+
+    /// Unsubscribes there, without waiting. An invalid subject was never subscribed to.
+    pub(crate) fn remove_interest(&self, subject: &[u8]) {
+        let _ = self.shared.add(&mut self.shared.queue.lock().buffer, |out| out.remove_interest(subject));
     }
 
     pub async fn subscribe(&self, subject: &[u8], sid: u64) -> Result<(), WriteError> {

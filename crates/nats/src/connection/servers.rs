@@ -16,6 +16,7 @@ use rhio_core::throttle::Throttle;
 
 use super::eviction::Replica;
 use super::idle::idle_interval;
+use super::protocol::Dialect;
 use super::protocol::info::ServerInfo;
 
 /// The most discovered servers that are kept. One reachable server is enough.
@@ -33,6 +34,7 @@ const WRITE_BUFFER_BYTES: usize = 3 << 20;
 pub struct Servers {
     /// Without the credentials, which can be replaced.
     settings: Nats,
+    pub(super) dialect: Dialect,
     credentials: Mutex<Option<Credentials>>,
     /// The servers advertised in `INFO`, the most recent first.
     discovered: Mutex<Vec<Endpoint>>,
@@ -57,10 +59,20 @@ impl Deref for Servers {
 }
 
 impl Servers {
-    pub fn new(mut settings: Nats) -> Arc<Self> {
+    pub fn new(settings: Nats) -> Arc<Self> {
+        Self::speaking(Dialect::Client, settings)
+    }
+
+    /// The endpoints are leaf node ports.
+    pub(crate) fn for_leaf(settings: Nats) -> Arc<Self> {
+        Self::speaking(Dialect::Leaf, settings)
+    }
+
+    fn speaking(dialect: Dialect, mut settings: Nats) -> Arc<Self> {
         let credentials = Mutex::new(settings.credentials.take());
         Arc::new(Self {
             settings,
+            dialect,
             credentials,
             discovered: Mutex::default(),
             tls_first: AtomicBool::default(),
@@ -99,7 +111,7 @@ impl Servers {
     pub fn discover(&self, info: &ServerInfo) {
         let configured = &self.settings.endpoint;
         // A WebSocket usually leads through a proxy, and what servers advertise would bypass it.
-        if configured.iter().any(Endpoint::is_websocket) {
+        if configured.iter().any(Endpoint::is_websocket) || self.dialect == Dialect::Leaf {
             return;
         }
         let is_first = configured.iter().any(|configured| configured.transport == Transport::TlsFirst);

@@ -42,7 +42,7 @@ pub fn application_metadata(metadata: &Value) -> Value {
 }
 
 /// Server versions differ in whether they leave these out, and write no limit as 0 or -1.
-fn is_unset(value: &Value) -> bool {
+pub fn is_unset(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Bool(flag) => !flag,

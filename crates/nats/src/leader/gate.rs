@@ -199,7 +199,7 @@ impl<F: FnMut(u64, &Message)> Connection for Raw<'_, F> {
                     None => {}
                 },
                 Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
-                Incoming::Info(_) => {}
+                Incoming::Info(_) | Incoming::Interest(_) => {}
             }
         }
     }

@@ -241,7 +241,7 @@ impl Round<'_, '_> {
         let message = match incoming {
             Incoming::Message(message) => message,
             Incoming::Denied(denied) => return Err(AskError::Denied(denied).into()),
-            Incoming::Info(_) => return Ok(()),
+            Incoming::Info(_) | Incoming::Interest(_) => return Ok(()),
         };
         let index = Exchange::reply_id(&message)
             .and_then(|reply_id| usize::try_from(reply_id.checked_sub(self.first_reply_id)?).ok());

@@ -163,7 +163,7 @@ impl Puller {
                 }
                 Incoming::Denied(denied) => return Err(denied.into()),
                 // A leftover of the connection's previous user, or an `INFO` update.
-                Incoming::Message(_) | Incoming::Info(_) => {}
+                Incoming::Message(_) | Incoming::Info(_) | Incoming::Interest(_) => {}
             }
         }
     }

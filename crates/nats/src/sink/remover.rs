@@ -83,7 +83,7 @@ async fn share_claim(exchange: &mut Exchange, subject: &str, owner: &WriteHalf) 
             match incoming? {
                 Incoming::Message(message) if Exchange::reply_id(&message) == Some(reply_id) => return Ok(()),
                 Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
-                Incoming::Message(_) | Incoming::Info(_) => {}
+                Incoming::Message(_) | Incoming::Info(_) | Incoming::Interest(_) => {}
             }
         }
     }

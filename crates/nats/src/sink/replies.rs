@@ -136,7 +136,7 @@ impl Sink {
             }
             Incoming::Denied(denied) => Err(SinkError::Denied(denied)),
             // Lame duck mode needs no handling: the server closes the connection before it shuts down.
-            Incoming::Info(_) => Ok(()),
+            Incoming::Info(_) | Incoming::Interest(_) => Ok(()),
         }
     }
 

@@ -246,7 +246,7 @@ async fn a_denial_reports_its_subject() {
                 assert_eq!(message.subject(), b"s.open");
                 break;
             }
-            Incoming::Info(_) => {}
+            Incoming::Info(_) | Incoming::Interest(_) => {}
         }
     }
     let expected = [(Operation::Publish, b"s.secret.\xFFx".to_vec()), (Operation::Subscribe, b"hidden".to_vec())];

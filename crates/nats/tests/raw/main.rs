@@ -49,7 +49,7 @@ async fn message(reader: &mut ReadHalf) -> Message {
     loop {
         match next(reader).await {
             Incoming::Message(message) => return message,
-            Incoming::Info(_) => {}
+            Incoming::Info(_) | Incoming::Interest(_) => {}
             other => panic!("{other:?}"),
         }
     }

@@ -19,6 +19,7 @@ const LOCAL: &[&str] = &[
     super::exists::CAPABILITY,
     super::exists::EPOCH_CAPABILITY,
     join::CAPABILITY,
+    super::mirror::CAPABILITY,
     super::notices::CAPABILITY,
     super::partial::CAPABILITY,
     super::receipts::CAPABILITY,

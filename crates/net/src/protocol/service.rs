@@ -29,6 +29,8 @@ pub const CONFIRM_DELETE: &str = "object-confirm-delete";
 pub const DIGESTS: &str = "stream-digests";
 /// Service and capability: a random id that distinguishes processes with the same key.
 pub const INSTANCE: &str = "instance-id";
+/// Service under the capability of [mirrors](super::mirror): what a stream with `mirror` holds.
+pub const MIRROR_CONTENTS: &str = "mirror-contents";
 /// Service and capability: the current tags of objects in a published bucket.
 pub const OBJECT_TAGS: &str = "object-tags";
 /// Service and capability: the publisher's signed statements of which messages it no longer holds.

@@ -153,6 +153,9 @@ pub struct StreamSelector {
     pub pattern: String,
     /// Names or patterns of streams that are left out.
     pub exclude: Option<Vec<String>>,
+    /// Mirrors, with the source's sequences, instead of copies. Set it at both sites. The subscribing service needs
+    /// `nats.leafEndpoint`.
+    pub mirror: Option<bool>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

@@ -239,6 +239,9 @@ pub struct Nats {
     /// Servers of one cluster, separated by commas.
     #[schemars(length(min = 1))]
     pub endpoint: String,
+    /// Leaf node ports of the same servers. Only subscriptions with `mirror` need them.
+    #[schemars(length(min = 1))]
+    pub leaf_endpoint: Option<String>,
     /// Secret with `username` and `password`, `token`, `nkey`, or `creds` (a credentials file).
     pub credentials_secret: Option<String>,
     /// Secret with `ca.crt`, and `tls.crt` and `tls.key` for a client certificate.

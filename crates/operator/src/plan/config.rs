@@ -45,6 +45,7 @@ pub(super) fn document<'a>(service: &Configuration, entries: impl Iterator<Item 
         "nodes": Value::from_iter(nodes.map(|(index, it)| node(index, it).0)),
         "nats": {
             "endpoint": service.nats.endpoint,
+            "leaf_endpoint": service.nats.leaf_endpoint,
             "state": service.nats.state_replicas.map(|replicas| json!({"replicas": replicas})),
         },
         "s3": service.s3.as_ref().map(|s3| json!({"endpoint": s3.endpoint, "region": s3.region})),
@@ -103,10 +104,14 @@ pub fn check(service: &Configuration, credentials: &Credentials, volumes: &Volum
 }
 
 fn check_logins(service: &Configuration, credentials: &Credentials) -> Result<(), Problem> {
-    let endpoints = [("nats", Some(&service.nats.endpoint)), ("s3", service.s3.as_ref().map(|s3| &s3.endpoint))];
-    if let Some((section, _)) = endpoints.iter().find(|(_, url)| url.is_some_and(|url| url.contains('@'))) {
+    let endpoints = [
+        ("nats.endpoint", Some(&service.nats.endpoint)),
+        ("nats.leafEndpoint", service.nats.leaf_endpoint.as_ref()),
+        ("s3.endpoint", service.s3.as_ref().map(|s3| &s3.endpoint)),
+    ];
+    if let Some((field, _)) = endpoints.iter().find(|(_, url)| url.is_some_and(|url| url.contains('@'))) {
         return Err(Problem::invalid(format!(
-            "spec.configuration.{section}.endpoint: credentials in the URL would end up in a ConfigMap; use credentialsSecret"
+            "spec.configuration.{field}: credentials in the URL would end up in a ConfigMap; use credentialsSecret"
         )));
     }
     if service.requires_token() && !(service.has_api_tls() && credentials.files().any(|(key, _)| key == API_TOKEN)) {

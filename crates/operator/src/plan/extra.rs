@@ -33,6 +33,7 @@ const OWNED: &[(&str, &str)] = &[
     ("name", "use spec.configuration.name"),
     ("nats.credentials", "use spec.configuration.nats.credentialsSecret"),
     ("nats.endpoint", "use spec.configuration.nats.endpoint"),
+    ("nats.leaf_endpoint", "use spec.configuration.nats.leafEndpoint"),
     ("nats.state.replicas", "use spec.configuration.nats.stateReplicas"),
     ("nats.tls.ca", "use spec.configuration.nats.tlsSecret"),
     ("nats.tls.cert", "use spec.configuration.nats.tlsSecret"),

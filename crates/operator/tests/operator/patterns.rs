@@ -50,6 +50,25 @@ fn every_field_reaches_the_configuration() {
 }
 
 #[test]
+fn a_subscription_with_mirror_needs_the_leaf_endpoint() {
+    let streams = json!([{"match": "*", "mirror": true}]);
+    let resources = vec![
+        resource(Kind::Stream, "a", 0, json!({"streams": streams})),
+        resource(Kind::StreamSubscription, "b", 0, json!({"node": "berlin", "streams": streams})),
+    ];
+    let refusals: Vec<_> = members(&resources).into_iter().filter_map(|member| member.refusal).collect();
+    assert!(matches!(&refusals[..], [only] if only.message.contains("leaf_endpoint")), "{refusals:?}");
+
+    let mut service = service().configuration;
+    service.nats.leaf_endpoint = Some("nats:7422".into());
+    let members = admit(&service, resources, &[], |_| Standing::default());
+    let text = config::render(&service, accepted(&members), &Credentials::default(), "1").text;
+    rhio_config::validate(&text).unwrap();
+    let config: Value = serde_json::from_str(&text).unwrap();
+    assert_eq!([&config["publish"]["streams"][0]["mirror"], &config["subscribe"]["streams"][0]["mirror"]], [true; 2]);
+}
+
+#[test]
 fn an_older_image_gets_no_new_key() {
     assert!(!rendered(&[stream("a", 0, &["s"])]).to_string().contains("streams"));
 }

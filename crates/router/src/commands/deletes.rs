@@ -1,6 +1,6 @@
-//! The `confirm-deletes` command. When many objects or KV keys would be deleted at once, rhio holds the deletes back
+//! The `confirm-deletes` command. When many objects, messages or KV keys would be deleted at once, rhio holds the deletes back
 //! until an operator confirms them. They can be held by the publication of a local folder whose drive was replaced, by
-//! a bucket's subscription, or by `resync --prune` of a KV bucket; the command's name selects one of these.
+//! a bucket's subscription, by a mirror, or by `resync --prune` of a KV bucket; the command's name selects one of these.
 
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::shell;
@@ -10,7 +10,28 @@ use crate::contexts::Contexts;
 
 /// Confirms the held deletes of one publication or subscription.
 pub fn confirm(contexts: &Contexts, name: &str) -> Result<String, CommandError> {
+    if let Some(confirmed) = confirm_removals(contexts, name) {
+        return confirmed;
+    }
     confirm_object_deletes(contexts, name).or_else(|error| confirm_prune(contexts, name).unwrap_or(Err(error)))
+}
+
+/// Releases a mirror's held removals. `None` if `name` selects no mirror, or a bucket that may hold deletes instead.
+fn confirm_removals(contexts: &Contexts, name: &str) -> Option<Result<String, CommandError>> {
+    let mut found = contexts.mirrors.registry.mirrors();
+    found.retain(|it| it.stream == name || it.status.has_name(name) || it.status.pattern().as_deref() == Some(name));
+    let is_bucket = contexts.objects.registry.publication(name).is_some()
+        || contexts.objects.registry.subscriptions().iter().any(|entry| entry.bucket.name() == name);
+    let holding: Vec<_> = found.iter().filter(|mirror| mirror.held().is_some()).collect();
+    let none_held = || CommandError::conflict(format!("no removals are held for '{name}'"));
+    match holding[..] {
+        [] if found.is_empty() || is_bucket => None,
+        [] => Some(Err(none_held())),
+        [only] => Some(only.confirm_removals().ok_or_else(none_held).map(|removal| {
+            format!("removing {} from the mirror '{}'", counted(removal.count, "message"), only.stream)
+        })),
+        _ => Some(Err(ambiguous(holding.iter().filter_map(|mirror| mirror.status.label())))),
+    }
 }
 
 /// Lets the next `resync --prune` remove the keys that the last one held. `None` if `name` selects no KV bucket.

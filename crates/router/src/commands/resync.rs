@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rhio_api::CommandError;
 use rhio_messages::subscription::{ResyncReport, Subscription};
+use rhio_mirrors::mirror::{Mirror, Resynced};
 use rhio_nats::client::inspector::AccountInspector;
 use rhio_nats::jetstream::facts::Retention;
 use rhio_objects::subscription::BucketSubscription;
@@ -74,6 +75,7 @@ async fn resync_all(contexts: Contexts, targets: Vec<Target>) -> Result<String, 
 async fn resync(contexts: &Contexts, target: &Target, storing: &Semaphore) -> Result<String, CommandError> {
     match target {
         Target::Stream(subscription) => resync_stream(contexts, subscription, &target.title(), storing).await,
+        Target::Mirror(mirror) => resync_mirror(contexts, mirror, &target.title(), storing).await,
         Target::Bucket(subscription) => Ok(resync_bucket(subscription).await),
     }
 }
@@ -167,6 +169,36 @@ async fn resync_stream(
             Ok(lines.join("\n"))
         }
         Some(Err(failure)) => Err(CommandError::unavailable(format!("resync of {title} failed: {failure}"))),
+    }
+}
+
+async fn resync_mirror(
+    contexts: &Contexts,
+    mirror: &Mirror,
+    title: &str,
+    storing: &Semaphore,
+) -> Result<String, CommandError> {
+    let id = now_nanos();
+    let permit = storing.acquire().await;
+    let storing = mirror.control.update(&contexts.replication.state, |requests| requests.resync = Some(id));
+    Box::pin(storing).await.map_err(store_error)?;
+    drop(permit);
+    if mirror.control.is_paused() {
+        return Ok(format!("resync of {title} is queued; it starts{}", mirror.control.starts_when()));
+    }
+    let mut results = mirror.resynced.subscribe();
+    let ending = results.wait_for(|result| result.as_ref().is_some_and(|(ended, _)| *ended >= id));
+    let result = timeout(RESYNC_REPLY_TIMEOUT, ending).await.ok().and_then(|result| result.ok()?.clone());
+    match result.map(|(_, outcome)| outcome) {
+        None => Ok(format!("resync of {title} is running; check its result with `rhio verify`")),
+        Some(Resynced::Unchanged) => Ok(format!("{title} is up to date; no messages are missing")),
+        Some(Resynced::Replaced { kept: None }) => Ok(format!("filling the mirror '{}' from the start", mirror.stream)),
+        Some(Resynced::Replaced { kept: Some(kept) }) => Ok(format!(
+            "filling the mirror '{}' from the start; stream '{kept}' has the earlier messages, and can be deleted once \
+             `rhio verify` finds the mirror equal",
+            mirror.stream
+        )),
+        Some(Resynced::Refused(refusal)) => Err(CommandError::conflict(format!("cannot resync {title}: {refusal}"))),
     }
 }
 

@@ -7,6 +7,7 @@ use rhio_api::model::Pattern;
 use rhio_core::id::PublicKey;
 use rhio_core::messages::subscriber::overlap;
 use rhio_messages::subscription::Subscription;
+use rhio_mirrors::Mirror;
 use rhio_objects::subscription::BucketSubscription;
 use rhio_replication::control::Control;
 use rhio_replication::status::EntryStatus;
@@ -19,6 +20,7 @@ use crate::reconcile::Reconciled;
 #[derive(Clone)]
 pub enum Target {
     Stream(Arc<Subscription>),
+    Mirror(Arc<Mirror>),
     Bucket(Arc<BucketSubscription>),
 }
 
@@ -26,6 +28,7 @@ impl Target {
     pub fn status(&self) -> &EntryStatus {
         match self {
             Self::Stream(entry) => &entry.status,
+            Self::Mirror(entry) => &entry.status,
             Self::Bucket(entry) => &entry.status,
         }
     }
@@ -33,6 +36,7 @@ impl Target {
     pub fn control(&self) -> &Control {
         match self {
             Self::Stream(entry) => &entry.control,
+            Self::Mirror(entry) => &entry.control,
             Self::Bucket(entry) => &entry.control,
         }
     }
@@ -40,6 +44,7 @@ impl Target {
     pub fn is_stopped(&self) -> bool {
         match self {
             Self::Stream(entry) => entry.stop.is_cancelled(),
+            Self::Mirror(entry) => entry.stop.is_cancelled(),
             Self::Bucket(entry) => entry.stop.is_cancelled(),
         }
     }
@@ -47,6 +52,7 @@ impl Target {
     pub fn author(&self) -> PublicKey {
         match self {
             Self::Stream(entry) => entry.author,
+            Self::Mirror(entry) => entry.author,
             Self::Bucket(entry) => entry.author,
         }
     }
@@ -55,6 +61,7 @@ impl Target {
     pub fn destination(&self) -> String {
         match self {
             Self::Stream(entry) => entry.stream.clone(),
+            Self::Mirror(entry) => entry.stream.clone(),
             Self::Bucket(entry) => entry.destination(),
         }
     }
@@ -63,6 +70,7 @@ impl Target {
     pub fn name(&self) -> String {
         self.status().label().unwrap_or_else(|| match self {
             Self::Stream(entry) => entry.filter.to_string(),
+            Self::Mirror(entry) => entry.stream.clone(),
             Self::Bucket(entry) => entry.remote.clone(),
         })
     }
@@ -84,7 +92,7 @@ impl Target {
             _ if self.status().has_name(name) || self.is_of(name) => Some(0),
             Self::Bucket(entry) if entry.bucket.name() == name => Some(1),
             Self::Bucket(entry) if entry.destination() == name => Some(0),
-            Self::Stream(entry) if entry.stream == name => Some(2),
+            Self::Stream(_) | Self::Mirror(_) if self.destination() == name => Some(2),
             _ => (self.name() == name).then_some(3),
         }
     }
@@ -101,9 +109,10 @@ impl Selection {
     /// Every running subscription, and every pattern that subscribes.
     pub fn all(contexts: &Contexts, reconciled: &Reconciled) -> Self {
         let streams = contexts.messages.registry.subscriptions().into_iter().map(Target::Stream);
+        let mirrors = contexts.mirrors.registry.mirrors().into_iter().map(Target::Mirror);
         let buckets = contexts.objects.registry.subscriptions().into_iter().map(Target::Bucket);
         let patterns = reconciled.patterns.iter().filter(|pattern| pattern.node.is_some());
-        Self { targets: streams.chain(buckets).collect(), patterns: patterns.cloned().collect() }
+        Self { targets: streams.chain(mirrors).chain(buckets).collect(), patterns: patterns.cloned().collect() }
     }
 
     /// Adds a subscription without a worker for each copy whose source stream is gone.

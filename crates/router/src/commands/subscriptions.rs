@@ -91,6 +91,7 @@ async fn resume_one(router: &Router, name: &str, target: &Target, storing: &Sema
         let key = match (target.status().pattern(), target) {
             (Some(pattern), _) => format!("'paused' from pattern '{pattern}'"),
             (None, Target::Stream(_)) => "subscribe.nats_subjects[].paused".to_owned(),
+            (None, Target::Mirror(_)) => "subscribe.streams[].paused".to_owned(),
             (None, Target::Bucket(_)) => "subscribe.s3_buckets[].paused".to_owned(),
         };
         return Err(CommandError::conflict(format!(

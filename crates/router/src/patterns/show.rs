@@ -33,7 +33,7 @@ impl Router {
             subscribe: subscribe_section(&node, &listing),
             node,
             public_key: peer.to_string(),
-            streams: names(&listing.streams),
+            streams: [names(&listing.streams), only_mirrored(&listing).cloned().collect()].concat(),
             nats_subjects: listing.subjects.iter().map(subject).collect(),
             s3_buckets: names(&listing.buckets),
             is_complete: listing.has_all_streams && listing.has_all_buckets,
@@ -41,8 +41,15 @@ impl Router {
     }
 }
 
+/// The streams that are published for mirrors, and not for copies.
+fn only_mirrored(listing: &Listing) -> impl Iterator<Item = &String> {
+    let mirrored = listing.mirrors.iter().flat_map(|mirrors| &mirrors.streams);
+    mirrored.filter(|name| listing.streams.iter().all(|whole| whole.name != **name))
+}
+
 fn subscribe_section(node: &str, listing: &Listing) -> String {
     let streams = listing.streams.iter().map(|source| format!("match: {}", quoted(&source.name)));
+    let streams = streams.chain(only_mirrored(listing).map(|name| format!("match: {}, mirror: true", quoted(name))));
     let partial = listing.subjects.iter().filter(|it| !listing.streams.iter().any(|whole| whole.name == it.stream));
     let subjects = partial
         .map(|it| format!("subject: {}, stream: {}, create: true", quoted(it.subject.as_str()), quoted(&it.stream)));

@@ -3,6 +3,7 @@
 //! [`validation`] supplies the nodes' votes on whether an object's content is valid, and `nodes` resolves peers' names.
 
 pub mod catalog;
+mod mirror_receipts;
 mod nodes;
 pub mod objects;
 pub mod proofs;

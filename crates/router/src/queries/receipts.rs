@@ -13,6 +13,7 @@ use rhio_api::times::rfc3339;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::peers::access::Readers;
 use rhio_core::receipts::missing::{Missing, MissingItems, Reason};
+use rhio_core::subject::Filter;
 use rhio_messages::publication::Publication;
 use rhio_messages::receipts::wait::StreamWait;
 use rhio_net::protocol::Version;
@@ -21,6 +22,7 @@ use rhio_objects::receipts::wait;
 use rhio_replication::server::readership::Readership;
 use tokio::time::{Instant, timeout_at};
 
+use super::mirror_receipts;
 use crate::contexts::Contexts;
 use crate::notices::{self, NoticeSnapshot};
 
@@ -156,6 +158,19 @@ pub(super) async fn report(cx: &Contexts) -> Vec<ReaderReceipt> {
         let subject = Some(publication.filter.to_string());
         let source = Source { id: publication.status.id(), stream: Some(&publication.stream), subject, bucket: None };
         all.extend(rows(cx, &snapshot, &source, readers, &lacking));
+    }
+    for publication in cx.mirrors.registry.publications() {
+        let mut readers = readers(cx, &publication.readership, &[]);
+        for (reader, confirmation) in publication.confirmations() {
+            readers
+                .insert(reader, confirmation.at.duration_since(UNIX_EPOCH).ok().map(|since| since.as_millis() as u64));
+        }
+        readers.retain(|reader, _| publication.readership.admits(reader));
+        let nodes: Vec<_> = readers.keys().copied().collect();
+        let lacking = timeout_at(deadline, mirror_receipts::lacking(cx, &publication, &nodes)).await;
+        let subject = Some(Filter::all().to_string());
+        let source = Source { id: publication.status.id(), stream: Some(&publication.stream), subject, bucket: None };
+        all.extend(rows(cx, &snapshot, &source, readers, &lacking.unwrap_or_else(timed_out)));
     }
     all
 }

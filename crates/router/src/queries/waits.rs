@@ -23,6 +23,7 @@ use rhio_replication::runtime::clock::now_millis;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
+use super::mirror_receipts::{self, MirrorWait};
 use super::receipts::{self, describe_missing, is_unsupported, log_ids};
 use crate::Router;
 use crate::contexts::Contexts;
@@ -206,8 +207,16 @@ impl Router {
         let budget = Arc::clone(&self.waits.objects);
         let running = Arc::clone(&self.waits.running);
         self.tasks.spawn_cancellable("wait", async move {
+            let mirrored =
+                target.stream.as_ref().and_then(|name| mirror_receipts::publication_for(&cx, name, &target.nodes));
+            let waiting = async {
+                match mirrored {
+                    Some(publication) => run_for_mirrors(&cx, &target, publication, &command).await,
+                    None => run(&cx, &target, &budget, &command).await,
+                }
+            };
             tokio::select! {
-                () = run(&cx, &target, &budget, &command) => {}
+                () = waiting => {}
                 () = command.abandoned(POLL_TIMEOUT) => {}
             }
             running.lock().remove(&id);
@@ -223,12 +232,18 @@ impl Router {
     }
 
     fn wait_target(&self, request: &WaitRequest) -> Result<Target, CommandError> {
-        let Contexts { replication, messages, objects } = &self.contexts;
+        let Contexts { replication, messages, mirrors, objects } = &self.contexts;
         let target = self.without_own_node(&request.target);
         let (name, prefix) = target.split_once('/').unwrap_or((target, ""));
-        let mut streams = messages.registry.publications();
-        streams.retain(|publication| publication.stream == target);
+        let copied = messages.registry.publications_of(target);
+        let mirrored = mirrors.registry.publication(target);
+        let streams = copied.iter().map(|of| &of.readership).chain(mirrored.iter().map(|of| &of.readership));
+        let streams: Vec<_> = streams.collect();
         let bucket = objects.registry.publication(name);
+        if mirrored.is_some() && bucket.is_some() {
+            let reason = format!("'{name}' is both a bucket and a mirrored stream; give '{name}/' for the bucket");
+            return Err(CommandError::conflict(reason));
+        }
         if streams.is_empty() && bucket.is_none() {
             return Err(CommandError::not_found(format!("this node publishes no bucket or stream '{name:.200}'")));
         }
@@ -245,7 +260,7 @@ impl Router {
         for name in &request.nodes {
             let node = self.resolve_node(name)?;
             let refuse = |kind, problem: &str| Err(CommandError::new(kind, format!("node '{name:.200}' {problem}")));
-            let mut readerships = streams.iter().map(|of| &of.readership).chain(bucket.iter().map(|of| &of.readership));
+            let mut readerships = streams.iter().copied().chain(bucket.iter().map(|of| &of.readership));
             // A publication that is open to all readers admits any key, so it does not show that the node exists.
             let is_known = readerships.any(|readers| !readers.is_open() && readers.admits(&node))
                 || replication.links.configured_peers().contains(&node)
@@ -257,7 +272,7 @@ impl Router {
             if !is_known {
                 return refuse(ErrorKind::NotFound, "is unknown");
             }
-            if !streams.is_empty() && !streams.iter().any(|of| of.readership.admits(&node))
+            if !streams.is_empty() && !streams.iter().any(|readers| readers.admits(&node))
                 || bucket.as_ref().is_some_and(|of| !of.readership.admits(&node))
             {
                 return refuse(ErrorKind::NotFound, "is not allowed to read this target");
@@ -348,6 +363,43 @@ async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, command: &
             _ = auditor.audits.changed() => {}
             () = sleep(MAX_INTERVAL) => {}
         }
+    }
+}
+
+/// Like [`run`], for a stream that the nodes mirror. Each new receipt follows a comparison, and so is an audit.
+async fn run_for_mirrors(
+    cx: &Contexts,
+    target: &Target,
+    publication: Arc<rhio_mirrors::Publication>,
+    command: &LongCommand<State>,
+) {
+    let wait = loop {
+        match MirrorWait::begin(cx, Arc::clone(&publication)).await {
+            Ok(wait) => break wait,
+            Err(error) => command.update(|state| state.error = Some(error.to_string())),
+        }
+        sleep(MAX_INTERVAL).await;
+    };
+    let audit = |node: &PublicKey| {
+        let unconfirmed = if wait.is_connected(node) { AuditState::Pending } else { AuditState::Offline };
+        let state = if wait.is_confirmed_by(node) { AuditState::Audited } else { unconfirmed };
+        Audit { node: String::new(), state, error: None, lost: 0, follows_deletes: None, receipt_age_seconds: None }
+    };
+    while !(command.state().is_finished() && command.is_polled()) {
+        command.update(|state| {
+            state.audits = target.nodes.iter().map(audit).collect();
+            let MissingItems(missing) = wait.missing(&target.nodes);
+            state.verdict = if state.audits.iter().all(|audit| audit.state == AuditState::Audited) {
+                Verdict::Done
+            } else if publication.stop.is_cancelled() {
+                Verdict::Failed
+            } else {
+                Verdict::Pending
+            };
+            state.parts = vec![Part { unit: MissingUnit::Messages, total: wait.state.messages, foreign: 0, missing }];
+            state.error = None;
+        });
+        sleep(MIN_INTERVAL).await;
     }
 }
 

@@ -20,6 +20,7 @@ use super::roster::Roster;
 use super::tasks::Tasks;
 
 pub mod gate;
+mod mirrors;
 pub mod names;
 pub mod placeholder;
 mod relist;

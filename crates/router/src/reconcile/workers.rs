@@ -27,6 +27,7 @@ use rhio_replication::status::EntryStatus;
 
 use super::Reconciler;
 use super::gate::RosterGate;
+use super::mirrors;
 use crate::contexts::Contexts;
 use crate::tasks::Tasks;
 
@@ -36,7 +37,11 @@ pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, expansion: &Arc<
     let mut directory = directory(desired, settings, contexts.replication.me);
     directory.authors.extend(&expansion.authors);
     contexts.replication.links.set_directory(directory);
+    // The more tasks poll NATS, the longer each may wait between two polls of an idle stream.
+    let copies = desired.publish.nats_subjects.len() + desired.subscribe.nats_subjects.len();
+    contexts.messages.client.set_pollers(copies + expansion.published_mirrors.len() + expansion.mirrors.len());
     reconcile_messages(&contexts.messages, tasks, gate, desired);
+    mirrors::apply(&contexts.mirrors, tasks, &desired.nodes, expansion);
     // Set before any publisher starts, and whether or not the author has joined, so that replicated objects, and their
     // backups under a subscription's `backup_prefix`, are not mistaken for local ones.
     let subscribed = expansion.entries.subscribe.s3_buckets.iter().chain(&expansion.retired_buckets);
@@ -119,8 +124,6 @@ fn reconcile_messages(
     gate: &RosterGate,
     desired: &DesiredEntries,
 ) {
-    // The more tasks poll NATS, the longer each may wait between two polls of an idle stream.
-    cx.client.set_pollers(desired.publish.nats_subjects.len() + desired.subscribe.nats_subjects.len());
     // `repaired_streams` belong to collections: document stores that fetch lost messages from their other members.
     let update = |running: &Publication, entry: &PublishSubject| {
         running.set_max_direct(entry.max_direct);
@@ -265,7 +268,7 @@ fn withdraw_receipts(contexts: &Contexts) {
 }
 
 /// Revokes the forwarding grants of publications that were removed.
-async fn revoke_grants(Contexts { replication, messages, objects }: Contexts, expansion: Arc<Expansion>) {
+async fn revoke_grants(Contexts { replication, messages, objects, .. }: Contexts, expansion: Arc<Expansion>) {
     replication.grants.loaded().await;
     let subjects = messages.registry.publications().into_iter();
     let subjects = subjects.map(|of| Offer::Messages { stream: of.stream.clone(), filter: of.filter.clone() });

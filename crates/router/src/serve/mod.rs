@@ -21,7 +21,7 @@ use rhio_core::wire::{CloseCode, Frame, Interest, Pull, Want};
 use rhio_messages::forwarder;
 use rhio_messages::publisher::{served_log, watch};
 use rhio_net::protocol::{
-    content, delta, exists, join, notices, partial, receipts, resume, service, shard, source_stream,
+    content, delta, exists, join, mirror, notices, partial, receipts, resume, service, shard, source_stream,
 };
 use rhio_net::{Incoming, StreamError, stream};
 use rhio_objects::forwarder::serve_catalog;
@@ -116,6 +116,7 @@ async fn serve_stream(cx: &Contexts, services: &PeerRequests, mut incoming: Inco
         }
         Ok(Ok(Some(receipts::AUDIT_REQUEST))) => Box::pin(audits::serve(cx, incoming)).await,
         Ok(Ok(Some(service::REQUEST))) => Box::pin(services.serve(incoming)).await,
+        Ok(Ok(Some(mirror::REQUEST))) => rhio_mirrors::publisher::session::serve(&cx.mirrors, incoming).await,
         Ok(Ok(Some(resume::REQUEST))) => Box::pin(serve_resumed(cx, incoming, deadline)).await,
         Ok(Ok(Some(source_stream::REQUEST))) => serve_source_stream(cx, incoming, deadline).await,
         Ok(Ok(_)) => serve_request(cx, incoming, None, deadline).await,
@@ -242,7 +243,7 @@ async fn route_pull(cx: &Contexts, incoming: &mut Incoming, pull: Pull) -> Resul
         let copies = cx.replication.state.copies(peer, log).await?;
         return recovery::serve(&cx.replication, incoming, &copies, next).await;
     }
-    let Contexts { replication, messages, objects } = cx;
+    let Contexts { replication, messages, objects, .. } = cx;
     let forwards = replication.forwarding.enabled;
     let unavailable = SessionError::Refused(CloseCode::Unavailable);
     if let Want::Messages { filter, floors: watermarks } = want {

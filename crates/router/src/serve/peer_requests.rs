@@ -44,7 +44,7 @@ impl PeerRequests {
     /// Starts with the router's own services.
     pub(crate) fn new(contexts: Contexts) -> Self {
         let quotas = Arc::new(Quotas::new(MAX_CONCURRENT, MAX_CONCURRENT_PER_PEER));
-        let Contexts { replication, messages, objects } = &contexts;
+        let Contexts { replication, messages, mirrors, objects } = &contexts;
         let routes = [
             clock_skew::route(Arc::clone(replication)),
             duplicate_keys::route(replication),
@@ -52,6 +52,7 @@ impl PeerRequests {
             consumers::locate::route(Arc::clone(messages)),
             consumers::backlog::route(Arc::clone(messages)),
             verify::server::route(Arc::clone(messages)),
+            rhio_mirrors::publisher::answers::route(Arc::clone(mirrors)),
             listing_server::route(Arc::clone(objects)),
             tags_server::route(Arc::clone(objects)),
             omitted::route(Arc::clone(objects)),

@@ -10,6 +10,7 @@ mod daemon;
 mod environment;
 mod finding;
 mod guarantees;
+mod leaf;
 mod local;
 mod nats;
 mod patterns;
@@ -75,6 +76,7 @@ pub async fn run(loaded: Loaded, verbose: bool, json: bool) -> ExitCode {
     s3_gateway::plan(&mut plan, env);
     daemon::plan_role(&mut plan, env);
     nats::plan(&mut plan, env);
+    leaf::plan(&mut plan, env);
     streams::plan(&mut plan, env);
     patterns::plan(&mut plan, env);
     standby_streams::plan(&mut plan, env);

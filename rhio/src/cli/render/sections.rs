@@ -253,6 +253,7 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
         let into = match (entry.bucket_path(), &entry.stream) {
             (Some(bucket), _) => format!("bucket {bucket}"),
             (None, _) if entry.fetch.is_some() => "no bucket".to_owned(),
+            (None, Some(stream)) if entry.mirror => format!("mirror {stream}"),
             (None, stream) => format!("stream {}", stream.as_deref().unwrap_or("?")),
         };
         let local = entry.stream.as_ref().or(entry.bucket.as_ref());
@@ -262,9 +263,9 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
         notes.extend(source(entry));
         notes.extend(selection(entry));
         notes.extend(progress(entry));
-        if let (true, Some(bucket)) = (entry.held_deletes, entry.bucket_path()) {
+        if let Some(name) = entry.bucket_path().or_else(|| entry.label.clone()).filter(|_| entry.held_deletes) {
             notes.push((Tone::Warning, "mass delete is held until you confirm it".to_owned()));
-            notes.push((Tone::Plain, format!("→ rhio confirm-deletes {}", rhio_core::shell::operand(bucket))));
+            notes.push((Tone::Plain, format!("→ rhio confirm-deletes {}", rhio_core::shell::operand(&name))));
         }
         if let Some(held) = entry.held_back.filter(|held| held.undecided + held.invalid > 0) {
             let undecided = count(held.undecided);
@@ -319,6 +320,7 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
     ];
     let row = |entry: &Publication| {
         let from = match (&entry.stream, entry.kind) {
+            (Some(stream), _) if entry.mirror => format!("stream {stream}, for mirrors"),
             (Some(stream), _) => format!("stream {stream}"),
             (None, Kind::Bucket) => {
                 entry.prefix.as_ref().map_or("bucket".to_owned(), |prefix| format!("prefix {prefix}"))

@@ -38,7 +38,7 @@ pub fn decode(root: &Table, context: &Context) -> Publish {
         s3_buckets: checks::published_buckets(root.notes(), buckets),
         nats_subjects: checks::published_subjects(root.notes(), subjects),
         streams: checks::distinct_patterns(root.notes(), streams, |entry| {
-            (entry.selector.pattern.clone(), entry.selector.exclude.clone())
+            (entry.selector.pattern.clone(), entry.selector.exclude.clone(), entry.mirror)
         }),
         bucket_patterns: checks::published_buckets(root.notes(), bucket_patterns),
     }

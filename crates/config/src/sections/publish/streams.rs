@@ -25,6 +25,9 @@ keys! {
     ALLOW: Key = raw("publish.streams[].allow", &values::PEERS).default_doc("per `access`").nobody_if_empty();
     /// As for subjects.
     CONSUMERS: Key<ConsumerPatterns> = key("publish.streams[].consumers", &filters::CONSUMER_PATTERNS);
+    /// Publishes the streams for [mirrors](../guides/mirrors.md), instead of copies: every kind of stream, with the
+    /// messages that other nodes have replicated into it. Removes nothing from a queue.
+    MIRROR: Key<bool> = key("publish.streams[].mirror", &values::BOOLEAN).default("false");
 }
 
 /// Also returns the place at which conflicts with other entries are reported.
@@ -35,8 +38,9 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, PublishStreams)> {
     let selector = patterns::selector(&table, pattern, &EXCLUDE, context, false);
     let allow = allow(&table, &ALLOW, context);
     let consumers = CONSUMERS.value(&table);
+    let mirror = MIRROR.value(&table);
     table.done();
-    Some((item.at().clone(), PublishStreams { name, selector: selector?, allow, consumers }))
+    Some((item.at().clone(), PublishStreams { name, selector: selector?, allow, consumers, mirror }))
 }
 
 const ENTRIES: Raw = Raw {

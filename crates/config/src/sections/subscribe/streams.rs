@@ -1,11 +1,11 @@
 //! The entries of `subscribe.streams`.
 
 use rhio_core::patterns::MAX_SOURCES;
-use rhio_core::settings::router::{ConsumerPatterns, SubscribeStreams};
+use rhio_core::settings::router::{ConsumerPatterns, CreateStream, SubscribeStreams, WriteOptions};
 
 use super::{author, create, with_author, write_options};
 use crate::key::{Key, key, keys, raw};
-use crate::reader::{At, Item};
+use crate::reader::{At, Item, Table};
 use crate::sections::context::Context;
 use crate::sections::{filters, patterns};
 use crate::types::{Integer, Raw, array_of};
@@ -40,6 +40,9 @@ keys! {
     PAUSED: Key<bool> = key("subscribe.streams[].paused", &values::BOOLEAN).default("false");
     /// As for subjects.
     CONSUMERS: Key<ConsumerPatterns> = key("subscribe.streams[].consumers", &filters::CONSUMER_PATTERNS);
+    /// Makes each local stream a [mirror](../guides/mirrors.md), with the source's sequences, timestamps and settings.
+    /// Needs `nats.leaf_endpoint`, and `mirror` in the publication.
+    MIRROR: Key<bool> = key("subscribe.streams[].mirror", &values::BOOLEAN).default("false");
 }
 
 /// Also returns the place at which conflicts with other entries are reported.
@@ -53,6 +56,10 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeStreams)> 
     let writes = write_options(&table, &EXCLUSIVE, &DEDUPLICATE, &STRICT_ORDER);
     let paused = PAUSED.value(&table);
     let consumers = CONSUMERS.value(&table);
+    let mirror = MIRROR.value(&table);
+    if mirror {
+        check_mirror(&table, &create, writes, context);
+    }
     table.done();
     let entry = SubscribeStreams {
         name,
@@ -63,8 +70,32 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeStreams)> 
         writes: writes?,
         consumers,
         paused,
+        mirror,
     };
     Some((item.at().clone(), entry))
+}
+
+/// The overrides that leave a mirror's contents equal to its source's.
+const MIRROR_OVERRIDES: [&str; 3] = ["compression", "description", "num_replicas"];
+
+fn check_mirror(table: &Table, create: &CreateStream, writes: Option<WriteOptions>, context: &Context) {
+    if !context.has_leaf_endpoint {
+        let message = "needs \"nats.leaf_endpoint\"; add `leafnodes { port: 7422 }` to the configuration of each NATS \
+                       server at this site, and set \"nats.leaf_endpoint\" to those ports";
+        MIRROR.problem(table, message.into());
+    }
+    if writes != Some(WriteOptions::default()) {
+        let message = "is set together with \"exclusive\", \"deduplicate\" or \"strict_order\"; remove those, because a \
+                       mirror always has each message once and in order";
+        MIRROR.problem(table, message.into());
+    }
+    if let Some(key) = create.overrides.keys().find(|key| !MIRROR_OVERRIDES.contains(key)) {
+        let allowed = MIRROR_OVERRIDES.join(", ");
+        CREATE.problem(
+            table,
+            format!("overrides \"{key}\", which a mirror takes from its source; expected only {allowed}"),
+        );
+    }
 }
 
 const ENTRIES: Raw = Raw { expected: "a list of streams", schema: |entry| array_of(with_author(entry)) };

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role};
+use rhio_replication::consumer_config::{self as config, Config};
 use tokio::time::Instant;
 
 use crate::consumer_state::RoundCache;
-use crate::consumers::config::{self, Config};
 use crate::{Context, Subscription, describe};
 
 /// How long the source must be unchanged to count as drained.

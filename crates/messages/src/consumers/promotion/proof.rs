@@ -10,13 +10,14 @@ use anyhow::{Result, anyhow};
 use rhio_core::messages::consumers::cursor::ConsumerCursor;
 use rhio_core::messages::consumers::promotion::BacklogDifference;
 use rhio_core::messages::consumers::tally::{Backlog, BacklogScan};
+use rhio_replication::consumer_config as config;
 use tokio::time::Instant;
 
 use crate::consumer_state::{BackwardScan, RoundCache};
+use crate::consumers::backlog;
 use crate::consumers::destination::Destination;
 use crate::consumers::outcome::{Outcome, SourceConsumer, effective_floor};
 use crate::consumers::scan::Scanner;
-use crate::consumers::{backlog, config};
 use crate::description::DescribedStream;
 
 /// Where the size of the source's backlog comes from.

@@ -9,9 +9,9 @@ use rhio_api::model::ConsumerRole;
 use rhio_core::messages::consumers::promotion::{BacklogDifference, PromotionCandidate, PromotionMode, PromotionPlan};
 use rhio_core::messages::consumers::roles::{PromotionKind, Role, SiteRelation};
 use rhio_nats::consumers::ConsumerSnapshot;
+use rhio_replication::consumer_config as config;
 use rhio_replication::status::text::counted;
 
-use crate::consumers::config;
 use crate::consumers::outcome::{CONFLICT_REMEDY, Outcome, both_active_remedy};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,6 +8,8 @@ use rhio_core::secret::Secret;
 use serde::Serialize;
 use thiserror::Error;
 
+use super::Dialect;
+
 /// Payloads of at least this many bytes are sent without a copy.
 const ZERO_COPY_THRESHOLD: usize = 64 * 1024;
 /// A buffer with a larger capacity is freed when it is cleared, in bytes.
@@ -31,6 +33,8 @@ pub struct ClientInfo<'a> {
     pub tls_required: bool,
     /// The name in the server's monitoring.
     pub name: &'a str,
+    /// A leaf node port refuses a connection that has one.
+    #[serde(skip_serializing_if = "str::is_empty")]
     pub lang: &'a str,
     pub version: &'a str,
     /// 1: the client accepts `INFO` updates.
@@ -168,11 +172,35 @@ impl WriteBuffer {
         self.put(b"\r\n");
     }
 
+    /// A leaf node's `LS+`.
+    pub fn add_interest(&mut self, subject: &[u8]) -> Result<(), EncodeError> {
+        self.interest(b"LS+ ", subject)
+    }
+
+    pub fn remove_interest(&mut self, subject: &[u8]) -> Result<(), EncodeError> {
+        self.interest(b"LS- ", subject)
+    }
+
+    fn interest(&mut self, verb: &[u8], subject: &[u8]) -> Result<(), EncodeError> {
+        check(subject)?;
+        [verb, subject, b"\r\n"].into_iter().for_each(|piece| self.put(piece));
+        Ok(())
+    }
+
     pub fn publish(&mut self, message: &Publish<'_>) -> Result<(), EncodeError> {
+        self.publish_as(Dialect::Client, message)
+    }
+
+    pub fn publish_as(&mut self, dialect: Dialect, message: &Publish<'_>) -> Result<(), EncodeError> {
         check(message.subject)?;
         message.reply.map_or(Ok(()), check)?;
         let header_len = message.header_len();
-        self.put(if header_len > 0 { b"HPUB " } else { b"PUB " });
+        self.put(match (dialect, header_len) {
+            (Dialect::Client, 0) => b"PUB ",
+            (Dialect::Client, _) => b"HPUB ",
+            (Dialect::Leaf, 0) => b"LMSG ",
+            (Dialect::Leaf, _) => b"HMSG ",
+        });
         self.put(message.subject);
         self.put(b" ");
         if let Some(reply) = message.reply {

@@ -25,6 +25,8 @@ pub struct ServerInfo {
     pub nonce: Option<String>,
     /// The client addresses of the cluster's servers.
     pub connect_urls: Option<Vec<String>>,
+    /// The leaf node addresses of the cluster's servers. Only a leaf node port sends them.
+    pub leafnode_urls: Option<Vec<String>>,
     /// The server is about to shut down, and its clients should move.
     #[serde(rename = "ldm")]
     pub lame_duck: bool,

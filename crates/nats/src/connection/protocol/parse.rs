@@ -11,6 +11,8 @@ use bytes::{Bytes, BytesMut};
 use rhio_core::codec::decimal;
 use thiserror::Error;
 
+use super::Dialect;
+
 #[cfg(test)]
 mod tests;
 
@@ -55,6 +57,15 @@ pub enum ServerOp {
     Ok,
     /// The text of an `-ERR`, without the quotes.
     Error(Bytes),
+    Interest(Interest),
+}
+
+/// A leaf node is told of each subscription in its account.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Interest {
+    pub subject: Bytes,
+    /// Otherwise the last subscription to the subject has ended.
+    pub is_added: bool,
 }
 
 /// A received message. Its parts are slices of the read buffer, which other messages may share, so copy a part that is
@@ -124,6 +135,7 @@ impl Message {
 
 #[derive(Debug, Default)]
 pub struct Parser {
+    dialect: Dialect,
     /// The buffer has no line ending before this offset.
     scanned: usize,
     /// The message whose control line is parsed and whose body is incomplete.
@@ -131,14 +143,26 @@ pub struct Parser {
 }
 
 impl Parser {
+    pub fn new(dialect: Dialect) -> Self {
+        Self { dialect, ..Self::default() }
+    }
+
     /// Removes the next operation from the buffer; `None` while it is incomplete.
     pub fn next(&mut self, buffer: &mut BytesMut) -> Result<Option<ServerOp>, ParseError> {
         if self.head.is_none() {
             let Some(end) = self.line(buffer)? else { return Ok(None) };
             let line = &buffer[..end - 2];
             let verb = line.split(|b| is_blank(*b)).next().unwrap_or_default();
-            match Verb::of(verb).ok_or(ParseError::UnknownOperation)? {
-                verb @ (Verb::Msg | Verb::Hmsg) => self.head = Some(Head::read(line, verb == Verb::Hmsg)?),
+            match Verb::of(verb, self.dialect).ok_or(ParseError::UnknownOperation)? {
+                known @ (Verb::Msg | Verb::Hmsg) => {
+                    self.head = Some(Head::read(line, verb.len(), known, self.dialect)?)
+                }
+                known @ (Verb::Subscribed | Verb::Unsubscribed) => {
+                    // A queue group and its weight may follow.
+                    let mut subject = rest(buffer, end, 3);
+                    subject.truncate(memchr::memchr2(b' ', b'\t', &subject).unwrap_or(subject.len()));
+                    return Ok(Some(ServerOp::Interest(Interest { subject, is_added: known == Verb::Subscribed })));
+                }
                 Verb::Info => return Ok(Some(ServerOp::Info(rest(buffer, end, 4)))),
                 Verb::Error => return Ok(Some(ServerOp::Error(unquoted(rest(buffer, end, 4))))),
                 simple => {
@@ -169,7 +193,7 @@ impl Parser {
         }
         let Some(lf) = found else {
             // Rejects an unknown operation at once, without waiting for the end of the line.
-            Verb::check_prefix(buffer)?;
+            Verb::check_prefix(buffer, self.dialect)?;
             self.scanned = len;
             return Ok(None);
         };
@@ -191,11 +215,13 @@ impl Parser {
 }
 
 impl Head {
-    /// Parses `MSG subject sid [reply] size` or `HMSG subject sid [reply] header-size size`.
-    fn read(line: &[u8], with_headers: bool) -> Result<Self, ParseError> {
+    /// Parses `MSG subject sid [reply] size` or `HMSG subject sid [reply] header-size size`. A leaf node's messages
+    /// have no `sid`. They would have further fields for a queue group, which rhio does not join.
+    fn read(line: &[u8], verb_len: usize, verb: Verb, dialect: Dialect) -> Result<Self, ParseError> {
+        let with_headers = verb == Verb::Hmsg;
         let mut fields: [Range<usize>; 5] = Default::default();
         let mut count = 0;
-        let mut at = if with_headers { 4 } else { 3 };
+        let mut at = verb_len;
         while at < line.len() {
             if is_blank(line[at]) {
                 at += 1;
@@ -207,9 +233,11 @@ impl Head {
             at += len;
         }
         let numbers = 1 + usize::from(with_headers);
-        let reply = match count.checked_sub(2 + numbers) {
+        let has_sid = dialect == Dialect::Client;
+        let leading = 1 + usize::from(has_sid);
+        let reply = match count.checked_sub(leading + numbers) {
             Some(0) => None,
-            Some(1) => Some(fields[2].clone()),
+            Some(1) => Some(fields[leading].clone()),
             _ => return Err(ParseError::MessageLine),
         };
         let number = |field: &Range<usize>| decimal(&line[field.clone()]).ok_or(ParseError::MessageLine);
@@ -226,7 +254,7 @@ impl Head {
         let header_len = header_len as usize;
         let total = total as usize;
         Ok(Self {
-            sid: number(&fields[1])?,
+            sid: if has_sid { number(&fields[1])? } else { 0 },
             subject: fields[0].clone(),
             reply,
             headers,
@@ -245,11 +273,15 @@ enum Verb {
     Pong,
     Ok,
     Error,
+    Subscribed,
+    Unsubscribed,
 }
 
 impl Verb {
-    const ALL: [(&'static [u8], Self); 7] = [
-        (b"MSG", Self::Msg),
+    const CLIENT: [(&'static [u8], Self); 1] = [(b"MSG", Self::Msg)];
+    const LEAF: [(&'static [u8], Self); 3] =
+        [(b"LMSG", Self::Msg), (b"LS+", Self::Subscribed), (b"LS-", Self::Unsubscribed)];
+    const COMMON: [(&'static [u8], Self); 6] = [
         (b"HMSG", Self::Hmsg),
         (b"PING", Self::Ping),
         (b"PONG", Self::Pong),
@@ -258,18 +290,23 @@ impl Verb {
         (b"-ERR", Self::Error),
     ];
 
-    fn of(verb: &[u8]) -> Option<Self> {
-        Self::ALL.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(verb)).map(|(_, verb)| verb)
+    fn all(dialect: Dialect) -> impl Iterator<Item = (&'static [u8], Self)> {
+        let own: &'static [_] = if dialect == Dialect::Client { &Self::CLIENT } else { &Self::LEAF };
+        own.iter().copied().chain(Self::COMMON)
+    }
+
+    fn of(verb: &[u8], dialect: Dialect) -> Option<Self> {
+        Self::all(dialect).find(|(name, _)| name.eq_ignore_ascii_case(verb)).map(|(_, verb)| verb)
     }
 
     /// Checks that an incomplete line can still become a known operation.
-    fn check_prefix(line: &[u8]) -> Result<(), ParseError> {
+    fn check_prefix(line: &[u8], dialect: Dialect) -> Result<(), ParseError> {
         let fits = |(name, _): (&[u8], Self)| {
             let common = line.len().min(name.len());
             name[..common].eq_ignore_ascii_case(&line[..common])
                 && line.get(common).is_none_or(|b| is_blank(*b) || *b == b'\r')
         };
-        if Self::ALL.into_iter().any(fits) { Ok(()) } else { Err(ParseError::UnknownOperation) }
+        if Self::all(dialect).any(fits) { Ok(()) } else { Err(ParseError::UnknownOperation) }
     }
 }
 

@@ -21,6 +21,7 @@ use super::websocket::WebSocket;
 use super::{ReadHalf, WriteHalf};
 use crate::connection::auth::{self, AuthError};
 use crate::connection::eviction::limit_buffers;
+use crate::connection::protocol::Dialect;
 use crate::connection::protocol::encode::{ClientInfo, Login, WriteBuffer};
 use crate::connection::protocol::info::ServerInfo;
 use crate::connection::protocol::parse::{ParseError, Parser, ServerOp};
@@ -34,6 +35,8 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_ADDRESSES: usize = 8;
 /// The timeout for each of `INFO`, the TLS handshake, the WebSocket upgrade and the response to `CONNECT`.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The server release that a leaf node connection claims to be, for a port with a `min_version`.
+const LEAF_VERSION: &str = "2.14.0";
 const FIRST_OPERATION: &str = "INFO";
 const SLOW_HANDSHAKE: &str = "TLS handshake timed out";
 
@@ -275,6 +278,9 @@ async fn connect_to(
 ) -> Result<(WriteHalf, ReadHalf), EndpointFailure> {
     let is_required = servers.tls.is_some() || endpoint.tls;
     let (mut session, info) = open(servers, endpoint, address, is_required, needs).await?;
+    if servers.dialect == Dialect::Leaf && info.leafnode_urls.is_none() {
+        return Err(EndpointFailure::Unreachable("it is a port for clients, not for leaf nodes".into()));
+    }
     // Discovers servers before the login, which may fail.
     servers.discover(&info);
     if !session.is_secure && !endpoint.is_websocket() && (is_required || info.tls_required) {
@@ -363,7 +369,8 @@ async fn dial(address: SocketAddr, needs: Requirements) -> Result<Socket, Endpoi
     Ok(Box::new(socket))
 }
 
-/// Sends `CONNECT`, and waits for the response to a first `PING`.
+/// Sends `CONNECT`, and waits for the response to a first `PING`. A leaf node waits for a second `INFO` instead, because the
+/// account's subscriptions follow that.
 async fn log_in(
     mut session: Handshake,
     mut info: ServerInfo,
@@ -372,8 +379,16 @@ async fn log_in(
 ) -> Result<(WriteHalf, ReadHalf), EndpointFailure> {
     let login = auth::login(servers.credentials().as_ref(), info.nonce.as_deref()).await?;
     let mut out = WriteBuffer::default();
-    out.connect(&client_info(&format!("rhio {purpose}"), session.is_secure, login));
-    out.ping();
+    let name = format!("rhio {purpose}");
+    let client = client_info(&name, session.is_secure, login);
+    session.parser = Parser::new(servers.dialect);
+    match servers.dialect {
+        Dialect::Client => {
+            out.connect(&client);
+            out.ping();
+        }
+        Dialect::Leaf => out.connect(&ClientInfo { lang: "", version: LEAF_VERSION, no_responders: false, ..client }),
+    }
     session.send(&mut out).await?;
     let responded = async {
         loop {
@@ -383,9 +398,14 @@ async fn log_in(
                     out.pong();
                     session.send(&mut out).await?;
                 }
-                ServerOp::Info(json) => info = parse_info(&json)?,
+                ServerOp::Info(json) => {
+                    info = parse_info(&json)?;
+                    if servers.dialect == Dialect::Leaf {
+                        return Ok(());
+                    }
+                }
                 ServerOp::Error(text) => return Err(server_error(&String::from_utf8_lossy(&text))),
-                ServerOp::Ok | ServerOp::Message(_) => {}
+                ServerOp::Ok | ServerOp::Message(_) | ServerOp::Interest(_) => {}
             }
         }
     };

@@ -145,7 +145,7 @@ impl Exchange {
             match self.reader.next().await? {
                 Incoming::Message(message) => return Ok(message),
                 Incoming::Denied(denied) => return Err(AskError::Denied(denied)),
-                Incoming::Info(_) => {}
+                Incoming::Info(_) | Incoming::Interest(_) => {}
             }
         }
     }

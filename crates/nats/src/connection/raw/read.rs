@@ -115,6 +115,10 @@ fn handle(op: ServerOp, batcher: &mut Batcher, shared: &Shared) -> Result<(), Lo
             let len = message.wire_len();
             batcher.push(Incoming::Message(message), len);
         }
+        ServerOp::Interest(interest) => {
+            let len = interest.subject.len();
+            batcher.push(Incoming::Interest(interest), len);
+        }
         ServerOp::Ping => shared.pong()?,
         ServerOp::Pong => shared.pongs.send_modify(|pongs| *pongs = pongs.saturating_add(1)),
         ServerOp::Ok => {}

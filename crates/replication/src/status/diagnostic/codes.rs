@@ -187,6 +187,37 @@ error_codes! {
         "check the source stream's limits, and whether it was purged or messages were deleted; republish them if \
          needed; this clears 15 minutes after the last loss";
 
+    // Mirrors
+
+    LeafUnreachable: "leaf-unreachable" =>
+        "No leaf node port of this site's NATS accepts a connection.",
+        "add `leafnodes { port: 7422 }` to each NATS server's configuration and restart it; set 'nats.leaf_endpoint' to \
+         those ports (docs/guides/mirrors.md)";
+    LeafAccount: "leaf-account" =>
+        "The leaf node connection is in another account than rhio's other connections.",
+        "remove 'authorization' from the server's 'leafnodes' block, or give it the 'account' of rhio's user; check that \
+         'nats.leaf_endpoint' leads to the servers of 'nats.endpoint'";
+    StreamNotMirror: "stream-not-mirror" =>
+        "A local stream has the name of a mirror's source, but is not its mirror.",
+        "run the command in the error, if it has one; otherwise add the stream to 'exclude', or back it up and delete it \
+         (docs/guides/mirrors.md)";
+    MirrorStalled: "mirror-stalled" =>
+        "NATS does not request or store a mirror's messages.",
+        "check the server's log and the account's free storage, and that rhio's user has the leaf node permissions \
+         (docs/reference/permissions.md)";
+    MirrorNotFollowing: "mirror-not-following" =>
+        "A mirror gets its messages, but not its source's removals, settings or consumer positions.",
+        "fix the cause named in the error; rhio keeps trying";
+    MirrorIncomplete: "mirror-incomplete" =>
+        "A mirror lacks messages that its source has.",
+        "run the command in the error, unless those messages are about to expire";
+    MirrorReplacing: "mirror-replacing" =>
+        "A mirror cannot become equal to its source, so its messages are being copied to another stream.",
+        "wait for the new mirror; if the source has lost data, that other stream has it (docs/guides/mirrors.md)";
+    MirrorKept: "mirror-kept" =>
+        "A stream has the messages that a mirror or copy held before it was replaced.",
+        "run `rhio verify` on the new mirror, save what the source has lost, and then delete the stream named in the notice";
+
     // Consumers
 
     ConsumersBehind: "consumers-behind" =>

@@ -5,10 +5,12 @@
 
 use rhio_nats::client::connect::ConnectError;
 use rhio_nats::client::inspector;
+use rhio_nats::connection::WriteError;
 use rhio_nats::connection::raw::Lost;
 use rhio_nats::connection::raw::exchange::AskError;
 use rhio_nats::fault::{Limit, ServerFault, Setting};
 use rhio_nats::jetstream::facts::{Retention, StreamFacts};
+use rhio_nats::mirror::leaf::LeafError;
 use rhio_nats::read::ReadError;
 use rhio_nats::sink::SinkError;
 use rhio_nats::source::SourceError;
@@ -96,6 +98,20 @@ impl From<&ConnectError> for ErrorCode {
             ConnectError::ConnectionLimit { .. } => Self::NatsConnectionLimit,
             ConnectError::Unreachable { .. } => Self::NatsUnreachable,
             ConnectError::File { .. } => Self::NatsFile,
+        }
+    }
+}
+
+impl From<&LeafError> for ErrorCode {
+    fn from(error: &LeafError) -> Self {
+        match error {
+            LeafError::Connect(ConnectError::Unreachable { .. }) => Self::LeafUnreachable,
+            LeafError::Connect(error) => error.into(),
+            LeafError::Lost(lost) | LeafError::Write(WriteError::Lost(lost)) => lost.into(),
+            LeafError::Write(_) => Self::StreamFailed,
+            LeafError::Denied(_) => Self::NatsPermission,
+            LeafError::OtherAccount => Self::LeafAccount,
+            LeafError::OldServer(_) => Self::NatsLacksFeature,
         }
     }
 }

@@ -375,6 +375,10 @@ impl Runner {
                 let annotating = Box::pin(annotate(&self.contexts, entry.author, bucket_scope(entry), verification));
                 Ok(Output::Verified(annotating.await))
             }
+            (JobKind::Verify { .. }, Target::Mirror(mirror)) => {
+                let _guard = self.lock_scans(progress).await;
+                Ok(Output::Verified(rhio_mirrors::verify::run(&self.contexts.mirrors, mirror, progress).await))
+            }
             (JobKind::Prune, Target::Stream(entry)) => {
                 progress.phase("restoring missing messages", None);
                 let report = resync(&self.contexts, entry).await?;
@@ -402,7 +406,7 @@ impl Runner {
 fn streams(scope: &Scope) -> Vec<Arc<Subscription>> {
     let stream = |target: &Target| match target {
         Target::Stream(entry) => Some(Arc::clone(entry)),
-        Target::Bucket(_) => None,
+        Target::Mirror(_) | Target::Bucket(_) => None,
     };
     scope.targets.iter().filter_map(stream).collect()
 }

@@ -20,6 +20,8 @@ use crate::reconcile::{Reconciled, Reconciler};
 /// The outcome of requesting a current listing from each author.
 pub type Refreshed = BTreeMap<PublicKey, Result<(), Diagnostic>>;
 
+pub const MIRRORS_STAY: &str = "this command does not move a mirror; promote it by hand (docs/guides/mirrors.md)";
+
 pub struct Scope {
     pub targets: Vec<Target>,
     /// In a planned move of a site, the other subscriptions to the targets' authors. They have no consumers to move.
@@ -69,6 +71,10 @@ impl Scope {
         }
         let reports = &reconciled.expansion.reports;
         let named = if selects_all(name, kind) { all.clone() } else { all.clone().named(name)? };
+        let mirror = named.targets.iter().find(|target| matches!(target, Target::Mirror(_)));
+        if let Some(mirror) = mirror.filter(|_| !kind.is_scan()) {
+            return Err(CommandError::conflict(format!("{}: {MIRRORS_STAY}", mirror.name())));
+        }
         let named: BTreeSet<&str> = named.targets.iter().map(|target| target.status().id()).collect();
         let standbys: Vec<_> = reports.iter().filter(|it| it.is_standby() && selects(name, kind, it)).collect();
         let is_selected = |target: &Target| {
@@ -149,7 +155,7 @@ impl Scope {
     pub fn nothing_moved(&self, kind: &JobKind, job: &Job) -> Option<String> {
         let expanded = self.targets.iter().filter_map(|target| match target {
             Target::Stream(entry) => entry.status.pattern().map(|_| entry),
-            Target::Bucket(_) => None,
+            Target::Mirror(_) | Target::Bucket(_) => None,
         });
         let expanded: Vec<_> = expanded.collect();
         if kind.is_scan() || expanded.is_empty() || !job.errors.is_empty() {
@@ -200,7 +206,7 @@ fn selects_all(name: &str, kind: &JobKind) -> bool {
 fn applies_to(kind: &JobKind, target: &Target) -> bool {
     match (kind, target) {
         (JobKind::Verify { .. }, _) => true,
-        (_, Target::Bucket(_)) => false,
+        (_, Target::Mirror(_) | Target::Bucket(_)) => false,
         (JobKind::Prune, Target::Stream(entry)) => entry.stream.starts_with("KV_"),
         (_, Target::Stream(entry)) => !entry.consumers().is_empty(),
     }

@@ -24,6 +24,7 @@ use crate::notices::{NoticeSnapshot, SkipWarning};
 use crate::reconcile::Reconciled;
 
 mod empty_allow;
+mod mirrors;
 mod patterns;
 mod peers;
 mod publications;
@@ -97,7 +98,7 @@ impl Router {
 
 /// Builds everything but the invites.
 fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status {
-    let Contexts { replication, messages, objects } = contexts;
+    let Contexts { replication, messages, objects, .. } = contexts;
     let status = Status {
         peers: if detail == Detail::Full { peers::list(replication, &reconciled.joined) } else { Vec::new() },
         patterns: if detail == Detail::Full { patterns::list(messages, reconciled) } else { Vec::new() },
@@ -114,6 +115,12 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
     }
     for entry in messages.registry.subscriptions() {
         subscriptions::add_stream(&mut builder, &entry);
+    }
+    for entry in contexts.mirrors.registry.publications() {
+        mirrors::add_publication(&mut builder, &entry);
+    }
+    for entry in contexts.mirrors.registry.mirrors() {
+        mirrors::add_mirror(&mut builder, &entry);
     }
     for entry in objects.registry.publications() {
         publications::add_bucket(&mut builder, &entry);

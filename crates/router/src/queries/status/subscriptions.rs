@@ -114,7 +114,12 @@ pub(super) fn blocked(Placeholder { entry, status }: &Placeholder) -> model::Sub
     }
 }
 
-fn set_peers(builder: &Builder, entry: &mut model::Subscription, author: PublicKey, provider: Option<PublicKey>) {
+pub(super) fn set_peers(
+    builder: &Builder,
+    entry: &mut model::Subscription,
+    author: PublicKey,
+    provider: Option<PublicKey>,
+) {
     let links = &builder.contexts.replication.links;
     entry.author = author.to_string();
     entry.author_name = links.name(&author);

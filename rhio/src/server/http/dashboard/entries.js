@@ -45,8 +45,8 @@ function entryNotes(entry) {
   if (entry.held_deletes && entry.code !== "deletes-held") {
     notes.push({
       id: "deletes", level: "warn", lead: "Deletes are held",
-      text: "a mass delete at the source needs an operator's confirmation. The local objects are unchanged.",
-      remedy: `to confirm, run: rhio confirm-deletes ${shellOperand(bucketPath(entry) ?? entry.name)}`,
+      text: "a mass delete at the source needs an operator's confirmation. Nothing is deleted here.",
+      remedy: `to confirm, run: rhio confirm-deletes ${shellOperand(bucketPath(entry) ?? entry.label ?? entry.name)}`,
     });
   }
   if (entry.held_back?.undecided || entry.held_back?.invalid) {
@@ -167,7 +167,7 @@ class Entries {
     for (const cell of view.root.querySelectorAll("[colspan]")) attribute(cell, "colspan", entry.applied && status.commands_enabled ? "7" : "6");
     if (entry.applied) {
       const isOnDemand = bucket && entry.bucket === null;
-      text(slots.lead, isOnDemand ? "objects fetched on demand" : bucket ? "objects into bucket " : "messages into stream ");
+      text(slots.lead, isOnDemand ? "objects fetched on demand" : bucket ? "objects into bucket " : entry.mirror ? "messages into mirror " : "messages into stream ");
       text(slots.local, isOnDemand ? "" : ((bucket ? bucketPath(entry) : entry.stream) ?? "?") + (entry.local_subject ? ` as ${entry.local_subject}` : ""));
       const isForwarded = entry.provider !== null && entry.provider !== entry.author;
       text(slots.middle, isForwarded ? `, from ${entry.author_name ?? key10(entry.author)} through ` : ", from ");

@@ -182,3 +182,20 @@ proptest! {
         prop_assert_eq!(read(&[&input]).is_ok(), read(&[start, end]).is_ok());
     }
 }
+
+#[test]
+fn a_leaf_node_gets_interest_and_messages_without_a_sid() {
+    let text = b"LS+ a.b\r\nLS- q.> group 1\r\nLMSG s 2\r\nhi\r\nHMSG s r 12 13\r\nNATS/1.0\r\n\r\nx\r\nMSG s 1 0\r\n";
+    let mut buffer = BytesMut::from(&text[..]);
+    let mut parser = Parser::new(Dialect::Leaf);
+    for (subject, is_added) in [("a.b", true), ("q.>", false)] {
+        let expected = ServerOp::Interest(Interest { subject: subject.into(), is_added });
+        assert_eq!(parser.next(&mut buffer), Ok(Some(expected)));
+    }
+    for (reply, payload) in [(None, &b"hi"[..]), (Some(&b"r"[..]), b"x")] {
+        let Ok(Some(ServerOp::Message(message))) = parser.next(&mut buffer) else { panic!("a message") };
+        assert_eq!((message.subject(), message.reply(), message.payload()), (&b"s"[..], reply, payload));
+    }
+    assert_eq!(parser.next(&mut buffer), Err(ParseError::UnknownOperation));
+    assert_eq!(Parser::default().next(&mut BytesMut::from("LS+ a\r\n")), Err(ParseError::UnknownOperation));
+}

@@ -1,0 +1,118 @@
+//! A stream that peers may mirror. It has no worker: each subscriber's session reads the stream.
+
+use std::collections::BTreeMap;
+use std::time::SystemTime;
+
+use parking_lot::Mutex;
+use rhio_core::id::PublicKey;
+use rhio_core::mirrors::StreamState;
+use rhio_core::peers::access::Readers;
+use rhio_core::settings::router::{ConsumerPatterns, SharedConsumers};
+use rhio_core::settings::streams::PublishMirror;
+use rhio_replication::runtime::supervisor::Supervised;
+use rhio_replication::server::readership::Readership;
+use rhio_replication::status::EntryStatus;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tracing::error_span;
+
+use crate::wire::Receipt;
+
+/// The most subscribers whose receipts are kept. Only an open publication can have more.
+const MAX_RECEIPTS: usize = 1024;
+
+/// A subscriber's last receipt. It is kept in memory, because each new session starts with one.
+#[derive(Clone, Copy, Debug)]
+pub struct Confirmation {
+    receipt: Receipt,
+    pub at: SystemTime,
+}
+
+impl Confirmation {
+    /// An upper bound of the messages in this state of the stream that it does not cover.
+    pub fn missing(&self, source: &StreamState) -> u64 {
+        source.messages_after(if self.receipt.created == source.created { self.receipt.last } else { 0 })
+    }
+
+    /// Whether the subscriber has checked its mirror since [`Publication::request_receipts`] returned this.
+    pub fn answers(&self, round: u64) -> bool {
+        self.receipt.round >= round
+    }
+}
+
+#[derive(Debug)]
+pub struct Publication {
+    pub stream: String,
+    pub readership: Readership,
+    pub status: EntryStatus,
+    pub stop: CancellationToken,
+    consumers: Mutex<SharedConsumers>,
+    pub(crate) round: watch::Sender<u64>,
+    confirmations: Mutex<BTreeMap<PublicKey, Confirmation>>,
+}
+
+impl Publication {
+    pub fn new(entry: &PublishMirror, stop: CancellationToken) -> Self {
+        let stream = entry.stream.clone();
+        let id = format!("publication:mirror:{stream}");
+        let span = error_span!(parent: None, "publication", publication = %id, %stream);
+        let publication = Self {
+            readership: Readership::new(Readers::Listed(Default::default())),
+            status: EntryStatus::new(id, format!("publication of stream '{stream}' for mirrors"), span),
+            stream,
+            stop,
+            consumers: Mutex::default(),
+            round: watch::Sender::default(),
+            confirmations: Mutex::default(),
+        };
+        publication.update(entry);
+        publication.status.set_active();
+        publication
+    }
+
+    pub fn update(&self, entry: &PublishMirror) {
+        self.status.set_label(Some(entry.name.clone()));
+        self.status.set_pattern(Some(entry.pattern.clone()));
+        if self.readership.allowed() != entry.readers {
+            self.readership.set_allowed(entry.readers.clone());
+        }
+        self.consumers.lock().clone_from(&entry.consumers);
+    }
+
+    pub(crate) fn consumers_for(&self, peer: &PublicKey) -> ConsumerPatterns {
+        self.consumers.lock().patterns(|readers| readers.admit(peer))
+    }
+
+    /// Makes each connected subscriber compare its mirror, and send a receipt.
+    pub fn request_receipts(&self) -> u64 {
+        self.round.send_modify(|round| *round += 1);
+        *self.round.borrow()
+    }
+
+    pub(crate) fn confirm(&self, peer: PublicKey, receipt: Receipt) {
+        let mut all = self.confirmations.lock();
+        all.retain(|reader, _| self.readership.admits(reader));
+        if all.len() < MAX_RECEIPTS || all.contains_key(&peer) {
+            all.insert(peer, Confirmation { receipt, at: SystemTime::now() });
+        }
+    }
+
+    /// Forgets a subscriber's receipt, because a new session may be for another mirror.
+    pub(crate) fn withdraw(&self, peer: &PublicKey) {
+        self.confirmations.lock().remove(peer);
+    }
+
+    pub fn confirmations(&self) -> BTreeMap<PublicKey, Confirmation> {
+        self.confirmations.lock().clone()
+    }
+}
+
+impl Supervised for Publication {
+    fn status(&self) -> &EntryStatus {
+        &self.status
+    }
+
+    fn stop(&self) -> &CancellationToken {
+        &self.stop
+    }
+}

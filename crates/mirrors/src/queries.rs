@@ -1,0 +1,96 @@
+//! The service with which a subscriber asks what a source stream holds. Both ends share these types.
+
+use bytes::Bytes;
+use rhio_core::id::SourceSeq;
+use rhio_core::log::record::Position;
+use rhio_core::mirrors::StreamState;
+use rhio_core::mirrors::capacity::Limits;
+use rhio_core::ranges::Ranges;
+use rhio_nats::mirror::contents::{Digest, Page};
+use rhio_nats::mirror::stream::Config;
+use rhio_net::protocol::{mirror, service};
+use rhio_replication::services::{Codec, Json, Service};
+use serde::{Deserialize, Serialize};
+
+use crate::wire::Signable;
+
+pub struct Contents;
+
+impl Service for Contents {
+    const NAME: &'static str = service::MIRROR_CONTENTS;
+    const CAPABILITY: &'static str = mirror::CAPABILITY;
+    type Request = Request;
+    /// A signed [`Answer`].
+    type Response = Bytes;
+    type Codec = Self;
+}
+
+impl Codec<Request> for Contents {
+    fn encode(request: &Request) -> anyhow::Result<Bytes> {
+        Json::encode(request)
+    }
+
+    fn decode(body: Bytes) -> anyhow::Result<Request> {
+        Json::decode(body)
+    }
+}
+
+impl Codec<Bytes> for Contents {
+    fn encode(signed: &Bytes) -> anyhow::Result<Bytes> {
+        Ok(signed.clone())
+    }
+
+    fn decode(body: Bytes) -> anyhow::Result<Bytes> {
+        Ok(body)
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Request {
+    pub stream: String,
+    pub nonce: u128,
+    pub query: Query,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Query {
+    /// The stream's state, and its last message up to a sequence.
+    Anchor {
+        up_to: u64,
+    },
+    Sequences {
+        from: u64,
+    },
+    Digests {
+        from: u64,
+        last: u64,
+    },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Answer {
+    Anchor(Anchor),
+    Sequences { page: Page<Ranges>, limits: Limits },
+    Digests(Page<Vec<Digest>>),
+    Failure(String),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Anchor {
+    pub state: StreamState,
+    pub config: Config,
+    /// The message's sequence and timestamp.
+    pub message: Option<(u64, u64)>,
+}
+
+impl Anchor {
+    pub fn position(&self) -> Option<Position> {
+        self.message.map(|(seq, time)| Position { seq: SourceSeq(seq), time })
+    }
+}
+
+impl Signable for Answer {
+    const CONTEXT: &'static str = "rhio mirror answer 1";
+}

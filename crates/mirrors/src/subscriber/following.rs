@@ -1,0 +1,173 @@
+//! The half of a session that makes everything but new messages follow: removals, settings and consumers. It also signs
+//! receipts, and notices a mirror that lacks messages.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use rhio_core::mirrors::StreamState;
+use rhio_core::ranges::Ranges;
+use rhio_nats::mirror::stream::Description;
+use rhio_replication::runtime::clock::now_nanos;
+use rhio_replication::status::text::counted;
+use rhio_replication::status::{Diagnostic, ErrorCode};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::author::Requests;
+use super::removals::{self, Differences};
+use super::session::Session;
+use super::{consumers, local, source_config};
+use crate::error::Error;
+use crate::mirror::Topic;
+use crate::settings::{self, Stage};
+use crate::wire::{Receipt, Report};
+
+/// How long a round waits for the messages in a report.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The check intervals between two rounds while nothing changes at the source.
+const IDLE_CHECKS: u32 = 6;
+/// The least pause between two rounds. It grows with the cost of a round, up to the maximum.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// How long the same message must be missing. With a TTL, it may just have expired here first.
+const MISSING_GRACE: Duration = Duration::from_secs(8);
+
+/// Whether a mirror that lacks messages is replaced without an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Repair {
+    Automatic,
+    OnRequest,
+}
+
+pub struct Following<'a> {
+    session: &'a Session<'a>,
+    requests: Requests,
+    repair: Repair,
+    /// The sequences were compared in this session.
+    has_compared: bool,
+    /// What has been missing since that time.
+    missing: Option<(Ranges, Instant)>,
+    confirmed: Option<Receipt>,
+    /// The source's and the mirror's state at the last comparison that found only held removals.
+    held_at: Option<[StreamState; 2]>,
+}
+
+/// What a comparison has shown.
+#[derive(Clone, Copy, Debug, Default)]
+struct Verdict {
+    /// The mirror has every message of the report.
+    is_complete: bool,
+    /// It has none that the source has removed.
+    is_pruned: bool,
+}
+
+impl<'a> Following<'a> {
+    pub fn new(session: &'a Session<'a>, requests: Requests, repair: Repair) -> Self {
+        Self { session, requests, repair, has_compared: false, missing: None, confirmed: None, held_at: None }
+    }
+
+    pub async fn run(&mut self) -> Result<Infallible, Error> {
+        let Session { cx, mirror, report, .. } = self.session;
+        let mut reports = report.subscribe();
+        loop {
+            let report = reports.borrow_and_update().clone();
+            let has_arrived = self.session.reaches(ARRIVAL_TIMEOUT, |it| it.through >= report.state.last).await;
+            let started = Instant::now();
+            let is_settled = self.round(&report, has_arrived).await?;
+            sleep(started.elapsed().clamp(MIN_PAUSE, MAX_PAUSE)).await;
+            let checks = if is_settled && !mirror.has_new_finding() { IDLE_CHECKS } else { 1 };
+            let changed = async {
+                tokio::select! {
+                    _ = reports.changed() => {}
+                    () = mirror.recheck.notified() => {}
+                }
+            };
+            let _ = timeout(cx.check_interval() * checks, changed).await;
+        }
+    }
+
+    /// Returns whether nothing is left to do until the source changes.
+    async fn round(&mut self, report: &Report, has_arrived: bool) -> Result<bool, Error> {
+        let session = self.session;
+        let Session { cx, mirror, .. } = session;
+        let source = report.description();
+        let local = local::describe(cx, &mirror.stream).await?;
+        // During a backlog, the mirror's own limits have yet to remove what the source's have.
+        let verdict = if has_arrived || source.is_queue() {
+            session.attempted(Topic::Removals, self.compare(&source, &local).await)?.unwrap_or_default()
+        } else {
+            Verdict::default()
+        };
+        let stage = if verdict.is_pruned { Stage::Exact } else { Stage::Loosen };
+        let wanted = settings::updated(&local, &source, &mirror.overrides, stage);
+        let updating = match settings::difference(&local.config, &wanted) {
+            Some(_) => session.follow_settings(verdict.is_pruned.then_some(report)).await,
+            None => Ok(()),
+        };
+        let updating = updating.and(source_config::store(cx, mirror, &report.config).await);
+        let has_settings = session.attempted(Topic::Settings, updating)?.is_some();
+        let following = consumers::follow(cx, mirror, &session.report().consumers, &local).await;
+        let has_consumers = session.attempted(Topic::Consumers, following)?.is_some();
+        let receipt = Receipt { round: report.round, created: report.state.created, last: report.state.last };
+        if has_arrived && verdict.is_complete && self.confirmed.replace(receipt) != Some(receipt) {
+            self.requests.confirm(cx, receipt).await?;
+        }
+        let is_pruned = verdict.is_pruned || mirror.held().is_some();
+        Ok(has_arrived && verdict.is_complete && is_pruned && has_settings && has_consumers)
+    }
+
+    async fn compare(&mut self, source: &Description, local: &Description) -> Result<Verdict, Error> {
+        let Session { cx, mirror, .. } = self.session;
+        let states = [source.state, local.state];
+        // With holes, one missing and one extra message would leave the same shape.
+        if local.state.has_same_shape(&source.state) && (self.has_compared || source.state.holes() == 0) {
+            self.track_missing(Ranges::default(), source, local)?;
+            removals::release(cx, mirror).await?;
+            return Ok(Verdict { is_complete: true, is_pruned: true });
+        }
+        if self.held_at == Some(states) && mirror.held().is_some() && !mirror.has_new_finding() {
+            return Ok(Verdict { is_complete: true, is_pruned: false });
+        }
+        let found = removals::compare(self.session, local.state.last).await?;
+        self.has_compared = true;
+        let missing = unexplained_missing(&found, local);
+        let is_complete = missing.is_empty();
+        self.track_missing(missing, source, local)?;
+        let is_pruned = removals::apply(self.session, &found).await?;
+        self.held_at = (is_complete && !is_pruned).then_some(states);
+        Ok(Verdict { is_complete, is_pruned })
+    }
+
+    /// A mirror cannot store a message before its last one, so one that lacks a message has to be replaced.
+    fn track_missing(&mut self, missing: Ranges, source: &Description, local: &Description) -> Result<(), Error> {
+        let mirror = self.session.mirror;
+        let before = self.missing.take().map(|(before, since)| (before.intersection(&missing), since));
+        self.missing = before.filter(|(still, _)| !still.is_empty());
+        let Some((still, since)) = &self.missing else {
+            self.missing = (!missing.is_empty()).then(|| (missing, Instant::now()));
+            mirror.find(Topic::Incomplete, None);
+            return Ok(());
+        };
+        let Some((first, last)) = still.bounds().filter(|_| since.elapsed() >= MISSING_GRACE) else { return Ok(()) };
+        let reason = format!(
+            "the mirror lacks {} that the source has, from sequence {first}",
+            counted(still.count(), "message")
+        );
+        // After a raised `max_age`, they are too few and too old to copy a large stream for.
+        let are_oldest = source.limit("max_age").is_some() && local.state.messages > 0 && last < local.state.first;
+        if self.repair == Repair::Automatic && !are_oldest {
+            return Err(Error::Rebuild(reason));
+        }
+        let message = format!("{reason}; to fill it again, run: {}", mirror.command("rhio resync"));
+        mirror.find(Topic::Incomplete, Some(Diagnostic::new(ErrorCode::MirrorIncomplete, message)));
+        Ok(())
+    }
+}
+
+/// The missing messages, without the oldest ones if those are expiring at both sites.
+fn unexplained_missing(found: &Differences, local: &Description) -> Ranges {
+    if settings::retention(local).has_expired_first(&found.source, &local.state, now_nanos()) {
+        found.missing.within(local.state.first..u64::MAX)
+    } else {
+        found.missing.clone()
+    }
+}
