@@ -19,6 +19,7 @@
 //! | [`invariant`], [`excuse`], [`checker`] | the invariants, their exceptions, and their check at the end of a run |
 //! | [`run`] | a seed, from beginning to verdict |
 //! | [`sites`] | a separate simulation: discovery and fan-out among many sites, without faults |
+//! | [`mirror`] | a separate simulation: the feed of one mirror |
 //!
 //! A process does nothing between two `await`s but compute, and a fault may strike at any event, so a crash comes between
 //! any two things that can be seen from outside.
@@ -34,6 +35,7 @@ pub mod excuse;
 pub mod exec;
 pub mod faults;
 pub mod invariant;
+pub mod mirror;
 pub mod model;
 pub mod nats;
 pub mod network;

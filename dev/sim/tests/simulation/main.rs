@@ -1,4 +1,5 @@
 //! Seeded runs of the simulation and of the failover model.
 
 mod failover;
+mod mirrors;
 mod seeds;
