@@ -1,4 +1,5 @@
 //! Streams between real NATS servers.
 
+mod mirrors;
 mod nats;
 mod streams;

@@ -31,6 +31,27 @@ async fn a_released_node_reads_a_whole_stream_and_cannot_list_its_own(old: Versi
     finish(old, new).await;
 }
 
+async fn a_released_author_is_named_to_a_subscriber_of_mirrors(old: Version) {
+    let (mut old, mut new) = tokio::join!(cluster("old", Kind::Folder, old), cluster("new", Kind::Folder, Current));
+    testkit::link(&mut old, &mut new);
+    new.nats.configure(testkit::NatsOptions::leaf_listener);
+    new.nats.restart().await;
+    new.rhio.config.nats_lines = format!("  leaf_endpoint: {}", new.nats.leaf_url().replace("nats-leaf://", ""));
+    let entry = format!("{{ public_key: '{}', match: '*', mirror: true }}", old.rhio.public_key());
+    new.rhio.config.extra = format!("subscribe: {{ streams: [{entry}] }}");
+    new.rhio.allow_events(["peer-lacks-feature", "pattern-refused"]);
+    expect_restarts(&mut new);
+    old.create_stream("S", &["s"]).await;
+    old.publish("s", "S");
+    start(&mut old, &mut new).await;
+    eventually!(SOON, "the reason in health", {
+        let problems = new.rhio.get("/health").await.json()["problems"].to_string();
+        if problems.contains("upgrade") { Ok(()) } else { Err(problems) }
+    });
+    assert_eq!(new.try_len("S").await, None);
+    finish(old, new).await;
+}
+
 fn replicate_everything(site: &mut Cluster, peer: &Cluster) {
     let [publish, subscribe] = both_directions(peer);
     site.rhio.config.extra = format!("publish: {publish}\nsubscribe: {subscribe}\n");
@@ -84,6 +105,7 @@ with_release!(
     v0_5,
     V0_5,
     a_whole_site_moves_to_an_upgraded_one_and_back,
-    a_whole_site_moves_to_a_released_one_and_back
+    a_whole_site_moves_to_a_released_one_and_back,
+    a_released_author_is_named_to_a_subscriber_of_mirrors
 );
 with_releases_before_0_5!(a_released_node_reads_a_whole_stream_and_cannot_list_its_own);

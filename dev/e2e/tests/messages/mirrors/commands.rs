@@ -1,0 +1,112 @@
+//! Status, receipts and the operator's commands work with mirrors.
+
+use common::admin::{api, info};
+use common::{SOON, finish, publish, start};
+use serde_json::{Value, json};
+use testkit::{Cluster, eventually};
+
+use super::sites::{add_consumer, delete, has_problem, identical, kept_streams, send, sites, stored, work};
+
+async fn subscription_is(b: &Cluster, state: &str, lag: u64) {
+    eventually!(SOON, format!("the mirror to be {state} with a lag of {lag}"), {
+        let entry = b.rhio.get("/api/v1/status").await.json()["subscriptions"][0].clone();
+        let is_so = entry["mirror"] == true && entry["state"] == state && entry["lag"]["messages"] == lag;
+        if is_so { Ok(()) } else { Err(entry.to_string()) }
+    });
+}
+
+#[tokio::test]
+async fn wait_and_verify_succeed_only_when_the_mirror_has_everything() {
+    let (mut a, mut b) = sites().await;
+    let client = a.client().await;
+    a.create_stream("S", &["s"]).await;
+    send(&client, "s", 0..50).await;
+    start(&mut a, &mut b).await;
+    subscription_is(&b, "active", 0).await;
+    a.rhio.cli_ok(&["wait", "S", "--node", "b", "--timeout", "30s"]).await;
+    assert_eq!(b.stream_len("S").await, 50);
+    assert!(b.rhio.cli_ok(&["status", "--all"]).await.contains("mirror"));
+
+    b.rhio.cli_ok(&["pause", "all"]).await;
+    send(&client, "s", 0..7).await;
+    subscription_is(&b, "paused", 7).await;
+    assert!(!a.rhio.cli(&["wait", "S", "--node", "b", "--timeout", "1s"]).await.status.success());
+    assert_eq!(b.rhio.cli(&["verify", "all"]).await.status.code(), Some(1));
+    assert_eq!(b.stream_len("S").await, 50);
+
+    b.rhio.cli_ok(&["resume", "all"]).await;
+    a.rhio.cli_ok(&["wait", "S", "--node", "b", "--timeout", "30s"]).await;
+    assert_eq!(b.stream_len("S").await, 57);
+    b.rhio.cli_ok(&["verify", "all"]).await;
+    b.rhio.cli_ok(&["resync", "all"]).await;
+    assert_eq!(kept_streams(&b).await, [""; 0]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_mirror_that_has_lost_messages_is_filled_again() {
+    let (mut a, mut b) = sites().await;
+    b.rhio.allow_events(["mirror-replacing", "mirror-incomplete"]);
+    let standby = b.client().await;
+    a.create_stream("S", &["s"]).await;
+    send(&a.client().await, "s", 0..50).await;
+    start(&mut a, &mut b).await;
+    identical(&a, &b, "S").await;
+
+    delete(&standby, "S", 20).await;
+    assert!(!a.rhio.cli(&["wait", "S", "--node", "b", "--timeout", "1s"]).await.status.success());
+    identical(&a, &b, "S").await;
+    let kept = kept_streams(&b).await;
+    assert_eq!(stored(&standby, &kept[0]).await.unwrap().len(), 49);
+
+    // Within the hour, only an operator starts a further repair.
+    api(&standby, "STREAM.PURGE.S", json!({"seq": 6})).await;
+    has_problem(&b, "lacks 5 messages").await;
+    assert_eq!(b.rhio.cli(&["verify", "all"]).await.status.code(), Some(1));
+    b.rhio.cli_ok(&["resync", "all:S"]).await;
+    identical(&a, &b, "S").await;
+
+    api(&standby, "STREAM.DELETE.S", Value::Null).await;
+    identical(&a, &b, "S").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn after_a_takeover_by_hand_applications_continue_where_they_were() {
+    let (mut a, mut b) = sites().await;
+    b.rhio.allow_event("stream-not-mirror");
+    let source = a.client().await;
+    let standby = b.client().await;
+    a.create_stream_with("Q", &["q"], json!({"retention": "workqueue"})).await;
+    add_consumer(&source, "Q", "workers").await;
+    send(&source, "q", 0..9).await;
+    publish(&a, "q", &[("Nats-Msg-Id", "last")], "9").await;
+    work(&source, "Q", "workers", 6, |seq| seq == 3).await;
+    start(&mut a, &mut b).await;
+    identical(&a, &b, "Q").await;
+    api(&standby, "CONSUMER.INFO.Q.workers", Value::Null).await;
+    assert!(!b.rhio.cli(&["promote", "--all"]).await.status.success());
+
+    let expected = info(&a, "Q").await["config"].take();
+    let saved = async |b: &Cluster| {
+        let status: Value = serde_json::from_slice(&b.rhio.cli(&["status", "--json"]).await.stdout).unwrap();
+        status["subscriptions"][0]["source_config"].clone()
+    };
+    eventually!(SOON, "the source's configuration", saved(&b).await == expected);
+    a.rhio.terminate().await;
+    b.rhio.restart().await;
+    eventually!(SOON, "the same without the author", saved(&b).await == expected);
+
+    // The subscription is still there, as if the operator had skipped that step.
+    api(&standby, "STREAM.UPDATE.Q", expected).await;
+    a.start().await;
+    api(&standby, "CONSUMER.PAUSE.Q.workers", json!({})).await;
+    publish(&b, "q", &[("Nats-Msg-Id", "last")], "9").await;
+    send(&standby, "q", 10..11).await;
+    has_problem(&b, "is not a mirror").await;
+    let seqs: Vec<_> = stored(&standby, "Q").await.unwrap().iter().map(|job| job["seq"].as_u64().unwrap()).collect();
+    assert_eq!(seqs, [3, 7, 8, 9, 10, 11]);
+    work(&standby, "Q", "workers", 6, |_| false).await;
+    eventually!(SOON, "the queue to be empty", b.stream_len("Q").await == 0);
+    finish(a, b).await;
+}

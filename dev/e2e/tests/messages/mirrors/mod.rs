@@ -1,0 +1,11 @@
+//! Streams with `mirror`: the standby has the source's sequences, timestamps, settings and consumer positions.
+
+mod access;
+mod commands;
+mod faults;
+mod following;
+mod kinds;
+mod mistakes;
+mod release;
+mod replacement;
+mod sites;
