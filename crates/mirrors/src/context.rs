@@ -1,6 +1,7 @@
 //! What all of a node's mirrors and their publications share.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -31,6 +32,8 @@ pub struct Context {
     pub registry: Registry,
     pub(crate) starts: StartLimit,
     pub(crate) listings: Semaphore,
+    /// The bytes of all spans that were sent, and not taken yet.
+    pub(crate) in_flight: AtomicUsize,
 }
 
 impl Context {
@@ -49,6 +52,7 @@ impl Context {
             registry: Registry::default(),
             starts: StartLimit::default(),
             listings: Semaphore::new(MAX_LISTINGS),
+            in_flight: AtomicUsize::new(0),
         }
     }
 

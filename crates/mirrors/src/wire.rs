@@ -43,6 +43,8 @@ pub enum Request {
     Open { stream: String, nonce: u128, with_consumers: bool },
     /// It then also sends spans, from the sequence after this one.
     Read { after: u64 },
+    /// The subscriber has pushed the spans up to this sequence, and has space for more.
+    Taken { through: u64 },
     /// A signed [`Receipt`], in hexadecimal.
     Receipt(String),
 }

@@ -21,6 +21,7 @@ use rhio_replication::status::{Count, ErrorCode};
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 
+use super::window::Window;
 use crate::context::Context;
 use crate::error::Error;
 use crate::publication::Publication;
@@ -70,6 +71,7 @@ async fn serve_open(cx: &Context, incoming: &mut Incoming) -> Result<(), Session
         source: Description::default(),
         reported: None,
         reader: None,
+        window: Window::new(&cx.in_flight),
         has_read: false,
         sent_at: Instant::now(),
     };
@@ -101,7 +103,8 @@ struct Session<'a> {
     reported: Option<Report>,
     /// `None` until the subscriber asks for messages.
     reader: Option<Reader>,
-    /// A message was read since the last check.
+    window: Window<'a>,
+    /// A message was read since the last check, or the window was closed at that.
     has_read: bool,
     sent_at: Instant,
 }
@@ -121,7 +124,7 @@ impl Session<'_> {
                 }
                 _ = rounds.changed() => next_check = Instant::now(),
                 request = receive(requests) => self.handle(request?).await?,
-                Some(ready) = OptionFuture::from(self.reader.as_mut().map(Reader::ready)) => {
+                Some(ready) = OptionFuture::from(self.reader.as_mut().map(Reader::ready)), if self.window.is_open() => {
                     ready.map_err(of_source)?;
                     self.read().await?;
                 }
@@ -136,6 +139,7 @@ impl Session<'_> {
                 let opening = Reader::open(&self.cx.client, &self.publication.stream, &self.source, after);
                 self.reader = Some(Box::pin(opening).await.map_err(of_source)?);
             }
+            Request::Taken { through } => self.window.taken(through),
             Request::Receipt(signed) => {
                 let raw = hex::decode(signed).map_err(|_| StreamError::Unexpected)?;
                 let receipt = wire::verify(raw.into(), self.peer, self.encoder.session);
@@ -150,7 +154,9 @@ impl Session<'_> {
     async fn check(&mut self, round: u64) -> Result<(), End> {
         self.require_access()?;
         self.describe().await?;
-        if !std::mem::take(&mut self.has_read)
+        let is_blocked = !self.window.is_open();
+        if !std::mem::replace(&mut self.has_read, is_blocked)
+            && !is_blocked
             && let Some(reader) = &mut self.reader
             && let Some(gap) = Box::pin(reader.read_gap(&self.source.state)).await.map_err(of_source)?
         {
@@ -229,6 +235,7 @@ impl Session<'_> {
         let encoded = self.encoder.span(Bounds { after, through, pending, may_evict }, &records);
         drop(records);
         self.writer.set_priority(if pending == 0 { LIVE_PRIORITY } else { CATCH_UP_PRIORITY });
+        self.window.sent(through, encoded.len());
         self.send(encoded).await?;
         let status = &self.publication.status;
         status.count_operation();

@@ -111,6 +111,10 @@ impl Requests {
         self.send(&Request::Read { after }).await
     }
 
+    pub async fn report_taken(&mut self, through: u64) -> Result<(), Error> {
+        self.send(&Request::Taken { through }).await
+    }
+
     pub async fn confirm(&mut self, cx: &Context, receipt: Receipt) -> Result<(), Error> {
         self.send(&Request::Receipt(hex::encode(wire::sign(&cx.replication.key, self.session, receipt)))).await
     }

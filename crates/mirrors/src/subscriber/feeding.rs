@@ -145,6 +145,7 @@ impl<'a> Feeding<'a> {
             self.newest = Some(message.position.time);
         }
         failpoint::hit("mirror-span-pushed");
+        self.session.requests.lock().await.report_taken(bounds.through).await?;
         self.received = bounds;
         self.spans.push_back((self.feeder.sent(), bounds));
         self.updates.resume();

@@ -12,7 +12,6 @@ use rhio_replication::status::text::counted;
 use rhio_replication::status::{Diagnostic, ErrorCode};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::author::Requests;
 use super::removals::{self, Differences};
 use super::session::Session;
 use super::{consumers, local, source_config};
@@ -40,7 +39,6 @@ pub enum Repair {
 
 pub struct Following<'a> {
     session: &'a Session<'a>,
-    requests: Requests,
     repair: Repair,
     /// The sequences were compared in this session.
     has_compared: bool,
@@ -61,8 +59,8 @@ struct Verdict {
 }
 
 impl<'a> Following<'a> {
-    pub fn new(session: &'a Session<'a>, requests: Requests, repair: Repair) -> Self {
-        Self { session, requests, repair, has_compared: false, missing: None, confirmed: None, held_at: None }
+    pub fn new(session: &'a Session<'a>, repair: Repair) -> Self {
+        Self { session, repair, has_compared: false, missing: None, confirmed: None, held_at: None }
     }
 
     pub async fn run(&mut self) -> Result<Infallible, Error> {
@@ -109,7 +107,7 @@ impl<'a> Following<'a> {
         let has_consumers = session.attempted(Topic::Consumers, following)?.is_some();
         let receipt = Receipt { round: report.round, created: report.state.created, last: report.state.last };
         if has_arrived && verdict.is_complete && self.confirmed.replace(receipt) != Some(receipt) {
-            self.requests.confirm(cx, receipt).await?;
+            session.requests.lock().await.confirm(cx, receipt).await?;
         }
         let is_pruned = verdict.is_pruned || mirror.held().is_some();
         Ok(has_arrived && verdict.is_complete && is_pruned && has_settings && has_consumers)

@@ -7,6 +7,7 @@ use rhio_replication::status::{Diagnostic, ErrorCode};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
+use super::author::Requests;
 use super::local;
 use crate::context::Context;
 use crate::error::Error;
@@ -30,12 +31,13 @@ pub struct Session<'a> {
     /// The author's last one.
     pub report: watch::Sender<Arc<Report>>,
     pub coverage: watch::Sender<Coverage>,
+    pub requests: Mutex<Requests>,
     /// Held during an update, so that an older report's settings cannot replace a newer one's.
     pub updating: Mutex<()>,
 }
 
 impl<'a> Session<'a> {
-    pub fn new(cx: &'a Context, mirror: &'a Mirror, report: Report, position: u64) -> Self {
+    pub fn new(cx: &'a Context, mirror: &'a Mirror, requests: Requests, report: Report, position: u64) -> Self {
         let caught_up = if position >= report.state.last { position } else { 0 };
         Self {
             cx,
@@ -43,6 +45,7 @@ impl<'a> Session<'a> {
             created: report.state.created,
             report: watch::Sender::new(Arc::new(report)),
             coverage: watch::Sender::new(Coverage { through: position, caught_up }),
+            requests: Mutex::new(requests),
             updating: Mutex::default(),
         }
     }

@@ -158,9 +158,9 @@ impl MirrorWorker {
         }
         writer.read_after(feeder.sent()).await?;
         self.fed_since = Some(Instant::now());
-        let session = Session::new(cx, mirror, report, feeder.sent());
+        let session = Session::new(cx, mirror, writer, report, feeder.sent());
         let mut feeding = Feeding::new(&session, feeder, updates);
-        let mut following = Following::new(&session, writer, repair);
+        let mut following = Following::new(&session, repair);
         let Err(error) = tokio::select! {
             outcome = Box::pin(feeding.run(attachment, changed())) => outcome,
             outcome = Box::pin(following.run()) => outcome,
