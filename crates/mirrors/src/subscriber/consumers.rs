@@ -19,6 +19,9 @@ use crate::wire::{Consumers, displayable};
 const MOVABLE: [(&str, Option<&str>); 3] =
     [("all", None), ("by_start_sequence", Some("opt_start_seq")), ("by_start_time", Some("opt_start_time"))];
 
+/// The deliver policies that only choose a start. Their copies have the policy `all`, so that NATS can move them.
+const REPLACED: [&str; 2] = ["new", "last"];
+
 /// Moves every consumer that it can, and then fails if there was one that it could not.
 pub async fn follow(cx: &Context, mirror: &Mirror, source: &Consumers, local: &Description) -> Result<(), Error> {
     if let Some(error) = &source.error {
@@ -90,12 +93,14 @@ fn failed(error: ConsumerError) -> Error {
 
 /// The copy's configuration, or why there can be none.
 fn derive(original: &ConsumerSnapshot, replicas: u64) -> Result<Config, String> {
-    let policy = original.config.get("deliver_policy").and_then(|policy| policy.as_str());
-    let Some((_, start)) = MOVABLE.iter().find(|(movable, _)| Some(*movable) == policy) else {
+    let policy = original.config.get("deliver_policy").and_then(|policy| policy.as_str()).unwrap_or_default();
+    let policy = if REPLACED.contains(&policy) { "all" } else { policy };
+    let Some((_, start)) = MOVABLE.iter().find(|(movable, _)| *movable == policy) else {
         return Err("NATS cannot move a consumer with its deliver policy".to_owned());
     };
     let mut derived = config::derive(original, &Filter::all(), &SubjectMap::default(), replicas)
         .map_err(|error| error.to_string())?;
+    derived.insert("deliver_policy".to_owned(), policy.into());
     derived.extend(start.and_then(|key| Some((key.to_owned(), original.config.get(key)?.clone()))));
     Ok(derived)
 }

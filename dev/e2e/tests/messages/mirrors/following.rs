@@ -100,6 +100,16 @@ async fn a_consumer_follows_paused_and_goes_with_its_source() {
             if has_moved { Ok(()) } else { Err(copy.to_string()) }
         });
     }
+    let late = json!({"durable_name": "late", "ack_policy": "explicit", "deliver_policy": "new"});
+    api(&source, "CONSUMER.CREATE.S.late", json!({"stream_name": "S", "config": late})).await;
+    send(&source, "s", 100..110).await;
+    work(&source, "S", "late", 3, |seq| seq == 101).await;
+    eventually!(SOON, "the late consumer's copy to have its backlog", {
+        let copy = api(&standby, "CONSUMER.INFO.S.late", Value::Null).await;
+        if copy["delivered"]["stream_seq"] == 100 && copy["num_pending"] == 10 { Ok(()) } else { Err(copy.to_string()) }
+    });
+
+    api(&source, "CONSUMER.DELETE.S.late", Value::Null).await;
     api(&source, "CONSUMER.DELETE.S.billing", Value::Null).await;
     eventually!(SOON, "the copy to be deleted", info(&b, "S").await["state"]["consumer_count"] == 0);
     finish(a, b).await;
