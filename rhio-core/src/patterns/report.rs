@@ -123,9 +123,9 @@ pub enum Reason {
 fn advice(cause: Cause) -> &'static str {
     match cause {
         Cause::Queue => {
-            "it is a work queue or interest stream, which cannot have a standby; let its workers finish, and add it to \
-             'exclude' (an entry with its exact name would take its messages away from them, and lock out a work \
-             queue's)"
+            "it is a work queue or interest stream, whose standby needs 'mirror: true' at both sites; otherwise let its \
+             workers finish, and add it to 'exclude' (a copy by its exact name would take its messages away from them, \
+             and lock out a work queue's)"
         }
         Cause::Derived => {
             "it has sources or a subject transform, which a copy cannot have; add it to 'exclude', and list its subjects \
