@@ -167,6 +167,11 @@ impl<'a> Feeder<'a> {
         outcome
     }
 
+    /// Whether the gap before this sequence has to be skipped in steps.
+    pub fn has_long_gap_before(&self, next: u64) -> bool {
+        next.saturating_sub(self.sent + 1) > MAX_SKIPPED && self.local.replicas() > 1
+    }
+
     fn is_congested(&self, next: u64) -> bool {
         let Usage { messages, bytes } = self.in_flight_usage;
         messages >= WINDOW.messages || bytes >= WINDOW.bytes || self.skipped_before(next) > MAX_SKIPPED

@@ -137,6 +137,12 @@ impl<'a> Feeding<'a> {
             if self.room.as_ref().is_some_and(|room| seq <= room.through && !room.present.contains(seq)) {
                 continue;
             }
+            // That can take minutes, during which the status must show progress.
+            while self.feeder.has_long_gap_before(seq) {
+                Box::pin(self.feeder.skip_towards(seq - 1)).await?;
+                self.publish_progress();
+                self.session.mirror.status.set_active();
+            }
             if max_size.is_some_and(|max| (parts.headers.len() + parts.payload.len()) as u64 > max) {
                 Box::pin(self.push_oversized(message)).await?;
             } else {
