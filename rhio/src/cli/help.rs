@@ -72,6 +72,7 @@ Checks, by their name in --json:
   s3_gateway_bucket      a name in s3_gateway.buckets
   udp_buffers            the socket buffer limits
   nats, jetstream        connection, login, server version and account limits
+  nats_leaf              the leaf node port, and its user's account and permissions
   state_stream           it exists or can be created, and retains what is written
   publish_stream,
   subscribe_stream       the stream exists and captures the subject; explains its retention and guarantees
