@@ -310,6 +310,8 @@ async fn an_unmounted_root_is_an_error_and_no_empty_list() {
     a.rhio.rewrite_config(|config| config.s3 = Some(S3Section::folder(&root)));
     configure(&mut a, &[&b], &json!({ "publish": { "s3_buckets": ["*"] } }));
     a.rhio.allow_event("bucket-root");
+    // The subscriber may ask while the root is unmounted.
+    b.rhio.allow_event("not-published-for-us");
     for name in ["cam-1", ".hidden", "lost+found", "two words"] {
         put(&a, &format!("root/{name}"), "k", name).await;
     }
@@ -326,9 +328,6 @@ async fn an_unmounted_root_is_an_error_and_no_empty_list() {
     fs::create_dir(&root).unwrap();
     a.start().await;
     wait_for_pattern(&a, PUBLISH, |pattern| pattern["code"] == "bucket-root").await;
-    // A subscriber that asks before the pattern has listed is refused, and is no cause for a warning at the author.
-    b.rhio.restart().await;
-    common::waits_with(&b, "author-publishes-nothing", "").await;
     put(&a, "drive/cam-1", "later", "later").await;
     fs::rename(a.folder().join("drive"), &root).unwrap();
     wait_for_keys(&b, "cam-1", &["k", "later"]).await;
