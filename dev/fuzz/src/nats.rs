@@ -29,7 +29,9 @@ fn run_in(dialect: Dialect, input: &[u8]) {
 }
 
 fn read<'a>(dialect: Dialect, pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<ServerOp>, Option<ParseError>) {
-    let (mut parser, mut buffer, mut ops) = (Parser::new(dialect), BytesMut::new(), Vec::new());
+    let mut parser = Parser::new(dialect);
+    let mut buffer = BytesMut::new();
+    let mut ops = Vec::new();
     for piece in pieces {
         buffer.extend_from_slice(piece);
         loop {

@@ -60,7 +60,7 @@ pub enum ServerOp {
     Interest(Interest),
 }
 
-/// A leaf node is told of each subscription in its account.
+/// An interest update, which a leaf node receives for each subscription in its account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interest {
     pub subject: Bytes,
