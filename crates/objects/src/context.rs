@@ -58,14 +58,28 @@ impl Context {
     }
 }
 
+/// The patterns that select the published buckets.
+#[derive(Debug, Default)]
+pub struct PublishedPatterns {
+    pub readers: Vec<(String, Readers)>,
+    /// Each bucket that they select has its publication.
+    pub is_expanded: bool,
+}
+
+impl PublishedPatterns {
+    /// Whether one would publish `bucket` to `peer` once a listing finds it.
+    pub fn admit(&self, bucket: &str, peer: &PublicKey) -> bool {
+        self.readers.iter().any(|(pattern, readers)| matches(pattern, bucket) && readers.admit(peer))
+    }
+}
+
 /// The running bucket publications and subscriptions, each in the order of the configuration, and the state that must
 /// outlive them when a reload replaces them.
 #[derive(Debug, Default)]
 pub struct Registry {
     publications: watch::Sender<Vec<Arc<BucketPublication>>>,
     subscriptions: watch::Sender<Vec<Arc<BucketSubscription>>>,
-    /// The patterns of published bucket names, each with its readers.
-    patterns: watch::Sender<Vec<(String, Readers)>>,
+    patterns: watch::Sender<PublishedPatterns>,
     pub counts: InventoryCounts,
     /// Held while a subscription selects the numbered slot under which its checkpoints are stored.
     pub slots: Mutex<()>,
@@ -96,13 +110,12 @@ impl Registry {
         self.subscriptions.send_replace(subscriptions);
     }
 
-    pub fn set_patterns(&self, patterns: Vec<(String, Readers)>) {
+    pub fn set_patterns(&self, patterns: PublishedPatterns) {
         self.patterns.send_replace(patterns);
     }
 
-    /// Whether a pattern would publish `bucket` to `peer` once a listing finds it.
-    pub fn pattern_admits(&self, bucket: &str, peer: &PublicKey) -> bool {
-        self.patterns.borrow().iter().any(|(pattern, readers)| matches(pattern, bucket) && readers.admit(peer))
+    pub fn patterns(&self) -> watch::Receiver<PublishedPatterns> {
+        self.patterns.subscribe()
     }
 
     pub fn publication(&self, bucket: &str) -> Option<Arc<BucketPublication>> {

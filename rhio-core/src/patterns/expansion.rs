@@ -68,9 +68,13 @@ impl Expansion {
                     && streams.iter().any(|entry| !entry.mirror && entry.selector.selects(stream))
             }
             Offer::Bucket(name) => {
-                self.unlisted.contains(&Input::Buckets) && bucket_patterns.iter().any(|it| matches(&it.bucket, name))
+                !self.has_listed_buckets() && bucket_patterns.iter().any(|it| matches(&it.bucket, name))
             }
         }
+    }
+
+    pub fn has_listed_buckets(&self) -> bool {
+        !self.unlisted.contains(&Input::Buckets)
     }
 
     /// What a peer may read.

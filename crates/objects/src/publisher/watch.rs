@@ -2,6 +2,7 @@
 //! of the catalog (the signed log of the bucket's changes); the forwarding grant, which states who may read it
 //! (`Frame::Charter`); and the referral, which names other subscribers to fetch objects from when this node is busy.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::redirect;
-use crate::context::Context;
+use crate::context::{Context, PublishedPatterns};
 use crate::publication::CatalogEnd;
 
 /// Control frames go before everything else.
@@ -35,6 +36,9 @@ pub fn serve<'a>(cx: &'a Context, mut incoming: Incoming, bucket: &'a str) -> Bo
     Box::pin(async move {
         let peer = incoming.peer;
         incoming.writer.set_priority(PRIORITY);
+        if await_expansion(cx, &mut incoming, bucket).await?.is_break() {
+            return Ok(());
+        }
         let publication = cx.registry.publication(bucket);
         let Some(publication) = publication.filter(|publication| publication.readership.admits(&peer)) else {
             // A former reader gets the grants that end its access, or its right to forward the bucket.
@@ -116,6 +120,27 @@ pub fn serve<'a>(cx: &'a Context, mut incoming: Incoming, bucket: &'a str) -> Bo
     })
 }
 
+/// Treats a bucket that a pattern may yet select like a publication that is starting. A refusal would tell the
+/// subscriber that it has lost its access. Breaks if the subscriber leaves first.
+async fn await_expansion(cx: &Context, incoming: &mut Incoming, bucket: &str) -> Result<ControlFlow<()>, SessionError> {
+    let peer = incoming.peer;
+    let is_decided = |patterns: &PublishedPatterns| {
+        patterns.is_expanded || !patterns.admit(bucket, &peer) || cx.registry.publication(bucket).is_some()
+    };
+    let mut patterns = cx.registry.patterns();
+    if is_decided(&patterns.borrow()) {
+        return Ok(ControlFlow::Continue(()));
+    }
+    send(&mut incoming.writer, &Frame::Logs(Vec::new())).await?;
+    tokio::select! {
+        _ = patterns.wait_for(is_decided) => Ok(ControlFlow::Continue(())),
+        frame = incoming.reader.next() => match frame? {
+            None => Ok(ControlFlow::Break(())),
+            Some(_) => Err(StreamError::Unexpected.into()),
+        },
+    }
+}
+
 async fn send(writer: &mut FrameWriter, frame: &Frame) -> Result<(), SessionError> {
     within(FRAME_TIMEOUT, writer.send(frame)).await
 }
@@ -133,7 +158,7 @@ fn is_just_unpublished(cx: &Context, peer: &PublicKey, bucket: &str) -> bool {
 fn is_expected(cx: &Context, peer: &PublicKey, bucket: &str) -> bool {
     match cx.registry.publication(bucket) {
         Some(publication) => publication.readership.admits(peer),
-        None => cx.registry.pattern_admits(bucket, peer) || is_just_unpublished(cx, peer, bucket),
+        None => cx.registry.patterns().borrow().admit(bucket, peer) || is_just_unpublished(cx, peer, bucket),
     }
 }
 

@@ -18,6 +18,7 @@ use rhio_core::settings::router::{
 use rhio_messages::publication::Publication;
 use rhio_messages::subscription::Subscription;
 use rhio_net::links::Directory;
+use rhio_objects::context::PublishedPatterns;
 use rhio_objects::publication::BucketPublication;
 use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::subscription::no_bucket::NoBucket;
@@ -49,7 +50,11 @@ pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, expansion: &Arc<
     contexts.objects.store.set_destinations(destinations.collect());
     let backups = subscribed.filter_map(SubscribeBucket::backups);
     contexts.objects.store.set_backups(backups.collect());
+    // Until the publications are set, a watch must not take a missing one for a refusal.
+    contexts.objects.registry.set_patterns(published_patterns(desired));
     reconcile_objects(&contexts.objects, tasks, gate, desired);
+    let is_expanded = expansion.has_listed_buckets();
+    contexts.objects.registry.set_patterns(PublishedPatterns { is_expanded, ..published_patterns(desired) });
     withdraw_receipts(contexts);
     tasks.spawn_cancellable("grant-revocation", revoke_grants(contexts.clone(), Arc::clone(expansion)));
 }
@@ -186,6 +191,12 @@ fn reconcile_messages(
     ));
 }
 
+fn published_patterns(desired: &DesiredEntries) -> PublishedPatterns {
+    let patterns = desired.publish.bucket_patterns.iter();
+    let readers = patterns.map(|it| (it.bucket.clone(), desired.readers(&desired.nodes, it.allow.as_deref())));
+    PublishedPatterns { readers: readers.collect(), is_expanded: false }
+}
+
 fn reconcile_objects(
     cx: &Arc<rhio_objects::context::Context>,
     tasks: &Tasks,
@@ -195,8 +206,6 @@ fn reconcile_objects(
     let published = &desired.publish.s3_buckets;
     let subscribed = &desired.subscribe.s3_buckets;
     let readers_of = |entry: &PublishBucket| desired.readers(&desired.nodes, entry.allow.as_deref());
-    cx.registry
-        .set_patterns(desired.publish.bucket_patterns.iter().map(|it| (it.bucket.clone(), readers_of(it))).collect());
     let update = |running: &BucketPublication, entry: &PublishBucket| {
         running.status.set_label(entry.name.clone());
         running.status.set_pattern(entry.pattern.clone());

@@ -311,7 +311,7 @@ async fn an_unmounted_root_is_an_error_and_no_empty_list() {
     configure(&mut a, &[&b], &json!({ "publish": { "s3_buckets": ["*"] } }));
     a.rhio.allow_event("bucket-root");
     // The subscriber may ask while the root is unmounted.
-    b.rhio.allow_event("not-published-for-us");
+    b.rhio.allow_event("peer-unavailable");
     for name in ["cam-1", ".hidden", "lost+found", "two words"] {
         put(&a, &format!("root/{name}"), "k", name).await;
     }
@@ -331,6 +331,23 @@ async fn an_unmounted_root_is_an_error_and_no_empty_list() {
     put(&a, "drive/cam-1", "later", "later").await;
     fs::rename(a.folder().join("drive"), &root).unwrap();
     wait_for_keys(&b, "cam-1", &["k", "later"]).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_subscriber_that_asks_before_the_pattern_has_listed_is_not_refused() {
+    let (mut a, mut b) = pair(Kind::Folder, Kind::Folder).await;
+    let root = a.folder().join("root");
+    a.rhio.rewrite_config(|config| config.s3 = Some(S3Section::folder(&root)));
+    let entry = json!({ "node": "a", "remote_bucket": "cam-1", "local_bucket": "copy", "create": true });
+    configure(&mut b, &[&a], &json!({ "subscribe": { "s3_buckets": [entry] } }));
+    a.rhio.allow_event("bucket-root");
+    b.rhio.allow_event("peer-unavailable");
+    put(&a, "drive/cam-1", "k", "v").await;
+    start(&mut a, &mut b).await;
+    common::waits_with(&b, "peer-unavailable", "").await;
+    fs::rename(a.folder().join("drive"), &root).unwrap();
+    wait_for_keys(&b, "copy", &["k"]).await;
     finish(a, b).await;
 }
 
