@@ -94,7 +94,11 @@ impl Listings {
     async fn respond(&self, peer: PublicKey, mut request: Request) -> Option<Listing> {
         let mut listing = self.reconciler.listing(&peer)?;
         // Only a pattern's readers can cause requests to NATS or S3.
-        request.relist.retain(|kind| listing.readable_patterns(*kind).is_some_and(|all| !all.is_empty()));
+        let has_mirrors = listing.mirrors.as_ref().is_some_and(|mirrors| !mirrors.patterns.is_empty());
+        request.relist.retain(|kind| {
+            listing.readable_patterns(*kind).is_some_and(|all| !all.is_empty())
+                || has_mirrors && *kind == SourceKind::Stream
+        });
         if !request.relist.is_empty() {
             let mut relists = Vec::new();
             for kind in request.relist {
