@@ -2,6 +2,7 @@
 
 use rhio_core::mirrors::feed::Rewind;
 use rhio_core::statement::StatementError;
+use rhio_nats::consumers::ConsumerError;
 use rhio_nats::jetstream;
 use rhio_nats::mirror::leaf::LeafError;
 use rhio_nats::mirror::reader::ReaderError;
@@ -62,6 +63,12 @@ impl From<ReaderError> for Error {
             ReaderError::Read(error) => error.into(),
             ReaderError::Interrupted(_) => Self::failed(ErrorCode::StreamChanged, error.to_string()),
         }
+    }
+}
+
+impl From<ConsumerError> for Error {
+    fn from(error: ConsumerError) -> Self {
+        Self::failed(ErrorCode::StreamFailed, format!("failed to read or move a consumer: {error}"))
     }
 }
 

@@ -1,5 +1,6 @@
 //! A mirror's settings, and the state that its worker shares with the status and with commands.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};
 
@@ -14,16 +15,24 @@ use rhio_nats::mirror::stream::Config;
 use rhio_replication::control::Control;
 use rhio_replication::runtime::supervisor::Supervised;
 use rhio_replication::status::{Diagnostic, EntryStatus, ErrorCode};
-use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
+use tokio::sync::{Notify, OwnedMutexGuard, watch};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::error_span;
 use tracing::field::Empty;
 
+use crate::freshness::Freshness;
 use crate::settings::Overrides;
+use crate::wire::Report;
 
 /// How long a finding must last before it is reported. Both sites' limits act at slightly different times.
 const GRACE: Duration = Duration::from_secs(3);
+
+/// How often a command that waits for a [`Hold`] interrupts the worker.
+const HOLD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps the worker from running while a command changes the stream.
+pub(crate) type Hold = OwnedMutexGuard<()>;
 
 /// What a resync has done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +70,8 @@ struct Shared {
     findings: Vec<Finding>,
     followed: Vec<FollowedConsumer>,
     source_config: Option<Config>,
+    last_report: Option<Arc<Report>>,
+    is_idle: bool,
 }
 
 #[derive(Debug)]
@@ -79,13 +90,23 @@ pub struct Mirror {
     pub(crate) has_stored_hold: AtomicBool,
     /// Starts a comparison with the source.
     pub(crate) recheck: Notify,
+    pub(crate) freshness: Arc<Freshness>,
+    /// Held by each attempt of the worker, or by a command.
+    pub(crate) turn: Arc<tokio::sync::Mutex<()>>,
+    /// Ends the attempt.
+    pub(crate) interrupt: Notify,
     shared: Mutex<Shared>,
+}
+
+/// The id of the subscription that feeds a mirror.
+pub(crate) fn subscription_id(stream: &str, author: &PublicKey) -> String {
+    format!("subscription:mirror:{stream}:{}", author.short())
 }
 
 impl Mirror {
     pub fn new(entry: &SubscribeMirror, stop: CancellationToken) -> Self {
         let SubscribeMirror { stream, author, .. } = entry;
-        let id = format!("subscription:mirror:{stream}:{}", author.short());
+        let id = subscription_id(stream, author);
         let span =
             error_span!(parent: None, "subscription", subscription = %id, %stream, peer = %author, peer_name = Empty);
         let status = EntryStatus::new(id, format!("mirror of stream '{stream}' from {}", author.short()), span);
@@ -101,6 +122,9 @@ impl Mirror {
             guard: Mutex::default(),
             has_stored_hold: AtomicBool::default(),
             recheck: Notify::new(),
+            freshness: Arc::default(),
+            turn: Arc::default(),
+            interrupt: Notify::new(),
             shared: Mutex::default(),
         };
         mirror.update(entry);
@@ -194,6 +218,39 @@ impl Mirror {
 
     pub(crate) fn set_source_config(&self, config: Option<Config>) {
         self.shared.lock().source_config = config;
+    }
+
+    /// The last report of the session that feeds it.
+    pub(crate) fn last_report(&self) -> Option<Arc<Report>> {
+        self.shared.lock().last_report.clone()
+    }
+
+    pub(crate) fn set_last_report(&self, report: Arc<Report>) {
+        self.shared.lock().last_report = Some(report);
+    }
+
+    /// Whether it waits for the other site's next step in a move, and feeds nothing.
+    pub fn is_idle(&self) -> bool {
+        self.shared.lock().is_idle
+    }
+
+    pub(crate) fn set_idle(&self, is_idle: bool) {
+        self.shared.lock().is_idle = is_idle;
+    }
+
+    /// The time whose writes at the source it may lack; `None` while that is unknown.
+    pub fn at_risk(&self) -> Option<Duration> {
+        self.freshness.at_risk()
+    }
+
+    pub(crate) async fn hold(&self) -> Hold {
+        let mut acquiring = std::pin::pin!(Arc::clone(&self.turn).lock_owned());
+        loop {
+            self.interrupt.notify_one();
+            if let Ok(hold) = timeout(HOLD_INTERVAL, &mut acquiring).await {
+                return hold;
+            }
+        }
     }
 
     pub fn held(&self) -> Option<Removal> {

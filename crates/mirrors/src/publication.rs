@@ -48,6 +48,8 @@ pub struct Publication {
     pub stop: CancellationToken,
     consumers: Mutex<SharedConsumers>,
     pub(crate) round: watch::Sender<u64>,
+    /// Held while the stream is handed over to a peer.
+    pub(crate) handover: tokio::sync::Mutex<()>,
     confirmations: Mutex<BTreeMap<PublicKey, Confirmation>>,
 }
 
@@ -63,6 +65,7 @@ impl Publication {
             stop,
             consumers: Mutex::default(),
             round: watch::Sender::default(),
+            handover: Default::default(),
             confirmations: Mutex::default(),
         };
         publication.update(entry);

@@ -12,7 +12,7 @@ use rhio_net::protocol::{mirror, service};
 use rhio_replication::services::{Codec, Json, Service};
 use serde::{Deserialize, Serialize};
 
-use crate::wire::Signable;
+use crate::wire::{Report, Signable};
 
 pub struct Contents;
 
@@ -65,6 +65,14 @@ pub enum Query {
     Digests {
         from: u64,
         last: u64,
+        /// The [`checksum`] of the digests that the subscriber expects.
+        #[serde(default)]
+        expected: Option<u128>,
+    },
+    Standing,
+    /// Like `Standing`, after the handover of a demoted stream that ends at this sequence.
+    HandOver {
+        last: u64,
     },
 }
 
@@ -72,9 +80,34 @@ pub enum Query {
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
     Anchor(Anchor),
-    Sequences { page: Page<Ranges>, limits: Limits },
+    Sequences {
+        page: Page<Ranges>,
+        limits: Limits,
+    },
     Digests(Page<Vec<Digest>>),
+    /// The digests are the expected ones, in a stream with this state.
+    Expected(StreamState),
+    Standing(Box<Standing>),
     Failure(String),
+}
+
+/// What a move is decided on.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Standing {
+    /// Its consumers have all their counters.
+    pub report: Report,
+    /// For how many nanoseconds the stream has refused producers.
+    pub demoted_for: u64,
+}
+
+pub fn checksum(digests: &[Digest]) -> u128 {
+    let mut hasher = blake3::Hasher::new();
+    for Digest { seq, time, hash: [high, low] } in digests {
+        for number in [seq, time, high, low] {
+            hasher.update(&number.to_be_bytes());
+        }
+    }
+    u128::from_be_bytes(hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default())
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -111,6 +111,12 @@ pub fn updated(mirror: &Description, source: &Description, overrides: &Overrides
     config
 }
 
+/// Gives a configuration the limits that a stream has now.
+pub fn keep_limits(config: &mut Config, stream: &Description) {
+    config.retain(|key, _| !LIMITS.contains(&key.as_str()));
+    config.extend(LIMITS.iter().filter_map(|key| entry(&stream.config, key)));
+}
+
 /// The first followed setting in which two configurations differ.
 pub fn difference(one: &Config, other: &Config) -> Option<&'static str> {
     LIMITS.into_iter().chain(OTHERS).find(|key| entry(one, key) != entry(other, key))

@@ -67,6 +67,30 @@ pub struct Report {
     pub state: StreamState,
     pub config: Config,
     pub consumers: Consumers,
+    pub role: Role,
+}
+
+/// What an ordinary stream is to one peer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Role {
+    #[default]
+    Active,
+    /// It is active, and was promoted in place of that peer's stream.
+    Promoted,
+    /// It refuses producers.
+    Demoted,
+    /// It is demoted, and that peer is its successor.
+    HandedOver,
+    /// It is in a drill or an unfinished promotion, or an application has promoted it. Nothing may give way to it.
+    #[serde(other)]
+    Provisional,
+}
+
+impl Role {
+    pub fn is_demoted(self) -> bool {
+        matches!(self, Self::Demoted | Self::HandedOver)
+    }
 }
 
 impl Report {
@@ -82,6 +106,8 @@ pub struct Consumers {
     pub listed: Vec<ConsumerSnapshot>,
     /// The names of those without a leader.
     pub unavailable: Vec<String>,
+    /// The number of those that it does not share.
+    pub unshared: u64,
     /// Why they could not be listed.
     pub error: Option<String>,
 }

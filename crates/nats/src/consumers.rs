@@ -323,6 +323,8 @@ pub enum Change<'a> {
     Reset(u64),
     /// Puts it on standby. It still accepts acks.
     Pause,
+    /// Pauses it as an operator does, until this RFC 3339 time.
+    PauseUntil(&'a str),
     Resume,
 }
 
@@ -349,6 +351,7 @@ pub async fn apply(
         // Sequence 0 would mean the ack floor.
         Change::Reset(seq) => ("RESET", json!({ "seq": seq.max(1) })),
         Change::Pause => ("PAUSE", json!({ "pause_until": STANDBY_UNTIL })),
+        Change::PauseUntil(time) => ("PAUSE", json!({ "pause_until": time })),
         Change::Resume => ("PAUSE", json!({})),
     };
     let changed = client.jetstream.change_consumer(verb, stream, name, &body).await;

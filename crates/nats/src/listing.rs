@@ -14,6 +14,7 @@ use serde_json::{Map, Value};
 
 use crate::client::Client;
 use crate::jetstream::{Error, settings};
+use crate::mirror::fence;
 
 /// A cluster waits 4 s for the streams that are offline before it responds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
@@ -79,6 +80,7 @@ impl Info {
             has_no_consumers: false,
             has_whole_history: self.state.messages == self.state.last_seq,
             mirror_of: mirror_author(&self.config),
+            is_demoted: false,
         }
     }
 }
@@ -97,8 +99,10 @@ pub async fn names(client: &Client) -> Result<BTreeSet<String>, Error> {
 pub async fn streams(client: &Client) -> Result<BTreeMap<String, LocalStream>, Error> {
     let before = names(client).await?;
     let mut streams = BTreeMap::new();
-    for info in all_pages::<Info>(client, "STREAM.LIST").await? {
-        let mut stream = info.local_stream();
+    for listed in all_pages::<Info>(client, "STREAM.LIST").await? {
+        let is_demoted = fence::of(&listed.config).is_some();
+        let info = Info { config: fence::lifted(&listed.config), ..listed };
+        let mut stream = LocalStream { is_demoted, ..info.local_stream() };
         stream.has_no_consumers = !stream.upstreams.is_empty() && has_no_durable_consumer(client, &info).await;
         streams.insert(info.text("name").to_owned(), stream);
     }

@@ -5,9 +5,11 @@
 //! | [`stream`] | describes, creates and changes a stream, with its configuration as JSON |
 //! | [`reader`] | reads every message of any stream, without taking one from its consumers |
 //! | [`contents`] | lists a stream's sequences and digests |
+//! | [`fence`] | makes a demoted stream refuse producers |
 //! | [`leaf`] | the leaf node connection, over which a mirror accepts its messages |
 
 pub mod contents;
+pub mod fence;
 pub mod leaf;
 pub mod reader;
 pub mod stream;

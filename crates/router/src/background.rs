@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rhio_core::patterns::Expansion;
 use rhio_core::receipts::format::Receipt;
 use rhio_messages::{consumers, future_monitor};
 use rhio_net::connection::Connection;
@@ -13,6 +14,7 @@ use rhio_objects::publisher::notifications;
 use rhio_objects::state_monitor;
 use rhio_objects::transfer::checkpoint;
 use rhio_replication::receipts::exchange;
+use rhio_replication::runtime::supervisor::{MAX_BACKOFF, retry};
 use rhio_replication::{clock_skew, duplicate_keys};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -48,6 +50,7 @@ pub fn start(router: &Router, inbound: Inbound, gate: &RosterGate) {
     tasks.spawn_cancellable("receipt-store", persist_receipts(contexts.clone()));
     tasks.spawn_cancellable("consumers", consumers::run(Arc::clone(messages)));
     tasks.spawn_cancellable("mirror-origin", Arc::clone(&mirrors.origin).run());
+    tasks.spawn_cancellable("mirror-roles", follow_roles(Arc::clone(mirrors), Arc::clone(reconciler)));
     tasks.spawn_cancellable("state-monitor", state_monitor::run(Arc::clone(objects)));
     tasks.spawn_with_stop("blob-worker", |stop| blob_worker::run(Arc::clone(objects), settings.import.clone(), stop));
     if let Some(subject) = settings.s3.as_ref().and_then(|s3| s3.events.clone()) {
@@ -80,6 +83,17 @@ async fn remind_of_placeholders(reconciler: Arc<Reconciler>) {
         sleep(REMIND_INTERVAL).await;
         reconciler
             .with_reconciled(|reconciled| reconciled.placeholders.iter().for_each(|entry| entry.status.log_reminder()));
+    }
+}
+
+/// Loads the streams' roles for the status, and lists the streams again whenever one has changed its role.
+async fn follow_roles(cx: Arc<rhio_mirrors::Context>, reconciler: Arc<Reconciler>) {
+    let has_mirrors = |expansion: &Arc<Expansion>| expansion.reports.iter().any(|report| report.is_mirror);
+    let _ = reconciler.expansion.subscribe().wait_for(has_mirrors).await;
+    retry("failed to read the roles of the streams", MAX_BACKOFF, || cx.roles.load()).await;
+    loop {
+        cx.streams_changed.notified().await;
+        reconciler.relist_streams.request().await;
     }
 }
 

@@ -54,6 +54,11 @@ fn is_token(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
+/// The only subject of a stream that refuses producers.
+pub fn unused_subject(stream: &str) -> String {
+    format!("$RHIO_FENCED.{}", &blake3::hash(stream.as_bytes()).to_hex()[..16])
+}
+
 /// The stream that keeps what `stream` held at this creation time and last sequence. A retry finds the same one.
 pub fn kept(stream: &str, created: u64, last: u64) -> String {
     let hash = blake3::hash(format!("{stream} {created} {last}").as_bytes());

@@ -25,6 +25,8 @@ pub struct Expansion {
     pub published_mirrors: BTreeMap<String, PublishMirror>,
     /// The subscribed ones, by stream.
     pub mirrors: BTreeMap<String, SubscribeMirror>,
+    /// The local streams that refuse producers.
+    pub demoted: BTreeSet<String>,
     pub reports: Vec<Report>,
     /// The peers whose listings are needed.
     pub authors: BTreeSet<PublicKey>,

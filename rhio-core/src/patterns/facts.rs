@@ -67,6 +67,8 @@ pub struct LocalStream {
     pub has_whole_history: bool,
     /// The author, if it is a mirror that rhio feeds.
     pub mirror_of: Option<PublicKey>,
+    /// It refuses producers since a demotion. The other fields describe it without that fence.
+    pub is_demoted: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

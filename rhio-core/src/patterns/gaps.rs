@@ -27,7 +27,7 @@ pub enum Purpose {
 impl Report {
     /// Whether it keeps a standby of streams, and not only their messages.
     pub fn is_standby(&self) -> bool {
-        self.section == streams::SECTION && !self.consumers.is_empty()
+        self.section == streams::SECTION && (self.is_mirror || !self.consumers.is_empty())
     }
 
     pub fn gaps_for(&self, purpose: Purpose) -> impl Iterator<Item = &Gap> {

@@ -56,6 +56,8 @@ pub fn publish(
 }
 
 pub fn subscribe(cx: &Context, expansion: &mut Expansion) {
+    let demoted = cx.facts.streams.iter().flatten().filter(|(_, stream)| stream.is_demoted);
+    expansion.demoted = demoted.map(|(name, _)| name.clone()).collect();
     // An exact name takes precedence over a wildcard.
     let mut entries: Vec<_> = cx.configured.subscribe.streams.iter().filter(|entry| entry.mirror).collect();
     entries.sort_by_key(|entry| !entry.selector.is_exact());

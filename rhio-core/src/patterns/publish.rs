@@ -22,6 +22,7 @@ pub fn streams(cx: &Context, expansion: &mut Expansion) {
     for entry in &cx.configured.publish.streams {
         let selector = &entry.selector;
         let mut report = Report::new(STREAMS, entry.name.as_deref(), &selector.pattern, None);
+        report.is_mirror = entry.mirror;
         report.missing.extend(cx.facts.missing(SourceKind::Stream));
         expansion.unlisted.extend(report.missing.clone());
         for (name, stream) in cx.facts.streams.iter().flatten().filter(|(name, _)| selector.selects(name)) {

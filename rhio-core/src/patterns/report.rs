@@ -29,7 +29,7 @@ pub struct Report {
     pub listings: Vec<(PublicKey, SourceKind)>,
     /// The consumers that its subscriptions follow.
     pub consumers: ConsumerPatterns,
-    /// Its subscriptions are mirrors.
+    /// The entry has `mirror`.
     pub is_mirror: bool,
     /// The matches that are not proven to be at this node.
     pub gaps: Vec<Gap>,

@@ -49,7 +49,7 @@ pub struct MoveArgs {
     #[arg(required_unless_present = "all")]
     name: Option<String>,
 
-    /// Every subscription that has 'consumers'
+    /// Every stream with 'mirror', and every subscription that has 'consumers'
     #[arg(long, conflicts_with = "name")]
     all: bool,
 

@@ -161,7 +161,7 @@ pub enum Command {
         #[arg(long)]
         deep: bool,
     },
-    /// Activate this site's consumers for its applications
+    /// Activate this site's mirrors and consumers for its applications
     #[command(after_help = help::PROMOTE_HELP)]
     Promote {
         /// The subscriptions.
@@ -178,7 +178,7 @@ pub enum Command {
         #[arg(value_parser = duration(*POSITIVE_DURATION.start()..=MAX_DURATION))]
         timeout: Duration,
     },
-    /// Pause this site's consumers, so that another site can take over
+    /// Stop this site's streams and consumers, so that another site can take over
     #[command(after_help = help::DEMOTE_HELP)]
     Demote(MoveArgs),
     /// Confirm a mass delete that is held

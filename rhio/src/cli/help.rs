@@ -192,12 +192,13 @@ Exit status:
 
 pub const PROMOTE_HELP: &str = command_help!(
     "\
-Run it at the standby site, after `rhio demote` at the other site. It compares the two sites'
-backlogs, and refuses if a message would be skipped or replayed. If the other site is lost, use
---force, which reports what it knows to be skipped or replayed.
+Run it at the standby site, after `rhio demote` at the other site. It compares the two sites, and
+refuses if a message would be skipped or replayed. Mirrors then become ordinary streams, and
+consumers continue. If the other site is lost, use --force, which reports what may be missing or
+replayed.
 
---dry-run is the readiness check for a cron job. It exits with 0 only if every selected consumer
-could move and this site holds its backlog. Producers and applications may keep running.
+--dry-run is the readiness check for a cron job. It exits with 0 only if every selected mirror and
+consumer could move. Producers and applications may keep running.
 
 Promotion survives restarts. Ctrl-C does not cancel one that is waiting; `rhio demote` does.
 See docs/operations/site-failover.md."
@@ -207,7 +208,8 @@ pub const DEMOTE_HELP: &str = command_help!(
     "\
 Run it against the site that the application leaves, before you stop the application, so that it
 can acknowledge the messages that it has prefetched. The selected consumers deliver nothing until
-the next `rhio promote` here. The other site need not be reachable."
+the next `rhio promote` here, and streams with 'mirror' refuse producers. Those become mirrors once
+the other site is promoted. The other site need not be reachable."
 );
 
 pub const CONFIRM_DELETES_HELP: &str = command_help!(

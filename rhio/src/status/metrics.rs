@@ -81,6 +81,7 @@ pub fn render(overview: &Overview) -> Result<String> {
             rate as f64,
         )?;
     }
+    status.site.as_ref().map_or(Ok(()), |status| site(&page, status))?;
     objects(&page, &status)?;
     patterns(&page, &status.patterns)?;
     let original = original::metrics(&status)?;
@@ -346,6 +347,18 @@ fn subscription_counters(page: &Page, subscriptions: &[Subscription]) -> Result<
         }
     }
     Ok(())
+}
+
+fn site(page: &Page, site: &model::Site) -> Result<()> {
+    let roles = page.gauge("rhio_site_role", "1 for the role of the site's mirrored streams", &["role"])?;
+    for role in model::SiteRole::ALL {
+        roles.with_label_values(&[role.as_str()]).set(flag(role == site.role));
+    }
+    if let Some(is_ready) = site.ready {
+        page.single("rhio_site_ready", "1 if this standby site could take over", flag(is_ready))?;
+    }
+    let help = "How many seconds of writes a forced move to this standby site would lose";
+    site.seconds_at_risk.map_or(Ok(()), |seconds| page.single("rhio_site_at_risk_seconds", help, seconds))
 }
 
 /// Peers choose the names of consumers, so those are not labels.

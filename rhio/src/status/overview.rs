@@ -299,7 +299,7 @@ impl Overview {
         // The lists are empty if the router has stopped in between.
         let config_revision = revision.filter(|_| self.is_serving());
         let health = self.health_of(&status);
-        let Status { peers, invites, patterns, mut publications, subscriptions, buckets, transfers, .. } = status;
+        let Status { site, peers, invites, patterns, mut publications, subscriptions, buckets, transfers, .. } = status;
         for publication in &mut publications {
             publication.delivery = report.deliveries.get(&publication.id).copied();
         }
@@ -314,6 +314,7 @@ impl Overview {
         model::NodeStatus {
             role: role.role,
             ha: role.enabled.then_some(ha),
+            site,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             name: configured.name.clone(),
             public_key: self.me.to_string(),

@@ -127,6 +127,12 @@ pub struct Move {
     pub subscription: String,
     /// The local stream.
     pub stream: String,
+    /// Whether the stream itself has moved, as one with `mirror` does.
+    #[serde(default)]
+    pub mirror: bool,
+    /// Such a stream's last sequence at the move.
+    #[serde(default)]
+    pub last_sequence: Option<u64>,
     /// Whether nothing was changed.
     pub dry_run: bool,
     /// Whether the source was drained, so that nothing is skipped or repeated.

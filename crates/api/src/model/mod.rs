@@ -17,6 +17,7 @@ pub mod original;
 mod patterns;
 mod peers;
 mod receipts;
+mod site;
 mod subscribers;
 mod verification;
 mod votes;
@@ -35,6 +36,7 @@ pub use peers::{HeldLog, LearntAddress, OpenInvite, Origin, Peer, PeerCount, Sav
 pub use receipts::{
     Audit, AuditState, Missing, MissingReason, MissingUnit, ReaderReceipt, ReceiptState, Wait, WaitState,
 };
+pub use site::{Site, SiteRole};
 pub use subscribers::{Bound, Delivery, LaggingPublication, Subscriber, SubscriberLag, SubscriberState};
 pub use verification::{Comparison, Difference, DifferenceKind, Pruned, Verification};
 pub use votes::{ContentVerdict, ValidationStatus, Vote, VoteRequest, VoteVerdict, Votes};
@@ -214,6 +216,9 @@ pub struct NodeStatus {
     /// The instance and its leader; `null` without `ha.enabled`.
     #[serde(default)]
     pub ha: Option<Ha>,
+    /// The site's role; `null` without streams that have `mirror`.
+    #[serde(default)]
+    pub site: Option<Site>,
     /// Time of this response.
     pub time: String,
     /// When the process started.

@@ -123,7 +123,7 @@ operations! {
             input: Input::Name("The subscription's name or percent-encoded id, or its destination stream or bucket."),
             output: schema::<CommandResult>,
         },
-        Promote: "Hand a subscription's consumers to this site's applications" => CommandSpec {
+        Promote: "Hand a subscription's mirrors or consumers to this site's applications" => CommandSpec {
             route: post("/api/v1/subscriptions/{name}/promote"),
             subject: per_node("promote"),
             input: SUBSCRIPTION_OR_ALL,

@@ -229,7 +229,7 @@ impl<'a> Destination<'a> {
                 Change::Create(..) | Change::CreateActive(_) | Change::Reset(_) | Change::Delete => true,
                 Change::Update(_, mode) => consumer.is_in(mode),
                 Change::Pause => consumer.is_standby,
-                Change::Resume => !consumer.is_standby,
+                Change::Resume | Change::PauseUntil(_) => !consumer.is_standby,
             };
             self.consumers.insert(name.to_owned(), consumer);
             if is_applied {

@@ -2,4 +2,5 @@
 
 pub mod answers;
 pub mod session;
+mod source;
 mod window;

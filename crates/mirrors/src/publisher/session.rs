@@ -8,7 +8,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::log::record::{CanonicalRecord, SourceRecord};
 use rhio_core::mirrors::span::{Bounds, SessionId};
 use rhio_core::wire::CloseCode;
-use rhio_nats::consumers::{self, ConsumerSnapshot};
+use rhio_nats::consumers::ConsumerSnapshot;
 use rhio_nats::mirror::reader::{Reader, Run};
 use rhio_nats::mirror::stream::{self, Description};
 use rhio_nats::read::ScannedMessage;
@@ -21,12 +21,13 @@ use rhio_replication::status::{Count, ErrorCode};
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 
+use super::source;
 use super::window::Window;
 use crate::context::Context;
 use crate::error::Error;
 use crate::publication::Publication;
 use crate::settings;
-use crate::wire::{self, Consumers, Encoder, HEARTBEAT_INTERVAL, MAX_JSON_LEN, MAX_REQUEST_LEN, Report, Request};
+use crate::wire::{self, Consumers, Encoder, HEARTBEAT_INTERVAL, MAX_REQUEST_LEN, Report, Request, Role};
 
 /// Why a session ends.
 enum End {
@@ -69,6 +70,7 @@ async fn serve_open(cx: &Context, incoming: &mut Incoming) -> Result<(), Session
         writer,
         with_consumers,
         source: Description::default(),
+        role: Role::default(),
         reported: None,
         reader: None,
         window: Window::new(&cx.in_flight),
@@ -100,6 +102,7 @@ struct Session<'a> {
     with_consumers: bool,
     /// As it was last described.
     source: Description,
+    role: Role,
     reported: Option<Report>,
     /// `None` until the subscriber asks for messages.
     reader: Option<Reader>,
@@ -171,7 +174,8 @@ impl Session<'_> {
     }
 
     async fn describe(&mut self) -> Result<(), End> {
-        let source = stream::describe(&self.cx.client, &self.publication.stream).await.map_err(of_source)?;
+        let described = stream::describe(&self.cx.client, &self.publication.stream).await.map_err(of_source)?;
+        let (source, role) = source::view(self.cx, described, &self.peer).await.map_err(of_source)?;
         if self.reported.is_some() && source.state.created != self.source.state.created {
             return Err(of_source(Error::Restart("the stream was restored or re-created")));
         }
@@ -179,20 +183,15 @@ impl Session<'_> {
             reader.check(&source.state).map_err(of_source)?;
         }
         self.source = source;
+        self.role = role;
         Ok(())
     }
 
     async fn consumers(&self) -> Consumers {
-        let shared = self.publication.consumers_for(&self.peer);
-        if !self.with_consumers || shared.is_empty() || self.source.consumers == 0 {
+        if !self.with_consumers || self.publication.consumers_for(&self.peer).is_empty() || self.source.consumers == 0 {
             return Consumers::default();
         }
-        let mut listing = match consumers::listing(&self.cx.client, &self.publication.stream).await {
-            Ok(listing) => listing,
-            Err(error) => return Consumers { error: Some(error.to_string()), ..Consumers::default() },
-        };
-        listing.durable.retain(|consumer| shared.matches(&consumer.name));
-        listing.unavailable.retain(|name| shared.matches(name));
+        let shared = source::shared_consumers(self.cx, self.publication, &self.peer).await;
         // The other counters change with each pull, and would cause a report.
         let position = |consumer: ConsumerSnapshot| ConsumerSnapshot {
             ack_floor: consumer.floor(),
@@ -201,16 +200,12 @@ impl Session<'_> {
             config: consumer.config,
             ..ConsumerSnapshot::default()
         };
-        let listed: Vec<_> = listing.durable.into_iter().map(position).collect();
-        if serde_json::to_vec(&listed).is_ok_and(|json| json.len() > MAX_JSON_LEN / 2) {
-            let error = Some("there are too many consumers to report; narrow 'consumers'".to_owned());
-            return Consumers { error, ..Consumers::default() };
-        }
-        Consumers { listed, unavailable: listing.unavailable, error: None }
+        Consumers { listed: shared.listed.into_iter().map(position).collect(), ..shared }
     }
 
     async fn report(&mut self, round: u64, consumers: Consumers) -> Result<(), End> {
-        let report = Report { round, state: self.source.state, config: self.source.config.clone(), consumers };
+        let Description { state, config, .. } = self.source.clone();
+        let report = Report { round, state, config, consumers, role: self.role };
         if self.reported.as_ref() != Some(&report) {
             self.send(self.encoder.report(report.clone())).await?;
             self.reported = Some(report);

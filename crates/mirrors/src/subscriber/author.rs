@@ -1,5 +1,6 @@
 //! The subscriber's side of a session, and its queries. Everything that they return is verified.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_core::id::PublicKey;
@@ -17,8 +18,9 @@ use tokio::time::{Instant, timeout};
 
 use crate::context::Context;
 use crate::error::Error;
+use crate::freshness::Freshness;
 use crate::mirror::Mirror;
-use crate::queries::{self, Anchor, Answer, Contents, Query};
+use crate::queries::{self, Anchor, Answer, Contents, Query, Standing, checksum};
 use crate::wire::{self, HEARTBEAT_INTERVAL, MAX_RESPONSE_LEN, Receipt, Report, Request, Response};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,6 +37,7 @@ pub struct Updates {
     author: PublicKey,
     session: SessionId,
     status: EntryStatus,
+    freshness: Arc<Freshness>,
     silence: IdleTimeout,
 }
 
@@ -62,7 +65,9 @@ pub async fn open(cx: &Context, mirror: &Mirror) -> Result<(Report, Updates, Req
     let with_consumers = !mirror.consumers.is_empty();
     requests.send(&Request::Open { stream: mirror.stream.clone(), nonce, with_consumers }).await?;
     let silence = IdleTimeout::new(2 * HEARTBEAT_INTERVAL, FRAME_TIMEOUT);
-    let mut updates = Updates { connection, reader, author, session, status: mirror.status.clone(), silence };
+    let freshness = Arc::clone(&mirror.freshness);
+    let mut updates =
+        Updates { connection, reader, author, session, status: mirror.status.clone(), freshness, silence };
     match updates.next().await? {
         Update::Report(report) => Ok((*report, updates, requests)),
         Update::Span(_) => Err(Error::violation("messages that were not requested")),
@@ -82,6 +87,7 @@ impl Updates {
             let payload = self.silence.run(&self.connection, reading).await.ok_or(StreamError::Timeout)??;
             self.resume();
             let payload = payload.ok_or(StreamError::Closed(CloseCode::Done))?;
+            self.freshness.hear();
             let response = Response::verify(payload, self.author, self.session);
             match response.map_err(|error| self.reject(Rejection::Signature, Error::from(error)))? {
                 Response::Report(report) => return Ok(Update::Report(report)),
@@ -140,8 +146,31 @@ pub async fn sequences(cx: &Context, mirror: &Mirror, from: u64) -> Result<(Page
 }
 
 pub async fn digests(cx: &Context, mirror: &Mirror, from: u64, last: u64) -> Result<Page<Vec<Digest>>, Error> {
-    match ask(cx, mirror, Query::Digests { from, last }).await? {
+    match ask(cx, mirror, Query::Digests { from, last, expected: None }).await? {
         Answer::Digests(page) if (from..=last).contains(&page.through) => Ok(page),
+        _ => Err(unexpected()),
+    }
+}
+
+/// Like [`digests`] for the range of a local page. If the source has the same ones, they do not cross the link.
+pub async fn digests_unless_equal(
+    cx: &Context,
+    mirror: &Mirror,
+    from: u64,
+    own: &Page<Vec<Digest>>,
+) -> Result<Page<Vec<Digest>>, Error> {
+    let query = Query::Digests { from, last: own.through, expected: Some(checksum(&own.items)) };
+    match ask(cx, mirror, query).await? {
+        Answer::Expected(state) => Ok(Page { state, ..own.clone() }),
+        Answer::Digests(page) if (from..=own.through).contains(&page.through) => Ok(page),
+        _ => Err(unexpected()),
+    }
+}
+
+/// With `hand_over_at`, a demoted source that ends at this sequence first makes this node its successor.
+pub async fn standing(cx: &Context, mirror: &Mirror, hand_over_at: Option<u64>) -> Result<Standing, Error> {
+    match ask(cx, mirror, hand_over_at.map_or(Query::Standing, |last| Query::HandOver { last })).await? {
+        Answer::Standing(standing) => Ok(*standing),
         _ => Err(unexpected()),
     }
 }

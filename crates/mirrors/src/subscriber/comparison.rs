@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use rhio_core::mirrors::StreamState;
+use rhio_core::mirrors::history::{Evidence, History};
 use rhio_core::ranges::Ranges;
 use rhio_nats::mirror::contents::{self, Digest};
 use rhio_nats::mirror::stream::Description;
@@ -72,4 +73,28 @@ pub async fn find_damage(cx: &Context, mirror: &Mirror, last: u64) -> Result<Opt
     let found = run(cx, mirror, last, &Progress::default()).await?;
     let first = found.missing.union(&found.altered).bounds();
     Ok(first.map(|(seq, _)| format!("the mirror lacks the source's message {seq}")))
+}
+
+/// Whether the source continues what the mirror holds.
+pub async fn judge_history(
+    cx: &Context,
+    mirror: &Mirror,
+    local: &Description,
+    source: &Description,
+) -> Result<History, Error> {
+    if local.state.last == 0 {
+        return Ok(History::Unrelated);
+    }
+    let theirs = author::anchor(cx, mirror, local.state.last).await?;
+    if theirs.state.created != source.state.created {
+        return Err(Error::Restart("the source has changed"));
+    }
+    let anchor = theirs.position();
+    let last_up_to = |seq| contents::last_up_to(&cx.client, &mirror.stream, seq);
+    let newest = last_up_to(local.state.last).await?;
+    let at_anchor = match anchor {
+        Some(anchor) => last_up_to(anchor.seq.0).await?.filter(|own| own.seq == anchor.seq),
+        None => None,
+    };
+    Ok(Evidence { source: theirs.state, mirror: local.state, anchor, at_anchor, newest }.judge())
 }

@@ -5,11 +5,10 @@ use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::settings::streams::is_jetstream_name;
 use rhio_core::subject::Filter;
 use rhio_nats::consumers::{self, Change, ConsumerError, ConsumerSnapshot, Mode};
-use rhio_nats::mirror::stream::Description;
+use rhio_nats::mirror::stream::{Description, describe};
 use rhio_replication::consumer_config::{self as config, Config};
 use rhio_replication::status::ErrorCode;
 
-use super::local;
 use crate::context::Context;
 use crate::error::Error;
 use crate::mirror::Mirror;
@@ -34,9 +33,9 @@ pub async fn follow(cx: &Context, mirror: &Mirror, source: &Consumers, local: &D
         mirror.set_followed_consumers(Vec::new());
         return Ok(());
     }
-    local::require_lease(cx)?;
+    cx.require_lease()?;
     let follower = Follower { cx, stream: &mirror.stream, local };
-    let listing = consumers::listing(&cx.client, &mirror.stream).await.map_err(failed)?;
+    let listing = consumers::listing(&cx.client, &mirror.stream).await?;
     let mut outcome = Ok(());
     let is_at_source = |name: &String| wanted.iter().any(|it| it.name == *name) || source.unavailable.contains(name);
     // First, because a work queue allows no two consumers of one subject.
@@ -74,25 +73,62 @@ pub async fn follow(cx: &Context, mirror: &Mirror, source: &Consumers, local: &D
                 outcome = outcome.and(Err(error));
             }
         }
+        status.reason = status.reason.or(unmovable(original).map(str::to_owned));
+        status.ready = Some(status.reason.is_none());
         followed.push(status);
     }
     mirror.set_followed_consumers(followed);
-    outcome.map_err(failed)
+    Ok(outcome?)
 }
 
 /// The name of a durable consumer of a stream that rhio has not paused.
 pub async fn first_active(cx: &Context, stream: &str) -> Result<Option<String>, Error> {
-    let listing = consumers::listing(&cx.client, stream).await.map_err(failed)?;
+    let listing = consumers::listing(&cx.client, stream).await?;
     let active = listing.durable.into_iter().filter(|consumer| !consumer.is_standby).map(|consumer| consumer.name);
     Ok(active.chain(listing.unavailable).next())
 }
 
-fn failed(error: ConsumerError) -> Error {
-    Error::failed(ErrorCode::StreamFailed, format!("failed to read or move a consumer: {error}"))
+/// Whether a stream has a durable consumer, or may have one.
+pub async fn has_durable(cx: &Context, stream: &str) -> Result<bool, Error> {
+    let listing = consumers::listing(&cx.client, stream).await?;
+    Ok(!listing.durable.is_empty() || !listing.unavailable.is_empty())
+}
+
+/// The durable consumers of a local stream that would not come back from the source, if a mirror replaced the stream.
+pub async fn unfollowed(cx: &Context, mirror: &Mirror, source: &Consumers) -> Result<Vec<ConsumerSnapshot>, Error> {
+    let mut listing = consumers::listing(&cx.client, &mirror.stream).await?;
+    if let Some(name) = listing.unavailable.into_iter().next() {
+        return Err(ConsumerError::NoLeader(name).into());
+    }
+    let is_at_source =
+        |name: &String| source.listed.iter().any(|it| it.name == *name) || source.unavailable.contains(name);
+    listing.durable.retain(|consumer| !mirror.consumers.matches(&consumer.name) || !is_at_source(&consumer.name));
+    Ok(listing.durable)
+}
+
+/// Gives a stream with the same sequences a paused copy of each of these consumers.
+pub async fn keep(cx: &Context, stream: &str, originals: &[ConsumerSnapshot]) -> Result<(), Error> {
+    let local = describe(&cx.client, stream).await?;
+    let follower = Follower { cx, stream, local: &local };
+    let listing = consumers::listing(&cx.client, stream).await?;
+    for original in originals {
+        let mut movable = original.clone();
+        movable.config.insert("deliver_policy".to_owned(), "all".into());
+        // The server's own consumers for a mirror or a source deliver to a reserved subject.
+        let Ok(config) = derive(&movable, local.replicas()) else { continue };
+        follower.follow(&movable, &config, listing.durable.iter().find(|copy| copy.name == original.name)).await?;
+    }
+    Ok(())
+}
+
+/// Why a planned move cannot take a consumer, although its copy follows.
+pub fn unmovable(original: &ConsumerSnapshot) -> Option<&'static str> {
+    let reason = "NATS cannot move a consumer with the deliver policy 'last'";
+    original.config.get("deliver_policy").is_some_and(|policy| policy == "last").then_some(reason)
 }
 
 /// The copy's configuration, or why there can be none.
-fn derive(original: &ConsumerSnapshot, replicas: u64) -> Result<Config, String> {
+pub fn derive(original: &ConsumerSnapshot, replicas: u64) -> Result<Config, String> {
     let policy = original.config.get("deliver_policy").and_then(|policy| policy.as_str()).unwrap_or_default();
     let policy = if REPLACED.contains(&policy) { "all" } else { policy };
     let Some((_, start)) = MOVABLE.iter().find(|(movable, _)| *movable == policy) else {

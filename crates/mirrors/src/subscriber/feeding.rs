@@ -108,6 +108,7 @@ impl<'a> Feeding<'a> {
         let session = self.session;
         let has_new_settings = report.config != session.report().config;
         session.report.send_replace(Arc::new(report));
+        session.mirror.set_last_report(session.report());
         // The next messages may rely on a raised limit.
         if has_new_settings {
             session.attempted(Topic::Settings, Box::pin(session.follow_settings(None)).await)?;
@@ -223,6 +224,8 @@ pub fn report_position(mirror: &Mirror, source: &StreamState, local: &StreamStat
     let identity = format!("{} {} {}", mirror.author, mirror.stream, source.created);
     let log = LogId::from_bytes(*blake3::hash(identity.as_bytes()).as_bytes());
     let end = LogEnd { log, head: None, total: count(Usage::of_stream(local)), source: Some(local.last) };
-    mirror.status.set_end(end, newest.map(|nanos| UNIX_EPOCH + Duration::from_nanos(nanos)));
+    let newest = newest.map(|nanos| UNIX_EPOCH + Duration::from_nanos(nanos));
+    mirror.status.set_end(end, newest);
+    mirror.freshness.set_lag(lag, newest);
     mirror.status.set_lag(Lag::new(0, 0, Some(lag)));
 }

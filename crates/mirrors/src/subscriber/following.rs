@@ -7,14 +7,12 @@ use std::time::Duration;
 use rhio_core::mirrors::StreamState;
 use rhio_core::ranges::Ranges;
 use rhio_nats::mirror::stream::Description;
-use rhio_replication::runtime::clock::now_nanos;
 use rhio_replication::status::text::counted;
 use rhio_replication::status::{Diagnostic, ErrorCode};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::removals::{self, Differences};
 use super::session::Session;
-use super::{consumers, local, source_config};
+use super::{consumers, local, removals, source_config};
 use crate::error::Error;
 use crate::mirror::Topic;
 use crate::settings::{self, Stage};
@@ -125,9 +123,9 @@ impl<'a> Following<'a> {
         if self.held_at == Some(states) && mirror.held().is_some() && !mirror.has_new_finding() {
             return Ok(Verdict { is_complete: true, is_pruned: false });
         }
-        let found = removals::compare(self.session, local.state.last).await?;
+        let found = removals::compare(cx, mirror, source.state, local.state.last).await?;
         self.has_compared = true;
-        let missing = unexplained_missing(&found, local);
+        let missing = removals::unexplained_missing(&found, local);
         let is_complete = missing.is_empty();
         self.track_missing(missing, source, local)?;
         let is_pruned = removals::apply(self.session, &found).await?;
@@ -158,14 +156,5 @@ impl<'a> Following<'a> {
         let message = format!("{reason}; to fill it again, run: {}", mirror.command("rhio resync"));
         mirror.find(Topic::Incomplete, Some(Diagnostic::new(ErrorCode::MirrorIncomplete, message)));
         Ok(())
-    }
-}
-
-/// The missing messages, without the oldest ones if those are expiring at both sites.
-fn unexplained_missing(found: &Differences, local: &Description) -> Ranges {
-    if settings::retention(local).has_expired_first(&found.source, &local.state, now_nanos()) {
-        found.missing.within(local.state.first..u64::MAX)
-    } else {
-        found.missing.clone()
     }
 }

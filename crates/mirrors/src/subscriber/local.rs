@@ -31,23 +31,19 @@ pub fn author(stream: &Description) -> Option<PublicKey> {
     mirror_author(&stream.config)
 }
 
-/// A former leader that has been frozen must not undo what its successor has done.
-pub fn require_lease(cx: &Context) -> Result<(), Error> {
-    if cx.lease.is_held() { Ok(()) } else { Err(Error::Restart("this instance no longer leads")) }
-}
-
 /// Creates the mirror, by default with the replicas of the state stream.
 pub async fn create(cx: &Context, mirror: &Mirror, source: &Description) -> Result<(), Error> {
     let name = &mirror.stream;
     let replicas = stream::describe(&cx.client, cx.replication.state.name()).await?.replicas();
     let config = settings::initial(name, &mirror.author, source, replicas, &mirror.overrides);
-    require_lease(cx)?;
+    cx.require_lease()?;
     if let Err(error) = stream::create(&cx.client, name, &config).await {
         return Err(Error::failed(
             ErrorCode::StreamNotCreated,
             format!("failed to create the mirror '{name}': {error}"),
         ));
     }
+    cx.streams_changed.notify_one();
     info!(parent: mirror.status.span(), code = "mirror_created", "created the mirror");
     Ok(())
 }
@@ -57,7 +53,7 @@ pub async fn follow_settings(cx: &Context, mirror: &Mirror, source: &Description
     let local = describe(cx, &mirror.stream).await?;
     let wanted = settings::updated(&local, source, &mirror.overrides, stage);
     let Some(setting) = settings::difference(&local.config, &wanted) else { return Ok(()) };
-    require_lease(cx)?;
+    cx.require_lease()?;
     let updating = stream::update(&cx.client, &mirror.stream, &wanted).await;
     updating.map_err(|error| Error::from(error).context(&format!("failed to update '{setting}' of the mirror")))?;
     if let Some(setting) = settings::difference(&describe(cx, &mirror.stream).await?.config, &wanted) {

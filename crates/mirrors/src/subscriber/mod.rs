@@ -8,16 +8,22 @@
 //! | `following` | runs beside them, and applies `removals`, the `local` settings and `consumers` |
 //! | `comparison` | compares all messages by digest |
 //! | `replace` | keeps a mirror's messages in another stream, so that it can be created again |
+//! | `succession`, `standdown` | decide whether a demoted stream gives way to a mirror, and replace it |
+//! | `refill` | fills that mirror from the site's own copy |
 
 pub(crate) mod author;
 pub(crate) mod comparison;
-mod consumers;
+pub(crate) mod consumers;
 mod feeder;
 mod feeding;
 mod following;
 pub(crate) mod local;
+mod local_reader;
+mod refill;
 pub(crate) mod removals;
 mod replace;
 mod session;
-mod source_config;
+pub(crate) mod source_config;
+mod standdown;
+mod succession;
 pub mod worker;

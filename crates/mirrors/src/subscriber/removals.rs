@@ -46,15 +46,14 @@ pub struct Room {
     pub through: u64,
 }
 
-/// Compares the sequences up to `last`.
-pub async fn compare(session: &Session<'_>, last: u64) -> Result<Differences, Error> {
-    let Session { cx, mirror, .. } = session;
-    let mut found = Differences { source: session.report().state, ..Differences::default() };
+/// Compares the sequences up to `last`, with a source that has had this state.
+pub async fn compare(cx: &Context, mirror: &Mirror, source: StreamState, last: u64) -> Result<Differences, Error> {
+    let mut found = Differences { source, ..Differences::default() };
     let mut from = 1;
     while from <= last {
         let own = list(cx, mirror, from).await?;
         let (theirs, _) = author::sequences(cx, mirror, from).await?;
-        if theirs.state.created != session.created || theirs.state.last.min(own.state.last) < last {
+        if theirs.state.created != source.created || theirs.state.last.min(own.state.last) < last {
             return Err(Error::Restart("the source or the mirror has lost messages"));
         }
         let end = own.through.min(theirs.through).min(last);
@@ -66,6 +65,15 @@ pub async fn compare(session: &Session<'_>, last: u64) -> Result<Differences, Er
         from = end + 1;
     }
     Ok(found)
+}
+
+/// The missing messages, without the oldest ones if those are expiring at both sites.
+pub fn unexplained_missing(found: &Differences, local: &Description) -> Ranges {
+    if settings::retention(local).has_expired_first(&found.source, &local.state, now_nanos()) {
+        found.missing.within(local.state.first..u64::MAX)
+    } else {
+        found.missing.clone()
+    }
 }
 
 async fn list(cx: &Context, mirror: &Mirror, from: u64) -> Result<contents::Page<Ranges>, Error> {
@@ -115,7 +123,7 @@ pub async fn apply(session: &Session<'_>, found: &Differences) -> Result<bool, E
     if !admits(session, &source, Removal { count, of: local.state.messages }).await? {
         return Ok(false);
     }
-    local::require_lease(cx)?;
+    cx.require_lease()?;
     if let Some((_, last)) = oldest.bounds() {
         stream::purge_before(&cx.client, &mirror.stream, last + 1).await.map_err(not_removed)?;
     }
@@ -159,11 +167,11 @@ pub async fn make_room(session: &Session<'_>, next: u64) -> Result<Room, Error> 
         return Err(Error::Restart("the source has changed"));
     }
     let local = local::describe(cx, &mirror.stream).await?;
-    let found = compare(session, local.state.last).await?;
+    let found = compare(session.cx, session.mirror, session.report().state, local.state.last).await?;
     let single = found.extra.within(page.state.first..u64::MAX);
     let removal = Removal { count: counted_removals(session, &single).await?, of: local.state.messages };
     if !single.is_empty() && admits(session, &source, removal).await? {
-        local::require_lease(cx)?;
+        cx.require_lease()?;
         // The other half of the session may be removing the same messages.
         if let Err(error) = stream::delete_messages(&cx.client, &mirror.stream, &single).await {
             let rest = still_present(cx, mirror, &single).await?;

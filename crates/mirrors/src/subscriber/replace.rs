@@ -2,47 +2,60 @@
 //!
 //! Each step can be repeated after a crash, and the original is deleted only once the copy is whole.
 
-use rhio_core::log::record::RecordParts;
 use rhio_core::mirrors::names;
-use rhio_core::mirrors::span::Message;
-use rhio_nats::mirror::reader::Reader;
+use rhio_nats::consumers::ConsumerSnapshot;
+use rhio_nats::mirror::fence;
 use rhio_nats::mirror::stream::{self, Description};
 use rhio_replication::status::ErrorCode;
-use serde_json::json;
-use tokio::time::timeout;
 
 use super::feeder::{self, Feeder};
-use super::local;
+use super::local_reader::LocalReader;
+use super::{consumers, local};
 use crate::context::Context;
 use crate::error::Error;
+use crate::mirror::Mirror;
+use crate::roles::{Phase, Record, Refill};
 use crate::settings;
 
-/// Returns the name of the stream that keeps the messages, if there were any.
-pub async fn run(cx: &Context, name: &str) -> Result<Option<String>, Error> {
+/// Returns the name of the stream that keeps the messages and these consumers, if there were any.
+pub async fn run(cx: &Context, mirror: &Mirror, unfollowed: &[ConsumerSnapshot]) -> Result<Option<String>, Error> {
+    let _copying = cx.await_copy_slot(&mirror.status).await;
+    let name = &mirror.stream;
     let Some(mut original) = local::find(cx, name).await? else { return Ok(None) };
-    if local::author(&original).is_none() {
+    let fence = fence::of(&original.config).filter(|_| local::author(&original).is_none());
+    if local::author(&original).is_none() && fence.is_none() {
         // No producer may add a message that the copy would miss.
-        original.config.insert("subjects".to_owned(), json!([names::kept(name, 0, 0)]));
-        local::require_lease(cx)?;
+        original.config.insert("subjects".to_owned(), fence::unused_subjects(name));
+        cx.require_lease()?;
         stream::update(&cx.client, name, &original.config).await?;
     }
     let original = stream::describe_confirmed(&cx.client, name).await?;
-    let kept = (original.state.messages > 0).then(|| names::kept(name, original.state.created, original.state.last));
+    let has_content = original.state.messages > 0 || !unfollowed.is_empty();
+    let kept = has_content.then(|| names::kept(name, original.state.created, original.state.last));
     if let Some(kept) = &kept {
         let what = format!("failed to keep the messages of stream '{name}' in '{kept}'");
-        Box::pin(keep(cx, name, &original, kept)).await.map_err(|error| error.context(&what))?;
+        Box::pin(keep(cx, mirror, &original, kept)).await.map_err(|error| error.context(&what))?;
+        if !unfollowed.is_empty() {
+            Box::pin(consumers::keep(cx, kept, unfollowed)).await.map_err(|error| error.context(&what))?;
+        }
     }
     failpoint::hit("mirror-kept");
-    if stream::describe(&cx.client, name).await?.state.last != original.state.last {
-        return Err(Error::Restart("the stream has grown while it was copied"));
+    let latest = stream::describe(&cx.client, name).await?;
+    if latest.state.last != original.state.last || fence.is_some() && fence::of(&latest.config).is_none() {
+        return Err(Error::Restart("the stream has changed while it was copied"));
     }
-    local::require_lease(cx)?;
+    if let Some((kept, fence)) = kept.clone().zip(fence) {
+        let phase = Phase::Refilling(Refill { kept, fence });
+        let created = original.state.created;
+        cx.roles.set(Record { stream: name.clone(), created, peer: Some(mirror.author), phase }).await?;
+    }
+    cx.require_lease()?;
     stream::delete(&cx.client, name).await?;
     failpoint::hit("mirror-deleted");
     Ok(kept)
 }
 
-async fn keep(cx: &Context, name: &str, original: &Description, kept: &str) -> Result<(), Error> {
+async fn keep(cx: &Context, mirror: &Mirror, original: &Description, kept: &str) -> Result<(), Error> {
     let me = cx.replication.me;
     let existing = local::find(cx, kept).await?;
     if existing.as_ref().is_none_or(|copy| local::author(copy).is_some()) {
@@ -52,14 +65,14 @@ async fn keep(cx: &Context, name: &str, original: &Description, kept: &str) -> R
             stream::create(&cx.client, kept, &settings::kept(kept, &me, original)).await?;
         }
         let mut feeder = Feeder::open(cx, &attachment).await?;
-        copy(cx, name, original, &mut feeder).await?;
+        copy(cx, mirror, original, &mut feeder).await?;
         // It then is an ordinary stream, whose server stops asking for messages.
         let mut config = feeder.local.config;
         config.remove("mirror");
         stream::update(&cx.client, kept, &config).await?;
     }
     let copied = stream::describe_confirmed(&cx.client, kept).await?.state.messages;
-    let expected = stream::describe(&cx.client, name).await?.state.messages;
+    let expected = stream::describe(&cx.client, &mirror.stream).await?.state.messages;
     if copied < expected {
         let message = format!("it has only {copied} of {expected} messages; delete it, and they are copied again");
         return Err(Error::failed(ErrorCode::StreamFailed, message));
@@ -67,24 +80,11 @@ async fn keep(cx: &Context, name: &str, original: &Description, kept: &str) -> R
     Ok(())
 }
 
-async fn copy(cx: &Context, name: &str, original: &Description, feeder: &mut Feeder<'_>) -> Result<(), Error> {
-    let mut reader = Reader::open(&cx.client, name, original, feeder.sent()).await?;
-    let mut through = feeder.sent();
-    while through < original.state.last {
-        let mut run = match timeout(cx.check_interval(), reader.ready()).await {
-            Ok(ready) => ready.map(|()| reader.read())?.await?,
-            Err(_) => None,
-        };
-        if run.is_none() {
-            run = reader.read_gap(&original.state).await?;
-        }
-        let Some(run) = run else { continue };
-        through = run.through;
-        for message in run.messages {
-            let position = message.position();
-            let parts = RecordParts { subject: message.subject, headers: message.headers, payload: message.payload };
-            feeder.push(&Message { position, parts }).await?;
-        }
+async fn copy(cx: &Context, mirror: &Mirror, original: &Description, feeder: &mut Feeder<'_>) -> Result<(), Error> {
+    let mut reader = LocalReader::open(cx, &mirror.stream, original, feeder.sent()).await?;
+    while let Some(message) = reader.next().await? {
+        feeder.push(&message).await?;
+        mirror.status.record_start_progress();
     }
     feeder.drain().await
 }

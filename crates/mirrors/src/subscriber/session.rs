@@ -39,11 +39,13 @@ pub struct Session<'a> {
 impl<'a> Session<'a> {
     pub fn new(cx: &'a Context, mirror: &'a Mirror, requests: Requests, report: Report, position: u64) -> Self {
         let caught_up = if position >= report.state.last { position } else { 0 };
+        let report = Arc::new(report);
+        mirror.set_last_report(Arc::clone(&report));
         Self {
             cx,
             mirror,
             created: report.state.created,
-            report: watch::Sender::new(Arc::new(report)),
+            report: watch::Sender::new(report),
             coverage: watch::Sender::new(Coverage { through: position, caught_up }),
             requests: Mutex::new(requests),
             updating: Mutex::default(),

@@ -5,8 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_core::mirrors::history::{Evidence, History};
-use rhio_nats::mirror::contents;
+use rhio_core::mirrors::history::History;
 use rhio_nats::mirror::stream::Description;
 use rhio_replication::control::{DRAIN_TIMEOUT, Requests};
 use rhio_replication::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worker};
@@ -14,17 +13,19 @@ use rhio_replication::status::{Diagnostic, ErrorCode, Lag};
 use tokio::time::{Instant, timeout};
 use tracing::info;
 
-use super::author::{self, Update};
+use super::author::{self, Update, Updates};
 use super::feeder::{self, Feeder};
 use super::feeding::{Feeding, report_position};
 use super::following::{Following, Repair};
 use super::session::Session;
-use super::{comparison, consumers, local, removals, replace, source_config};
+use super::{comparison, consumers, local, refill, removals, replace, source_config, standdown};
 use crate::context::Context;
 use crate::error::Error;
 use crate::mirror::{Mirror, Resynced};
 use crate::origin::Attachment;
+use crate::roles::{Phase, Record};
 use crate::settings::{self, Stage};
+use crate::wire::{Report, Role};
 
 /// The least time between two automatic repairs, each of which copies the stream twice.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(3600);
@@ -70,30 +71,18 @@ impl Worker for MirrorWorker {
     }
 
     async fn attempt(&mut self) -> Result<Infallible, Error> {
-        let cx = Arc::clone(&self.cx);
         let mirror = Arc::clone(&self.mirror);
-        let starting = cx.starts.acquire(&mirror.status).await;
-        mirror.control.load(&cx.replication.state).await?;
-        if !self.is_loaded {
-            removals::load_hold(&cx, &mirror).await?;
-            source_config::load(&cx, &mirror).await?;
-            self.is_loaded = true;
+        let _turn = mirror.turn.lock().await;
+        tokio::select! {
+            biased;
+            () = mirror.interrupt.notified() => Err(Error::Restart("a command changes the stream")),
+            outcome = Box::pin(self.start()) => outcome,
         }
-        let local = local::find(&cx, &mirror.stream).await?;
-        self.attach(local.as_ref());
-        drop(starting);
-        let requests = mirror.control.requests();
-        let Some(_permit) = mirror.control.permit() else {
-            return tokio::select! {
-                () = mirror.control.changed(requests) => Err(Error::Restart("the subscription is resumed")),
-                outcome = Box::pin(observe(&cx, &mirror, local)) => outcome,
-            };
-        };
-        Box::pin(self.replicate(local, requests)).await
     }
 
     fn suspend(&self) {
         self.mirror.status.set_lag(Lag::default());
+        self.mirror.freshness.end_session();
     }
 
     fn classify_error(&mut self, failure: &Error) -> RetryAction {
@@ -121,6 +110,32 @@ impl Worker for MirrorWorker {
 }
 
 impl MirrorWorker {
+    async fn start(&mut self) -> Result<Infallible, Error> {
+        let cx = Arc::clone(&self.cx);
+        let mirror = Arc::clone(&self.mirror);
+        let starting = cx.starts.acquire(&mirror.status).await;
+        mirror.control.load(&cx.replication.state).await?;
+        if !self.is_loaded {
+            removals::load_hold(&cx, &mirror).await?;
+            source_config::load(&cx, &mirror).await?;
+            self.is_loaded = true;
+        }
+        let local = local::find(&cx, &mirror.stream).await?;
+        self.attach(local.as_ref());
+        drop(starting);
+        if let Some(local) = &local {
+            standdown::check_role(&cx, &mirror, local).await?;
+        }
+        let requests = mirror.control.requests();
+        let Some(_permit) = mirror.control.permit() else {
+            return tokio::select! {
+                () = mirror.control.changed(requests) => Err(Error::Restart("the subscription is resumed")),
+                outcome = Box::pin(observe(&cx, &mirror, local)) => outcome,
+            };
+        };
+        Box::pin(self.replicate(local, requests)).await
+    }
+
     /// Answers the requests of this stream, or of the mirror that will be created.
     fn attach(&mut self, local: Option<&Description>) -> &Attachment {
         let author = local.and_then(local::author).unwrap_or(self.mirror.author);
@@ -137,7 +152,8 @@ impl MirrorWorker {
         };
         let opening = async {
             feeder::connected(self.attach(local.as_ref())).await?;
-            let (report, updates, writer) = author::open(cx, mirror).await?;
+            let (report, mut updates, writer) = author::open(cx, mirror).await?;
+            Box::pin(self.settle_roles(local.as_ref(), &report, &mut updates)).await?;
             Box::pin(self.prepare(local.as_ref(), &report.description(), requests.resync)).await?;
             Ok::<_, Error>((report, updates, writer))
         };
@@ -148,13 +164,17 @@ impl MirrorWorker {
         let recently_repaired = self.repaired_at.is_some_and(|at| at.elapsed() < REPAIR_INTERVAL);
         let repair = if recently_repaired { Repair::OnRequest } else { Repair::Automatic };
         let Some(attachment) = &self.attachment else { return Err(Error::Restart("the mirror was replaced")) };
-        let feeder = tokio::select! {
+        let mut feeder = tokio::select! {
             opened = Feeder::open(cx, attachment) => opened?,
             error = changed() => return Err(error),
         };
         // Messages that were in flight at the check may be of the source's lost history.
         if feeder.sent() != local.map_or(0, |local| local.state.last) {
             return Err(Error::Restart("the mirror has changed since it was checked"));
+        }
+        tokio::select! {
+            outcome = Box::pin(register(cx, mirror, &report, &mut feeder)) => outcome?,
+            error = changed() => return Err(error),
         }
         writer.read_after(feeder.sent()).await?;
         self.fed_since = Some(Instant::now());
@@ -169,6 +189,23 @@ impl MirrorWorker {
             let _ = timeout(DRAIN_TIMEOUT, feeding.drain()).await;
         }
         Err(error)
+    }
+
+    /// Returns unless a move, or a drill, decides what happens to the local stream.
+    async fn settle_roles(
+        &mut self,
+        local: Option<&Description>,
+        report: &Report,
+        updates: &mut Updates,
+    ) -> Result<(), Error> {
+        let Self { cx, mirror, .. } = self;
+        match local {
+            None if report.role == Role::Provisional => return Err(standdown::idle(mirror, report, updates).await),
+            Some(local) if local::author(local).is_none() => standdown::run(cx, mirror, local, report, updates).await?,
+            _ => {}
+        }
+        mirror.set_idle(false);
+        Ok(())
     }
 
     /// Returns once the local stream is a mirror that this source continues.
@@ -203,7 +240,7 @@ impl MirrorWorker {
         mirror
             .status
             .set_waiting(Diagnostic::new(ErrorCode::MirrorReplacing, format!("replacing the stream: {reason}")));
-        let kept = replace::run(cx, &mirror.stream).await?;
+        let kept = replace::run(cx, mirror, &[]).await?;
         info!(
             parent: mirror.status.span(),
             code = "mirror_replaced",
@@ -240,7 +277,7 @@ impl MirrorWorker {
                 None => refuse(format!("stream '{name}' is a copy, not a mirror; {replacing}")),
             };
         };
-        let history = judge_history(cx, mirror, local, source).await?;
+        let history = comparison::judge_history(cx, mirror, local, source).await?;
         // After the author has changed its key, the shared history shows that it still is the same stream.
         if fed_by != mirror.author && history != History::Shared && local.state.messages > 0 {
             let reason = format!("stream '{name}' mirrors another node, {fed_by}");
@@ -259,27 +296,22 @@ impl MirrorWorker {
     }
 }
 
-async fn judge_history(
-    cx: &Context,
-    mirror: &Mirror,
-    local: &Description,
-    source: &Description,
-) -> Result<History, Error> {
-    if local.state.last == 0 {
-        return Ok(History::Unrelated);
+/// Records that the stream is a mirror, and what a promotion needs. One that has replaced a demoted stream is first
+/// filled from the copy of that.
+async fn register(cx: &Context, mirror: &Mirror, report: &Report, feeder: &mut Feeder<'_>) -> Result<(), Error> {
+    if mirror.source_config().is_none() {
+        source_config::store(cx, mirror, &report.config).await?;
     }
-    let theirs = author::anchor(cx, mirror, local.state.last).await?;
-    if theirs.state.created != source.state.created {
-        return Err(Error::Restart("the source has changed"));
+    let before = cx.roles.named(&mirror.stream).await?;
+    let sent = feeder.sent();
+    if let Some(Phase::Refilling(kept)) = before.as_deref().map(|record| &record.phase) {
+        refill::run(cx, mirror, kept, &report.state, feeder).await?;
+        cx.streams_changed.notify_one();
     }
-    let anchor = theirs.position();
-    let last_up_to = |seq| contents::last_up_to(&cx.client, &mirror.stream, seq);
-    let newest = last_up_to(local.state.last).await?;
-    let at_anchor = match anchor {
-        Some(anchor) => last_up_to(anchor.seq.0).await?.filter(|own| own.seq == anchor.seq),
-        None => None,
-    };
-    Ok(Evidence { source: theirs.state, mirror: local.state, anchor, at_anchor, newest }.judge())
+    let stream = mirror.stream.clone();
+    let created = feeder.local.state.created;
+    cx.roles.set(Record { stream, created, peer: Some(mirror.author), phase: Phase::Standby }).await?;
+    if feeder.sent() == sent { Ok(()) } else { Err(Error::Restart("the mirror was filled from a local copy")) }
 }
 
 async fn finish_resync(cx: &Context, mirror: &Mirror, resync: Option<u64>, outcome: Resynced) -> Result<(), Error> {

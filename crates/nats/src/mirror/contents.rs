@@ -85,6 +85,27 @@ pub async fn may_have_subject(client: &Client, stream: &str, filter: &str, seqs:
     Ok(scan(client, stream, &described, range, |message| !seqs.contains(message.seq)).await?.is_some())
 }
 
+/// The sequence of the first message from `from` on whose header block is wanted.
+pub async fn find_by_headers(
+    client: &Client,
+    stream: &str,
+    from: u64,
+    is_wanted: impl Fn(&[u8]) -> bool,
+) -> Result<Option<u64>, ReadError> {
+    let described = stream::describe(client, stream).await?;
+    let mut found = None;
+    let mut next = Some(from);
+    while let Some(from) = next.filter(|from| found.is_none() && *from <= described.state.last) {
+        let range = Range::new(">", from..=described.state.last, BinarySubjects::Empty);
+        let through = scan(client, stream, &described, range.with_content(Content::HeadersOnly), |message| {
+            found = is_wanted(&message.headers).then_some(message.seq);
+            found.is_none()
+        });
+        next = through.await?.map(|seq| seq + 1);
+    }
+    Ok(found)
+}
+
 /// Passes messages to `take` while that wants more. Returns the last one's sequence, unless the range has ended.
 async fn scan(
     client: &Client,

@@ -49,6 +49,18 @@ impl Description {
         matches!(self.text("retention"), "workqueue" | "interest")
     }
 
+    /// A setting's items, if it is a list.
+    pub fn list(&self, setting: &str) -> &[Value] {
+        self.config.get(setting).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether NATS would continue each of its `sources` at the right message if they were removed and added again. It
+    /// looks for the last message that the stream holds from each. An external one is not the same at another site.
+    pub fn can_resume_sources(&self) -> bool {
+        let is_local = |source: &Value| ["external", "consumer"].iter().all(|key| source[*key].is_null());
+        !self.is_queue() && self.state.holes() == 0 && self.list("sources").iter().all(is_local)
+    }
+
     /// Whether rhio can read it through a consumer without any effect on applications. A consumer would take a queue's
     /// jobs or hold them back, and would count against `max_consumers`.
     pub(super) fn allows_consumer(&self) -> bool {

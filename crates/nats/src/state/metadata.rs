@@ -152,6 +152,11 @@ impl StateStore {
         self.matching_up_to(&StatePattern::Matched.of("*"), MAX_MATCHED).await
     }
 
+    /// The records of the streams that are or were mirrors.
+    pub async fn stream_roles(&self) -> Result<Vec<Bytes>, StateError> {
+        self.last_of_each(&StatePattern::Roles).await
+    }
+
     pub async fn uploads(&self) -> Result<Vec<Bytes>, StateError> {
         self.last_of_each(&StatePattern::Uploads).await
     }

@@ -37,6 +37,7 @@
 //! | `receipt.<name>` | a subscriber's latest receipt for one log and subscription |
 //! | `coverage.<name>` | JSON: what a destination stream stores of a log, or keys that a bucket has lost |
 //! | `matched.<key>` | JSON: a stream or bucket that a pattern has accepted from an author |
+//! | `role.<key>` | JSON: that a stream is or was a mirror, and how far its promotion or its refill has got |
 //! | `peers` | JSON: the joined peers and the hashes of invites |
 //! | `lease` | JSON: which of the node's processes is the leader; only the last message counts |
 //! | `server.<log>` | the id of the NATS server that acknowledged the end of an own log |
@@ -113,6 +114,7 @@ pub enum StateSubject {
     Receipt(String),
     Coverage(String),
     Matched(String),
+    Role(String),
     Peers,
     Lease,
     Server(LogId),
@@ -180,6 +182,7 @@ impl StateSubject {
             Self::Receipt(name) => format!("{prefix}.receipt.{name}"),
             Self::Coverage(name) => format!("{prefix}.coverage.{name}"),
             Self::Matched(key) => format!("{prefix}.matched.{key}"),
+            Self::Role(key) => format!("{prefix}.role.{key}"),
             Self::Peers => format!("{prefix}.peers"),
             Self::Lease => format!("{prefix}.lease"),
             Self::Server(log) => format!("{prefix}.server.{log}"),
@@ -244,6 +247,7 @@ impl StateSubject {
             ["receipt", name] => Self::Receipt(name.to_owned()),
             ["coverage", name] => Self::Coverage(name.to_owned()),
             ["matched", key] => Self::Matched(key.to_owned()),
+            ["role", key] => Self::Role(key.to_owned()),
             ["peers"] => Self::Peers,
             ["lease"] => Self::Lease,
             ["server", log] => Self::Server(log.parse().ok()?),
@@ -290,6 +294,7 @@ pub enum StatePattern {
     /// What was sent of a published queue, by the queue's id.
     Sent(String),
     Matched,
+    Roles,
     Grants,
     Receipts,
     Forks,
@@ -316,6 +321,7 @@ impl StatePattern {
             Self::CatalogProgress(subscription) => format!("{prefix}.landed.*.{subscription}"),
             Self::Sent(stream) => format!("{prefix}.sent.{stream}.>"),
             Self::Matched => format!("{prefix}.matched.*"),
+            Self::Roles => format!("{prefix}.role.*"),
             Self::Grants => format!("{prefix}.charter.>"),
             Self::Receipts => format!("{prefix}.receipt.*"),
             Self::Forks => format!("{prefix}.fork.>"),
@@ -398,6 +404,7 @@ mod tests {
             (StateSubject::Returned(id()), format!("returned.{}", id())),
             (StateSubject::Drained(id()), format!("drained.{}", id())),
             (StateSubject::Early(id()), format!("early.{}", id())),
+            (StateSubject::Role(id()), format!("role.{}", id())),
             (StateSubject::Peaks(id()), format!("peaks.{}", id())),
             (StateSubject::History(id()), format!("history.{}", id())),
             (StateSubject::Denied(id()), format!("denied.{}", id())),

@@ -13,7 +13,7 @@ use super::{CheckResult, Item, Plan};
 use crate::cli::render::numbers::{bytes, counted};
 
 const SIZING: &str = "if the application declares the stream, limit it by max_msgs or max_age at both sites, with a max_bytes \
-                      that is never reached: 400 bytes more for each message (docs/operations/site-failover.md)";
+                      that is never reached: 400 bytes more for each message (docs/operations/consumer-failover.md)";
 
 pub(super) fn plan(plan: &mut Plan, env: &Environment) {
     let following = env.config.subscribe.nats_subjects.iter().filter(|entry| !entry.consumers.is_empty());

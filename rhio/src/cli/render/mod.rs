@@ -86,6 +86,9 @@ fn verdict(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         _ => findings.join(", "),
     };
     let mut lines = vec![format!("{}, {ready}: {how}", paint(view.colour, tone, word))];
+    if let Some(site) = &status.site {
+        lines.extend(wrapped(&plain(&format!("Site: {}", site.summary())), view.width, "", "  "));
+    }
     lines.extend(health.problems.iter().flat_map(|problem| problem_lines(problem, view)));
     lines
 }

@@ -141,6 +141,7 @@ fn idle() -> NodeStatus {
         denied_subjects: Vec::new(),
         under_replicated: Vec::new(),
         invites: Vec::new(),
+        site: None,
         patterns: Vec::new(),
         is_truncated: false,
         network_id: "rhio-default-network-1".into(),

@@ -28,7 +28,7 @@ keys! {
     ALLOW: Key = raw("publish.nats_subjects[].allow", &values::PEERS).default_doc("per `access`").nobody_if_empty();
     /// Subscribers [served directly](../guides/forwarding.md#many-subscribers), 1 to 1024.
     MAX_DIRECT: Key<u32> = key("publish.nats_subjects[].max_direct", &SUBSCRIBERS).default("8");
-    /// Durable consumers that subscribers may [follow](../operations/site-failover.md): up to 64 names, in which `*`
+    /// Durable consumers that subscribers may [follow](../operations/consumer-failover.md): up to 64 names, in which `*`
     /// matches any characters.
     CONSUMERS: Key<ConsumerPatterns> = key("publish.nats_subjects[].consumers", &filters::CONSUMER_PATTERNS);
 }

@@ -54,7 +54,7 @@ keys! {
     STRICT_ORDER: Key<bool> = key("subscribe.nats_subjects[].strict_order", &values::BOOLEAN).default("false");
     /// [Pauses](../guides/control.md#pause-and-resume) the subscription. `rhio resume` does not override it.
     PAUSED: Key<bool> = key("subscribe.nats_subjects[].paused", &values::BOOLEAN).default("false");
-    /// Durable consumers to [follow](../operations/site-failover.md), among those that the publication shares. Needs
+    /// Durable consumers to [follow](../operations/consumer-failover.md), among those that the publication shares. Needs
     /// NATS 2.14.
     CONSUMERS: Key<ConsumerPatterns> = key("subscribe.nats_subjects[].consumers", &filters::CONSUMER_PATTERNS);
 }

@@ -215,8 +215,14 @@ error_codes! {
         "A mirror cannot become equal to its source, so its messages are being copied to another stream.",
         "wait for the new mirror; if the source has lost data, that other stream has it (docs/guides/mirrors.md)";
     MirrorKept: "mirror-kept" =>
-        "A stream has the messages that a mirror or copy held before it was replaced.",
-        "run `rhio verify` on the new mirror, save what the source has lost, and then delete the stream named in the notice";
+        "A stream has messages or consumers that the source lacks, from before a mirror replaced their stream.",
+        "run `rhio verify` on the new mirror, save what the source lacks, and then delete the stream named in the notice";
+    SitesBothActive: "sites-both-active" =>
+        "A stream with 'mirror' accepts producers at both sites.",
+        "run 'rhio demote --all' at the site that should be the standby (docs/operations/site-failover.md)";
+    MoveUnfinished: "move-unfinished" =>
+        "A promotion was interrupted, or a demoted stream has no successor.",
+        "run the command in the error (docs/operations/site-failover.md)";
 
     // Consumers
 

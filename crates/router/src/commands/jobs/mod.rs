@@ -1,22 +1,26 @@
 //! The table of jobs: [long commands](crate::long_command) that the client polls by id. It is kept only in memory,
 //! because each job is safe to repeat.
 //!
-//! `promote` and `demote` move JetStream consumers between sites in a failover. `verify` and `resync --prune` are
-//! scans, which read a whole destination.
+//! `promote` and `demote` move mirrored streams and JetStream consumers between sites in a failover. `verify` and
+//! `resync --prune` are scans, which read a whole destination.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_api::CommandError;
 use rhio_api::model::{Job, JobProgress};
+use rhio_core::id::PublicKey;
 use rhio_replication::runtime::progress::Progress;
+use rhio_replication::status::Diagnostic;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::replies::MAX_LISTED;
 use crate::long_command::{LongCommand, PollTimeout};
 
+mod mirrored;
 mod readiness;
 mod refresh;
 mod report;
@@ -33,6 +37,9 @@ const MAX_WAIT: Duration = Duration::from_secs(15);
 /// A verification is cancelled if it is not polled for this long.
 const POLL_TIMEOUT: PollTimeout = PollTimeout::FromStart(Duration::from_secs(60));
 const SUPERSEDED: &str = "cancelled by a later demote";
+
+/// The outcome of requesting a current listing from each author.
+type Refreshed = BTreeMap<PublicKey, Result<(), Diagnostic>>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobKind {

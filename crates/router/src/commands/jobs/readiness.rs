@@ -7,7 +7,7 @@ use rhio_messages::readiness::{Producers, catch_up, compare_contents, compare_se
 use rhio_replication::runtime::progress::Progress;
 use tokio::sync::Mutex;
 
-use super::scope::{MIRRORS_STAY, Scope};
+use super::scope::Scope;
 use crate::commands::selection::Target;
 use crate::contexts::Contexts;
 use crate::notices::{NoticeSnapshot, bucket_scope, stream_scope};
@@ -55,7 +55,7 @@ impl Checker<'_> {
                 compare_contents(cx, entry, self.producers, &self.scans, self.progress).await?;
                 stream_scope(entry)
             }
-            Target::Mirror(_) => bail!("{MIRRORS_STAY}"),
+            Target::Mirror(_) => bail!("it mirrors the same site, and this command leaves it out; use --all"),
             // The operator has chosen not to store all of it.
             Target::Bucket(entry) if !entry.has_bucket() || entry.fetch != Fetch::All => return Ok(()),
             Target::Bucket(entry) => {

@@ -10,8 +10,8 @@ use rhio_core::patterns::{Expansion, Input, Report, SourceKind};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::time::{Instant, timeout_at};
 
-use super::scope::{Refreshed, moves_site, selects};
-use super::{JobKind, MAX_WAIT};
+use super::scope::{moves_site, selects};
+use super::{JobKind, MAX_WAIT, Refreshed};
 use crate::patterns::listings::Listings;
 use crate::reconcile::Reconciler;
 
@@ -25,13 +25,16 @@ pub async fn run(listings: &Listings, reconciler: &Reconciler, name: &str, kind:
     let mut wanted = BTreeMap::<PublicKey, BTreeSet<SourceKind>>::new();
     let before = Arc::clone(&reconciler.expansion.borrow());
     let is_site_move = moves_site(name, kind, &before.reports);
-    let is_needed = |report: &&Report| is_site_move || selects(name, kind, report);
+    // A mirror's role depends on both sites, whatever name selects it.
+    let moves_mirrors = |report: &Report| report.is_mirror && !kind.is_scan();
+    let is_needed = |report: &&Report| is_site_move || selects(name, kind, report) || moves_mirrors(report);
     for report in before.reports.iter().filter(is_needed) {
         for &(author, source_kind) in &report.listings {
             wanted.entry(author).or_default().insert(source_kind);
         }
     }
-    if wanted.is_empty() {
+    let has_mirrors = before.reports.iter().any(moves_mirrors);
+    if wanted.is_empty() && !has_mirrors {
         return Refreshed::new();
     }
     let deadline = Instant::now()
@@ -45,7 +48,8 @@ pub async fn run(listings: &Listings, reconciler: &Reconciler, name: &str, kind:
         requests.push(async move { (author, listings.refresh(author, kinds, deadline).await) });
     }
     // A standby's streams are compared with the listings, so they must be as recent.
-    let needs_streams = kind.needs_source() && before.reports.iter().filter(is_needed).any(Report::is_standby);
+    let needs_streams =
+        has_mirrors || kind.needs_source() && before.reports.iter().filter(is_needed).any(Report::is_standby);
     let relisting = needs_streams.then(|| timeout_at(deadline, reconciler.relist_streams.request()));
     let (responses, relisted) = tokio::join!(join_all(requests), OptionFuture::from(relisting));
     let mut refreshed = Refreshed::from_iter(responses);

@@ -92,7 +92,11 @@ fn totals(kind: &JobKind, job: &Job, total: usize) -> String {
             let moved =
                 || done().flat_map(|one| &one.consumers).filter(|one| is_moved(one) && !is_already_active(kind, one));
             let consumers = counted(moved().count() as u64, "consumer");
-            let mut facts = vec![format!("{} of {total} subscriptions: {} {consumers}", done().count(), verb(kind))];
+            let what = match done().filter(|one| one.mirror).count() as u64 {
+                0 => consumers,
+                streams => format!("{} and {consumers}", counted(streams, "stream")),
+            };
+            let mut facts = vec![format!("{} of {total} subscriptions: {} {what}", done().count(), verb(kind))];
             let unknown = moved().filter(|one| one.replayed.is_some() && one.skipped.is_none()).count();
             facts.extend(tally(&[
                 (moved().filter_map(|one| one.replayed).sum(), "messages may be replayed"),
@@ -120,6 +124,7 @@ fn fails_readiness_check(kind: &JobKind, moved: &Move) -> bool {
 fn promotes_nothing(kind: &JobKind, moved: &Move) -> bool {
     let is_unsupported = |consumer: &MovedConsumer| consumer.role == ConsumerRole::Unsupported;
     matches!(kind, JobKind::Promote { force: true, .. })
+        && !moved.mirror
         && !moved.consumers.is_empty()
         && moved.consumers.iter().all(is_unsupported)
 }
@@ -153,6 +158,9 @@ fn move_lines(kind: &JobKind, moved: &Move) -> Vec<String> {
     let Move { subscription, stream, .. } = moved;
     let mut lines = vec![if fails_readiness_check(kind, moved) {
         format!("{subscription}: the standby is not ready to take over stream '{stream}'")
+    } else if moved.mirror {
+        let end = moved.last_sequence.map(|last| format!(" at sequence {last}")).unwrap_or_default();
+        format!("{subscription}: {verb} stream '{stream}'{end}, with {count}")
     } else {
         format!("{subscription}: {verb} {count} of stream '{stream}'")
     }];
@@ -266,7 +274,7 @@ mod tests {
                 drained: !ready,
                 ready,
                 consumers: vec![MovedConsumer::default()],
-                notes: Vec::new(),
+                ..Move::default()
             };
             let job = conclude(&promotion(true, force), Job { moves: vec![moved], ..Job::default() }, &[], &[]);
             assert_eq!((job.state, job.message.lines().next()), (state, Some(headline)));

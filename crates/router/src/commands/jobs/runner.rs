@@ -13,6 +13,7 @@ use rhio_api::model::{Job, Move, Pruned, Verification};
 use rhio_messages::consumers::{self, Batch, Demotion, PromoteOptions, Promotion};
 use rhio_messages::readiness::Producers;
 use rhio_messages::subscription::{ResyncReport, Subscription};
+use rhio_mirrors::moves::{self, Outcome, Selected};
 use rhio_replication::runtime::progress::Progress;
 use rhio_replication::status::State;
 use rhio_replication::status::text::counted;
@@ -23,8 +24,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::refresh::{self, FORCED_TIMEOUT};
 use super::report::conclude;
-use super::scope::{Refreshed, Scope, inapplicable};
-use super::{Admission, JobEntry, JobKind, JobPart, MAX_WAIT, readiness};
+use super::scope::{Scope, inapplicable};
+use super::{Admission, JobEntry, JobKind, JobPart, MAX_WAIT, Refreshed, mirrored, readiness};
 use crate::Router;
 use crate::commands::resync::{describe_unrestored, request_resync, resync_result};
 use crate::commands::selection::Target;
@@ -41,8 +42,8 @@ const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a job waits for a pattern's new entry to start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const NOTHING_PROMOTED: &str = "no consumer was promoted";
-const NOTHING_DEMOTED: &str = "no consumer was demoted";
+const PROMOTED: &str = "promoted";
+const DEMOTED: &str = "demoted";
 
 /// Starts a job, or joins an equal one that is running. Returns it once it has ended, or after `wait`.
 pub async fn start(router: &Router, name: &str, kind: JobKind, wait: Duration) -> Result<Job, CommandError> {
@@ -50,6 +51,10 @@ pub async fn start(router: &Router, name: &str, kind: JobKind, wait: Duration) -
     let requested = Instant::now();
     let refreshed = tasks.stop.run_until_cancelled(refresh::run(listings, reconciler, name, &kind)).await;
     let refreshed = refreshed.ok_or_else(|| CommandError::unavailable(STOPPING))?;
+    if !kind.is_scan() && reconciler.expansion.borrow().reports.iter().any(|report| report.is_mirror) {
+        let loading = contexts.mirrors.roles.load().await;
+        loading.map_err(|error| CommandError::unavailable(format!("failed to read the streams' roles: {error}")))?;
+    }
     let scope = Scope::of(contexts, reconciler, name, &kind, &refreshed)?;
     let wait = wait.min(MAX_WAIT).saturating_sub(requested.elapsed());
     let entry = match jobs.admit(kind, scope.parts(contexts), scope.gaps.clone(), requested)? {
@@ -66,6 +71,7 @@ pub async fn start(router: &Router, name: &str, kind: JobKind, wait: Duration) -
             empty: if scope.has_whole_pattern { Empty::IsEqualIfWhole } else { Empty::Fails },
             scan_lock: Arc::clone(&jobs.scan_lock),
             batch: Batch::default(),
+            progress: entry.parts.get(scope.targets.len()).map(|part| part.progress.clone()).unwrap_or_default(),
             entry,
             stop,
         };
@@ -89,6 +95,8 @@ struct Runner {
     empty: Empty,
     scan_lock: Arc<Mutex<()>>,
     batch: Batch,
+    /// That of all mirrored streams, in the first one's part.
+    progress: Progress,
     entry: Arc<JobEntry>,
     stop: CancellationToken,
 }
@@ -154,8 +162,9 @@ impl Runner {
                 Ok(promotion.into_report())
             }));
         }
-        let mut job = Job::default();
-        for result in join_all(running).await {
+        let (results, mirrored) = tokio::join!(join_all(running), Box::pin(self.promote_mirrors(&scope.mirrored)));
+        let mut job = Job { moves: mirrored.moves, errors: mirrored.errors, ..Job::default() };
+        for result in results {
             match result {
                 Ok(moved) => job.moves.push(moved),
                 Err(error) => job.errors.push(error),
@@ -167,10 +176,36 @@ impl Runner {
         job
     }
 
-    /// A planned promotion. It activates no consumer unless every subscription is proven and the scope has no gap.
+    /// The mirrors' half of [`Self::promote_each`].
+    async fn promote_mirrors(&self, selected: &[Selected]) -> Outcome {
+        let options = self.mirror_options();
+        let promoting = async {
+            let promotion = moves::Promotion::prove(&self.contexts.mirrors, selected, &options, &self.progress).await?;
+            Ok(if options.dry_run { promotion.into_report() } else { promotion.activate().await })
+        };
+        self.run_mirrors(promoting).await.unwrap_or_else(|errors| Outcome { moves: Vec::new(), errors })
+    }
+
+    fn mirror_options(&self) -> moves::Options {
+        mirrored::options(&self.reconciler.expansion.borrow(), &self.entry.kind, &self.refreshed)
+    }
+
+    /// Runs one step of all mirrored streams, until the job is cancelled.
+    async fn run_mirrors<T>(&self, work: impl Future<Output = Result<T, Vec<String>>>) -> Result<T, Vec<String>> {
+        let mut work = Box::pin(work);
+        // Without such streams a step ends at once, and a cancellation is for the subscriptions to report.
+        let result = match (&mut work).now_or_never() {
+            Some(result) => result,
+            None => self.until_cancelled(work).await.unwrap_or_else(|reason| Err(vec![reason])),
+        };
+        self.progress.phase("", None);
+        result
+    }
+
+    /// A planned promotion. It activates nothing unless every subscription is proven and the scope has no gap.
     async fn promote_all(&self, name: &str, scope: &mut Scope, options: &PromoteOptions) -> Job {
         if let Err(errors) = self.await_starts(scope).await {
-            return refused(scope, NOTHING_PROMOTED, errors);
+            return refused(scope, PROMOTED, errors);
         }
         let streams = streams(scope);
         let mut promotions = Vec::new();
@@ -179,17 +214,26 @@ impl Runner {
         }
         let mut promotions = match self.all_parts(promotions) {
             Ok(promotions) => promotions,
-            Err(errors) => return refused(scope, NOTHING_PROMOTED, errors),
+            Err(errors) => return refused(scope, PROMOTED, errors),
         };
-        if let Err(errors) = Box::pin(self.decide(name, scope, &mut promotions)).await {
-            return refused(scope, NOTHING_PROMOTED, errors);
-        }
+        let selected = scope.mirrored.clone();
+        let mirror_options = self.mirror_options();
+        let deciding = async {
+            let proving = moves::Promotion::prove(&self.contexts.mirrors, &selected, &mirror_options, &self.progress);
+            let mut mirrors = self.run_mirrors(proving).await?;
+            Box::pin(self.decide(name, scope, &mut promotions, &mirrors)).await?;
+            self.run_mirrors(mirrors.hand_over()).await.map(|()| mirrors)
+        };
+        let mirrors = match deciding.await {
+            Ok(mirrors) => mirrors,
+            Err(errors) => return refused(scope, PROMOTED, errors),
+        };
+        let mut job = self.job_of(mirrors.activate()).await;
         let mut running: Vec<BoxFuture<'_, _>> = Vec::new();
         for (promotion, part) in promotions.iter_mut().zip(&self.entry.parts) {
             running.push(Box::pin(self.run_part(part, promotion.activate(&part.progress))));
         }
         let results = join_all(running).await;
-        let mut job = Job::default();
         for (promotion, result) in promotions.into_iter().zip(results) {
             match result {
                 Ok(()) => job.moves.push(promotion.into_report()),
@@ -199,16 +243,30 @@ impl Runner {
         job
     }
 
+    /// Runs the step that changes the mirrored streams.
+    async fn job_of(&self, changing: BoxFuture<'_, Outcome>) -> Job {
+        match self.run_mirrors(changing.map(Ok)).await {
+            Ok(Outcome { moves, errors }) => Job { moves, errors, ..Job::default() },
+            Err(errors) => Job { errors, ..Job::default() },
+        }
+    }
+
     /// Proves every subscription, collects the scope's gaps, and confirms that the proofs still hold. It fails with the
     /// subscriptions' errors, of which there are none if the scope has a gap.
-    async fn decide(&self, name: &str, scope: &mut Scope, promotions: &mut [Promotion<'_>]) -> Result<(), Vec<String>> {
+    async fn decide(
+        &self,
+        name: &str,
+        scope: &mut Scope,
+        promotions: &mut [Promotion<'_>],
+        mirrors: &moves::Promotion<'_>,
+    ) -> Result<(), Vec<String>> {
         loop {
             let mut proving: Vec<BoxFuture<'_, _>> = Vec::new();
             for (promotion, part) in promotions.iter_mut().zip(&self.entry.parts) {
                 proving.push(Box::pin(self.run_part(part, promotion.prove(&part.progress))));
             }
             all(join_all(proving).await)?;
-            if Promotion::cancel_a_move(promotions) {
+            if mirrors.takes_nothing() && (promotions.is_empty() || Promotion::cancel_a_move(promotions)) {
                 scope.notes.append(&mut scope.gaps);
             } else {
                 self.collect_gaps(name, scope).await;
@@ -226,7 +284,7 @@ impl Runner {
         }
     }
 
-    /// Pauses no consumer unless every subscription can be demoted.
+    /// Changes nothing unless every subscription and stream can be demoted.
     async fn demote(&self, scope: &mut Scope, only: Option<&str>) -> Job {
         let streams = streams(scope);
         let mut demotions = Vec::new();
@@ -235,21 +293,28 @@ impl Runner {
         }
         let mut demotions = match self.all_parts(demotions) {
             Ok(demotions) => demotions,
-            Err(errors) => return refused(scope, NOTHING_DEMOTED, errors),
+            Err(errors) => return refused(scope, DEMOTED, errors),
         };
         let mut checking: Vec<BoxFuture<'_, _>> = Vec::new();
         for (demotion, part) in demotions.iter_mut().zip(&self.entry.parts) {
             checking.push(Box::pin(self.run_part(part, demotion.check())));
         }
         if let Err(errors) = all(join_all(checking).await) {
-            return refused(scope, NOTHING_DEMOTED, errors);
+            return refused(scope, DEMOTED, errors);
         }
+        let selected = scope.mirrored.clone();
+        let unreached = mirrored::unreached(&self.reconciler.expansion.borrow(), &selected);
+        let checking = self.run_mirrors(moves::Demotion::check(&self.contexts.mirrors, &selected, &self.progress));
+        let mirrors = match checking.await {
+            Ok(mirrors) if unreached.is_empty() => mirrors,
+            checked => return refused(scope, DEMOTED, [unreached, checked.err().unwrap_or_default()].concat()),
+        };
         let mut running: Vec<BoxFuture<'_, _>> = Vec::new();
         for (demotion, part) in demotions.iter_mut().zip(&self.entry.parts) {
             running.push(Box::pin(self.run_part(part, demotion.pause())));
         }
         let results = join_all(running).await;
-        let mut job = Job::default();
+        let mut job = self.job_of(mirrors.run()).await;
         for (demotion, result) in demotions.into_iter().zip(results) {
             match result {
                 Ok(()) => job.moves.push(demotion.into_report()),
@@ -339,14 +404,19 @@ impl Runner {
         part: &JobPart,
         work: impl Future<Output = Result<T, CommandError>>,
     ) -> Result<T, String> {
-        let result = tokio::select! {
+        let result = self.until_cancelled(work).await.and_then(|result| result.map_err(|error| error.reason));
+        part.progress.phase("", None);
+        result.map_err(|reason| part_error(part, &reason))
+    }
+
+    /// Fails with the reason why the job is no longer wanted.
+    async fn until_cancelled<T>(&self, work: impl Future<Output = T>) -> Result<T, String> {
+        tokio::select! {
             biased;
             () = self.stop.cancelled() => Err(STOPPING.to_owned()),
             reason = self.entry.cancelled() => Err(reason.to_owned()),
-            result = work => result.map_err(|error| error.reason),
-        };
-        part.progress.phase("", None);
-        result.map_err(|reason| part_error(part, &reason))
+            output = work => Ok(output),
+        }
     }
 
     /// Verifies or prunes one subscription. `annotate` adds warnings about items that the author does not publish.
@@ -429,8 +499,9 @@ fn with_changes(error: String, changes: Option<String>) -> String {
 }
 
 /// The result of a move that has changed nothing.
-fn refused(scope: &mut Scope, note: &str, errors: Vec<String>) -> Job {
-    scope.notes.push(note.to_owned());
+fn refused(scope: &mut Scope, verb: &str, errors: Vec<String>) -> Job {
+    let subject = if scope.mirrored.is_empty() { "no consumer" } else { "nothing" };
+    scope.notes.push(format!("{subject} was {verb}"));
     Job { errors, ..Job::default() }
 }
 

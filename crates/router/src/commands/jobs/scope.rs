@@ -4,27 +4,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rhio_api::CommandError;
 use rhio_api::model::{self, Comparison, ConsumerRole, Job, MatchState, MovedConsumer, Pattern, Verification};
+use rhio_api::times::rfc3339;
 use rhio_core::id::PublicKey;
 use rhio_core::patterns::{Outcome, PUBLISH_STREAMS, Purpose, Reason, Report};
 use rhio_core::settings::patterns::matches;
 use rhio_messages::consumer_state;
+use rhio_mirrors::moves::Selected;
 use rhio_replication::runtime::progress::Progress;
 use rhio_replication::status::Diagnostic;
+use rhio_replication::status::text::counted;
 
 use super::report::is_already_active;
-use super::{JobKind, JobPart};
+use super::{JobKind, JobPart, Refreshed, mirrored};
 use crate::commands::selection::{Selection, Target};
 use crate::contexts::Contexts;
 use crate::reconcile::{Reconciled, Reconciler};
 
-/// The outcome of requesting a current listing from each author.
-pub type Refreshed = BTreeMap<PublicKey, Result<(), Diagnostic>>;
-
-pub const MIRRORS_STAY: &str = "this command does not move a mirror; promote it by hand (docs/guides/mirrors.md)";
-
 pub struct Scope {
     pub targets: Vec<Target>,
-    /// In a planned move of a site, the other subscriptions to the targets' authors. They have no consumers to move.
+    /// The streams that move whole. Their parts follow those of the targets.
+    pub mirrored: Vec<Selected>,
+    /// In a move of a site, the other subscriptions to its node. They have no consumers to move.
     pub companions: Vec<Target>,
     /// Why the targets do not cover the selected patterns. Each fails a job that needs the source.
     pub gaps: Vec<String>,
@@ -45,7 +45,7 @@ impl Scope {
     ) -> Result<Self, CommandError> {
         let mut scope =
             reconciler.with_reconciled(|reconciled| Self::select(contexts, reconciled, name, kind, refreshed))?;
-        if scope.targets.is_empty() {
+        if scope.targets.is_empty() && scope.mirrored.is_empty() {
             let gaps = scope.gaps.join("; ");
             return Err(if gaps.is_empty() { inapplicable(kind) } else { CommandError::conflict(gaps) });
         }
@@ -70,24 +70,33 @@ impl Scope {
             all.add_retired(reconciled);
         }
         let reports = &reconciled.expansion.reports;
-        let named = if selects_all(name, kind) { all.clone() } else { all.clone().named(name)? };
-        let mirror = named.targets.iter().find(|target| matches!(target, Target::Mirror(_)));
-        if let Some(mirror) = mirror.filter(|_| !kind.is_scan()) {
-            return Err(CommandError::conflict(format!("{}: {MIRRORS_STAY}", mirror.name())));
+        let mirrored = mirrored::select(&contexts.mirrors, &reconciled.expansion, name, kind);
+        let named = match all.clone().named(name) {
+            _ if selects_all(name, kind) => all.targets.clone(),
+            Err(_) if !mirrored.is_empty() => Vec::new(),
+            named => named?.targets,
+        };
+        if kind.consumer().is_some() && !named.is_empty() && named.iter().all(|it| matches!(it, Target::Mirror(_))) {
+            return Err(CommandError::conflict("a mirror moves with all of its consumers; leave out --consumer"));
         }
-        let named: BTreeSet<&str> = named.targets.iter().map(|target| target.status().id()).collect();
+        let named: BTreeSet<&str> = named.iter().map(|target| target.status().id()).collect();
         let standbys: Vec<_> = reports.iter().filter(|it| it.is_standby() && selects(name, kind, it)).collect();
         let is_selected = |target: &Target| {
             named.contains(target.status().id()) || standbys.iter().any(|report| stands_in(target, report))
         };
         let (targets, mut companions): (Vec<_>, Vec<_>) =
             all.targets.into_iter().partition(|target| is_selected(target) && applies_to(kind, target));
-        let authors: BTreeSet<PublicKey> = targets.iter().map(Target::author).collect();
+        let mirrors = mirrored.iter().filter_map(|stream| stream.mirror.as_ref());
+        let moving: BTreeSet<&str> = mirrors.clone().map(|mirror| mirror.status.id()).collect();
+        let authors: BTreeSet<PublicKey> =
+            targets.iter().map(Target::author).chain(mirrors.map(|it| it.author)).collect();
         let is_site_move = moves_site(name, kind, reports);
-        companions.retain(|it| is_site_move && authors.contains(&it.author()) && !it.status().is_collection());
+        companions.retain(|it| authors.contains(&it.author()) && !it.status().is_collection());
+        companions.retain(|it| covers_site(name, kind, reports) && !moving.contains(it.status().id()));
 
         let mut scope = Self {
             targets,
+            mirrored,
             companions,
             gaps: Vec::new(),
             notes: Vec::new(),
@@ -100,15 +109,19 @@ impl Scope {
                 scope.has_whole_pattern = true;
                 scope.gaps.extend(gaps(pattern, report, purpose, reconciled, refreshed));
                 scope.notes.extend(notes(pattern, report, purpose));
-                if scope.gaps.is_empty() && pattern.in_state(MatchState::Matched).next().is_none() {
+                // The active site has no mirror.
+                let has_streams = report.is_mirror && !scope.mirrored.is_empty();
+                if scope.gaps.is_empty() && !has_streams && pattern.in_state(MatchState::Matched).next().is_none() {
                     scope.gaps.push(format!("pattern '{}' matches nothing", pattern.name));
                 }
             } else if is_site_move && report.listings.iter().any(|(author, _)| authors.contains(author)) {
                 scope.gaps.extend(gaps(pattern, report, purpose, reconciled, refreshed));
             }
         }
-        if matches!(kind, JobKind::Demote { .. }) && !standbys.is_empty() {
-            scope.notes.extend(left_active(reconciled, &standbys, &scope.targets));
+        match kind {
+            JobKind::Demote { .. } => scope.notes.extend(left_active(reconciled, &standbys, &scope.targets)),
+            JobKind::Promote { force: true, .. } => scope.notes.extend(scope.companions.iter().filter_map(bucket_risk)),
+            _ => {}
         }
         Ok(scope)
     }
@@ -128,7 +141,12 @@ impl Scope {
             }
             JobPart { id: target.status().id().to_owned(), title, progress: Progress::default() }
         };
-        self.targets.iter().map(part).collect()
+        let of_stream = |stream: &Selected| JobPart {
+            id: format!("stream:{}", stream.stream),
+            title: stream.title.clone(),
+            progress: Progress::default(),
+        };
+        self.targets.iter().map(part).chain(self.mirrored.iter().map(of_stream)).collect()
     }
 
     /// Adds the gaps that have opened while the job ran, given the scope at its end.
@@ -139,9 +157,12 @@ impl Scope {
         };
         let ids: BTreeSet<&str> = self.targets.iter().map(|target| target.status().id()).collect();
         let added = later.targets.iter().find(|target| !ids.contains(target.status().id()));
+        let streams: BTreeSet<&str> = self.mirrored.iter().map(|it| it.stream.as_str()).collect();
+        let mirrored = later.mirrored.iter().find(|it| !streams.contains(it.stream.as_str()));
+        let added = added.map(Target::title).or_else(|| mirrored.map(|it| format!("stream '{}'", it.stream)));
         later.gaps.retain(|gap| !self.gaps.contains(gap));
         self.gaps.extend(later.gaps);
-        self.gaps.extend(added.map(|target| format!("{} appeared meanwhile; repeat the command", target.title())));
+        self.gaps.extend(added.map(|title| format!("{title} appeared meanwhile; repeat the command")));
     }
 
     /// The error of a verification that has found all of a pattern's sources empty.
@@ -158,7 +179,7 @@ impl Scope {
             Target::Mirror(_) | Target::Bucket(_) => None,
         });
         let expanded: Vec<_> = expanded.collect();
-        if kind.is_scan() || expanded.is_empty() || !job.errors.is_empty() {
+        if kind.is_scan() || expanded.is_empty() || !self.mirrored.is_empty() || !job.errors.is_empty() {
             return None;
         }
         let consumers: Vec<&MovedConsumer> = job.moves.iter().flat_map(|moved| &moved.consumers).collect();
@@ -193,7 +214,7 @@ pub fn inapplicable(kind: &JobKind) -> CommandError {
     match kind {
         JobKind::Prune => CommandError::invalid("only a KV bucket can be pruned"),
         _ => CommandError::conflict(
-            "no selected subscription has 'consumers'; set subscribe.nats_subjects[].consumers or \
+            "no selected subscription has 'mirror' or 'consumers'; set subscribe.nats_subjects[].consumers or \
              subscribe.streams[].consumers (docs/operations/site-failover.md)",
         ),
     }
@@ -225,10 +246,11 @@ fn stands_in(target: &Target, report: &Report) -> bool {
 
 /// Names the local streams that these patterns match but have no entry for, so that a demotion cannot reach them.
 fn left_active(reconciled: &Reconciled, standbys: &[&Report], targets: &[Target]) -> Option<String> {
+    let copies: Vec<_> = standbys.iter().filter(|report| !report.is_mirror).collect();
     let reached: BTreeSet<String> = targets.iter().map(Target::destination).collect();
     let published = reconciled.expansion.reports.iter().filter(|report| report.section == PUBLISH_STREAMS);
     let mut names: BTreeSet<&str> = published.flat_map(|report| &report.matches).map(|it| it.source.as_str()).collect();
-    names.retain(|name| !reached.contains(*name) && standbys.iter().any(|report| matches(&report.selects, name)));
+    names.retain(|name| !reached.contains(*name) && copies.iter().any(|report| matches(&report.selects, name)));
     let first = names.first()?;
     let more = if names.len() > 1 { format!(" (and {} more)", names.len() - 1) } else { String::new() };
     Some(format!("the other site replicates no copy of stream '{first}'{more} back, so its consumers stay active"))
@@ -236,7 +258,11 @@ fn left_active(reconciled: &Reconciled, standbys: &[&Report], targets: &[Target]
 
 /// Whether it is a planned move of all consumers, which needs all that their authors publish to this node.
 pub fn moves_site(name: &str, kind: &JobKind, reports: &[Report]) -> bool {
-    matches!(kind, JobKind::Promote { force: false, consumer: None, .. })
+    kind.needs_source() && covers_site(name, kind, reports)
+}
+
+fn covers_site(name: &str, kind: &JobKind, reports: &[Report]) -> bool {
+    matches!(kind, JobKind::Promote { consumer: None, .. })
         && (selects_all(name, kind)
             || reports.iter().any(|report| report.selects == "*" && selects(name, kind, report)))
 }
@@ -245,7 +271,19 @@ pub fn moves_site(name: &str, kind: &JobKind, reports: &[Report]) -> bool {
 pub fn selects(name: &str, kind: &JobKind, report: &Report) -> bool {
     report.node.is_some()
         && (report.name == name || selects_all(name, kind))
-        && (kind.is_scan() || !report.consumers.is_empty())
+        && (kind.is_scan() || if report.is_mirror { kind.consumer().is_none() } else { !report.consumers.is_empty() })
+}
+
+/// What a bucket may lack after a forced move.
+fn bucket_risk(target: &Target) -> Option<String> {
+    let Target::Bucket(entry) = target else { return None };
+    let report = entry.status.report();
+    let risk = match (report.lag.messages, report.last_progress) {
+        (Some(changes), _) => format!("lacks {} that the source has announced", counted(changes, "change")),
+        (None, Some(at)) => format!("may lack the source's changes since {}", rfc3339(at)),
+        (None, None) => "may lack changes of the source; it has got none since rhio started".to_owned(),
+    };
+    Some(format!("bucket '{}' {risk}", entry.destination())).filter(|_| entry.has_bucket())
 }
 
 fn notes(pattern: &Pattern, report: &Report, purpose: Purpose) -> Vec<String> {

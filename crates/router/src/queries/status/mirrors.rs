@@ -2,7 +2,7 @@
 
 use rhio_api::model::{self, EntryState, Kind, Lag};
 use rhio_core::subject::Filter;
-use rhio_mirrors::{Mirror, Publication};
+use rhio_mirrors::{Mirror, Publication, moves};
 use rhio_replication::status::api;
 
 use super::{Builder, Detail, subscriptions};
@@ -23,7 +23,10 @@ pub(super) fn add_mirror(builder: &mut Builder, mirror: &Mirror) {
     let status = &mirror.status;
     builder.degrade(status, [status.conditions(), mirror.conditions()].concat());
     let kept = mirror.kept_notices();
+    let is_standby = builder.detail == Detail::Full && !mirror.is_idle();
+    let inbox_prefix = builder.contexts.mirrors.client.inbox_prefix();
     let mut described = model::Subscription {
+        standby_ready: is_standby.then(|| moves::unready(mirror, inbox_prefix).is_none()),
         stream: Some(mirror.stream.clone()),
         mirror: true,
         consumers: if builder.detail == Detail::Full { mirror.followed_consumers() } else { Vec::new() },

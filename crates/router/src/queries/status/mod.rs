@@ -28,6 +28,7 @@ mod mirrors;
 mod patterns;
 mod peers;
 mod publications;
+mod site;
 mod subscriptions;
 
 /// Failed objects that are listed with an entry.
@@ -36,6 +37,7 @@ const MAX_FAILURES: usize = 100;
 /// The router's state at one moment.
 #[derive(Debug, Default)]
 pub struct Status {
+    pub site: Option<model::Site>,
     /// Subjects first, then buckets.
     pub publications: Vec<model::Publication>,
     /// Subjects first, then buckets, then those that cannot start because of the peer that they name. The daemon adds
@@ -139,6 +141,7 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
     status.conditions.extend(blobs.map(|condition| ("blobs referenced by messages".to_owned(), condition)));
     status.conditions.extend(duplicate_keys::conditions(replication));
     if detail == Detail::Full {
+        status.site = site::describe(&contexts.mirrors, reconciled, &status.subscriptions);
         status.conditions.extend(peers::conditions(replication, &status.peers));
         let future_values = future_monitor::problems(messages).into_iter();
         status.conditions.extend(future_values.map(|(stream, problem)| (format!("stream '{stream}'"), problem)));

@@ -69,6 +69,13 @@ function verdictMore(status) {
   return parts.join(" · ");
 }
 
+function siteWords({ role, ready, seconds_at_risk: seconds, reason }) {
+  const roles = { active: "Active site", demoted: "Demoted site", drill: "Site in a drill", conflict: "Both sites are active" };
+  const risk = seconds === null ? "what a forced move would lose is unknown" : `a forced move would lose ${count(Math.round(seconds))} s of writes`;
+  const parts = role === "standby" ? [`Standby site, ${ready ? "ready" : "not ready"}`, risk] : [roles[role] ?? visible(role)];
+  return [...parts, ...(reason ? [visible(reason)] : [])].join(" · ");
+}
+
 function showVerdict(status) {
   const { health } = status;
   const box = byId("verdict"), found = faults();
@@ -76,6 +83,8 @@ function showVerdict(status) {
   const hasLag = health.status === "Running" && subscriberSummary(status) !== "";
   attribute(box, "data-verdict", hasLag ? "Degraded" : health.status);
   text(byId("verdict-text"), verdictWords(status, found.length));
+  text(byId("site"), status.site ? siteWords(status.site) : "");
+  show(byId("site"), Boolean(status.site));
   text(byId("verdict-more"), verdictMore(status));
   show(byId("retry"), false);
   const shown = allProblems ? found : found.slice(0, MOST_PROBLEMS);

@@ -111,6 +111,7 @@ function signIn() {
   const error = token.get() === null ? "" : "The node refused this token.";
   token.set(null);
   text(byId("verdict-text"), "This node requires its API token");
+  show(byId("site"), false);
   text(byId("verdict-more"), "");
   showDisconnected("Sign in", "signed out");
   askForToken("Sign in", "", (secret) => {
@@ -124,6 +125,7 @@ function showSilence() {
   const last = contact.lastAnswer;
   text(byId("verdict-text"), last ? `No response from this node since ${clockTime.format(new Date(last))}` : "No response from this node");
   const old = last ? ` The data below is ${duration(Math.max(1, now() - seconds(last)))} old.` : "";
+  show(byId("site"), false);
   text(byId("verdict-more"), `The last request failed: ${contact.reason}.${old} Retrying.`);
   showDisconnected("Retry now", "no response");
 }
