@@ -1,4 +1,4 @@
-//! Site failover: an application that moves between two sites as `docs/operations/site-failover.md` says.
+//! Site failover: an application that moves between two sites as `docs/operations/consumer-failover.md` says.
 
 pub mod app;
 pub mod drills;

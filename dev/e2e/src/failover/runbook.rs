@@ -5,7 +5,7 @@ use testkit::{Cluster, Rhio, eventually};
 
 use crate::SOON;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/site-failover.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/consumer-failover.md");
 
 /// The code blocks of a language under a heading, joined.
 fn block(heading: &str, language: &str) -> String {

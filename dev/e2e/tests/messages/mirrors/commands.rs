@@ -1,11 +1,11 @@
 //! Status, receipts and the operator's commands work with mirrors.
 
-use common::admin::{api, info};
-use common::{SOON, finish, publish, start};
+use common::admin::api;
+use common::{SOON, finish, start};
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
 
-use super::sites::{add_consumer, delete, has_problem, identical, kept_streams, send, sites, stored, work};
+use super::sites::{delete, has_problem, identical, kept_streams, send, sites, stored};
 
 async fn subscription_is(b: &Cluster, state: &str, lag: u64) {
     eventually!(SOON, format!("the mirror to be {state} with a lag of {lag}"), {
@@ -68,45 +68,5 @@ async fn a_mirror_that_has_lost_messages_is_filled_again() {
 
     api(&standby, "STREAM.DELETE.S", Value::Null).await;
     identical(&a, &b, "S").await;
-    finish(a, b).await;
-}
-
-#[tokio::test]
-async fn after_a_takeover_by_hand_applications_continue_where_they_were() {
-    let (mut a, mut b) = sites().await;
-    b.rhio.allow_event("stream-not-mirror");
-    let source = a.client().await;
-    let standby = b.client().await;
-    a.create_stream_with("Q", &["q"], json!({"retention": "workqueue"})).await;
-    add_consumer(&source, "Q", "workers").await;
-    send(&source, "q", 0..9).await;
-    publish(&a, "q", &[("Nats-Msg-Id", "last")], "9").await;
-    work(&source, "Q", "workers", 6, |seq| seq == 3).await;
-    start(&mut a, &mut b).await;
-    identical(&a, &b, "Q").await;
-    api(&standby, "CONSUMER.INFO.Q.workers", Value::Null).await;
-    assert!(!b.rhio.cli(&["promote", "--all"]).await.status.success());
-
-    let expected = info(&a, "Q").await["config"].take();
-    let saved = async |b: &Cluster| {
-        let status: Value = serde_json::from_slice(&b.rhio.cli(&["status", "--json"]).await.stdout).unwrap();
-        status["subscriptions"][0]["source_config"].clone()
-    };
-    eventually!(SOON, "the source's configuration", saved(&b).await == expected);
-    a.rhio.terminate().await;
-    b.rhio.restart().await;
-    eventually!(SOON, "the same without the author", saved(&b).await == expected);
-
-    // The subscription is still there, as if the operator had skipped that step.
-    api(&standby, "STREAM.UPDATE.Q", expected).await;
-    a.start().await;
-    api(&standby, "CONSUMER.PAUSE.Q.workers", json!({})).await;
-    publish(&b, "q", &[("Nats-Msg-Id", "last")], "9").await;
-    send(&standby, "q", 10..11).await;
-    has_problem(&b, "is not a mirror").await;
-    let seqs: Vec<_> = stored(&standby, "Q").await.unwrap().iter().map(|job| job["seq"].as_u64().unwrap()).collect();
-    assert_eq!(seqs, [3, 7, 8, 9, 10, 11]);
-    work(&standby, "Q", "workers", 6, |_| false).await;
-    eventually!(SOON, "the queue to be empty", b.stream_len("Q").await == 0);
     finish(a, b).await;
 }

@@ -6,6 +6,7 @@ mod faults;
 mod following;
 mod kinds;
 mod mistakes;
+mod moves;
 mod release;
 mod replacement;
-mod sites;
+pub mod sites;

@@ -3,13 +3,16 @@
 use std::time::{Duration, Instant};
 
 use async_nats::jetstream;
-use common::admin::{backup, restore};
+use common::admin::{api, backup, restore};
 use common::ha::flows;
 use common::{expect_elections, expect_stalls, finish, start};
 use serde_json::json;
 use testkit::{Cluster, NatsOptions, eventually};
 
-use super::sites::{describe, health_is, identical_within, kept_streams, pair, send, sites, use_leaf_ports};
+use super::sites::{
+    add_consumer, both_ways, describe, health_is, identical_within, kept_streams, leaf_site, pair, send, sites,
+    use_leaf_ports, work,
+};
 
 const CATCH_UP: Duration = Duration::from_secs(180);
 const MIB: u64 = 1 << 20;
@@ -160,4 +163,63 @@ async fn memory_is_bounded_for_a_large_backlog_and_for_three_hundred_streams() {
     println!("300 streams: {peaks:?} MiB");
     assert!(peaks.iter().all(|peak| *peak < 128), "{peaks:?} MiB");
     finish(a, b).await;
+}
+
+/// Returns how long the two commands took.
+async fn move_site(from: &Cluster, to: &Cluster) -> Duration {
+    eventually!(CATCH_UP, "a ready standby", to.rhio.cli(&["promote", "--all", "--dry-run"]).await.status.success());
+    let started = Instant::now();
+    from.rhio.cli_ok(&["demote", "--all"]).await;
+    to.rhio.cli_ok(&["promote", "--all"]).await;
+    started.elapsed()
+}
+
+/// Moves streams with a half-finished consumer each there and back, and prints how long that takes.
+async fn move_streams(mut a: Cluster, mut b: Cluster, count: u64) {
+    use_leaf_ports(&mut a);
+    both_ways(&mut a, &mut b);
+    let clients = [a.client().await, b.client().await];
+    let names: Vec<_> = (0..count).map(|number| format!("S{number}")).collect();
+    for (number, name) in names.iter().enumerate() {
+        let replicas = if number % 2 == 0 { a.servers() } else { 1 };
+        a.create_stream_with(name, &[name], json!({"num_replicas": replicas})).await;
+        add_consumer(&clients[0], name, "billing").await;
+        send(&clients[0], name, 0..4).await;
+    }
+    start(&mut a, &mut b).await;
+    for (round, (from, to)) in [(&a, &b), (&b, &a)].into_iter().enumerate() {
+        let old = &clients[round];
+        let new = &clients[1 - round];
+        let mut configs = Vec::new();
+        for name in &names {
+            work(old, name, "billing", 1, |_| false).await;
+            configs.push(describe(old, name).await.unwrap()["config"].take());
+        }
+        println!("{count} streams move in {:.1?}", move_site(from, to).await);
+        for (name, config) in names.iter().zip(configs) {
+            api(new, &format!("STREAM.CREATE.{name}"), config).await;
+            let consumer = api(new, &format!("CONSUMER.INFO.{name}.billing"), json!({})).await;
+            assert_eq!((consumer["num_pending"].as_u64(), consumer["paused"].as_bool()), (Some(3), None), "{consumer}");
+            send(new, name, 0..1).await;
+        }
+        for name in &names {
+            identical_within(CATCH_UP, new, old, name).await;
+        }
+        eventually!(CATCH_UP, "no kept stream", kept_streams(from).await.is_empty());
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-release"]
+async fn two_clusters_move_there_and_back() {
+    let (a, b) = clusters().await;
+    move_streams(a, b, 6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-release"]
+async fn three_hundred_streams_move_there_and_back() {
+    let (a, b) = tokio::join!(leaf_site("a", NatsOptions::new()), leaf_site("b", NatsOptions::new()));
+    move_streams(a, b, 300).await;
 }

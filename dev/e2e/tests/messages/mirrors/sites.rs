@@ -20,9 +20,27 @@ pub async fn sites() -> (Cluster, Cluster) {
 }
 
 pub async fn standby(nats: NatsOptions) -> Cluster {
-    let mut b = Cluster::with("b", nats.leaf_listener(), |rhio| rhio).await;
-    use_leaf_ports(&mut b);
-    b
+    leaf_site("b", nats).await
+}
+
+/// A site that can have mirrors.
+pub async fn leaf_site(name: &str, nats: NatsOptions) -> Cluster {
+    let mut site = Cluster::with(name, nats.leaf_listener(), |rhio| rhio).await;
+    use_leaf_ports(&mut site);
+    site
+}
+
+/// Each site mirrors what is active at the other.
+pub fn both_ways(a: &mut Cluster, b: &mut Cluster) {
+    let configure = |site: &mut Cluster, peer: &Cluster| {
+        let published = json!({"match": "*", "mirror": true, "consumers": ["*"]});
+        let mut subscribed = json!({"name": "all", "node": peer.rhio.name()});
+        subscribed.as_object_mut().unwrap().extend(published.as_object().unwrap().clone());
+        let sections = json!({"publish": {"streams": [published]}, "subscribe": {"streams": [subscribed]}});
+        entries::configure(site, &[peer], &sections);
+    };
+    configure(a, b);
+    configure(b, a);
 }
 
 pub fn leaf_address(site: &mut Cluster, server: usize) -> String {
@@ -114,16 +132,21 @@ pub async fn stored(client: &Client, stream: &str) -> Result<Vec<Value>, String>
             None if reply["error"]["err_code"] == NO_MESSAGE => return Ok(messages),
             None => return Err(reply.to_string()),
         }
-        messages.push(without_expectations(reply["message"].take()));
+        messages.push(comparable(reply["message"].take()));
     }
 }
 
-/// NATS removes the headers of a compare-and-set from every mirror.
-fn without_expectations(mut message: Value) -> Value {
+/// NATS removes the headers of a compare-and-set from every mirror, and rhio the identity of a site's upstream stream.
+fn comparable(mut message: Value) -> Value {
     let block = message.as_object_mut().unwrap().remove("hdrs").unwrap_or_else(|| "".into());
     let block = data_encoding::BASE64.decode(block.as_str().unwrap().as_bytes()).unwrap();
     let lines = str::from_utf8(&block).unwrap().lines().skip(1);
-    message["hdrs"] = lines.filter(|line| !line.is_empty() && !line.starts_with("Nats-Expected-")).collect();
+    let portable = |line: &str| {
+        let words = if line.starts_with("Nats-Stream-Source: ") { 6 } else { usize::MAX };
+        line.split(' ').take(words).collect::<Vec<_>>().join(" ")
+    };
+    message["hdrs"] =
+        lines.filter(|line| !line.is_empty() && !line.starts_with("Nats-Expected-")).map(portable).collect();
     message
 }
 

@@ -1,4 +1,4 @@
-//! The runbook `docs/operations/site-failover.md`, step by step, on single servers.
+//! The runbook `docs/operations/consumer-failover.md`, step by step, on single servers.
 
 use common::failover::drills;
 use testkit::Cluster;

@@ -18,7 +18,9 @@ use testkit::{Cluster, LogEvent, NatsOptions, NatsServer};
 
 use client::Client;
 use history::Servers;
-use plan::{Class, Fate, Outage, Phase, Plan, Step};
+use plan::{Class, Fate, Outage, Phase, Plan, Standby, Step};
+
+use crate::mirrors::sites::leaf_site;
 
 const SEED: &str = "RHIO_SITE_SEED";
 
@@ -32,8 +34,12 @@ struct Deployment {
 
 impl Deployment {
     async fn with_history(plan: &Plan) -> Self {
+        let site = async |name| match plan.standby {
+            Standby::Copies => Cluster::new(name).await,
+            Standby::Mirrors => leaf_site(name, NatsOptions::new()).await,
+        };
         let (mut primary, mut standby, reference) =
-            tokio::join!(Cluster::new("berlin"), Cluster::new("hamburg"), NatsServer::start(NatsOptions::new()));
+            tokio::join!(site("berlin"), site("hamburg"), NatsServer::start(NatsOptions::new()));
         operator::configure(&mut primary, &standby, plan);
         operator::configure(&mut standby, &primary, plan);
         expect_warnings(&mut primary, plan);
@@ -118,6 +124,46 @@ async fn move_full_site(seed: u64) {
     finish(primary, standby).await;
 }
 
+/// Moves a full site of mirrors there and back.
+async fn move_mirrored_site(seed: u64) {
+    let mut plan = Plan { standby: Standby::Mirrors, ..generator::full_site(seed) };
+    println!("{SEED}={seed}, outage: {:?}", plan.outage);
+    let Deployment { mut primary, mut standby, mut servers, _reference } = Deployment::with_history(&plan).await;
+    for first_number in [10_000, 20_000] {
+        let mut failures = operator::move_what_can_move(&mut primary, &mut standby, &mut plan, &servers).await;
+        failures.extend(application::differences(&plan, &servers.standby, &servers.reference, first_number).await);
+        failures.extend(undocumented_refusals(&plan));
+        assert_none(&failures, seed);
+        std::mem::swap(&mut primary, &mut standby);
+        std::mem::swap(&mut servers.primary, &mut servers.standby);
+    }
+    finish(primary, standby).await;
+}
+
+/// What was given up, although the runbook's table does not list it.
+fn undocumented_refusals(plan: &Plan) -> Vec<String> {
+    let mut failures = Vec::new();
+    for (index, item) in plan.items.iter().enumerate() {
+        let has_step =
+            |is_it: fn(&Step) -> bool| plan.events.iter().any(|event| event.item == index && is_it(&event.step));
+        let has = |field: &str| item.config.get(field).is_some();
+        let is_listed = ["allow_msg_counter", "mirror", "allow_msg_schedules"].into_iter().any(has)
+            || has("sources") && (has("max_msgs_per_subject") || has("allow_rollup_hdrs"))
+            || has_step(|step| matches!(step, Step::Delete));
+        let is_listed_consumer = |config: &serde_json::Value| {
+            ["new", "last", "last_per_subject"].iter().any(|policy| config["deliver_policy"] == *policy)
+                // These two leave messages unacknowledged.
+                || config["ack_policy"] == "flow_control"
+                || has_step(|step| matches!(step, Step::Nak(_)))
+        };
+        let refused: Vec<_> = item.consumers.iter().filter(|consumer| consumer.fate == Fate::Refused).collect();
+        if item.fate == Fate::Refused && !is_listed || !refused.iter().all(|it| is_listed_consumer(&it.config)) {
+            failures.push(format!("{} or one of {refused:?} was refused:\n{}", item.stream(), plan.describe(index)));
+        }
+    }
+    failures
+}
+
 fn assert_has_every_field(plan: &Plan) {
     let mut of_streams = BTreeSet::new();
     let mut of_consumers = BTreeSet::new();
@@ -142,6 +188,11 @@ async fn an_application_gets_the_same_after_a_move_unless_it_is_refused() {
     move_full_site(dice::number(SEED).unwrap_or(1)).await;
 }
 
+#[tokio::test]
+async fn a_site_of_mirrors_moves_there_and_back_with_only_the_documented_refusals() {
+    move_mirrored_site(dice::number(SEED).unwrap_or(1)).await;
+}
+
 mod release {
     use super::*;
 
@@ -155,6 +206,14 @@ mod release {
     async fn many_ordinary_sites_move_there_and_back() {
         for seed in seeds() {
             move_ordinary_site(seed).await;
+        }
+    }
+
+    #[tokio::test]
+    #[ignore = "slow: make test-release"]
+    async fn many_sites_of_mirrors_move_there_and_back() {
+        for seed in seeds().into_iter().take(5) {
+            move_mirrored_site(seed).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! The runbook `docs/operations/site-failover.md` between two sites with three servers each.
+//! The runbook `docs/operations/consumer-failover.md` between two sites with three servers each.
 
 mod release {
     use common::failover::drills;

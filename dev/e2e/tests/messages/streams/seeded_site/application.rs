@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::client::{Client, Write, outcome};
-use super::plan::{Fate, Item, KEYS, Kind, Plan};
+use super::plan::{Fate, Item, KEYS, Kind, Plan, Standby};
 use super::worker::{Reply, Worker};
 
 /// More than `max_msg_size`, and less than that plus rhio's allowance for headers.
@@ -53,7 +53,7 @@ async fn run(plan: &Plan, client: &Client, first_number: u64) -> Vec<Observation
     let mut observations = Vec::new();
     let mut observe = |item, action, results| observations.push(Observation { item, action, results });
     for (index, item) in items() {
-        observe(index, Action::Declare, vec![declare(client, item).await]);
+        observe(index, Action::Declare, vec![declare(client, item, plan.standby).await]);
         for consumer in item.used_consumers() {
             let response = client.declare_consumer(item.stream(), &consumer.config, "create").await;
             observe(index, Action::DeclareConsumer(consumer.name.clone()), vec![outcome(&response)]);
@@ -83,14 +83,15 @@ async fn run(plan: &Plan, client: &Client, first_number: u64) -> Vec<Observation
 
 /// A strict create, except where a copy is documented to differ: its byte limits are larger, and its placement is its
 /// site's. NATS cannot create a sealed stream.
-async fn declare(client: &Client, item: &Item) -> String {
+async fn declare(client: &Client, item: &Item, standby: Standby) -> String {
     let has = |field: &str| item.config.get(field).is_some();
     let call = async |operation: &str| client.api(&format!("STREAM.{operation}.{}", item.stream()), &item.config).await;
     if has("sealed") {
         return outcome(&client.api(&format!("STREAM.INFO.{}", item.stream()), &Value::Null).await);
     }
     let created = call("CREATE").await;
-    if created.get("error").is_some() && (has("max_bytes") || has("max_msg_size") || has("placement")) {
+    let may_differ = standby == Standby::Copies && (has("max_bytes") || has("max_msg_size") || has("placement"));
+    if created.get("error").is_some() && may_differ {
         return outcome(&call("UPDATE").await);
     }
     outcome(&created)

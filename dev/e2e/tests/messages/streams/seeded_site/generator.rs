@@ -4,7 +4,7 @@ use common::dice::Dice;
 use serde_json::{Value, json};
 
 use super::changes::{Change, SCENARIOS, Scenario};
-use super::plan::{Class, Consumer, Event, Fate, Item, KEYS, Kind, Outage, PHASES, Phase, Plan, Step};
+use super::plan::{Class, Consumer, Event, Fate, Item, KEYS, Kind, Outage, PHASES, Phase, Plan, Standby, Step};
 use super::settings::{self, combinations, merge, parse, shuffled, vary};
 
 const UNUSUAL: Class = Class::UnusualFrom(Phase::Setup);
@@ -61,7 +61,7 @@ impl Generator {
     fn new(seed: u64) -> Self {
         let mut dice = Dice(seed);
         let outage = [Outage::Stopped, Outage::Paused, Outage::None][dice.draw(3) as usize];
-        let plan = Plan { items: Vec::new(), events: Vec::new(), outage };
+        let plan = Plan { items: Vec::new(), events: Vec::new(), outage, standby: Standby::Copies };
         Self { dice, plan, phase: Phase::Setup, writes: 0, consumers: 0 }
     }
 
@@ -168,7 +168,9 @@ impl Generator {
     fn create(&mut self, kind: Kind, class: Class, settings: &Value) -> usize {
         let index = self.plan.items.len();
         let id = format!("S{index:02}x");
-        let config = substitute(&merge(defaults(kind), settings), "SELF", &id);
+        let mut config = substitute(&merge(defaults(kind), settings), "SELF", &id);
+        // Clients leave an empty list out, and NATS takes the two forms for different configurations.
+        config.as_object_mut().unwrap().retain(|_, value| *value != json!([]));
         self.push(index, Step::Create(config.clone()));
         self.plan.items.push(Item { id, kind, class, fate: Fate::Used, config, consumers: Vec::new(), feeds: None });
         index

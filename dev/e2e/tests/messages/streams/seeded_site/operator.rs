@@ -8,12 +8,13 @@ use testkit::Cluster;
 
 use super::client::Client;
 use super::history::Servers;
-use super::plan::{Class, Fate, Plan};
+use super::plan::{Class, Fate, Plan, Standby};
 
 /// A refusal can take the whole timeout, so the operator starts with a short one, and doubles it while replication lags.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const TIMED_OUT: &str = "not promoted within";
+const HELD: &str = ": removals are held";
 
 /// The production guide's entries, without the overrides for a cluster.
 pub fn configure(site: &mut Cluster, peer: &Cluster, plan: &Plan) {
@@ -21,7 +22,13 @@ pub fn configure(site: &mut Cluster, peer: &Cluster, plan: &Plan) {
     let exclude: Vec<_> = refused.map(|item| item.stream()).collect();
     let name = peer.rhio.name();
     let mut published = json!({ "match": "*", "allow": [name], "consumers": ["*"] });
-    let mut subscribed = json!({ "name": "all", "node": name, "match": "*", "consumers": ["*"], "strict_order": true });
+    let mut subscribed = json!({ "name": "all", "node": name, "match": "*", "consumers": ["*"] });
+    if plan.standby == Standby::Mirrors {
+        published["mirror"] = true.into();
+        subscribed["mirror"] = true.into();
+    } else {
+        subscribed["strict_order"] = true.into();
+    }
     if !exclude.is_empty() {
         published["exclude"] = json!(exclude);
         subscribed["exclude"] = json!(exclude);
@@ -62,6 +69,13 @@ pub async fn move_what_can_move(
         if !active.is_empty() {
             failures.push(format!("a refused move has activated {active:?}"));
         }
+        let held: Vec<_> = refusal.lines().filter_map(|line| Some(line.split_once(HELD)?.0)).collect();
+        for name in &held {
+            standby.rhio.cli_ok(&["confirm-deletes", name]).await;
+        }
+        if !held.is_empty() {
+            continue;
+        }
         // A timeout says nothing about its item while ordinary ones time out too.
         let is_lagging = refusal.lines().any(|line| names_only_ordinary_items(plan, line));
         let causes: Vec<_> = refusal.lines().filter(|line| !(is_lagging && line.contains(TIMED_OUT))).collect();
@@ -73,7 +87,9 @@ pub async fn move_what_can_move(
             timeout *= 2;
         }
     }
-    pause_again(plan, &servers.standby).await;
+    if plan.standby == Standby::Copies {
+        pause_again(plan, &servers.standby).await;
+    }
     failures
 }
 

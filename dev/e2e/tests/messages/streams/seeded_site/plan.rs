@@ -10,6 +10,13 @@ pub struct Plan {
     pub items: Vec<Item>,
     pub events: Vec<Event>,
     pub outage: Outage,
+    pub standby: Standby,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum Standby {
+    Copies,
+    Mirrors,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -123,9 +123,10 @@ async fn every_metric_is_documented_and_every_documented_one_is_there() {
         .filter_map(|line| line.split(['`', '{']).next())
         .collect();
     assert!(documented.len() > 50, "{}", documented.len());
-    // These need TLS, a rate limit or a pattern, and the tests of those check them.
-    let is_expected =
-        |name: &&&str| !["certificate_", "send_rate_limit_", "pattern_"].iter().any(|start| name.starts_with(start));
+    // These need TLS, a rate limit, a pattern or a mirror, and the tests of those check them.
+    let is_expected = |name: &&&str| {
+        !["certificate_", "send_rate_limit_", "pattern_", "site_"].iter().any(|start| name.starts_with(start))
+    };
     let named = eventually!(SOON, "every documented metric", {
         let body = b.rhio.get("/metrics").await.body;
         let named: BTreeMap<String, String> = body

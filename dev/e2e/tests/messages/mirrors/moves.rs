@@ -1,0 +1,283 @@
+//! `rhio demote` and `rhio promote` move a site of mirrors. `streams::seeded_site` does that with every setting.
+
+use std::time::Duration;
+
+use async_nats::jetstream;
+use common::admin::{api, info};
+use common::{SOON, counted, finish, start};
+use serde_json::{Value, json};
+use testkit::{Cluster, NatsOptions, eventually};
+
+use super::sites::{
+    add_consumer, both_ways, describe, health_is, identical, kept_streams, leaf_site, send, stored, work,
+};
+
+const STREAMS: [&str; 2] = ["Q", "S"];
+
+/// `a` has a stream `S` of 20 messages, with 5 consumed, and a queue `Q` of 10 jobs, with 4 finished. `b` mirrors both.
+async fn running() -> (Cluster, Cluster) {
+    let (mut a, mut b) = tokio::join!(leaf_site("a", NatsOptions::new()), leaf_site("b", NatsOptions::new()));
+    both_ways(&mut a, &mut b);
+    let client = a.client().await;
+    a.create_stream("S", &["s"]).await;
+    a.create_stream_with("Q", &["q"], json!({"retention": "workqueue"})).await;
+    add_consumer(&client, "S", "billing").await;
+    add_consumer(&client, "Q", "workers").await;
+    // Its copy has no heartbeats, so a promotion re-creates it.
+    let push = json!({"durable_name": "push", "deliver_subject": "out", "idle_heartbeat": 5_000_000_000_u64});
+    api(&client, "CONSUMER.CREATE.S.push", json!({"stream_name": "S", "config": push})).await;
+    send(&client, "s", 0..20).await;
+    send(&client, "q", 0..10).await;
+    work(&client, "S", "billing", 5, |_| false).await;
+    work(&client, "Q", "workers", 4, |_| false).await;
+    start(&mut a, &mut b).await;
+    is_standby_of(&b, &a).await;
+    (a, b)
+}
+
+async fn role_is(site: &Cluster, role: &str) -> Value {
+    eventually!(SOON, format!("{} to be {role}", site.rhio.name()), {
+        let found = site.rhio.get("/api/v1/status").await.json()["site"].take();
+        if found["role"] == role && found["ready"] != false { Ok(found) } else { Err(found.to_string()) }
+    })
+}
+
+async fn consumer(site: &Cluster, stream: &str, name: &str) -> Value {
+    let response = site.client().await.request(format!("$JS.API.CONSUMER.INFO.{stream}.{name}"), "".into()).await;
+    serde_json::from_slice(&response.unwrap().payload).unwrap()
+}
+
+async fn is_standby_of(standby: &Cluster, primary: &Cluster) {
+    role_is(standby, "standby").await;
+    for stream in STREAMS {
+        identical(primary, standby, stream).await;
+    }
+    let pending = consumer(primary, "S", "billing").await["num_pending"].take();
+    eventually!(SOON, "the consumer's position", consumer(standby, "S", "billing").await["num_pending"] == pending);
+    standby.rhio.cli_ok(&["promote", "--all", "--dry-run"]).await;
+    role_is(primary, "active").await;
+}
+
+async fn accepts_producers(site: &Cluster, subject: &'static str) -> bool {
+    let mut context = jetstream::new(site.client().await);
+    context.set_timeout(SOON);
+    context.publish(subject, "probe".into()).await.unwrap().await.is_ok()
+}
+
+/// Asserts that the application finds what it has left at the other site.
+async fn continues(site: &Cluster, configs: &[Value]) {
+    let client = site.client().await;
+    for config in configs {
+        api(&client, &format!("STREAM.CREATE.{}", config["name"].as_str().unwrap()), config.clone()).await;
+    }
+    for (stream, name, pending) in [("S", "billing", 15), ("S", "push", 20), ("Q", "workers", 6)] {
+        let found = consumer(site, stream, name).await;
+        assert_eq!((found["num_pending"].as_u64(), found["paused"].as_bool()), (Some(pending), None), "{found}");
+    }
+    assert_eq!(consumer(site, "S", "push").await["config"]["idle_heartbeat"], 5_000_000_000_u64);
+}
+
+async fn configs(site: &Cluster) -> Vec<Value> {
+    vec![info(site, "Q").await["config"].take(), info(site, "S").await["config"].take()]
+}
+
+async fn refusal(site: &Cluster, arguments: &[&str], reason: &str) {
+    let output = site.rhio.cli(arguments).await;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.code() == Some(1) && text.contains(reason), "rhio {arguments:?}: {text}");
+}
+
+#[tokio::test]
+async fn a_site_moves_there_and_back_and_only_new_messages_cross_the_link() {
+    let (a, b) = running().await;
+    let configs = configs(&a).await;
+    assert_eq!(role_is(&b, "standby").await["seconds_at_risk"], 0.0);
+    assert!(b.rhio.cli_ok(&["status"]).await.contains("Site: standby, ready"));
+    assert_eq!(counted(&b, "rhio_site_ready").await, 1.0);
+
+    a.rhio.cli_ok(&["demote", "--all"]).await;
+    assert!(!accepts_producers(&a, "s").await);
+    role_is(&a, "demoted").await;
+    assert!(
+        b.rhio.cli_ok(&["promote", "--all"]).await.contains("promoted stream 'S' at sequence 20, with 2 consumers")
+    );
+    continues(&b, &configs).await;
+    send(&b.client().await, "s", 20..23).await;
+    is_standby_of(&a, &b).await;
+    assert_eq!(counted(&a, "rhio_verified_messages_total").await, 3.0);
+    assert!(!accepts_producers(&a, "s").await);
+
+    work(&b.client().await, "Q", "workers", 6, |_| false).await;
+    b.rhio.cli_ok(&["demote", "--all"]).await;
+    a.rhio.cli_ok(&["promote", "--all"]).await;
+    assert_eq!((a.stream_len("S").await, a.stream_len("Q").await), (23, 0));
+    assert!(accepts_producers(&a, "q").await);
+    is_standby_of(&b, &a).await;
+    for site in [&a, &b] {
+        assert_eq!(kept_streams(site).await, [""; 0]);
+        health_is(site, "Running").await;
+    }
+    finish(a, b).await;
+}
+
+/// Restarts a node that dies at this point.
+async fn arm(site: &mut Cluster, point: &str) {
+    site.rhio.terminate().await;
+    site.rhio.set_env("RHIO_FAILPOINTS", &format!("{point}:1"));
+    site.start().await;
+    site.rhio.remove_env("RHIO_FAILPOINTS");
+}
+
+async fn crash_in(site: &mut Cluster, command: &str, point: &str) {
+    arm(site, point).await;
+    // Until the node has reconnected, the command may be refused. After the crash, it would wait for a response.
+    eventually!(SOON, format!("the crash at {point}"), {
+        let output = tokio::time::timeout(Duration::from_secs(2), site.rhio.cli(&[command, "--all"])).await;
+        assert!(!output.is_ok_and(|output| output.status.success()), "it does not reach {point}");
+        site.rhio.wait_exit(Duration::from_secs(1)).await
+    });
+    site.start().await;
+}
+
+#[tokio::test]
+async fn repeating_a_command_finishes_it_after_a_crash_at_any_step() {
+    let (mut a, mut b) = running().await;
+    for site in [&mut a, &mut b] {
+        site.rhio.allow_events(["move-unfinished", "no-progress"]);
+    }
+    let configs = configs(&a).await;
+    for point in ["move-consumer-paused", "move-stream-fenced"] {
+        crash_in(&mut a, "demote", point).await;
+    }
+    a.rhio.cli_ok(&["demote", "--all"]).await;
+    for point in ["move-intent-recorded", "move-consumer-deleted", "move-stream-opened", "move-consumer-resumed"] {
+        crash_in(&mut b, "promote", point).await;
+        refusal(&a, &["promote", "--all", "--timeout", "1s"], "").await;
+    }
+    a.rhio.terminate().await;
+    crash_in(&mut b, "promote", "move-finished").await;
+    b.rhio.cli_ok(&["promote", "--all"]).await;
+    continues(&b, &configs).await;
+
+    for point in ["mirror-kept", "mirror-deleted", "mirror-refilled"] {
+        a.rhio.set_env("RHIO_FAILPOINTS", &format!("{point}:1"));
+        a.rhio.spawn().unwrap();
+        // A server waits 30 s for the response to a request that the dying process has missed.
+        a.rhio.wait_exit(3 * SOON).await.unwrap_or_else(|| panic!("it does not reach {point}"));
+    }
+    a.rhio.remove_env("RHIO_FAILPOINTS");
+    a.start().await;
+    eventually!(3 * SOON, "the copies to be deleted", kept_streams(&a).await.is_empty());
+    is_standby_of(&a, &b).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_mistaken_command_is_refused_or_can_be_undone() {
+    let (mut a, mut b) = running().await;
+    for site in [&mut a, &mut b] {
+        site.rhio.allow_event("sites-both-active");
+    }
+    let configs = configs(&a).await;
+    refusal(&b, &["promote", "--all"], "run `rhio demote` at its site").await;
+    refusal(&b, &["promote", "all", "--consumer", "billing"], "leave out --consumer").await;
+    b.rhio.cli_ok(&["demote", "--all"]).await;
+
+    a.rhio.cli_ok(&["demote", "all:S"]).await;
+    refusal(&b, &["promote", "--all"], "all:Q: the source accepts producers").await;
+    a.rhio.cli_ok(&["demote", "--all"]).await;
+    b.create_stream("other", &["q"]).await;
+    refusal(&b, &["promote", "--all"], "overlap the local stream 'other'").await;
+    assert!(!accepts_producers(&b, "s").await);
+    api(&b.client().await, "STREAM.DELETE.other", Value::Null).await;
+    a.rhio.cli_ok(&["promote", "--all"]).await;
+    continues(&a, &configs).await;
+
+    // An application at the standby declares its stream with create-or-update.
+    b.create_stream("own", &["own"]).await;
+    api(&b.client().await, "STREAM.UPDATE.S", configs[1].clone()).await;
+    send(&b.client().await, "s", 100..102).await;
+    role_is(&b, "conflict").await;
+    role_is(&a, "conflict").await;
+    b.rhio.cli_ok(&["demote", "--all"]).await;
+    eventually!(SOON, "a mirror", is_mirror(&b, "S").await);
+    identical(&a, &b, "S").await;
+    assert!(accepts_producers(&b, "own").await, "the site's own stream was demoted too");
+    assert_eq!(kept_payloads(&b, 2).await, ["100", "101"]);
+    finish(a, b).await;
+}
+
+async fn is_mirror(site: &Cluster, stream: &str) -> Result<(), String> {
+    let found = describe(&site.client().await, stream).await?;
+    if found["config"]["mirror"].is_object() { Ok(()) } else { Err(found.to_string()) }
+}
+
+/// The payloads in the only kept stream, once that has this many.
+async fn kept_payloads(site: &Cluster, count: usize) -> Vec<String> {
+    let client = site.client().await;
+    let messages = eventually!(SOON, format!("one kept stream with {count} messages"), {
+        match &kept_streams(site).await[..] {
+            [kept] => stored(&client, kept).await.ok().filter(|all| all.len() == count),
+            _ => None,
+        }
+    });
+    let payload = |message: &Value| data_encoding::BASE64.decode(message["data"].as_str().unwrap().as_bytes()).unwrap();
+    messages.iter().map(|message| String::from_utf8(payload(message)).unwrap()).collect()
+}
+
+#[tokio::test]
+async fn a_primary_that_returns_after_a_forced_move_keeps_what_it_alone_has() {
+    let (mut a, mut b) = running().await;
+    for site in [&mut a, &mut b] {
+        site.rhio.allow_event("sites-both-active");
+    }
+    let configs = configs(&a).await;
+    a.rhio.kill();
+    send(&a.client().await, "s", 100..103).await;
+    b.rhio.restart().await;
+    refusal(&b, &["promote", "--all", "--timeout", "1s"], "").await;
+    let report = b.rhio.cli_ok(&["promote", "--all", "--force"]).await;
+    assert!(report.contains("after sequence 20 are missing") && report.contains("up to 15 replayed"), "{report}");
+    continues(&b, &configs).await;
+    send(&b.client().await, "s", 20..25).await;
+
+    a.start().await;
+    role_is(&a, "conflict").await;
+    assert_eq!(a.stream_len("S").await, 23);
+    a.rhio.cli_ok(&["demote", "--all"]).await;
+    is_standby_of(&a, &b).await;
+    assert_eq!(kept_payloads(&a, 3).await, ["100", "101", "102"]);
+    eventually!(SOON, "a notice", a.rhio.get("/api/v1/status").await.body.contains("mirror-kept"));
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_drill_sends_nothing_to_the_primary_even_if_it_is_forgotten() {
+    let (mut a, mut b) = running().await;
+    for site in [&mut a, &mut b] {
+        site.rhio.allow_event("sites-both-active");
+    }
+    let configs = configs(&a).await;
+    assert!(b.rhio.cli_ok(&["promote", "--all", "--force"]).await.contains("this is a drill"));
+    role_is(&b, "drill").await;
+    continues(&b, &configs).await;
+    let client = b.client().await;
+    work(&client, "Q", "workers", 6, |_| false).await;
+    send(&client, "s", 100..102).await;
+    b.create_stream("scratch", &["scratch"]).await;
+
+    // The operator has forgotten the drill, and starts a planned move.
+    a.rhio.cli_ok(&["demote", "--all"]).await;
+    refusal(&b, &["promote", "--all"], "active here in a drill").await;
+    refusal(&b, &["demote", "--all"], "scratch: it was created during the drill").await;
+    assert_eq!(a.try_len("scratch").await, None);
+    a.rhio.cli_ok(&["promote", "--all"]).await;
+    continues(&a, &configs).await;
+
+    api(&client, "STREAM.DELETE.scratch", Value::Null).await;
+    b.rhio.cli_ok(&["demote", "--all"]).await;
+    is_standby_of(&b, &a).await;
+    assert_eq!((b.stream_len("S").await, b.stream_len("Q").await), (20, 6));
+    assert_eq!(kept_payloads(&b, 2).await, ["100", "101"]);
+    finish(a, b).await;
+}
