@@ -8,11 +8,15 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use rhio_api::model::Move;
 use rhio_core::id::PublicKey;
+use tokio::time::timeout;
 
+use crate::context::Context;
 use crate::mirror::Mirror;
+use crate::subscriber::author;
 
 /// An author serves eight requests of a peer at a time, and the mirrors' sessions need some.
 const MAX_CONCURRENT: usize = 6;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A local stream that a command names.
 #[derive(Clone, Debug)]
@@ -43,6 +47,20 @@ pub struct Options {
     pub timeout: Duration,
     /// The authors of the mirror subscriptions that have not just listed their streams.
     pub silent: BTreeSet<PublicKey>,
+}
+
+impl Options {
+    /// Asks each silent author about one stream. It may only have been slow to list all, and a drill must not pass for a
+    /// real failover.
+    pub async fn probe_silent(&mut self, cx: &Context, selected: &[Selected]) {
+        for author in self.silent.clone() {
+            let mut mirrors = selected.iter().filter_map(|stream| stream.mirror.as_ref());
+            let Some(mirror) = mirrors.find(|mirror| mirror.author == author) else { continue };
+            if matches!(timeout(PROBE_TIMEOUT, Box::pin(author::standing(cx, mirror, None))).await, Ok(Ok(_))) {
+                self.silent.remove(&author);
+            }
+        }
+    }
 }
 
 #[derive(Debug, Default)]

@@ -9,36 +9,31 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rhio_api::CommandError;
-use rhio_api::model::{Job, Move, Pruned, Verification};
-use rhio_messages::consumers::{self, Batch, Demotion, PromoteOptions, Promotion};
+use rhio_api::model::{Job, Move};
+use rhio_messages::consumers::{Batch, Demotion, PromoteOptions, Promotion};
 use rhio_messages::readiness::Producers;
-use rhio_messages::subscription::{ResyncReport, Subscription};
+use rhio_messages::subscription::Subscription;
 use rhio_mirrors::moves::{self, Outcome, Selected};
 use rhio_replication::runtime::progress::Progress;
 use rhio_replication::status::State;
-use rhio_replication::status::text::counted;
-use rhio_replication::verify::{Depth, Empty};
-use tokio::sync::{Mutex, MutexGuard};
+use rhio_replication::verify::Empty;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::refresh::{self, FORCED_TIMEOUT};
 use super::report::conclude;
-use super::scope::{Scope, inapplicable};
+use super::scope::Scope;
 use super::{Admission, JobEntry, JobKind, JobPart, MAX_WAIT, Refreshed, mirrored, readiness};
 use crate::Router;
-use crate::commands::resync::{describe_unrestored, request_resync, resync_result};
 use crate::commands::selection::Target;
 use crate::contexts::Contexts;
 use crate::long_command::STOPPING;
-use crate::notices::{annotate, bucket_scope, stream_scope};
 use crate::patterns::listings::Listings;
 use crate::reconcile::Reconciler;
 
-/// How long a prune waits for its resync.
-const RESYNC_TIMEOUT: Duration = Duration::from_secs(3600);
-/// How long the subscription may be blocked meanwhile.
-const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
+mod scans;
+
 /// How long a job waits for a pattern's new entry to start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -78,11 +73,6 @@ pub async fn start(router: &Router, name: &str, kind: JobKind, wait: Duration) -
         runner.run(name.to_owned(), scope)
     });
     jobs.poll(&id, wait).await
-}
-
-enum Output {
-    Verified(Verification),
-    Pruned(Pruned),
 }
 
 struct Runner {
@@ -130,25 +120,6 @@ impl Runner {
         self.entry.finish(conclude(kind, job, &self.entry.parts, &scope.notes));
     }
 
-    async fn scan_each(&self, name: &str, scope: &mut Scope) -> Job {
-        let mut running: Vec<BoxFuture<'_, Result<Output, String>>> = Vec::new();
-        for (target, part) in scope.targets.iter().zip(&self.entry.parts) {
-            running.push(Box::pin(self.run_part(part, self.scan(target, &part.progress))));
-        }
-        let mut job = Job::default();
-        for result in join_all(running).await {
-            match result {
-                Ok(Output::Verified(verification)) => job.verifications.push(verification),
-                Ok(Output::Pruned(pruned)) => job.pruned.push(pruned),
-                Err(error) => job.errors.push(error),
-            }
-        }
-        if job.errors.is_empty() {
-            self.collect_gaps(name, scope).await;
-        }
-        job
-    }
-
     /// A dry run, or a forced promotion, which moves what it can. No subscription waits for another.
     async fn promote_each(&self, name: &str, scope: &mut Scope, options: &PromoteOptions) -> Job {
         let mut running: Vec<BoxFuture<'_, Result<Move, String>>> = Vec::new();
@@ -178,8 +149,11 @@ impl Runner {
 
     /// The mirrors' half of [`Self::promote_each`].
     async fn promote_mirrors(&self, selected: &[Selected]) -> Outcome {
-        let options = self.mirror_options();
+        let mut options = self.mirror_options();
         let promoting = async {
+            if options.force {
+                options.probe_silent(&self.contexts.mirrors, selected).await;
+            }
             let promotion = moves::Promotion::prove(&self.contexts.mirrors, selected, &options, &self.progress).await?;
             Ok(if options.dry_run { promotion.into_report() } else { promotion.activate().await })
         };
@@ -418,58 +392,6 @@ impl Runner {
             output = work => Ok(output),
         }
     }
-
-    /// Verifies or prunes one subscription. `annotate` adds warnings about items that the author does not publish.
-    async fn scan(&self, target: &Target, progress: &Progress) -> Result<Output, CommandError> {
-        self.await_start(target, progress).await;
-        let cx = &*self.contexts.messages;
-        match (&self.entry.kind, target) {
-            (&JobKind::Verify { deep }, Target::Stream(entry)) => {
-                let _guard = self.lock_scans(progress).await;
-                let verification =
-                    rhio_messages::verify::run(cx, entry, Depth::from_flag(deep), self.empty, progress).await;
-                let verification = Box::pin(consumers::verify_backlog(cx, entry, verification, progress)).await;
-                let annotating = Box::pin(annotate(&self.contexts, entry.author, stream_scope(entry), verification));
-                Ok(Output::Verified(annotating.await))
-            }
-            (&JobKind::Verify { deep }, Target::Bucket(entry)) => {
-                let _guard = self.lock_scans(progress).await;
-                let verification = rhio_objects::verify::run(
-                    &self.contexts.objects,
-                    entry,
-                    Depth::from_flag(deep),
-                    self.empty,
-                    progress,
-                )
-                .await;
-                let annotating = Box::pin(annotate(&self.contexts, entry.author, bucket_scope(entry), verification));
-                Ok(Output::Verified(annotating.await))
-            }
-            (JobKind::Verify { .. }, Target::Mirror(mirror)) => {
-                let _guard = self.lock_scans(progress).await;
-                Ok(Output::Verified(rhio_mirrors::verify::run(&self.contexts.mirrors, mirror, progress).await))
-            }
-            (JobKind::Prune, Target::Stream(entry)) => {
-                progress.phase("restoring missing messages", None);
-                let report = resync(&self.contexts, entry).await?;
-                let _guard = self.lock_scans(progress).await;
-                let mut pruned = rhio_messages::verify::prune(cx, entry, progress).await?;
-                if report.restored > 0 {
-                    pruned.notes.push(format!("restored {}", counted(report.restored, "missing message")));
-                }
-                pruned.notes.extend(describe_unrestored(report));
-                Ok(Output::Pruned(pruned))
-            }
-            (kind, _) => Err(inapplicable(kind)),
-        }
-    }
-
-    async fn lock_scans(&self, progress: &Progress) -> MutexGuard<'_, ()> {
-        progress.phase("waiting for another verify or prune", None);
-        let guard = self.scan_lock.lock().await;
-        progress.phase("starting", None);
-        guard
-    }
 }
 
 /// The targets of a move, which are all streams.
@@ -503,34 +425,4 @@ fn refused(scope: &mut Scope, verb: &str, errors: Vec<String>) -> Job {
     let subject = if scope.mirrored.is_empty() { "no consumer" } else { "nothing" };
     scope.notes.push(format!("{subject} was {verb}"));
     Job { errors, ..Job::default() }
-}
-
-async fn resync(contexts: &Contexts, subscription: &Subscription) -> Result<ResyncReport, CommandError> {
-    let refuse = |reason: &str| CommandError::conflict(format!("nothing was pruned: {reason}"));
-    if subscription.control.is_paused() {
-        return Err(refuse("the subscription is paused"));
-    }
-    let require_author = || match contexts.replication.links.get(&subscription.author) {
-        Some(_) => Ok(()),
-        None => Err(refuse("pruning needs a direct connection to the author, which is not connected")),
-    };
-    require_author()?;
-    let id = request_resync(contexts, subscription, async {}).await?;
-    let started = Instant::now();
-    let mut unblocked = Instant::now();
-    while started.elapsed() < RESYNC_TIMEOUT && !subscription.control.is_paused() {
-        // `resync_result` waits for the outcome and returns `None` after a timeout, which paces this loop.
-        if let Some(result) = resync_result(subscription, id).await {
-            return result.map_err(|failure| refuse(&format!("the resync failed: {failure}")));
-        }
-        require_author()?;
-        match subscription.status.report().state {
-            State::Waiting(diagnostic) if unblocked.elapsed() >= BLOCKED_TIMEOUT => {
-                return Err(refuse(&format!("the resync is queued but blocked: {diagnostic}")));
-            }
-            State::Waiting(_) => {}
-            _ => unblocked = Instant::now(),
-        }
-    }
-    Err(refuse("the resync is paused or still running; repeat the command later"))
 }
