@@ -1,4 +1,4 @@
-//! Remembers in the state stream which local streams are or were mirrors. NATS keeps no trace of that, and a promoted
+//! Remembers in the state stream which local streams are or were mirrors, or are demoted. NATS keeps no trace of that, and a promoted
 //! stream can have no mark of rhio's, or the application's create call would fail.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub struct Record {
     pub stream: String,
     /// The stream's creation time. The record says nothing about another stream of that name.
     pub created: u64,
-    /// The node at the other site. `None` while a demotion is cancelled.
+    /// The node at the other site. `None` for a stream that has never been its mirror.
     pub peer: Option<PublicKey>,
     pub phase: Phase,
 }
@@ -35,6 +35,10 @@ pub enum Phase {
     Refilling(Refill),
     Promoting(Intent),
     Promoted,
+    /// It was demoted at this time, and has a fence unless an application has lifted that.
+    Demoted {
+        since: u64,
+    },
     /// It was promoted at this time and last sequence, while its source was active.
     Drill {
         since: u64,

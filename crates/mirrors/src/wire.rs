@@ -12,6 +12,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::log::record::SourceRecord;
 use rhio_core::mirrors::StreamState;
 use rhio_core::mirrors::span::{self, Bounds, SessionId, Span};
+use rhio_core::settings::router::ConsumerPatterns;
 use rhio_core::statement::{Signed, Statement, StatementError};
 use rhio_core::text::plain;
 use rhio_core::wire::packed::{Effort, pack_payload, unpack_payload};
@@ -110,6 +111,13 @@ pub struct Consumers {
     pub unshared: u64,
     /// Why they could not be listed.
     pub error: Option<String>,
+}
+
+impl Consumers {
+    /// How many of the source's durable consumers the publication, or a subscription with these patterns, leaves out.
+    pub fn left_out(&self, wanted: &ConsumerPatterns) -> u64 {
+        self.unshared + self.listed.iter().filter(|consumer| !wanted.matches(&consumer.name)).count() as u64
+    }
 }
 
 /// A subscriber's statement that its mirror has every message of a [`Report`] that the source has not removed since.

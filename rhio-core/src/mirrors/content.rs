@@ -22,6 +22,12 @@ pub fn deliverable<'a>(headers: &'a [u8], payload: &[u8]) -> Cow<'a, [u8]> {
     }
 }
 
+/// The upstream stream of a sourced message, and its sequence there.
+pub fn upstream_position(headers: &[u8]) -> Option<(&str, u64)> {
+    let mut fields = str::from_utf8(lines(headers).find(|line| line.name == SOURCE)?.value).ok()?.split(' ');
+    Some((fields.next()?, fields.next()?.parse().ok()?))
+}
+
 /// The upstream has another identity at each site. With the source's, a promoted stream would read all of it again.
 fn without_upstream_identity(headers: &[u8]) -> Cow<'_, [u8]> {
     let Some(source) = lines(headers).find(|line| line.name == SOURCE) else { return headers.into() };
@@ -70,6 +76,7 @@ mod tests {
         let expected = block("U 7 > > u.a");
         for source in ["U 7 > > u.a", "U 7 > > u.a x1Y2"] {
             assert_eq!(deliverable(block(source).as_bytes(), b""), expected.as_bytes());
+            assert_eq!(upstream_position(block(source).as_bytes()), Some(("U", 7)));
         }
     }
 }

@@ -1,16 +1,15 @@
 //! Finds out what a promotion does with one stream. It changes nothing.
 
-use std::sync::atomic::Ordering;
-
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
 use rhio_core::id::PublicKey;
 use rhio_core::mirrors::StreamState;
 use rhio_nats::consumers::{self, ConsumerSnapshot};
 use rhio_nats::mirror::fence;
-use rhio_nats::mirror::stream::{Config, Description};
+use rhio_nats::mirror::stream::Description;
 use rhio_replication::runtime::clock::describe_span;
 use rhio_replication::status::{ErrorCode, State};
 
+use super::forced;
 use super::proof::{self, Proof, Scope};
 use super::rules::{self, Refusal};
 use super::selection::{Options, Selected};
@@ -18,7 +17,6 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::mirror::Mirror;
 use crate::roles::{ConsumerIntent, Intent, Phase, Record};
-use crate::settings::{self, Overrides};
 use crate::subscriber::{author, local, source_config};
 use crate::wire::Role;
 
@@ -152,7 +150,7 @@ impl<'a> Assessor<'a> {
         };
         let source = Description { config, state: local.state, ..Description::default() };
         let copies = standby_consumers(cx, &selected.stream).await?;
-        let (config, mut notes) = forced_config(cx, mirror, &source, local, &copies);
+        let (config, mut notes) = forced::config(cx, mirror, &source, local).await?;
         let age = mirror.and_then(Mirror::at_risk);
         notes.push(match age {
             _ if is_drill => "the source is active, so this is a drill; `rhio demote` ends it".to_owned(),
@@ -185,16 +183,21 @@ impl<'a> Assessor<'a> {
     async fn resume(&self, local: &Description, record: Option<&Record>) -> Result<Plan, Refusal> {
         let Self { cx, selected, options, .. } = *self;
         let is_fenced = fence::of(&local.config).is_some();
+        // An application's update lifts the fence, and leaves the consumers paused.
+        let latest = cx.roles.named(&selected.stream).await.map_err(Error::from)?;
+        let is_demoted = is_fenced || latest.is_some_and(|record| matches!(record.phase, Phase::Demoted { .. }));
         if !options.force {
             self.check_unforced(local, record).await?;
         }
         let is_drill = matches!(record, Some(Record { phase: Phase::Drill { .. }, .. }));
-        if !is_fenced && (!options.force || is_drill && self.source_is_active().await) {
+        if !is_demoted && (!options.force || is_drill && self.source_is_active().await) {
             let mut plan = self.plan(Action::Finish, None, Vec::new());
             plan.report.notes.push("it is active here already".to_owned());
             return Ok(plan);
         }
-        let promoted_from = record.filter(|it| options.force || it.phase == Phase::Promoted).and_then(|it| it.peer);
+        let promoted_from = record
+            .filter(|it| options.force || matches!(it.phase, Phase::Promoted | Phase::Demoted { .. }))
+            .and_then(|it| it.peer);
         let forced_over = selected.mirror.as_ref().filter(|_| options.force).map(|mirror| mirror.author);
         let paused = standby_consumers(cx, &selected.stream).await?;
         let is_copy = |consumer: &ConsumerSnapshot| rules::continued(consumer).config.is_some();
@@ -221,16 +224,19 @@ impl<'a> Assessor<'a> {
         let Self { cx, selected, options, .. } = *self;
         let gap = |reason: &str| Err(Refusal::Gap(reason.to_owned()));
         let fence = fence::of(&local.config);
+        let is_demoted = fence.is_some() || record.is_some_and(|record| matches!(record.phase, Phase::Demoted { .. }));
         match record.map(|record| &record.phase).filter(|_| fence.is_none()) {
             Some(Phase::Drill { .. }) => return gap("it is active here in a drill; end that with `rhio demote`"),
             Some(Phase::Standby) => return gap("an application has promoted it here; undo that with `rhio demote`"),
-            _ if fence.is_none() && options.dry_run => return gap("it is active here; run the command at the standby"),
+            _ if !is_demoted && options.dry_run => return gap("it is active here; run the command at the standby"),
             _ => {}
         }
         let Some(mirror) = &selected.mirror else {
             return match fence {
-                Some(fence) if fence.successor.is_some() => gap(&format!("it was handed over; {FORCE}")),
-                Some(_) if !options.silent.is_empty() => {
+                Some(fence) if fence.successor.is_some() => gap(&format!(
+                    "it was handed over, and no subscription mirrors it back; subscribe to the other site, or {FORCE}"
+                )),
+                _ if is_demoted && !options.silent.is_empty() => {
                     gap(&format!("the other site may have taken it over; {FORCE}"))
                 }
                 _ => Ok(()),
@@ -264,31 +270,4 @@ async fn standby_consumers(cx: &Context, stream: &str) -> Result<Vec<ConsumerSna
     }
     listing.durable.retain(|consumer| consumer.is_standby);
     Ok(listing.durable)
-}
-
-/// Leaves out what cannot move, and what would remove messages. Returns a note on each.
-fn forced_config(
-    cx: &Context,
-    mirror: Option<&Mirror>,
-    source: &Description,
-    local: &Description,
-    copies: &[ConsumerSnapshot],
-) -> (Config, Vec<String>) {
-    let obstacles = rules::obstacles(source, cx.client.inbox_prefix());
-    let mut notes: Vec<_> =
-        obstacles.iter().map(|it| format!("it has no '{}' here: {}", it.setting, it.reason)).collect();
-    let overrides = mirror.map_or_else(Overrides::new, |mirror| mirror.overrides.clone());
-    let mut config = rules::promoted(source, local, &overrides, &obstacles);
-    if mirror.is_some_and(|mirror| mirror.has_stored_hold.load(Ordering::Relaxed)) {
-        settings::keep_limits(&mut config, local);
-        notes.push("it has messages that the source had removed, and keeps the mirror's limits".to_owned());
-    }
-    if source.text("retention") == "interest" && copies.is_empty() && local.state.messages > 0 {
-        config.insert("retention".to_owned(), "limits".into());
-        notes.push("it has 'limits' retention, because no consumer would hold its messages".to_owned());
-    }
-    if config.get("allow_msg_schedules").is_some_and(|is_allowed| *is_allowed == true) {
-        notes.push("its schedules may not fire until they are published again".to_owned());
-    }
-    (config, notes)
 }

@@ -20,7 +20,7 @@ use super::selection::{Outcome, Selected, for_each, step};
 use super::{order, proof};
 use crate::context::Context;
 use crate::error::Error;
-use crate::roles::{Phase, Record};
+use crate::roles::{Intent, Phase, Record};
 use crate::subscriber::local;
 
 /// How long the workers have for their acks, and how long none may arrive.
@@ -248,23 +248,22 @@ async fn conclude(cx: &Context, stream: &Stream<'_>) -> Result<Move, Error> {
     Ok(report)
 }
 
-/// Ends a drill or an unfinished promotion, also of a stream that has been deleted since.
+/// Records the demotion, or ends a drill or an unfinished promotion, also of a stream that has been deleted since.
 async fn settle_record(cx: &Context, name: &str, local: Option<&Description>) -> Result<(), Error> {
-    let Some(record) = cx.roles.named(name).await? else { return Ok(()) };
-    let local = local.filter(|local| local.state.created == record.created);
-    let is_mirror = local.and_then(local::author).is_some();
-    let phase = match &record.phase {
-        Phase::Promoting(_) | Phase::Standby if is_mirror => Some(Phase::Standby),
-        Phase::Promoting(intent) if local.is_some() && !intent.is_drill && record.peer.is_some() => {
-            Some(Phase::Promoted)
-        }
-        Phase::Standby if local.is_none() => return Ok(()),
-        Phase::Promoting(_) | Phase::Drill { .. } | Phase::Standby => None,
-        Phase::Promoted | Phase::Refilling(_) => return Ok(()),
+    let latest = cx.roles.named(name).await?;
+    let record = latest.as_deref().filter(|record| local.is_some_and(|local| local.state.created == record.created));
+    let Some(local) = local else {
+        let is_kept = latest.is_none_or(|record| matches!(record.phase, Phase::Standby | Phase::Refilling(_)));
+        return if is_kept { Ok(()) } else { Ok(cx.roles.remove(name).await?) };
     };
-    match phase {
-        Some(phase) => cx.roles.set(Record { phase, ..Record::clone(&record) }).await?,
-        None => cx.roles.remove(&record.stream).await?,
-    }
-    Ok(())
+    let phase = match (record.map(|record| &record.phase), local::author(local)) {
+        (Some(Phase::Promoting(_)), Some(_)) => Phase::Standby,
+        (_, Some(_)) | (Some(Phase::Refilling(_)), None) => return Ok(()),
+        (Some(Phase::Standby | Phase::Drill { .. } | Phase::Promoting(Intent { is_drill: true, .. })), None) => {
+            return Ok(cx.roles.remove(name).await?);
+        }
+        (_, None) => Phase::Demoted { since: now_nanos() },
+    };
+    let peer = record.and_then(|record| record.peer);
+    Ok(cx.roles.set(Record { stream: name.to_owned(), created: local.state.created, peer, phase }).await?)
 }

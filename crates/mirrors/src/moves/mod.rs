@@ -8,12 +8,14 @@
 //! | `promotion` | takes all streams through the steps of a promotion |
 //! | `assessment` | finds out what a promotion does with one stream |
 //! | `proof` | compares a mirror with its demoted source |
+//! | `forced` | derives the settings of a forced promotion |
 //! | `activation` | carries out a recorded intent |
 //! | `rules`, `order` | decide what can move, with which settings, and in which order |
 
 mod activation;
 mod assessment;
 mod demotion;
+mod forced;
 mod order;
 mod promotion;
 mod proof;

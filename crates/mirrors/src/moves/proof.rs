@@ -68,14 +68,7 @@ pub async fn prove(cx: &Context, mirror: &Mirror, standing: &Standing, scope: Sc
         proof.intent.consumers.extend(is_exact.then(|| pair.planned(*demoted_for)).transpose()?);
         proof.consumers.push(MovedConsumer { replayed: Some(0), skipped: Some(0), ..moved(copy) });
     }
-    let left = report.consumers.unshared + (report.consumers.listed.len() - originals.len()) as u64;
-    if left > 0 {
-        let left = format!("'consumers' leaves out {} of the source", counted(left, "durable consumer"));
-        if source.text("retention") == "interest" && source.state.messages > 0 {
-            return Err(Refusal::Gap(format!("{left}, whose messages would be dropped; select them at both sites")));
-        }
-        proof.notes.push(left);
-    }
+    proof.notes.extend(rules::left_out(mirror, report).map_err(Refusal::Gap)?);
     proof.notes.extend(dedupe_note(cx, &source, &local).await?);
     Ok(proof)
 }

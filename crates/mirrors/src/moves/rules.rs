@@ -17,6 +17,7 @@ use crate::mirror::Mirror;
 use crate::roles::ConsumerIntent;
 use crate::settings::Overrides;
 use crate::subscriber::consumers::{derive, unmovable};
+use crate::wire::Report;
 
 /// The advisories that NATS lets a stream capture.
 const ADVISORIES: [&str; 2] = ["$JS.EVENT.>", "$SYS.ACCOUNT.>"];
@@ -98,6 +99,20 @@ pub fn promoted(source: &Description, local: &Description, overrides: &Overrides
     config
 }
 
+/// A note on the source's consumers that do not follow. Fails if the stream keeps its messages only for its consumers.
+pub fn left_out(mirror: &Mirror, source: &Report) -> Result<Option<String>, String> {
+    let count = source.consumers.left_out(&mirror.consumers);
+    let note =
+        (count > 0).then(|| format!("'consumers' leaves out {} of the source", counted(count, "durable consumer")));
+    let is_interest = source.config.get("retention").is_some_and(|retention| retention == "interest");
+    match note {
+        Some(note) if is_interest && source.state.messages > 0 => {
+            Err(format!("{note}, whose messages would be dropped; select them at both sites"))
+        }
+        note => Ok(note),
+    }
+}
+
 /// Why a mirror could not take over, as far as that is known without a request.
 pub fn unready(mirror: &Mirror, inbox_prefix: &str) -> Option<String> {
     match mirror.status.report().state {
@@ -110,7 +125,13 @@ pub fn unready(mirror: &Mirror, inbox_prefix: &str) -> Option<String> {
     let obstacle = obstacles(&report.description(), inbox_prefix).first().map(|obstacle| obstacle.gap());
     let followed = mirror.followed_consumers().into_iter().find(|consumer| consumer.ready == Some(false));
     let consumer = followed.map(|it| format!("consumer '{}': {}", it.name, it.reason.unwrap_or_default()));
-    mirror.conditions().first().map(ToString::to_string).or(obstacle).or(consumer)
+    mirror
+        .conditions()
+        .first()
+        .map(ToString::to_string)
+        .or(obstacle)
+        .or(consumer)
+        .or_else(|| left_out(mirror, &report).err())
 }
 
 /// One of the source's consumers, and its copy.

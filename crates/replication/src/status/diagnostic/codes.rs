@@ -221,7 +221,7 @@ error_codes! {
         "A stream with 'mirror' accepts producers at both sites.",
         "run 'rhio demote --all' at the site that should be the standby (docs/operations/site-failover.md)";
     MoveUnfinished: "move-unfinished" =>
-        "A promotion was interrupted, or a demoted stream has no successor.",
+        "A promotion was interrupted, or a demoted stream has no successor or accepts producers again.",
         "run the command in the error (docs/operations/site-failover.md)";
 
     // Consumers

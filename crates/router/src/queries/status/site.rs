@@ -1,14 +1,19 @@
 //! Derives the role of a site of mirrors, and the readiness of a standby. No IO.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rhio_api::model::{EntryState, Site, SiteRole, Subscription};
 use rhio_core::patterns::{Expansion, Purpose};
 use rhio_mirrors::roles::{Phase, Record};
 use rhio_mirrors::{Context, Mirror, moves};
-use rhio_replication::status::{ErrorCode, State};
+use rhio_replication::runtime::clock::now_nanos;
+use rhio_replication::status::{Diagnostic, ErrorCode, State};
 
 use crate::reconcile::Reconciled;
+
+/// How long the list of streams may take to show a fence.
+const LISTING_DELAY: Duration = Duration::from_secs(5);
 
 /// `None` without an entry that has `mirror`.
 pub(super) fn describe(cx: &Context, reconciled: &Reconciled, subscriptions: &[Subscription]) -> Option<Site> {
@@ -24,6 +29,9 @@ pub(super) fn describe(cx: &Context, reconciled: &Reconciled, subscriptions: &[S
     }
     if all.iter().any(|mirror| waits_with(mirror, ErrorCode::SitesBothActive)) {
         return other(SiteRole::Conflict, None);
+    }
+    if let Some((stream, condition)) = reopened(cx, expansion).into_iter().next() {
+        return other(SiteRole::Demoted, Some(&format!("{stream}: {condition}")));
     }
     let is_unfinished = records.iter().any(|record| matches!(record.phase, Phase::Promoting(_)));
     let feeding: Vec<_> = all.iter().filter(|mirror| is_standby(mirror, expansion, &records)).collect();
@@ -42,6 +50,16 @@ pub(super) fn describe(cx: &Context, reconciled: &Reconciled, subscriptions: &[S
     let risks: Option<Vec<_>> = feeding.iter().map(|mirror| mirror.at_risk()).collect();
     let seconds_at_risk = risks.and_then(|all| all.into_iter().max()).map(|risk| risk.as_secs_f64());
     Some(Site { role: SiteRole::Standby, ready: Some(reason.is_none()), seconds_at_risk, reason })
+}
+
+/// The demoted streams whose fence an application has lifted. Their consumers are still paused.
+pub(super) fn reopened(cx: &Context, expansion: &Expansion) -> Vec<(String, Diagnostic)> {
+    let is_due = |phase: &Phase| matches!(phase, Phase::Demoted { since } if Duration::from_nanos(now_nanos().saturating_sub(*since)) > LISTING_DELAY);
+    let is_open =
+        |stream: &String| expansion.published_mirrors.contains_key(stream) && !expansion.demoted.contains(stream);
+    let message = "it accepts producers again, but its consumers are paused; run `rhio demote` or `rhio promote`";
+    let found = cx.roles.all().into_iter().filter(|record| is_due(&record.phase) && is_open(&record.stream));
+    found.map(|it| (format!("stream '{}'", it.stream), Diagnostic::new(ErrorCode::MoveUnfinished, message))).collect()
 }
 
 fn waits_with(mirror: &Mirror, code: ErrorCode) -> bool {

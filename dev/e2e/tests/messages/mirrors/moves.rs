@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use async_nats::jetstream;
 use common::admin::{api, info};
-use common::{SOON, counted, finish, start};
+use common::{SOON, counted, entries, finish, start};
 use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, eventually};
 
 use super::sites::{
-    add_consumer, both_ways, describe, health_is, identical, kept_streams, leaf_site, send, stored, work,
+    add_consumer, both_ways, describe, has_problem, health_is, identical, kept_streams, leaf_site, send, sites, stored,
+    work,
 };
 
 const STREAMS: [&str; 2] = ["Q", "S"];
@@ -143,7 +144,7 @@ async fn crash_in(site: &mut Cluster, command: &str, point: &str) {
 async fn repeating_a_command_finishes_it_after_a_crash_at_any_step() {
     let (mut a, mut b) = running().await;
     for site in [&mut a, &mut b] {
-        site.rhio.allow_events(["move-unfinished", "no-progress"]);
+        site.rhio.allow_events(["move-unfinished", "mirror-stalled", "no-progress"]);
     }
     let configs = configs(&a).await;
     for point in ["move-consumer-paused", "move-stream-fenced"] {
@@ -167,8 +168,9 @@ async fn repeating_a_command_finishes_it_after_a_crash_at_any_step() {
     }
     a.rhio.remove_env("RHIO_FAILPOINTS");
     a.start().await;
-    eventually!(3 * SOON, "the copies to be deleted", kept_streams(&a).await.is_empty());
+    eventually!(3 * SOON, "a ready standby", a.rhio.get("/api/v1/status").await.json()["site"]["ready"] == true);
     is_standby_of(&a, &b).await;
+    eventually!(3 * SOON, "the copies to be deleted", kept_streams(&a).await.is_empty());
     finish(a, b).await;
 }
 
@@ -190,6 +192,9 @@ async fn a_mistaken_command_is_refused_or_can_be_undone() {
     refusal(&b, &["promote", "--all"], "overlap the local stream 'other'").await;
     assert!(!accepts_producers(&b, "s").await);
     api(&b.client().await, "STREAM.DELETE.other", Value::Null).await;
+    // An application restarts at the demoted site.
+    api(&a.client().await, "STREAM.UPDATE.S", configs[1].clone()).await;
+    has_problem(&a, "its consumers are paused").await;
     a.rhio.cli_ok(&["promote", "--all"]).await;
     continues(&a, &configs).await;
 
@@ -248,6 +253,35 @@ async fn a_primary_that_returns_after_a_forced_move_keeps_what_it_alone_has() {
     is_standby_of(&a, &b).await;
     assert_eq!(kept_payloads(&a, 3).await, ["100", "101", "102"]);
     eventually!(SOON, "a notice", a.rhio.get("/api/v1/status").await.body.contains("mirror-kept"));
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_forced_move_leaves_out_the_settings_that_would_lose_messages() {
+    let (mut a, mut b) = sites().await;
+    let entry = json!({"name": "all", "node": "a", "match": "*", "mirror": true, "consumers": ["fast"]});
+    entries::configure(&mut b, &[&a], &json!({"subscribe": {"streams": [entry]}}));
+    let client = a.client().await;
+    a.create_stream("U", &["u"]).await;
+    a.create_stream_with("D", &["d"], json!({"sources": [{"name": "U"}]})).await;
+    a.create_stream_with("I", &["i"], json!({"retention": "interest"})).await;
+    for name in ["fast", "slow"] {
+        add_consumer(&client, "I", name).await;
+    }
+    send(&client, "i", 0..5).await;
+    work(&client, "I", "fast", 5, |_| false).await;
+    start(&mut a, &mut b).await;
+    identical(&a, &b, "U").await;
+    identical(&a, &b, "I").await;
+    b.rhio.cli_ok(&["pause", "all:U"]).await;
+    send(&client, "u", 0..3).await;
+    eventually!(SOON, "the sourced messages", b.try_len("D").await == Some(3));
+    a.rhio.terminate().await;
+
+    let report = b.rhio.cli_ok(&["promote", "--all", "--force"]).await;
+    assert!(report.contains("it has no 'sources' here") && report.contains("'limits' retention"), "{report}");
+    assert_eq!(info(&b, "D").await["config"]["sources"], Value::Null);
+    assert_eq!(b.stream_len("I").await, 5);
     finish(a, b).await;
 }
 

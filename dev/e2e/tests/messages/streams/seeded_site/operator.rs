@@ -78,7 +78,11 @@ pub async fn move_what_can_move(
         }
         // A timeout says nothing about its item while ordinary ones time out too.
         let is_lagging = refusal.lines().any(|line| names_only_ordinary_items(plan, line));
-        let causes: Vec<_> = refusal.lines().filter(|line| !(is_lagging && line.contains(TIMED_OUT))).collect();
+        let may_pass = |line: &str| match plan.standby {
+            Standby::Copies => is_lagging,
+            Standby::Mirrors => !line.contains("unacknowledged"),
+        };
+        let causes: Vec<_> = refusal.lines().filter(|line| !(line.contains(TIMED_OUT) && may_pass(line))).collect();
         if give_up_named(plan, &causes.join("\n"), servers).await {
             reload(primary, standby, plan).await;
             reload(standby, primary, plan).await;
