@@ -14,7 +14,7 @@ use super::{author, consumers, local};
 use crate::context::Context;
 use crate::error::Error;
 use crate::mirror::Mirror;
-use crate::roles::Refill;
+use crate::roles::{Phase, Record, Refill};
 
 /// Can be repeated after a crash. Afterwards the copy starts at the first message that only this site has had.
 pub async fn run(
@@ -52,7 +52,17 @@ pub async fn run(
     }
     feeder.drain().await?;
     failpoint::hit("mirror-refilled");
+    if comparison.first_own().is_some() {
+        forget_shared(cx, mirror, refill).await?;
+    }
     discard_shared(cx, mirror, &refill.kept, &kept, comparison.first_own()).await
+}
+
+/// After a crash, a trimmed copy could not show again that the source has lost what it once had.
+async fn forget_shared(cx: &Context, mirror: &Mirror, refill: &Refill) -> Result<(), Error> {
+    let Some(record) = cx.roles.named(&mirror.stream).await? else { return Ok(()) };
+    let phase = Phase::Refilling(Refill { fence: Fence { shared: 0, ..refill.fence }, ..refill.clone() });
+    Ok(cx.roles.set(Record { phase, ..Record::clone(&record) }).await?)
 }
 
 /// `false` if the mirror's `max_msg_size` refuses it, which only the session handles.
