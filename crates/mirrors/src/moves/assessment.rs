@@ -151,7 +151,8 @@ impl<'a> Assessor<'a> {
         let source = Description { config, state: local.state, ..Description::default() };
         let copies = standby_consumers(cx, &selected.stream).await?;
         let (config, mut notes) = forced::config(cx, mirror, &source, local).await?;
-        let age = mirror.and_then(Mirror::at_risk);
+        let is_lost = self.options.silent.contains(&peer);
+        let age = mirror.and_then(|it| if is_lost { it.freshness.at_risk_if_lost() } else { it.at_risk() });
         notes.push(match age {
             _ if is_drill => "the source is active, so this is a drill; `rhio demote` ends it".to_owned(),
             Some(age) if age.is_zero() => "the source's very last writes may be missing".to_owned(),
