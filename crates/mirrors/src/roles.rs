@@ -26,6 +26,16 @@ pub struct Record {
     pub phase: Phase,
 }
 
+impl Record {
+    /// That of an unfinished promotion.
+    pub fn intent(&self) -> Option<&Intent> {
+        match &self.phase {
+            Phase::Promoting(intent) => Some(intent),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {

@@ -3,11 +3,11 @@
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
 use rhio_core::id::PublicKey;
 use rhio_core::mirrors::StreamState;
-use rhio_nats::consumers::{self, ConsumerSnapshot};
+use rhio_nats::consumers::ConsumerSnapshot;
 use rhio_nats::mirror::fence;
 use rhio_nats::mirror::stream::Description;
 use rhio_replication::runtime::clock::describe_span;
-use rhio_replication::status::{ErrorCode, State};
+use rhio_replication::status::State;
 
 use super::forced;
 use super::proof::{self, Proof, Scope};
@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::mirror::Mirror;
 use crate::roles::{ConsumerIntent, Intent, Phase, Record};
-use crate::subscriber::{author, local, source_config};
+use crate::subscriber::{author, consumers, local, source_config};
 use crate::wire::Role;
 
 const FORCE: &str = "run `rhio promote --force` at the site whose data should stay";
@@ -69,7 +69,6 @@ impl<'a> Assessor<'a> {
         let record = cx.roles.of(&local).await.map_err(Error::from)?;
         if let Some(record @ Record { phase: Phase::Promoting(intent), .. }) = record.as_deref() {
             let mut plan = self.plan(Action::Finish, Some(record.clone()), Vec::new());
-            plan.report.last_sequence = Some(intent.last);
             let resumed = |name: &String| MovedConsumer {
                 name: name.clone(),
                 role: ConsumerRole::Promoted,
@@ -87,10 +86,7 @@ impl<'a> Assessor<'a> {
     }
 
     fn plan(&self, action: Action, record: Option<Record>, consumers: Vec<MovedConsumer>) -> Plan {
-        let last_sequence = record.as_ref().and_then(|record| match &record.phase {
-            Phase::Promoting(intent) => Some(intent.last),
-            _ => None,
-        });
+        let last_sequence = record.as_ref().and_then(Record::intent).map(|intent| intent.last);
         let drained = !self.options.force && !self.options.dry_run;
         let report =
             Move { dry_run: self.options.dry_run, drained, last_sequence, consumers, ..self.selected.report() };
@@ -265,10 +261,5 @@ impl<'a> Assessor<'a> {
 
 /// The durable consumers that rhio has paused.
 async fn standby_consumers(cx: &Context, stream: &str) -> Result<Vec<ConsumerSnapshot>, Error> {
-    let mut listing = consumers::listing(&cx.client, stream).await?;
-    if let Some(name) = listing.unavailable.first() {
-        return Err(Error::failed(ErrorCode::StreamFailed, format!("consumer '{name}' has no leader")));
-    }
-    listing.durable.retain(|consumer| consumer.is_standby);
-    Ok(listing.durable)
+    Ok(consumers::durable(cx, stream).await?.into_iter().filter(|consumer| consumer.is_standby).collect())
 }

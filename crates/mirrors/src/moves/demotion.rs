@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, OptionFuture};
 use rhio_api::model::{ConsumerRole, Move, MovedConsumer};
-use rhio_nats::consumers::{self, Change, ConsumerSnapshot, MINIMUM_VERSION, Mode};
+use rhio_nats::consumers::{self, Change, MINIMUM_VERSION, Mode};
 use rhio_nats::mirror::fence::{self, Fence};
 use rhio_nats::mirror::stream::{self, Config, Description};
 use rhio_replication::consumer_config::paused_until;
@@ -21,6 +21,7 @@ use super::{order, proof};
 use crate::context::Context;
 use crate::error::Error;
 use crate::roles::{Intent, Phase, Record};
+use crate::subscriber::consumers::durable;
 use crate::subscriber::local;
 
 /// How long the workers have for their acks, and how long none may arrive.
@@ -169,14 +170,6 @@ async fn classify<'a>(cx: &Context, selected: &'a Selected) -> Result<Stream<'a>
         _ => Kind::Active,
     };
     Ok(Stream { selected, kind, config: fence::lifted(&stream.config) })
-}
-
-async fn durable(cx: &Context, stream: &str) -> Result<Vec<ConsumerSnapshot>, Error> {
-    let listing = consumers::listing(&cx.client, stream).await?;
-    match listing.unavailable.first() {
-        Some(name) => Err(Error::failed(ErrorCode::StreamFailed, format!("consumer '{name}' has no leader"))),
-        None => Ok(listing.durable),
-    }
 }
 
 /// An operator's pause stays, and moves with its consumer.

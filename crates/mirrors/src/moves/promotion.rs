@@ -18,7 +18,7 @@ use super::selection::{Options, Outcome, Selected, for_each, run_steps, step};
 use crate::context::Context;
 use crate::error::Error;
 use crate::mirror::Hold;
-use crate::roles::{Intent, Phase};
+use crate::roles::Intent;
 use crate::subscriber::local;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -228,10 +228,7 @@ fn no_notes((): ()) -> Vec<String> {
 }
 
 fn intent(plan: &Plan) -> Option<&Intent> {
-    match &plan.record.as_ref()?.phase {
-        Phase::Promoting(intent) => Some(intent),
-        _ => None,
-    }
+    plan.record.as_ref()?.intent()
 }
 
 fn config(plan: &Plan) -> Option<&Config> {

@@ -88,6 +88,15 @@ pub async fn first_active(cx: &Context, stream: &str) -> Result<Option<String>, 
     Ok(active.chain(listing.unavailable).next())
 }
 
+/// All durable consumers of a stream. Fails if one has no leader.
+pub async fn durable(cx: &Context, stream: &str) -> Result<Vec<ConsumerSnapshot>, Error> {
+    let listing = consumers::listing(&cx.client, stream).await?;
+    match listing.unavailable.into_iter().next() {
+        Some(name) => Err(Error::failed(ErrorCode::StreamFailed, ConsumerError::NoLeader(name).to_string())),
+        None => Ok(listing.durable),
+    }
+}
+
 /// Whether a stream has a durable consumer, or may have one.
 pub async fn has_durable(cx: &Context, stream: &str) -> Result<bool, Error> {
     let listing = consumers::listing(&cx.client, stream).await?;
@@ -96,14 +105,11 @@ pub async fn has_durable(cx: &Context, stream: &str) -> Result<bool, Error> {
 
 /// The durable consumers of a local stream that would not come back from the source, if a mirror replaced the stream.
 pub async fn unfollowed(cx: &Context, mirror: &Mirror, source: &Consumers) -> Result<Vec<ConsumerSnapshot>, Error> {
-    let mut listing = consumers::listing(&cx.client, &mirror.stream).await?;
-    if let Some(name) = listing.unavailable.into_iter().next() {
-        return Err(ConsumerError::NoLeader(name).into());
-    }
+    let mut all = durable(cx, &mirror.stream).await?;
     let is_at_source =
         |name: &String| source.listed.iter().any(|it| it.name == *name) || source.unavailable.contains(name);
-    listing.durable.retain(|consumer| !mirror.consumers.matches(&consumer.name) || !is_at_source(&consumer.name));
-    Ok(listing.durable)
+    all.retain(|consumer| !mirror.consumers.matches(&consumer.name) || !is_at_source(&consumer.name));
+    Ok(all)
 }
 
 /// Gives a stream with the same sequences a paused copy of each of these consumers.
