@@ -68,6 +68,9 @@ impl<'a> Assessor<'a> {
         };
         let record = cx.roles.of(&local).await.map_err(Error::from)?;
         if let Some(record @ Record { phase: Phase::Promoting(intent), .. }) = record.as_deref() {
+            if options.dry_run && !options.force {
+                return Err(Refusal::Gap("its promotion is unfinished; repeat `rhio promote`".to_owned()));
+            }
             let mut plan = self.plan(Action::Finish, Some(record.clone()), Vec::new());
             let resumed = |name: &String| MovedConsumer {
                 name: name.clone(),

@@ -154,6 +154,7 @@ async fn repeating_a_command_finishes_it_after_a_crash_at_any_step() {
     for point in ["move-intent-recorded", "move-consumer-deleted", "move-stream-opened", "move-consumer-resumed"] {
         crash_in(&mut b, "promote", point).await;
         refusal(&a, &["promote", "--all", "--timeout", "1s"], "").await;
+        refusal(&b, &["promote", "--all", "--dry-run", "--timeout", "1s"], "promotion is unfinished").await;
     }
     a.rhio.terminate().await;
     crash_in(&mut b, "promote", "move-finished").await;
