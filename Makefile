@@ -113,6 +113,10 @@ docs: ## Regenerates the reference pages, the OpenAPI document and the CRDs from
 	@RHIO_UPDATE_DOCS=1 scripts/nextest run --workspace \
 		-E 'binary(layout) - test(/^links::/) + test(/^reference::/) + test(/current_crds$$/)'
 
+.PHONY: book
+book: ## Builds the manual as a site with search in target/book, and checks its links
+	@scripts/book "$(or $(CARGO_TARGET_DIR),target)"
+
 .PHONY: lint
 lint: ## Runs ruff, mypy, shellcheck, rustfmt, and clippy with warnings denied
 	@scripts/lint

@@ -238,9 +238,28 @@ jobs:
           if-no-files-found: error
           retention-days: 1
 
+  # The packages' container has no micromamba, and would compile mdBook.
+  book:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/tools
+      - run: make book
+      - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: book
+          path: target/book
+          if-no-files-found: error
+          retention-days: 1
+
   dist:
     name: dist (${{ matrix.arch }})
-    needs: [version, test, test-release]
+    needs: [version, test, test-release, book]
     runs-on: ${{ matrix.runner }}
     # The binaries need the glibc that they were built with, and Debian 12's is older than the runner's.
     container: rust:1.95-bookworm
@@ -256,7 +275,11 @@ jobs:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
-      - run: make dist
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: book
+          path: target/book
+      - run: make dist BOOK=target/book
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
           name: dist-${{ matrix.arch }}
