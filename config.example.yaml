@@ -383,6 +383,8 @@
 #      name: "files"
       # When the publisher deletes an object: "keep" the local copy, or "follow" and delete it.
 #      deletes: "keep"
+      # Edits and deletes of copies reach the originals. Set it at both sites, without "local_prefix".
+#      mirror: false
       # Replicates only the author's keys with this prefix.
 #      prefix: "team/a/"
       # Stores each object under this prefix, followed by its whole key. Lets several subscriptions share a bucket.

@@ -12,6 +12,7 @@ use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{StateError, StateStore};
 use rhio_replication::status::EntryStatus;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use tracing::debug;
 
 use crate::wire::Role;
@@ -33,6 +34,10 @@ impl Record {
             Phase::Promoting(intent) => Some(intent),
             _ => None,
         }
+    }
+
+    pub fn is_drill(&self) -> bool {
+        matches!(self.phase, Phase::Drill { .. } | Phase::Promoting(Intent { is_drill: true, .. }))
     }
 }
 
@@ -93,11 +98,13 @@ pub struct Roles {
     records: Mutex<BTreeMap<String, Arc<Record>>>,
     /// `records` has what is stored. A write that fails may still have taken effect.
     is_current: tokio::sync::RwLock<bool>,
+    /// Whether `records` was ever loaded. It is sent again with each change of them.
+    is_loaded: watch::Sender<bool>,
 }
 
 impl Roles {
     pub(crate) fn new(state: Arc<StateStore>) -> Self {
-        Self { state, records: Mutex::default(), is_current: Default::default() }
+        Self { state, records: Mutex::default(), is_current: Default::default(), is_loaded: watch::Sender::default() }
     }
 
     /// Reads the records, unless they are known.
@@ -115,8 +122,17 @@ impl Roles {
             let records = payloads.iter().filter_map(decode).map(|it| (it.stream.clone(), Arc::new(it)));
             *self.records.lock() = records.collect();
             *is_current = true;
+            self.is_loaded.send_replace(true);
         }
         Ok(())
+    }
+
+    pub fn is_loaded(&self) -> bool {
+        *self.is_loaded.borrow()
+    }
+
+    pub fn changes(&self) -> watch::Receiver<bool> {
+        self.is_loaded.subscribe()
     }
 
     /// The records as they were last loaded or written.
@@ -161,6 +177,7 @@ impl Roles {
             Some(record) => self.records.lock().insert(stream.to_owned(), Arc::new(record)),
             None => self.records.lock().remove(stream),
         };
+        self.is_loaded.send_replace(true);
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use p2panda_core::SigningKey;
 use rhio_core::id::{LogId, PublicKey};
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::succession::SiteRole;
 use rhio_core::peers::access::Readers;
 use rhio_core::settings::patterns::matches;
 use rhio_nats::client::Client;
@@ -17,6 +18,7 @@ use rhio_nats::lease::Lease;
 use rhio_nats::state::StateStore;
 use rhio_replication::logs::replica::LogReplica;
 use tokio::sync::{Mutex, watch};
+use tokio::time::timeout;
 
 use super::blob_requests::BlobRequests;
 use super::inventory_counts::InventoryCounts;
@@ -26,6 +28,8 @@ use super::shard_copies::ShardCopies;
 use super::store::ObjectStore;
 use super::subscription::BucketSubscription;
 use super::validation::Validation;
+
+const RELOAD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Context {
     pub me: PublicKey,
@@ -56,6 +60,19 @@ impl Context {
     pub fn state_server(&self) -> String {
         self.state.storage_id(self.client.server_id())
     }
+
+    /// Whether the bucket's changes may enter its catalog. Those of a drill may not.
+    pub(crate) fn is_publishing(&self, bucket: &str) -> bool {
+        self.registry.role().publishes() || !self.store.is_mirrored(bucket)
+    }
+
+    pub(crate) async fn await_publishing(&self, bucket: &str) {
+        let mut roles = self.registry.roles();
+        while !self.is_publishing(bucket) {
+            // A reload may also take `mirror` from the bucket.
+            let _ = timeout(RELOAD_POLL_INTERVAL, roles.changed()).await;
+        }
+    }
 }
 
 /// The patterns that select the published buckets.
@@ -80,6 +97,7 @@ pub struct Registry {
     publications: watch::Sender<Vec<Arc<BucketPublication>>>,
     subscriptions: watch::Sender<Vec<Arc<BucketSubscription>>>,
     patterns: watch::Sender<PublishedPatterns>,
+    role: watch::Sender<SiteRole>,
     pub counts: InventoryCounts,
     /// Held while a subscription selects the numbered slot under which its checkpoints are stored.
     pub slots: Mutex<()>,
@@ -116,6 +134,18 @@ impl Registry {
 
     pub fn patterns(&self) -> watch::Receiver<PublishedPatterns> {
         self.patterns.subscribe()
+    }
+
+    pub fn set_role(&self, role: SiteRole) {
+        self.role.send_if_modified(|current| std::mem::replace(current, role) != role);
+    }
+
+    pub(crate) fn role(&self) -> SiteRole {
+        *self.role.borrow()
+    }
+
+    pub(crate) fn roles(&self) -> watch::Receiver<SiteRole> {
+        self.role.subscribe()
     }
 
     pub fn publication(&self, bucket: &str) -> Option<Arc<BucketPublication>> {

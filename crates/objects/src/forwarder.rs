@@ -100,9 +100,12 @@ pub fn admits(cx: &Context, reader: &PublicKey, location: &Location) -> bool {
 
 fn may_forward(cx: &Context, reader: &PublicKey, subscription: &BucketSubscription) -> bool {
     let interest = Interest::Bucket(subscription.remote.clone());
-    cx.replication.forwarding.enabled
-        && (*reader == subscription.author
-            || !cx.replication.grants.governing(subscription.author, &interest.into(), reader).is_empty())
+    let is_enabled = cx.replication.forwarding.enabled;
+    // After a drill, the author of a bucket with `mirror` restores its objects from their replicas.
+    if *reader == subscription.author {
+        return is_enabled || subscription.mirror.is_some();
+    }
+    is_enabled && !cx.replication.grants.governing(subscription.author, &interest.into(), reader).is_empty()
 }
 
 pub async fn find(cx: &Context, subscription: &BucketSubscription, hash: &BlobHash) -> Option<Location> {

@@ -2,7 +2,6 @@
 //! verify`. The expected versions come from the subscription's [`TransferPlan`], its state of each key.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use rhio_core::id::LogId;
@@ -15,10 +14,9 @@ use tokio::time::timeout;
 use super::bucket::verified::VerifiedVersion;
 use super::context::Context;
 use super::subscription::BucketSubscription;
+use super::subscription::queries::QUERY_TIMEOUT;
 use super::writer::adoption;
 use super::writer::inspect::has_content;
-
-const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Integrity {

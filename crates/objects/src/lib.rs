@@ -12,6 +12,7 @@ pub mod blob_requests;
 pub mod bucket;
 mod catalog_reader;
 pub mod context;
+pub mod drill;
 mod events;
 pub mod failures;
 mod fencing;

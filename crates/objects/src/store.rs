@@ -29,6 +29,8 @@ use transfers::Transfers;
 use super::fencing::bucket::fenced;
 use super::index::IndexDir;
 
+use crate::bucket::KEPT_PREFIX;
+
 pub mod buckets;
 pub(crate) mod checksums;
 pub(crate) mod content_cache;
@@ -91,6 +93,8 @@ pub struct ObjectStore {
     destinations: RwLock<BTreeSet<(String, String)>>,
     /// The bucket and the `backup_prefix` of each that has one.
     backups: RwLock<BTreeSet<(String, String)>>,
+    /// Patterns of the buckets that subscriptions with `mirror` write to.
+    mirrored: RwLock<BTreeSet<String>>,
     /// Tasks that outlive the request that started them.
     pub tasks: TaskTracker,
     /// Cancels the long-running ones.
@@ -123,6 +127,7 @@ impl ObjectStore {
             rebuilding: Mutex::default(),
             destinations: RwLock::default(),
             backups: RwLock::default(),
+            mirrored: RwLock::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         }
@@ -171,9 +176,18 @@ impl ObjectStore {
         *self.backups.write() = prefixes;
     }
 
-    /// Whether a key is under a subscription's `backup_prefix`.
+    pub fn set_mirrored(&self, patterns: BTreeSet<String>) {
+        *self.mirrored.write() = patterns;
+    }
+
+    pub fn is_mirrored(&self, bucket: &str) -> bool {
+        self.mirrored.read().iter().any(|pattern| rhio_core::settings::patterns::matches(pattern, bucket))
+    }
+
+    /// Whether a key is under a subscription's `backup_prefix`, or was kept from a drill.
     pub fn is_backup(&self, bucket: &str, local_key: &str) -> bool {
         self.backups.read().iter().any(|(name, prefix)| name == bucket && local_key.starts_with(prefix))
+            || local_key.starts_with(KEPT_PREFIX) && self.is_mirrored(bucket)
     }
 
     /// Waits until one more upload of this size may start. `None` when the node stops.

@@ -9,6 +9,7 @@
 pub mod handover;
 pub mod keys;
 pub(crate) mod losses;
+pub mod mirror;
 pub mod no_bucket;
 pub mod pins;
 pub mod queries;
@@ -17,12 +18,13 @@ pub(crate) mod sources;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use handover::Handover;
 use keys::KeyMap;
 use losses::{EMPTIED_NOTICE, Losses};
+use mirror::{BucketPair, MirrorState};
 use parking_lot::Mutex;
 use pins::Pins;
 use queries::QueryHandle;
@@ -32,7 +34,7 @@ use rhio_core::id::{LogId, PublicKey};
 use rhio_core::log::catalog::Put;
 use rhio_core::log::catalog::progress::Progress;
 use rhio_core::objects::shard::Shard;
-use rhio_core::objects::subscriber::transfer_plan::{AdmissionCounts, Lag, Selector, TransferPlan};
+use rhio_core::objects::subscriber::transfer_plan::{AdmissionCounts, Lag, Selector, TransferPlan, UnconfirmedDeletes};
 use rhio_core::objects::writer::bucket::{BucketCapabilities, WriteObservations, WriteStrategy};
 use rhio_core::peers::access::Readers;
 use rhio_core::settings::router::{Deletes, Fetch, KeyPatterns, SubscribeBucket};
@@ -71,13 +73,14 @@ pub struct BucketSubscription {
     configured: Selection,
     pub pins: Pins,
     pub deletes: Deletes,
+    pub mirror: Option<MirrorState>,
     /// Only content that the nodes have voted valid is stored (`require: valid`).
     pub requires_valid: bool,
     /// New versions reuse the unchanged blocks of stored ones.
     pub delta: bool,
     pub commit_markers: Option<KeyPatterns>,
     /// Signalled when the operator confirms a mass delete, which the worker holds back until then.
-    pub deletes_confirmed: Notify,
+    pub(crate) deletes_confirmed: Notify,
     /// The local copies of the author's catalogs.
     pub catalog_copies: LogReplicas,
     /// The peers that read those copies.
@@ -154,6 +157,7 @@ impl BucketSubscription {
             configured: Selection::of(&entry.fetch, me),
             pins: Pins::new(status.state_key()),
             deletes: entry.deletes,
+            mirror: entry.mirror.then(MirrorState::default),
             requires_valid: entry.requires_valid,
             delta: entry.delta,
             commit_markers: entry.commit_markers.clone(),
@@ -272,9 +276,31 @@ impl BucketSubscription {
         Candidate::of(self.author, &self.remote, put, None)
     }
 
-    /// Whether a mass delete awaits confirmation: the author's, or one in the destination.
+    /// Whether a mass delete awaits confirmation: of copies, of originals, or one in the destination.
     pub fn holds_deletes(&self) -> bool {
+        self.holds_deletes_of_copies() || self.mirror.as_ref().is_some_and(|it| it.guard.lock().held().is_some())
+    }
+
+    fn holds_deletes_of_copies(&self) -> bool {
         self.notices.get(EMPTIED_NOTICE).is_some() || self.snapshot.lock().holds_deletes
+    }
+
+    pub fn confirm_deletes(&self) {
+        self.mirror.iter().for_each(|mirror| mirror.guard.lock().confirm());
+        if self.holds_deletes_of_copies() {
+            self.deletes_confirmed.notify_one();
+        }
+    }
+
+    /// The plan's held deletes, unless they may be echoes of this site's own changes.
+    pub(crate) fn held_deletes(&self, plan: &TransferPlan) -> Option<UnconfirmedDeletes> {
+        let is_real = self.mirror.as_ref().is_none_or(|mirror| mirror.holds_real_deletes.load(Ordering::Relaxed));
+        plan.deletes_held().filter(|_| is_real)
+    }
+
+    /// For a request to the author.
+    pub(crate) fn bucket_pair(&self) -> BucketPair {
+        BucketPair { sender_bucket: self.bucket.name().to_owned(), receiver_bucket: self.remote.clone() }
     }
 
     pub fn catalog(&self) -> Option<LogId> {

@@ -51,6 +51,7 @@ pub fn start(router: &Router, inbound: Inbound, gate: &RosterGate) {
     tasks.spawn_cancellable("consumers", consumers::run(Arc::clone(messages)));
     tasks.spawn_cancellable("mirror-origin", Arc::clone(&mirrors.origin).run());
     tasks.spawn_cancellable("mirror-roles", follow_roles(Arc::clone(mirrors), Arc::clone(reconciler)));
+    tasks.spawn_cancellable("site-role", follow_site_role(Arc::clone(mirrors), Arc::clone(reconciler)));
     tasks.spawn_cancellable("state-monitor", state_monitor::run(Arc::clone(objects)));
     tasks.spawn_with_stop("blob-worker", |stop| blob_worker::run(Arc::clone(objects), settings.import.clone(), stop));
     if let Some(subject) = settings.s3.as_ref().and_then(|s3| s3.events.clone()) {
@@ -94,6 +95,16 @@ async fn follow_roles(cx: Arc<rhio_mirrors::Context>, reconciler: Arc<Reconciler
     loop {
         cx.streams_changed.notified().await;
         reconciler.relist_streams.request().await;
+    }
+}
+
+async fn follow_site_role(cx: Arc<rhio_mirrors::Context>, reconciler: Arc<Reconciler>) {
+    let mut changes = cx.roles.changes();
+    changes.mark_changed();
+    while changes.changed().await.is_ok() {
+        if cx.roles.is_loaded() {
+            reconciler.update_role();
+        }
     }
 }
 

@@ -24,6 +24,9 @@ pub mod publisher;
 #[allow(missing_docs)]
 pub mod shard;
 pub mod subscriber;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+pub mod succession;
 pub mod writer;
 
 pub use known::ObjectVersion;

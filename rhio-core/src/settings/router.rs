@@ -256,6 +256,8 @@ pub struct SubscribeBucket {
     pub author: PeerRef,
     /// Whether the author's deletes are replicated.
     pub deletes: Deletes,
+    /// Edits and deletes of copies reach the originals, in both directions.
+    pub mirror: bool,
     /// Only the author's keys that start with it are replicated.
     pub prefix: String,
     /// The local key is this, followed by the author's whole key.

@@ -272,7 +272,7 @@ pub struct Subscription {
     pub name: String,
     /// The local stream; `null` for buckets.
     pub stream: Option<String>,
-    /// Whether the local stream is a mirror, with the source's sequences.
+    /// Whether it has `mirror`. The local stream then has the source's sequences.
     #[serde(default)]
     pub mirror: bool,
     /// For a mirror, the source stream's configuration as JetStream has last reported it; otherwise `null`.

@@ -25,6 +25,8 @@ pub const CLOCK: &str = "clock";
 /// Service and capability: a subscriber that cannot reach the author queries a replica whether an object that the
 /// author's rebuilt catalog lacks was deleted. The replica relays the query, or responds from its own bucket.
 pub const CONFIRM_DELETE: &str = "object-confirm-delete";
+/// Service and capability: applications have deleted copies in a bucket with `mirror`.
+pub const COPIES_DELETED: &str = "object-copies-deleted";
 /// Service and capability: fingerprints of the messages in a source stream.
 pub const DIGESTS: &str = "stream-digests";
 /// Service and capability: a random id that distinguishes processes with the same key.
@@ -35,6 +37,8 @@ pub const MIRROR_CONTENTS: &str = "mirror-contents";
 pub const OBJECT_TAGS: &str = "object-tags";
 /// Service and capability: the publisher's signed statements of which messages it no longer holds.
 pub const OMISSIONS: &str = "log-omissions";
+/// Service and capability: the version that an object in a bucket with `mirror` has replaced.
+pub const PREDECESSOR: &str = "object-predecessor";
 /// Service and capability: the streams, subjects and buckets that the asking node may read.
 pub const PUBLICATIONS: &str = "publications";
 /// Service under the capability [`PUBLICATIONS`]: the sender's list has changed since this node fetched it.

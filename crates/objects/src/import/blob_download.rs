@@ -29,7 +29,7 @@ const QUEUE_LEN: usize = 16;
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const RECONNECT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) struct BlobSources<'a> {
+pub(crate) struct BlobSources<'a> {
     cx: &'a Context,
     hash: BlobHash,
     /// The peers that have not been tried, best last.
@@ -154,7 +154,7 @@ impl Sources for BlobSources<'_> {
 }
 
 /// Returns once a peer has sent the blob's size and first piece.
-pub(super) async fn start(
+pub(crate) async fn start(
     cx: &Context,
     hash: BlobHash,
     author: PublicKey,
@@ -171,7 +171,7 @@ pub(super) async fn start(
 }
 
 /// Sends the blob into the channel of [`source`], until it is complete or the upload has ended.
-pub(super) async fn feed(
+pub(crate) async fn feed(
     mut download: Download<BlobSources<'_>>,
     upload: mpsc::Sender<Result<Bytes, String>>,
 ) -> Result<(), String> {
@@ -218,7 +218,7 @@ async fn request_whole(connection: &Connection, hash: BlobHash) -> Result<(u64, 
 }
 
 /// The content for an upload, and the channel that [`feed`] fills it through.
-pub(super) fn source(hash: BlobHash, size: u64) -> (mpsc::Sender<Result<Bytes, String>>, Source) {
+pub(crate) fn source(hash: BlobHash, size: u64) -> (mpsc::Sender<Result<Bytes, String>>, Source) {
     let (sender, mut pieces) = mpsc::channel::<Result<Bytes, String>>(QUEUE_LEN);
     let body = stream::poll_fn(move |cx| pieces.poll_recv(cx)).map_err(CommandError::unavailable).boxed();
     let wrong_size = CommandError::unavailable("the transfer ended early");

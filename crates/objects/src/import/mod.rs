@@ -5,6 +5,6 @@ pub mod blob_worker;
 pub mod file;
 mod origin_probe;
 pub mod put;
-mod source;
+pub(crate) mod source;
 mod target;
-mod upload;
+pub(crate) mod upload;

@@ -96,7 +96,8 @@ pub(crate) async fn store(
     }
     let put = hashing::put(key, &object, hash);
     failpoint::hit("import-stored");
-    if let Some(publication) = catalog
+    // After a drill, a listing finds the object if it is still there.
+    if let Some(publication) = catalog.filter(|_| cx.is_publishing(name))
         && !publication.announce(put.clone()).await
     {
         return Err(CommandError::unavailable(format!(

@@ -198,12 +198,19 @@ impl Scanner {
                 && (publication.inventory().holds(key) || self.scheduler.remembered().holds(key));
             self.requests.spawn(async move {
                 let _slot = slot;
-                let _permit = match &request {
-                    ScanRequest::Read { seen, .. } => Some(cx.store.hashing_permit(seen.size).await),
-                    ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
+                // Every change of the catalog needs a result, so a drill holds all of them back here.
+                let (mut result, started) = loop {
+                    cx.await_publishing(publication.bucket.name()).await;
+                    let _permit = match &request {
+                        ScanRequest::Read { seen, .. } => Some(cx.store.hashing_permit(seen.size).await),
+                        ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
+                    };
+                    let started = now_millis();
+                    let result = requests::run(&cx, &publication, &side_files, &request, is_tagged).await;
+                    if cx.is_publishing(publication.bucket.name()) {
+                        break (result, started);
+                    }
                 };
-                let started = now_millis();
-                let mut result = requests::run(&cx, &publication, &side_files, &request, is_tagged).await;
                 let is_deleted = may_delete && matches!(result, Ok(ScanResult::Gone));
                 if is_deleted && !publication.folder.allows_delete(request.key()).await {
                     result = Ok(ScanResult::Failed(REASON_REPLACED.to_owned()));

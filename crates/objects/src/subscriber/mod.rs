@@ -5,6 +5,7 @@ pub mod checkpoint;
 mod creation;
 pub mod error;
 mod lost_pins;
+pub mod mirror;
 pub mod missing;
 pub(crate) mod replicas;
 mod sampler;

@@ -68,6 +68,12 @@ impl<'a> Sampler<'a> {
         *self.is_wiped.borrow()
     }
 
+    /// Whether a sample has ruled out that the bucket was wiped in its last outage.
+    pub fn is_watched(&self) -> bool {
+        !self.is_needed()
+            || !self.is_wiped() && self.is_reachable() && self.state.lock().continuity == Continuity::Watched
+    }
+
     pub async fn wiped(&self) {
         // It cannot fail while `self` holds the sender.
         let _ = self.is_wiped.subscribe().wait_for(|is_wiped| *is_wiped).await;
@@ -254,7 +260,10 @@ impl<'a> Sampler<'a> {
 
     fn report(&self, presence: Presence) {
         let subscription = &self.destination.subscription;
-        if presence != Presence::Emptied {
+        // With `mirror`, the copies are restored, or the other site holds the deletes of the originals.
+        let is_handled = subscription.mirror.is_some()
+            && self.destination.cx.registry.publication(subscription.bucket.name()).is_some();
+        if presence != Presence::Emptied || is_handled {
             return subscription.notices.clear(EMPTIED_NOTICE);
         }
         let message = format!(

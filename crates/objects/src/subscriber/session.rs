@@ -449,7 +449,7 @@ impl<'a> Session<'a> {
             let message = "object content that does not match the author's signed hash".to_owned();
             return Err(SubscribeError::Violation(Rejection::Digest, message));
         }
-        let held = self.catalog.plan.deletes_held();
+        let held = subscription.held_deletes(&self.catalog.plan);
         subscription.snapshot.lock().holds_deletes = held.is_some();
         if let Some(held) = held {
             let message = format!(

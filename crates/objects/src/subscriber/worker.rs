@@ -38,7 +38,7 @@ use super::error::{SubscribeError, check_index};
 use super::sampler::Sampler;
 use super::scheduler::abort_obsolete_uploads;
 use super::session::Session;
-use super::{creation, lost_pins, missing, replicas, suspect_lookup};
+use super::{creation, lost_pins, mirror, missing, replicas, suspect_lookup};
 use crate::context::Context;
 use crate::fencing::suspects::JournalVersion;
 use crate::subscription::BucketSubscription;
@@ -66,6 +66,7 @@ pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTask
             () = supervisor::run(Subscriber::new(replication, subscriber)) => {}
             never = persist_denials(&destination.cx.state, &destination.subscription.status) => match never {},
             never = Box::pin(sampler.run()) => match never {},
+            never = Box::pin(mirror::run(&destination, &sampler)) => match never {},
             never = lost_pins::run(&destination) => match never {},
             never = suspect_lookup::run(&destination) => match never {},
             never = shards::worker::run(&destination, handover_start) => match never {},

@@ -5,6 +5,8 @@ use rhio_blobs::bucket::BucketError;
 use rhio_core::object::{MAX_KEY_LEN, ObjectKey, is_side_file};
 use rhio_core::settings::router::SubscribeBucket;
 
+use crate::bucket::KEPT_PREFIX;
+
 /// The transfer plan and the list of failures use the author's keys. Requests to the destination bucket use local keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyMap {
@@ -12,12 +14,19 @@ pub struct KeyMap {
     pub local_prefix: String,
     /// Local keys under it belong to no key of the author's.
     pub backup_prefix: Option<String>,
+    /// So do those under [`KEPT_PREFIX`].
+    pub is_mirror: bool,
 }
 
 impl KeyMap {
     pub fn of(entry: &SubscribeBucket) -> Self {
-        let SubscribeBucket { prefix, local_prefix, backup_prefix, .. } = entry;
-        Self { prefix: prefix.clone(), local_prefix: local_prefix.clone(), backup_prefix: backup_prefix.clone() }
+        let SubscribeBucket { prefix, local_prefix, backup_prefix, mirror, .. } = entry;
+        Self {
+            prefix: prefix.clone(),
+            local_prefix: local_prefix.clone(),
+            backup_prefix: backup_prefix.clone(),
+            is_mirror: *mirror,
+        }
     }
 
     pub fn wants(&self, key: &ObjectKey) -> bool {
@@ -63,7 +72,7 @@ impl KeyMap {
 
     /// Includes the names of the folders above the backups, because an object there would block or hide them.
     fn is_backup(&self, local: &str) -> bool {
-        self.backup_prefix.as_deref().is_some_and(|prefix| {
+        self.backup_prefix.as_deref().into_iter().chain(self.is_mirror.then_some(KEPT_PREFIX)).any(|prefix| {
             local.starts_with(prefix) || prefix.strip_prefix(local).is_some_and(|rest| rest.starts_with('/'))
         })
     }
@@ -79,7 +88,12 @@ mod tests {
 
     #[test]
     fn no_key_of_the_author_maps_to_a_backup_or_its_folder() {
-        let keys = KeyMap { prefix: String::new(), local_prefix: "a/".into(), backup_prefix: Some("a/.old/".into()) };
+        let keys = KeyMap {
+            prefix: String::new(),
+            local_prefix: "a/".into(),
+            backup_prefix: Some("a/.old/".into()),
+            is_mirror: false,
+        };
         for (key, is_mapped) in
             [(".old/k", false), (".old", false), (".ol", true), (".older", true), ("d/.old/k", true)]
         {

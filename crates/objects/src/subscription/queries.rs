@@ -6,22 +6,25 @@
 //! which means that the answer is unknown.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::MutexGuard;
 use rhio_core::id::{BlobHash, LogId};
 use rhio_core::log::operation::Head;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::ObjectVersion;
-use rhio_core::objects::subscriber::replica::CatalogReplica;
-use rhio_core::objects::subscriber::transfer_plan::{LiveObject, PlannedObject, TransferPlan};
+use rhio_core::objects::subscriber::replica::{CatalogCopy, CatalogReplica};
+use rhio_core::objects::subscriber::transfer_plan::{LiveObject, PlannedObject, SettledCopy, TransferPlan};
 use rhio_core::ranges::Ranges;
 use rhio_nats::state::RecordHandle;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
+use tokio::time::timeout;
 
 use super::losses::Losses;
 use crate::index::blocking;
 
 const QUEUE_LEN: usize = 4;
+pub const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Objects, and where the next page begins.
 pub type Page = (Vec<PlannedObject>, Option<usize>);
@@ -197,6 +200,26 @@ impl QueryHandle {
         let is_recorded = self.query_replica(evict).await.is_some();
         self.notify();
         is_recorded
+    }
+
+    pub async fn settled_copy(&self, key: ObjectKey) -> Option<Option<SettledCopy>> {
+        timeout(QUERY_TIMEOUT, self.read(move |plan| plan.settled_copy(&key))).await.ok()?
+    }
+
+    /// Leaves these deletes, each with its entry in the catalog `log`, out of the count for a mass delete.
+    pub async fn excuse_deletes(&self, log: Option<LogId>, deletes: Vec<(ObjectKey, u64)>) {
+        let excuse = move |catalog: &mut CatalogReplica<RecordHandle>| {
+            if catalog.copy().map(CatalogCopy::log) == log {
+                deletes.iter().for_each(|(key, entry)| catalog.plan.excuse_delete(key, *entry));
+            }
+        };
+        // A catalog that is being loaded has its deletes examined again.
+        let _ = timeout(QUERY_TIMEOUT, self.query_replica(excuse)).await;
+    }
+
+    pub async fn retry_conflicts(&self) {
+        // A catalog that is being loaded retries them anyway.
+        let _ = timeout(QUERY_TIMEOUT, self.query_replica(|catalog| catalog.plan.retry_conflicts())).await;
     }
 
     /// Changes whenever the catalog or what is stored of it may have changed.

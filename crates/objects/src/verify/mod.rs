@@ -287,8 +287,19 @@ fn outstanding(plan: &TransferPlan, cut: u64) -> Outstanding {
     Outstanding { objects: puts.objects + deletes, ..puts }
 }
 
+/// A conflict may be an edit of a copy, and a held delete its echo. Both resolve without the operator.
+fn outstanding_in_mirror(plan: &TransferPlan, cut: u64) -> Outstanding {
+    let transfers = outstanding(plan, cut);
+    let undecided = plan.conflicts() + plan.deletes_held().map_or(0, |held| held.count);
+    Outstanding { objects: transfers.objects + undecided as u64, ..transfers }
+}
+
 /// Waits for the transfers before the cut, as long as they make progress.
 async fn await_transfers(subscription: &BucketSubscription, cut: u64, progress: &Progress) -> Result<()> {
+    let is_mirror = subscription.mirror.is_some();
+    if is_mirror {
+        subscription.queries.retry_conflicts().await;
+    }
     let started = Instant::now();
     let mut initial = None;
     let mut fewest = u64::MAX;
@@ -297,7 +308,12 @@ async fn await_transfers(subscription: &BucketSubscription, cut: u64, progress: 
         && last_progress.elapsed() < STALL_TIMEOUT
         && started.elapsed() < TRANSFER_TIMEOUT
     {
-        let outstanding = query(subscription, move |plan| outstanding(plan, cut)).await?;
+        let outstanding =
+            query(
+                subscription,
+                move |plan| if is_mirror { outstanding_in_mirror(plan, cut) } else { outstanding(plan, cut) },
+            )
+            .await?;
         if outstanding.objects == 0 {
             break;
         }

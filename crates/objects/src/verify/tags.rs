@@ -21,7 +21,7 @@ struct Unequal {
     other_tags: Vec<ObjectKey>,
 }
 
-/// Stops at the first batch whose tags stay different, because each such batch takes [`STALL_TIMEOUT`].
+/// Stops at the first batch that stays different after a wait, because each such batch takes [`STALL_TIMEOUT`].
 pub async fn compare(checker: &Checker<'_>, gaps: &mut BucketGaps) -> Result<()> {
     let subscription = checker.subscription;
     let local_name = |key: &ObjectKey| format!("{}{key}", subscription.keys.local_prefix);
@@ -34,13 +34,10 @@ pub async fn compare(checker: &Checker<'_>, gaps: &mut BucketGaps) -> Result<()>
         let keys: Vec<_> = keys.filter(|key| subscription.selects(key.as_str())).collect();
         for batch in keys.chunks(MAX_KEYS) {
             let unequal = compare_batch(checker, batch).await?;
-            for key in unequal.not_at_source {
-                if checker.check(&key).await? == Finding::Original {
-                    gaps.not_at_source.add(local_name(&key));
-                }
-            }
+            let originals = await_deletes(checker, unequal.not_at_source).await?;
+            originals.iter().for_each(|key| gaps.not_at_source.add(local_name(key)));
             await_tags(checker, unequal.other_tags).await?.iter().for_each(|key| gaps.other_tags.add(local_name(key)));
-            if gaps.other_tags.count > 0 {
+            if gaps.other_tags.count > 0 || subscription.mirror.is_some() && gaps.not_at_source.count > 0 {
                 return Ok(());
             }
             checker.progress.add(batch.len() as u64);
@@ -49,6 +46,26 @@ pub async fn compare(checker: &Checker<'_>, gaps: &mut BucketGaps) -> Result<()>
         if token.is_none() {
             return Ok(());
         }
+    }
+}
+
+/// Returns the keys of this site's originals that the source lacks. With `mirror`, it waits as long as they are deleted
+/// here or arrive there.
+async fn await_deletes(checker: &Checker<'_>, mut keys: Vec<ObjectKey>) -> Result<Vec<ObjectKey>> {
+    let mut last_progress = Instant::now();
+    loop {
+        let mut originals = Vec::new();
+        for key in &keys {
+            originals.extend((checker.check(key).await? == Finding::Original).then(|| key.clone()));
+        }
+        if originals.len() < keys.len() {
+            last_progress = Instant::now();
+        }
+        if originals.is_empty() || checker.subscription.mirror.is_none() || last_progress.elapsed() >= STALL_TIMEOUT {
+            return Ok(originals);
+        }
+        sleep(POLL_INTERVAL).await;
+        keys = compare_batch(checker, &originals).await?.not_at_source;
     }
 }
 

@@ -40,8 +40,7 @@ pub async fn keep(
     successor: Option<BlobHash>,
 ) -> Result<(), TransferError> {
     let Destination { subscription, hashes, .. } = destination;
-    let Some(prefix) = subscription.keys.backup_prefix.as_deref() else { return Ok(()) };
-    if is_folder_marker(key, object.size) {
+    if subscription.keys.backup_prefix.is_none() || is_folder_marker(key, object.size) {
         return Ok(());
     }
     // An object that the original rhio (this project's predecessor) fetched has no origin metadata, so the inspection
@@ -51,6 +50,18 @@ pub async fn keep(
     if successor == Some(hash) {
         return Ok(());
     }
+    keep_content(destination, key, object, hash).await
+}
+
+/// Backs up an object whose content has this hash.
+pub async fn keep_content(
+    destination: &Destination,
+    key: &ObjectKey,
+    object: &Object,
+    hash: BlobHash,
+) -> Result<(), TransferError> {
+    let subscription = &destination.subscription;
+    let Some(prefix) = subscription.keys.backup_prefix.as_deref() else { return Ok(()) };
     let bucket = destination.backups.as_deref().unwrap_or(destination.bucket());
     let backups = Backups { destination, bucket, names: Names { prefix, key } };
     match Box::pin(backups.store(Version { key, object, hash, backed_up: None })).await {

@@ -8,7 +8,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -18,6 +18,7 @@ use rhio_core::log::operation::Operation;
 use rhio_core::object::ObjectKey;
 use rhio_nats::state::StateStore;
 use rhio_replication::logs::replica::LogReplicas;
+use rhio_replication::runtime::clock::now_millis;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
@@ -104,6 +105,11 @@ impl Destination {
 
     pub fn bucket(&self) -> &dyn Bucket {
         &*self.bucket
+    }
+
+    /// This time is in the id of the NATS message that announces a stored object, so a restored one is no duplicate.
+    pub fn mark_missing(&self) {
+        self.missing_at.store(now_millis(), Ordering::Relaxed);
     }
 
     /// Fails if a second process with this node's key may have written a newer version. A fence rules that out.

@@ -15,6 +15,7 @@ pub(crate) mod fetcher;
 pub(crate) mod inspect;
 pub(crate) mod multipart;
 pub mod omitted;
+pub(crate) mod originals;
 pub mod put;
 pub(crate) mod resume;
 mod retention;

@@ -12,8 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use rhio_blobs::bucket::{BucketError, Condition, Content, Etag, Labels, Object, Written};
 use rhio_core::log::catalog::Put;
-use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
+use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey, TAGS_ATTRIBUTE};
 use rhio_core::objects::subscriber::transfer_plan::PriorState;
+use rhio_core::objects::succession::may_relabel;
 use rhio_core::objects::writer::bucket::{
     Enforcement, ObjectCheck, Precondition, PutAction, WriteAttempts, is_folder_marker,
 };
@@ -23,7 +24,8 @@ use tracing::{debug, info};
 use super::copy::Provenance;
 use super::fetcher::Fetcher;
 use super::inspect::Inspection;
-use super::{adoption, backup, copy, multipart, same_bucket, verify};
+use super::{adoption, backup, copy, multipart, originals, same_bucket, verify};
+use crate::bucket::is_replica_of;
 use crate::bucket::verified::VerifiedVersion;
 use crate::store::transfers::Direction;
 use crate::transfer::checkpoint;
@@ -183,7 +185,7 @@ impl<'a> ObjectWriter<'a> {
         same_bucket::check_object(&destination.cx, &destination.subscription, put, &object).await?;
         // An earlier attempt has read this version, found other content, and declared a conflict.
         if destination.hashes.get(&put.key, &object.etag, &put.hash) == Some(false) {
-            return Ok(Break(Stored::Conflict));
+            return Box::pin(self.replace_original(object)).await;
         }
         let is_adopted = adoption::resolve(&destination.cx, bucket, &put.key, &mut object).await?;
         let mut inspection = Inspection::new(destination, &put.key, &object, Some(put));
@@ -211,8 +213,9 @@ impl<'a> ObjectWriter<'a> {
                 if inspection.evidence.get(ObjectCheck::MatchesSource) == Ok(false) {
                     destination.hashes.insert_mismatch(&put.key, &object.etag, &put.hash);
                 }
-                Break(Stored::Conflict)
+                Box::pin(self.replace_original(object)).await?
             }
+            PutAction::Keep if self.relabels(&object) => Box::pin(self.relabel_original(object)).await?,
             PutAction::Keep => Break(Stored::Unchanged),
             // An earlier attempt wrote it and was not confirmed. What is left of its multipart upload is dropped.
             PutAction::Confirm => {
@@ -230,6 +233,40 @@ impl<'a> ObjectWriter<'a> {
             }
             PutAction::Overwrite => Continue(Condition::Is(object.etag)),
             PutAction::Repair => self.repair(object).await?,
+        })
+    }
+
+    /// An application's object is a conflict, unless the author's succeeds it.
+    async fn replace_original(&self, object: Object) -> Result<ControlFlow<Stored, Condition>, TransferError> {
+        let Fetcher { destination, put, .. } = self.content;
+        let Some(hash) = originals::succeeded_by(destination, put, &object).await? else {
+            return Ok(Break(Stored::Conflict));
+        };
+        backup::keep_content(destination, &put.key, &object, hash).await?;
+        destination.check_freshness().await?;
+        self.content.set_delta_basis(&object);
+        Ok(Continue(Condition::Is(object.etag)))
+    }
+
+    /// Whether the author may have changed the metadata of its copy of this object, which has the same content.
+    fn relabels(&self, object: &Object) -> bool {
+        let Fetcher { destination, put, .. } = self.content;
+        let is_metadata = |(name, _): &(&str, &str)| *name != TAGS_ATTRIBUTE;
+        destination.subscription.mirror.is_some()
+            && !is_replica_of(object, &destination.subscription.author)
+            && may_relabel(object.modified, put.modified)
+            && !object.attributes.iter().filter(is_metadata).eq(put.attributes.iter().filter(is_metadata))
+    }
+
+    async fn relabel_original(&self, object: Object) -> Result<ControlFlow<Stored, Condition>, TransferError> {
+        let Fetcher { destination, put, .. } = self.content;
+        if originals::succeeded_by(destination, put, &object).await?.is_none() {
+            return Ok(Break(Stored::Unchanged));
+        }
+        destination.check_freshness().await?;
+        Ok(match copy::in_place(destination, put, &self.labels, &object.etag, Provenance::Replicated).await? {
+            Some(etag) => Break(Stored::Written(etag)),
+            None => Continue(Condition::Is(object.etag)),
         })
     }
 

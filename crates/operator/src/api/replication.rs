@@ -215,6 +215,8 @@ pub struct BucketSubscription {
     pub backup_prefix: Option<String>,
     /// Whether replicas are kept (the default) or deleted when the author deletes an object.
     pub deletes: Option<Deletes>,
+    /// Edits and deletes of copies reach the originals. Set it at both sites.
+    pub mirror: Option<bool>,
     /// Further keys for this entry. They override those in `spec.extraConfig`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schema::object")]

@@ -252,6 +252,7 @@ fn subscribed_buckets(spec: &StoreSubscriptionSpec, service: &Configuration) -> 
             "local_prefix": item.local_prefix,
             "backup_prefix": item.backup_prefix,
             "deletes": item.deletes,
+            "mirror": item.mirror,
         });
         let entry = subscription(&spec.common, id, config, SUBSCRIBED_BUCKETS, index, item.extra_config.as_ref())?;
         let widen = |text: &str| text.replace(BUCKET_VARIABLE, &item.remote_bucket).replace(NODE_VARIABLE, &author);

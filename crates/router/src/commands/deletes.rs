@@ -95,7 +95,7 @@ fn confirm_subscription_deletes(contexts: &Contexts, name: &str) -> Result<Strin
     match &found[..] {
         [] => Err(CommandError::conflict(format!("no deletes are held for bucket '{bucket}'"))),
         [only] => {
-            only.deletes_confirmed.notify_one();
+            only.confirm_deletes();
             Ok(format!("applying the held deletes to bucket '{}'", only.destination()))
         }
         several => Err(ambiguous(several.iter().map(|entry| entry.destination()))),

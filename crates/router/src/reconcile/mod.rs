@@ -25,6 +25,7 @@ pub mod names;
 pub mod placeholder;
 mod relist;
 pub mod reports;
+mod site_role;
 mod workers;
 
 use gate::{RosterGate, RosterLoad};
@@ -133,6 +134,11 @@ impl Reconciler {
         }
     }
 
+    /// Derives the site's role again, after the record of a stream has changed.
+    pub fn update_role(&self) {
+        site_role::publish(&self.contexts, &self.state.lock().reconciled.expansion);
+    }
+
     /// What a peer may read. `None` until the joined peers are loaded.
     pub fn listing(&self, peer: &PublicKey) -> Option<Listing> {
         let _no_reconciliation = self.state.lock();
@@ -200,6 +206,7 @@ impl Reconciler {
         let expansion = Arc::new(patterns::expand(&state.configured, &nodes, me, &state.facts));
         let Resolved { desired, blocked, mut conditions } = names::resolve(&expansion.entries, &state.roster, me);
         self.nodes.send_if_modified(|current| std::mem::replace(current, nodes) != *current);
+        site_role::publish(&self.contexts, &expansion);
         workers::apply(self, &desired, &expansion);
         self.gate.set(load.clone());
         conditions.extend(expansion.reports.iter().flat_map(|report| reports::conditions(report, &state.failures)));

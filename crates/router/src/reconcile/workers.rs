@@ -28,7 +28,7 @@ use rhio_replication::status::EntryStatus;
 
 use super::Reconciler;
 use super::gate::RosterGate;
-use super::mirrors;
+use super::{mirrors, site_role};
 use crate::contexts::Contexts;
 use crate::tasks::Tasks;
 
@@ -50,6 +50,7 @@ pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, expansion: &Arc<
     contexts.objects.store.set_destinations(destinations.collect());
     let backups = subscribed.filter_map(SubscribeBucket::backups);
     contexts.objects.store.set_backups(backups.collect());
+    contexts.objects.store.set_mirrored(site_role::mirrored_buckets(expansion));
     // Until the publications are set, a watch must not take a missing one for a refusal.
     contexts.objects.registry.set_patterns(published_patterns(desired));
     reconcile_objects(&contexts.objects, tasks, gate, desired);

@@ -14,6 +14,7 @@ use rhio_net::links::Incoming;
 use rhio_net::protocol::service::{self, CAPABILITY, MAX_LEN};
 use rhio_net::rpc::{self, IdleTimeout};
 use rhio_objects::publisher::{listing_server, tags_server};
+use rhio_objects::subscriber::mirror;
 use rhio_objects::writer::omitted;
 use rhio_replication::runtime::quotas::Quotas;
 use rhio_replication::runtime::timeouts::{FRAME_TIMEOUT, PeerTimeout, within};
@@ -55,6 +56,8 @@ impl PeerRequests {
             rhio_mirrors::publisher::answers::route(Arc::clone(mirrors)),
             listing_server::route(Arc::clone(objects)),
             tags_server::route(Arc::clone(objects)),
+            mirror::server::predecessor_route(Arc::clone(objects)),
+            mirror::server::deletes_route(Arc::clone(objects)),
             omitted::route(Arc::clone(objects)),
             author_queries::route(contexts.clone()),
         ];

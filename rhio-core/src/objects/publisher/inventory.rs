@@ -122,6 +122,8 @@ pub struct Inventory {
     objects: ObjectTable<Object>,
     /// Not saved: while the node is down, an application may write the same content again.
     foreign: ObjectTable<Exclusion>,
+    /// How many rows have left `foreign` because their object was gone or overwritten.
+    foreign_removed: u64,
     unread: ObjectTable<Unreadable>,
     /// The keys in `unread` that are inaccessible paths.
     unread_paths: usize,
@@ -187,6 +189,7 @@ impl Inventory {
             foreign: ObjectTable::new(&index, tables::FOREIGN),
             unread: ObjectTable::new(&index, tables::UNREADABLE),
             index,
+            foreign_removed: 0,
             unread_paths: 0,
             seen: Seen::default(),
             hidden: HiddenFolders::default(),
@@ -305,6 +308,12 @@ impl Inventory {
         }
     }
 
+    /// A request has found no object under this key.
+    pub(super) fn forget_foreign(&mut self, key: &ObjectKey) {
+        self.foreign_removed += u64::from(self.foreign.contains(key));
+        self.include(key);
+    }
+
     /// Starts a listing. An unfinished one counts as failed.
     pub fn begin_listing(&mut self) {
         self.generation = self.generation.wrapping_add(1);
@@ -373,6 +382,7 @@ impl Inventory {
         {
             for slot in slots {
                 self.foreign.remove(slot);
+                self.foreign_removed += 1;
             }
         }
         None
@@ -519,6 +529,16 @@ impl Inventory {
     pub fn keys_after(&self, after: Option<&ObjectKey>) -> impl Iterator<Item = ObjectKey> + use<'_> {
         let unread = self.unread.scan_after(after).map(|row| row.key.clone());
         merge(self.objects.scan_after(after).map(|row| row.key.clone()), unread)
+    }
+
+    /// Whether the key had a replica when it was last seen.
+    pub fn has_replica(&self, key: &ObjectKey) -> bool {
+        self.foreign.contains(key) && !self.holds(key)
+    }
+
+    /// Rises whenever a replica turns out to be gone.
+    pub fn replicas_removed(&self) -> u64 {
+        self.foreign_removed
     }
 }
 

@@ -37,6 +37,8 @@ pub use expectation::{Expectation, Outstanding};
 #[cfg(feature = "unstable")]
 pub use listing::LiveObject;
 use losses::Losses;
+#[cfg(feature = "unstable")]
+pub use mirror::SettledCopy;
 use nesting::Nesting;
 use order::Order;
 use queue::Queues;
@@ -71,6 +73,9 @@ mod folder_index;
 #[allow(missing_docs)]
 mod listing;
 mod losses;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+mod mirror;
 mod nesting;
 mod order;
 mod queue;

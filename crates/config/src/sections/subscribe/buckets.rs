@@ -59,6 +59,8 @@ keys! {
     PUBLIC_KEY: Key = raw("subscribe.s3_buckets[].public_key", &values::PUBLIC_KEY).default_doc("required, or `node`");
     /// `keep` or [`follow`](../guides/buckets.md#deletes).
     DELETES: Key<Deletes> = key("subscribe.s3_buckets[].deletes", &DELETE_POLICIES).default("keep");
+    /// Lets edits and deletes of copies [reach the originals](../guides/buckets.md#mirrors). Set it at both sites.
+    MIRROR: Key<bool> = key("subscribe.s3_buckets[].mirror", &values::BOOLEAN).default("false");
     /// Fetches [only the changed blocks](../guides/buckets.md#delta-transfer) of an object, and reads the others from
     /// the destination.
     DELTA: Key<bool> = key("subscribe.s3_buckets[].delta", &values::BOOLEAN).default("true");
@@ -110,6 +112,12 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
         let message = "applies to the objects that a subscription stores, expected a \"local_bucket\"";
         REQUIRE.problem(&table, message.into());
     }
+    let mirror = MIRROR.value(&table);
+    if mirror && fetch.as_ref().is_some_and(|fetch| *fetch != Fetch::All) {
+        MIRROR.problem(&table, "needs every object, expected \"fetch: all\" and no shard".into());
+    } else if mirror && !local_prefix.is_empty() {
+        MIRROR.problem(&table, "needs the same keys at both sites, expected no \"local_prefix\"".into());
+    }
     let delta = DELTA.value(&table);
     let paused = PAUSED.value(&table);
     let at = LOCAL_BUCKET.at(&table);
@@ -123,6 +131,7 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
         fetch: fetch?,
         author: author?,
         deletes,
+        mirror,
         prefix,
         local_prefix,
         backup_prefix,

@@ -3,12 +3,10 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rhio_blobs::bucket::{BucketError, Page};
-use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::status::diagnostic::Diagnostic;
 use tracing::info;
 
@@ -100,8 +98,7 @@ impl<'a> ResyncListing<'a> {
             missing,
             "resync has listed the destination bucket; fetching any missing objects"
         );
-        // This time is in the id of the NATS message that announces a stored object, so a restored one is no duplicate.
-        self.destination.missing_at.store(now_millis(), Ordering::Relaxed);
+        self.destination.mark_missing();
         catalog.mark_dirty();
         if missing > 0 {
             return State::Compared(missing);

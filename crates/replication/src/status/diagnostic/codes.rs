@@ -532,6 +532,9 @@ error_codes! {
     DeletesHeld: "deletes-held" =>
         "A mass delete by the author, or in the destination bucket, is waiting for confirmation.",
         "if the deletes are intended, confirm them with the command in the error (docs/guides/buckets.md)";
+    DeletesPending: "deletes-pending" =>
+        "Copies in a bucket with 'mirror' were deleted, and the other site has not deleted the originals.",
+        "remove the cause in the error, or restore the copies with 'rhio resync' (docs/guides/buckets.md)";
     BlobsDir: "blobs-dir" =>
         "The directory in 'blobs_dir' cannot be used.",
         "check that 'blobs_dir' exists, is writable and has free space";

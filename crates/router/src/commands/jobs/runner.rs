@@ -32,6 +32,7 @@ use crate::long_command::STOPPING;
 use crate::patterns::listings::Listings;
 use crate::reconcile::Reconciler;
 
+mod drills;
 mod scans;
 
 /// How long a job waits for a pattern's new entry to start.
@@ -107,10 +108,15 @@ impl Runner {
             }
             JobKind::Verify { .. } | JobKind::Prune => Box::pin(self.scan_each(&name, &mut scope)).await,
         };
+        // The applications may start as soon as the command returns.
+        self.reconciler.update_role();
         if !kind.needs_source() {
             scope.notes.append(&mut scope.gaps);
         }
         job.errors.extend(scope.nothing_compared(&job));
+        if job.errors.is_empty() && scope.gaps.is_empty() {
+            scope.notes.extend(scope.bucket_notes(kind));
+        }
         // A promotion that a gap has stopped reports no move.
         if !job.moves.is_empty() {
             job.errors.extend(scope.nothing_moved(kind, &job));
@@ -240,7 +246,9 @@ impl Runner {
                 proving.push(Box::pin(self.run_part(part, promotion.prove(&part.progress))));
             }
             all(join_all(proving).await)?;
-            if mirrors.takes_nothing() && (promotions.is_empty() || Promotion::cancel_a_move(promotions)) {
+            let takes_no_stream =
+                mirrors.takes_nothing() && (promotions.is_empty() || Promotion::cancel_a_move(promotions));
+            if takes_no_stream && !scope.has_only_buckets() {
                 scope.notes.append(&mut scope.gaps);
             } else {
                 self.collect_gaps(name, scope).await;
@@ -283,6 +291,10 @@ impl Runner {
             Ok(mirrors) if unreached.is_empty() => mirrors,
             checked => return refused(scope, DEMOTED, [unreached, checked.err().unwrap_or_default()].concat()),
         };
+        match self.run_mirrors(self.undo_drill(&selected)).await {
+            Ok(notes) => scope.notes.extend(notes),
+            Err(errors) => return refused(scope, DEMOTED, errors),
+        }
         let mut running: Vec<BoxFuture<'_, _>> = Vec::new();
         for (demotion, part) in demotions.iter_mut().zip(&self.entry.parts) {
             running.push(Box::pin(self.run_part(part, demotion.pause())));
@@ -310,6 +322,7 @@ impl Runner {
             let comparing = Box::pin(readiness::gaps(&self.contexts, scope, producers, &part.progress)).map(Ok);
             let found = self.run_part(part, comparing).await;
             scope.gaps.extend(found.unwrap_or_else(|error| vec![error]));
+            scope.is_compared = true;
         }
         let refreshing = Box::pin(refresh::run(&self.listings, &self.reconciler, name, kind));
         match self.stop.run_until_cancelled(refreshing).await {
@@ -422,7 +435,7 @@ fn with_changes(error: String, changes: Option<String>) -> String {
 
 /// The result of a move that has changed nothing.
 fn refused(scope: &mut Scope, verb: &str, errors: Vec<String>) -> Job {
-    let subject = if scope.mirrored.is_empty() { "no consumer" } else { "nothing" };
+    let subject = if scope.mirrored.is_empty() && !scope.has_only_buckets() { "no consumer" } else { "nothing" };
     scope.notes.push(format!("{subject} was {verb}"));
     Job { errors, ..Job::default() }
 }

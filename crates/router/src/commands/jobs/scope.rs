@@ -24,12 +24,15 @@ pub struct Scope {
     pub targets: Vec<Target>,
     /// The streams that move whole. Their parts follow those of the targets.
     pub mirrored: Vec<Selected>,
-    /// In a move of a site, the other subscriptions to its node. They have no consumers to move.
+    /// The selected buckets with `mirror`, and in a move of a site the other subscriptions to its node. They have no
+    /// consumers to move.
     pub companions: Vec<Target>,
     /// Why the targets do not cover the selected patterns. Each fails a job that needs the source.
     pub gaps: Vec<String>,
     /// What the selected patterns leave out without failing the job.
     pub notes: Vec<String>,
+    /// The data was compared with the source.
+    pub is_compared: bool,
     pub has_whole_pattern: bool,
     pub is_of_one_consumer: bool,
 }
@@ -45,7 +48,7 @@ impl Scope {
     ) -> Result<Self, CommandError> {
         let mut scope =
             reconciler.with_reconciled(|reconciled| Self::select(contexts, reconciled, name, kind, refreshed))?;
-        if scope.targets.is_empty() && scope.mirrored.is_empty() {
+        if scope.targets.is_empty() && scope.mirrored.is_empty() && scope.companions.is_empty() {
             let gaps = scope.gaps.join("; ");
             return Err(if gaps.is_empty() { inapplicable(kind) } else { CommandError::conflict(gaps) });
         }
@@ -88,11 +91,16 @@ impl Scope {
             all.targets.into_iter().partition(|target| is_selected(target) && applies_to(kind, target));
         let mirrors = mirrored.iter().filter_map(|stream| stream.mirror.as_ref());
         let moving: BTreeSet<&str> = mirrors.clone().map(|mirror| mirror.status.id()).collect();
-        let authors: BTreeSet<PublicKey> =
-            targets.iter().map(Target::author).chain(mirrors.map(|it| it.author)).collect();
+        let is_moving_bucket =
+            |it: &Target| !kind.is_scan() && kind.consumer().is_none() && is_selected(it) && is_bucket_mirror(it);
+        let moved = targets.iter().chain(companions.iter().filter(|it| is_moving_bucket(it)));
+        let authors: BTreeSet<PublicKey> = moved.map(Target::author).chain(mirrors.map(|it| it.author)).collect();
         let is_site_move = moves_site(name, kind, reports);
-        companions.retain(|it| authors.contains(&it.author()) && !it.status().is_collection());
-        companions.retain(|it| covers_site(name, kind, reports) && !moving.contains(it.status().id()));
+        let is_of_site = |it: &Target| {
+            let status = it.status();
+            authors.contains(&it.author()) && !status.is_collection() && !moving.contains(status.id())
+        };
+        companions.retain(|it| is_moving_bucket(it) || covers_site(name, kind, reports) && is_of_site(it));
 
         let mut scope = Self {
             targets,
@@ -100,6 +108,7 @@ impl Scope {
             companions,
             gaps: Vec::new(),
             notes: Vec::new(),
+            is_compared: false,
             has_whole_pattern: false,
             is_of_one_consumer: kind.consumer().is_some(),
         };
@@ -110,7 +119,7 @@ impl Scope {
                 scope.gaps.extend(gaps(pattern, report, purpose, reconciled, refreshed));
                 scope.notes.extend(notes(pattern, report, purpose));
                 // The active site has no mirror.
-                let has_streams = report.is_mirror && !scope.mirrored.is_empty();
+                let has_streams = report.is_mirror && (!scope.mirrored.is_empty() || scope.has_only_buckets());
                 if scope.gaps.is_empty() && !has_streams && pattern.in_state(MatchState::Matched).next().is_none() {
                     scope.gaps.push(format!("pattern '{}' matches nothing", pattern.name));
                 }
@@ -124,6 +133,27 @@ impl Scope {
             _ => {}
         }
         Ok(scope)
+    }
+
+    /// Whether it is a move of buckets with `mirror`, and of no stream.
+    pub fn has_only_buckets(&self) -> bool {
+        self.targets.is_empty() && self.mirrored.is_empty() && !self.companions.is_empty()
+    }
+
+    /// What a move that has succeeded says about the buckets with `mirror`.
+    pub fn bucket_notes(&self, kind: &JobKind) -> Option<String> {
+        let count = self.companions.iter().filter(|target| is_bucket_mirror(target)).count() as u64;
+        let buckets = counted(count, "bucket");
+        match kind {
+            _ if count == 0 => None,
+            JobKind::Demote { .. } => {
+                Some(format!("S3 cannot refuse writers; stop the applications that write to {buckets}"))
+            }
+            JobKind::Promote { force: false, .. } if self.is_compared => {
+                Some(format!("compared {buckets} with the source: equal"))
+            }
+            _ => None,
+        }
     }
 
     /// One part for each target. Those that share a name also get their author and destination in the title.
@@ -146,7 +176,8 @@ impl Scope {
             title: stream.title.clone(),
             progress: Progress::default(),
         };
-        self.targets.iter().map(part).chain(self.mirrored.iter().map(of_stream)).collect()
+        let buckets = self.companions.iter().filter(|_| self.has_only_buckets());
+        self.targets.iter().chain(buckets).map(part).chain(self.mirrored.iter().map(of_stream)).collect()
     }
 
     /// Adds the gaps that have opened while the job ran, given the scope at its end.
@@ -231,6 +262,10 @@ fn applies_to(kind: &JobKind, target: &Target) -> bool {
         (JobKind::Prune, Target::Stream(entry)) => entry.stream.starts_with("KV_"),
         (_, Target::Stream(entry)) => !entry.consumers().is_empty(),
     }
+}
+
+fn is_bucket_mirror(target: &Target) -> bool {
+    matches!(target, Target::Bucket(entry) if entry.mirror.is_some())
 }
 
 /// Whether an entry with an exact name replicates a stream that a pattern selects.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rhio_api::model::{EntryState, Site, SiteRole, Subscription};
+use rhio_api::model::{EntryState, Kind, Site, SiteRole, Subscription};
 use rhio_core::patterns::{Expansion, Purpose};
 use rhio_mirrors::roles::{Phase, Record};
 use rhio_mirrors::{Context, Mirror, moves};
@@ -75,6 +75,12 @@ fn is_standby(mirror: &Mirror, expansion: &Expansion, records: &[Arc<Record>]) -
         && record.is_none_or(|record| record.phase != Phase::Promoted)
 }
 
+fn is_failing(subscription: &Subscription) -> bool {
+    let Subscription { state, standby_ready, held_deletes, errors, .. } = subscription;
+    let has_conflict = errors.obstacles.iter().any(|it| it.code == ErrorCode::ObjectKeyInUse.code());
+    *state == EntryState::Waiting || *standby_ready == Some(false) || *held_deletes || has_conflict
+}
+
 /// The first thing that a planned move would refuse, among those that the status knows.
 fn unready(cx: &Context, reconciled: &Reconciled, mirrors: &[&Arc<Mirror>], all: &[Subscription]) -> Option<String> {
     let patterns = reconciled.patterns.iter().zip(&reconciled.expansion.reports);
@@ -88,8 +94,8 @@ fn unready(cx: &Context, reconciled: &Reconciled, mirrors: &[&Arc<Mirror>], all:
         Some(format!("stream '{}': {}", mirror.stream, moves::unready(mirror, cx.client.inbox_prefix())?))
     });
     let authors: Vec<String> = mirrors.iter().map(|mirror| mirror.author.to_string()).collect();
-    let is_failing = |it: &&Subscription| it.state == EntryState::Waiting || it.standby_ready == Some(false);
-    let companion = all.iter().filter(|it| !it.mirror && authors.contains(&it.author)).find(is_failing);
+    let is_companion = |it: &&Subscription| (it.kind == Kind::Bucket || !it.mirror) && authors.contains(&it.author);
+    let companion = all.iter().filter(is_companion).find(|it| is_failing(it));
     of_mirror
         .or_else(|| {
             companion.map(|it| format!("subscription '{}' is not ready", it.label.as_ref().unwrap_or(&it.name)))

@@ -78,6 +78,7 @@ pub(super) fn add_bucket(builder: &mut Builder, subscription: &BucketSubscriptio
         via_replica: subscription.catalog_copies.reaches_author(),
         readers: builder.readers(&subscription.readership),
         forwardable_until: grant_expiry(builder, subscription.author, &Interest::Bucket(remote.clone()).into()),
+        mirror: subscription.mirror.is_some(),
         held_deletes: subscription.holds_deletes(),
         notices,
         write_strategy: subscription.has_bucket().then(write_strategy),

@@ -1,6 +1,7 @@
 //! Streams with `mirror`: the standby has the source's sequences, timestamps, settings and consumer positions.
 
 mod access;
+mod buckets;
 mod commands;
 mod faults;
 mod following;

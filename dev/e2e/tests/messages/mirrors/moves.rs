@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, eventually};
 
 use super::sites::{
-    add_consumer, both_ways, describe, has_problem, health_is, identical, kept_streams, leaf_site, send, sites, stored,
-    work,
+    add_consumer, both_ways, describe, has_problem, health_is, identical, kept_streams, leaf_site, refusal, role_is,
+    send, sites, stored, work,
 };
 
 const STREAMS: [&str; 2] = ["Q", "S"];
@@ -34,13 +34,6 @@ async fn running() -> (Cluster, Cluster) {
     start(&mut a, &mut b).await;
     is_standby_of(&b, &a).await;
     (a, b)
-}
-
-async fn role_is(site: &Cluster, role: &str) -> Value {
-    eventually!(SOON, format!("{} to be {role}", site.rhio.name()), {
-        let found = site.rhio.get("/api/v1/status").await.json()["site"].take();
-        if found["role"] == role && found["ready"] != false { Ok(found) } else { Err(found.to_string()) }
-    })
 }
 
 async fn consumer(site: &Cluster, stream: &str, name: &str) -> Value {
@@ -80,12 +73,6 @@ async fn continues(site: &Cluster, configs: &[Value]) {
 
 async fn configs(site: &Cluster) -> Vec<Value> {
     vec![info(site, "Q").await["config"].take(), info(site, "S").await["config"].take()]
-}
-
-async fn refusal(site: &Cluster, arguments: &[&str], reason: &str) {
-    let output = site.rhio.cli(arguments).await;
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.code() == Some(1) && text.contains(reason), "rhio {arguments:?}: {text}");
 }
 
 #[tokio::test]

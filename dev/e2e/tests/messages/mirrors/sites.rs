@@ -192,3 +192,16 @@ pub async fn kept_streams(site: &Cluster) -> Vec<String> {
     let names = names["streams"].as_array().into_iter().flatten().filter_map(Value::as_str);
     names.filter(|name| name.starts_with("RHIO_KEPT_")).map(str::to_owned).collect()
 }
+
+pub async fn role_is(site: &Cluster, role: &str) -> Value {
+    eventually!(SOON, format!("{} to be {role}", site.rhio.name()), {
+        let found = site.rhio.get("/api/v1/status").await.json()["site"].take();
+        if found["role"] == role && found["ready"] != false { Ok(found) } else { Err(found.to_string()) }
+    })
+}
+
+pub async fn refusal(site: &Cluster, arguments: &[&str], reason: &str) {
+    let output = site.rhio.cli(arguments).await;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.code() == Some(1) && text.contains(reason), "rhio {arguments:?}: {text}");
+}

@@ -55,7 +55,9 @@ impl ScanScheduler {
 
     fn apply_result(&mut self, inventory: &mut Inventory, request: ScanRequest, result: ScanResult, now_ms: u64) {
         let key = request.key().clone();
-        if !matches!(result, ScanResult::Gone) {
+        if matches!(result, ScanResult::Gone) {
+            inventory.forget_foreign(&key);
+        } else {
             self.missing.remove(&key);
         }
         match result {

@@ -1,0 +1,285 @@
+//! Finds the copies that have vanished from a bucket with `mirror`. A standby fetches them again. Any other site has the
+//! author delete the originals.
+//!
+//! The bucket's publication lists it anyway, so this compares the plan with that inventory, and confirms with a HEAD.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use rhio_core::id::LogId;
+use rhio_core::objects::subscriber::transfer_plan::SettledCopy;
+use rhio_core::objects::succession::SiteRole;
+use rhio_replication::services::{CallError, PeerRequestError, Service};
+use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::debug;
+
+use crate::integrity::{EntrySet, query_with_log};
+use crate::publication::BucketPublication;
+use crate::publication::listing_request::ListingState;
+use crate::subscriber::sampler::Sampler;
+use crate::subscription::mirror::{CatalogCut, CopiesDeleted, DeletesRequest, DeletesResponse, MAX_DELETES, Original};
+use crate::writer::destination::Destination;
+
+const NOTICE: &str = "mirror";
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(120);
+/// A pass that finds nothing is followed by a pause of this many times its duration.
+const PAUSE_FACTOR: u32 = 10;
+/// How long deletes may stay undelivered before the status shows it.
+const NOTICE_DELAY: Duration = Duration::from_secs(60);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(600);
+const PUBLISH_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const PAGE_LEN: usize = 1000;
+const MAX_CONCURRENT: usize = 16;
+
+/// Changes whenever a copy may have vanished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Fingerprint {
+    role: SiteRole,
+    replicas_removed: u64,
+    own_entries: u64,
+    writes: u64,
+    stored: u64,
+}
+
+/// The vanished copies, by their entries in one of the author's catalogs.
+#[derive(Default)]
+struct Vanished {
+    log: Option<LogId>,
+    found: EntrySet,
+    delivered: EntrySet,
+    /// `None` once another one is found.
+    cut: Option<CatalogCut>,
+    /// The author has put off a request, so it may hold the deletes.
+    is_put_off: bool,
+}
+
+struct Pass<'a> {
+    destination: &'a Destination,
+    publication: &'a BucketPublication,
+    vanished: &'a mut Vanished,
+}
+
+pub async fn run(destination: &Destination, sampler: &Sampler<'_>) -> Infallible {
+    let subscription = &destination.subscription;
+    let mut vanished = Vanished::default();
+    let mut examined = None;
+    let mut succeeded_at = Instant::now();
+    let mut backlog = None;
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let Some((publication, fingerprint)) = observe(destination, sampler, &mut backlog) else {
+            succeeded_at = Instant::now();
+            examined = None;
+            continue;
+        };
+        let started = Instant::now();
+        if examined != Some(fingerprint) {
+            let pass = Pass { destination, publication: &publication, vanished: &mut vanished };
+            let result = Box::pin(pass.run(fingerprint.role)).await;
+            let pause = (started.elapsed() * PAUSE_FACTOR).min(MAX_RETRY_INTERVAL);
+            examined = result.is_ok().then_some(fingerprint);
+            match result {
+                Ok(0) => sleep(pause).await,
+                Ok(_) => {}
+                Err(error) => {
+                    report(destination, &error, succeeded_at.elapsed());
+                    sleep(pause.min(succeeded_at.elapsed()).max(RETRY_INTERVAL)).await;
+                    continue;
+                }
+            }
+        }
+        succeeded_at = Instant::now();
+        subscription.notices.clear(NOTICE);
+    }
+}
+
+/// `None` while an absent copy proves nothing. `backlog` is the publication's at the previous call.
+fn observe(
+    destination: &Destination,
+    sampler: &Sampler<'_>,
+    backlog: &mut Option<u64>,
+) -> Option<(Arc<BucketPublication>, Fingerprint)> {
+    let Destination { cx, subscription, .. } = destination;
+    let role = cx.registry.role();
+    let publication = cx.registry.publication(subscription.bucket.name())?;
+    let (own_entries, pending) = publication.view().borrow().as_ref().map(|end| (end.total.items, end.pending))?;
+    // After a start, the inventory learns of the replicas one by one.
+    let is_catching_up = std::mem::replace(backlog, pending).zip(pending).is_none_or(|(before, now)| now < before);
+    let is_trusted = sampler.is_watched() && !*subscription.awaits_rechecks.borrow() && !is_catching_up;
+    let has_work = role == SiteRole::Standby || role.sends_successors();
+    if !is_trusted || !has_work || subscription.control.is_paused() {
+        return None;
+    }
+    let replicas_removed = publication.read_inventory(|inventory| inventory.replicas_removed())?;
+    let writes = subscription.status.report().writes;
+    let stored = subscription.stored().messages;
+    Some((publication, Fingerprint { role, replicas_removed, own_entries, writes, stored }))
+}
+
+fn report(destination: &Destination, error: &anyhow::Error, age: Duration) {
+    let subscription = &destination.subscription;
+    debug!(parent: subscription.status.span(), %error, "deleted copies are not handled yet; retrying");
+    let message = format!("copies were deleted here, and their originals are not: {error}");
+    let diagnostic = Diagnostic::new(ErrorCode::DeletesPending, message);
+    if age >= NOTICE_DELAY && subscription.notices.record(NOTICE, &diagnostic) {
+        subscription.status.report_error(&diagnostic);
+    }
+}
+
+impl Pass<'_> {
+    /// Returns how many vanished copies it has dealt with.
+    async fn run(mut self, role: SiteRole) -> Result<usize> {
+        if role == SiteRole::Standby {
+            return self.restore().await;
+        }
+        let count = self.count().await?;
+        if count > 0 {
+            self.deliver(count).await?;
+        } else if std::mem::take(&mut self.vanished.is_put_off) {
+            // Without this request, the author's hold ends after a timeout.
+            let _ = self.send(Vec::new(), 0).await;
+        }
+        Ok(count)
+    }
+
+    /// The copies of one page that the inventory lacks. It leaves out folder markers, which some servers do not keep.
+    async fn candidates(&mut self, cursor: &mut Option<usize>) -> Result<Option<Vec<SettledCopy>>> {
+        let Some(from) = *cursor else { return Ok(None) };
+        let subscription = &self.destination.subscription;
+        let (log, (mut copies, next)) =
+            query_with_log(subscription, move |plan| plan.settled_copies(from, PAGE_LEN)).await?;
+        if log != self.vanished.log {
+            *self.vanished = Vanished { log, is_put_off: self.vanished.is_put_off, ..Vanished::default() };
+            ensure!(from == 0, "the author has started a new catalog");
+        }
+        *cursor = next;
+        let Self { publication, vanished, .. } = self;
+        copies.retain(|it| publication.filter.admits(it.key.as_str()) && !it.key.as_str().ends_with('/'));
+        copies.retain(|it| !vanished.delivered.contains(it.entry));
+        let unlisted = publication.read_inventory(|inventory| {
+            copies.retain(|it| !inventory.holds(&it.key) && !inventory.has_replica(&it.key));
+            copies
+        });
+        unlisted.map(Some).context("the bucket's catalog is not loaded")
+    }
+
+    /// The copies that are absent, although replication has not touched them.
+    async fn confirm(&self, copies: Vec<SettledCopy>) -> Result<Vec<SettledCopy>> {
+        let subscription = &self.destination.subscription;
+        let publication = self.publication;
+        let checks = stream::iter(copies).map(|copy| async move {
+            let key = &copy.key;
+            let is_deleted = subscription.bucket.head(key).await?.is_none()
+                && subscription.bucket.obstructs(key).await.is_none()
+                && publication.folder.allows_delete(key).await
+                && subscription.queries.settled_copy(key.clone()).await.flatten().as_ref() == Some(&copy);
+            anyhow::Ok(is_deleted.then_some(copy))
+        });
+        let checked: Vec<_> = checks.buffer_unordered(MAX_CONCURRENT).try_collect().await?;
+        Ok(checked.into_iter().flatten().collect())
+    }
+
+    async fn restore(&mut self) -> Result<usize> {
+        let subscription = &self.destination.subscription;
+        let mut restored = 0;
+        let mut cursor = Some(0);
+        while let Some(candidates) = self.candidates(&mut cursor).await? {
+            for copy in self.confirm(candidates).await? {
+                self.destination.mark_missing();
+                restored += usize::from(subscription.queries.evicted(copy.key, copy.version.hash()).await);
+            }
+        }
+        *self.vanished = Vanished { log: self.vanished.log, ..Vanished::default() };
+        Ok(restored)
+    }
+
+    /// The author needs the total before the first delete, to recognise a mass delete.
+    async fn count(&mut self) -> Result<usize> {
+        let mut count = 0;
+        let mut cursor = Some(0);
+        while let Some(candidates) = self.candidates(&mut cursor).await? {
+            let (known, new): (Vec<_>, Vec<_>) =
+                candidates.into_iter().partition(|copy| self.vanished.found.contains(copy.entry));
+            count += known.len();
+            for copy in self.confirm(new).await? {
+                self.vanished.found.insert(copy.entry);
+                self.vanished.cut = None;
+                count += 1;
+            }
+        }
+        Ok(count)
+    }
+
+    async fn deliver(&mut self, mut remaining: usize) -> Result<()> {
+        let is_empty = self.destination.subscription.bucket.list(None).await?.objects.is_empty();
+        ensure!(!is_empty, "the bucket is empty, as one with a lost disk is; write any object to confirm the deletes");
+        let mut cursor = Some(0);
+        while let Some(mut candidates) = self.candidates(&mut cursor).await? {
+            candidates.retain(|copy| self.vanished.found.contains(copy.entry));
+            for batch in candidates.chunks(MAX_DELETES) {
+                let copies = self.confirm(batch.to_vec()).await?;
+                if !copies.is_empty() {
+                    self.send(copies, remaining.max(batch.len())).await?;
+                }
+                remaining = remaining.saturating_sub(batch.len());
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, copies: Vec<SettledCopy>, remaining: usize) -> Result<()> {
+        let Destination { cx, subscription, .. } = self.destination;
+        let after = self.cut().await?;
+        ensure!(cx.registry.role().sends_successors(), "this site's role has changed");
+        let original = |copy: &SettledCopy| Original {
+            key: copy.key.to_string(),
+            hash: copy.version.hash(),
+            version: (&copy.version).into(),
+        };
+        let originals = copies.iter().map(original).collect();
+        let request = DeletesRequest { buckets: subscription.bucket_pair(), originals, remaining, after };
+        let response = CopiesDeleted::call(&cx.replication, &subscription.author, &request).await;
+        self.vanished.is_put_off |= matches!(response, Ok(DeletesResponse::Later));
+        match response {
+            Ok(DeletesResponse::Applied | DeletesResponse::Kept) => {
+                copies.iter().for_each(|copy| self.vanished.delivered.insert(copy.entry));
+                Ok(())
+            }
+            Ok(DeletesResponse::Later) => bail!("the author is active, behind, or holds them; see 'rhio status' there"),
+            Ok(DeletesResponse::NoMirror) => bail!("the author does not subscribe to this bucket with 'mirror'"),
+            Err(CallError::NoResponse(PeerRequestError::Unsupported)) => bail!("the author's release has no 'mirror'"),
+            Err(error) => bail!("the author does not respond ({error})"),
+        }
+    }
+
+    /// The end of this node's catalog, once that has all that was written before the copies vanished.
+    async fn cut(&mut self) -> Result<CatalogCut> {
+        let publication = self.publication;
+        if let Some(cut) = self.vanished.cut.filter(|cut| publication.has_log(cut.log)) {
+            return Ok(cut);
+        }
+        let published = timeout(PUBLISH_TIMEOUT, await_published(publication)).await.ok().flatten();
+        self.vanished.cut = published;
+        published.context("earlier changes of the bucket are not published")
+    }
+}
+
+async fn await_published(publication: &BucketPublication) -> Option<CatalogCut> {
+    let mut ticket = None;
+    loop {
+        let response = publication.poll_listing(ticket).await?;
+        match response.state {
+            ListingState::Published { .. } => break,
+            ListingState::Failed => return None,
+            ListingState::Listing { .. } | ListingState::Publishing { .. } => ticket = Some(response.ticket),
+        }
+        sleep(PUBLISH_POLL_INTERVAL).await;
+    }
+    publication.view().borrow().as_ref().map(|end| CatalogCut { log: end.log, entries: end.total.items })
+}

@@ -1,0 +1,33 @@
+//! What a subscription with `mirror` does besides replicating: it takes the changes that applications make to copies
+//! back to the originals. An edit arrives as an entry of the catalog, and [`crate::writer::originals`] handles it.
+
+mod deleted_copies;
+mod deleted_originals;
+mod echoes;
+pub mod server;
+
+use std::convert::Infallible;
+use std::future::pending;
+
+use super::sampler::Sampler;
+use crate::writer::destination::Destination;
+
+/// Runs beside the subscription's worker, and is dropped with it.
+pub(super) async fn run(destination: &Destination, sampler: &Sampler<'_>) -> Infallible {
+    let Some(mirror) = &destination.subscription.mirror else { return pending().await };
+    tokio::select! {
+        never = deleted_copies::run(destination, sampler) => never,
+        never = deleted_originals::run(destination, mirror) => never,
+        never = echoes::run(destination, mirror) => never,
+        never = retry_conflicts(destination) => never,
+    }
+}
+
+/// The site's role decides whether an original may be replaced.
+async fn retry_conflicts(destination: &Destination) -> Infallible {
+    let mut roles = destination.cx.registry.roles();
+    while roles.changed().await.is_ok() {
+        destination.subscription.queries.retry_conflicts().await;
+    }
+    pending().await
+}

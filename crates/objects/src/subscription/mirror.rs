@@ -1,0 +1,126 @@
+//! The state of a subscription with `mirror`, and the services with which it reaches its counterpart at the other site.
+//! [`rhio_core::objects::succession`] has the rules.
+
+use std::sync::atomic::AtomicBool;
+
+use parking_lot::Mutex;
+use rhio_blobs::bucket::Object;
+use rhio_core::id::{BlobHash, LogId};
+use rhio_core::objects::succession::{OriginalsGuard, VersionId};
+use rhio_net::protocol::service::{COPIES_DELETED, PREDECESSOR};
+use rhio_replication::services::{Json, Service};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
+
+/// The most deletes in one request.
+pub const MAX_DELETES: usize = 64;
+
+pub type QueuedDeletes = (DeletesRequest, oneshot::Sender<DeletesResponse>);
+
+#[derive(Debug)]
+pub struct MirrorState {
+    pub guard: Mutex<OriginalsGuard>,
+    /// The author's held deletes would remove copies. They are not just its account of changes that were made here.
+    pub holds_real_deletes: AtomicBool,
+    pub deletes: mpsc::Sender<QueuedDeletes>,
+    /// Locked by the worker.
+    pub queued_deletes: tokio::sync::Mutex<mpsc::Receiver<QueuedDeletes>>,
+}
+
+impl Default for MirrorState {
+    fn default() -> Self {
+        let (deletes, queued) = mpsc::channel(1);
+        Self {
+            guard: Mutex::default(),
+            holds_real_deletes: AtomicBool::new(false),
+            deletes,
+            queued_deletes: queued.into(),
+        }
+    }
+}
+
+pub fn version_id(object: &Object) -> VersionId {
+    VersionId { size: object.size, modified: object.modified, etag: object.etag.0.clone() }
+}
+
+/// The names of one bucket at both sites.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BucketPair {
+    pub sender_bucket: String,
+    pub receiver_bucket: String,
+}
+
+/// A version that the other site has copied.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Original {
+    pub key: String,
+    pub hash: BlobHash,
+    #[serde(flatten)]
+    pub version: VersionId,
+}
+
+/// Which of the sender's objects one of the receiver's has replaced.
+pub struct Predecessor;
+
+impl Service for Predecessor {
+    const NAME: &'static str = PREDECESSOR;
+    type Request = PredecessorRequest;
+    type Response = PredecessorResponse;
+    type Codec = Json;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PredecessorRequest {
+    #[serde(flatten)]
+    pub buckets: BucketPair,
+    pub key: String,
+    /// The receiver's object.
+    pub successor: VersionId,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PredecessorResponse {
+    pub predecessor: Option<Original>,
+}
+
+/// The sender's applications have deleted copies of the receiver's objects.
+pub struct CopiesDeleted;
+
+impl Service for CopiesDeleted {
+    const NAME: &'static str = COPIES_DELETED;
+    type Request = DeletesRequest;
+    type Response = DeletesResponse;
+    type Codec = Json;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DeletesRequest {
+    #[serde(flatten)]
+    pub buckets: BucketPair,
+    /// At most [`MAX_DELETES`].
+    pub originals: Vec<Original>,
+    /// These, and those of the requests that follow.
+    pub remaining: usize,
+    pub after: CatalogCut,
+}
+
+/// The first entries of the sender's catalog. They have all that was written before the deletes.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct CatalogCut {
+    pub log: LogId,
+    pub entries: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "result", rename_all = "snake_case")]
+pub enum DeletesResponse {
+    /// Each original is deleted, or is another version by now.
+    Applied,
+    /// The receiver has `deletes: keep`.
+    Kept,
+    /// The receiver has no subscription to the sender's bucket with `mirror`.
+    NoMirror,
+    /// The sender has to repeat the request. The receiver's status has the reason, if that lasts.
+    #[serde(other)]
+    Later,
+}

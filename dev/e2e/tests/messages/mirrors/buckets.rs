@@ -1,0 +1,306 @@
+//! Buckets with `mirror` move with their site. The oracle is a map of what the applications have written.
+
+use std::collections::BTreeMap;
+
+use common::buckets::{self, Kind, content, delete, get, keys, put, put_in_a_later_second};
+use common::{SOON, entries, finish, start};
+use serde_json::json;
+use testkit::{Cluster, NatsOptions, eventually};
+
+use super::sites::{has_problem, health_is, identical, refusal, role_is, use_leaf_ports};
+
+const FILES: &str = "files";
+const KEPT: &str = ".rhio-kept/";
+
+#[derive(Clone, Default)]
+struct Model(BTreeMap<String, Vec<u8>>);
+
+impl Model {
+    async fn put(&mut self, site: &Cluster, key: &str, content: impl Into<Vec<u8>>) {
+        let content = content.into();
+        put(site, FILES, key, content.clone()).await;
+        self.0.insert(key.to_owned(), content);
+    }
+
+    async fn put_many(&mut self, site: &Cluster, prefix: &str, count: usize, text: &str) {
+        for number in 0..count {
+            self.put(site, &format!("{prefix}{number}"), format!("{text} {prefix}{number}")).await;
+        }
+    }
+
+    async fn delete(&mut self, site: &Cluster, key: &str) {
+        delete(site, FILES, key).await;
+        self.0.remove(key);
+    }
+
+    async fn compare(&self, site: &Cluster) -> Result<(), String> {
+        let mut found = keys(site, FILES).await;
+        found.retain(|key| !key.starts_with(".rhio"));
+        if !found.iter().eq(self.0.keys()) {
+            return Err(format!("{found:?} instead of {:?}", self.0.keys()));
+        }
+        for (key, content) in &self.0 {
+            if get(site, FILES, key).await.as_ref() != Some(content) {
+                return Err(format!("'{key}' has other content"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn reaches(&self, site: &Cluster) {
+        eventually!(SOON, format!("the bucket of {}", site.rhio.name()), self.compare(site).await);
+    }
+}
+
+fn configure(site: &mut Cluster, peer: &Cluster, has_streams: bool) {
+    let node = peer.rhio.name();
+    let bucket = json!({
+        "node": node, "remote_bucket": "*", "local_bucket": "{bucket}", "create": true, "mirror": true, "deletes": "follow",
+    });
+    let mut sections = json!({"publish": {"s3_buckets": [{"bucket": "*"}]}, "subscribe": {"s3_buckets": [bucket]}});
+    if has_streams {
+        sections["publish"]["streams"] = json!([{"match": "*", "mirror": true}]);
+        sections["subscribe"]["streams"] = json!([{"name": "all", "node": node, "match": "*", "mirror": true}]);
+    }
+    entries::configure(site, &[peer], &sections);
+}
+
+/// `a` is active, with a stream and 15 objects, and `b` is its standby.
+async fn running() -> (Cluster, Cluster, Model) {
+    let site = async |name| {
+        let mut site = Cluster::try_with_s3(name, NatsOptions::new().leaf_listener(), |rhio| rhio).await.unwrap();
+        use_leaf_ports(&mut site);
+        site
+    };
+    let (mut a, mut b) = tokio::join!(site("a"), site("b"));
+    configure(&mut a, &b, true);
+    configure(&mut b, &a, true);
+    a.create_stream("S", &["s"]).await;
+    a.create_bucket(FILES).await;
+    let mut model = Model::default();
+    model.put_many(&a, "a", 15, "first").await;
+    start(&mut a, &mut b).await;
+    has_bucket(&b).await;
+    is_ready(&b, &a, &model).await;
+    (a, b, model)
+}
+
+async fn has_bucket(site: &Cluster) {
+    eventually!(SOON, "the bucket", get(site, FILES, "a0").await.is_some());
+}
+
+async fn is_ready(standby: &Cluster, primary: &Cluster, model: &Model) {
+    identical(primary, standby, "S").await;
+    model.reaches(standby).await;
+    role_is(standby, "standby").await;
+    standby.rhio.cli_ok(&["promote", "--all", "--dry-run"]).await;
+    assert_eq!(model.compare(primary).await, Ok(()));
+}
+
+/// The buckets must be equal as soon as the second command returns.
+async fn move_site(from: &Cluster, to: &Cluster, model: &Model) {
+    from.rhio.cli_ok(&["demote", "--all"]).await;
+    let report = to.rhio.cli_ok(&["promote", "--all"]).await;
+    assert!(report.contains("compared 1 bucket with the source: equal"), "{report}");
+    assert_eq!((model.compare(to).await, model.compare(from).await), (Ok(()), Ok(())));
+}
+
+#[tokio::test]
+async fn edits_and_deletes_of_the_other_sites_objects_move_there_and_back() {
+    let (a, b, mut model) = running().await;
+    move_site(&a, &b, &model).await;
+
+    // The primary logs a delete for each original that is replaced, and these are more than a mass delete.
+    model.put_many(&b, "a", 12, "later").await;
+    model.delete(&b, "a12").await;
+    model.put_many(&b, "b", 3, "first").await;
+    let bucket = b.bucket(FILES).unwrap();
+    put_in_a_later_second(&bucket, "a14", &model.0["a14"], &[("x-amz-meta-owner", "b")]).await;
+    is_ready(&a, &b, &model).await;
+    assert_eq!(a.bucket(FILES).unwrap().head("a14").await.unwrap().0["x-amz-meta-owner"], "b");
+
+    model.put(&b, "a13", content(1, 3 << 20)).await;
+    move_site(&b, &a, &model).await;
+    model.put(&a, "a0", "back").await;
+    model.put(&a, "a12", "again").await;
+    model.delete(&a, "b0").await;
+    is_ready(&b, &a, &model).await;
+
+    model.delete(&a, "b1").await;
+    model.put(&a, "b2", "last").await;
+    move_site(&a, &b, &model).await;
+    is_ready(&a, &b, &model).await;
+    for site in [&a, &b] {
+        health_is(site, "Running").await;
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_mistake_at_the_standby_never_reaches_the_primarys_objects() {
+    let (mut a, mut b, model) = running().await;
+    a.rhio.allow_event("object-key-taken");
+    b.rhio.allow_event("object-key-taken");
+    delete(&b, FILES, "a1").await;
+    model.reaches(&b).await;
+
+    put(&b, FILES, "a2", "a mistake").await;
+    has_problem(&a, "'a2'").await;
+    a.rhio.cli_ok(&["demote", "--all"]).await;
+    refusal(&b, &["promote", "--all"], "a2").await;
+    assert_eq!(model.compare(&a).await, Ok(()));
+
+    delete(&b, FILES, "a2").await;
+    model.reaches(&b).await;
+    move_site(&a, &b, &model).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn after_a_forced_move_both_versions_of_a_conflict_stay() {
+    let (mut a, mut b, mut model) = running().await;
+    for site in [&mut a, &mut b] {
+        site.rhio.allow_events(["sites-both-active", "object-key-taken"]);
+    }
+    a.rhio.kill();
+    put(&a, FILES, "a0", "only at the primary").await;
+    put(&a, FILES, "a1", "also only at the primary").await;
+    b.rhio.cli_ok(&["promote", "--all", "--force"]).await;
+    model.put(&b, "a0", "at the standby").await;
+    model.delete(&b, "a1").await;
+    model.put(&b, "a2", "edited").await;
+    model.delete(&b, "a3").await;
+    b.rhio.restart().await;
+
+    a.start().await;
+    has_problem(&a, "'a").await;
+    assert_eq!(get(&a, FILES, "a2").await.unwrap(), b"first a2", "an active site's original was replaced");
+    a.rhio.cli_ok(&["demote", "--all"]).await;
+    model.0.insert("a1".to_owned(), b"also only at the primary".to_vec());
+    model.reaches(&b).await;
+    let mut at_primary = model.clone();
+    at_primary.0.insert("a0".to_owned(), b"only at the primary".to_vec());
+    at_primary.reaches(&a).await;
+    has_problem(&a, "'a0'").await;
+    assert_eq!(a.rhio.get("/api/v1/status").await.json()["site"]["ready"], false);
+
+    delete(&a, FILES, "a0").await;
+    a.rhio.cli_ok(&["resync", FILES]).await;
+    is_ready(&a, &b, &model).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_drill_leaves_no_trace_at_the_primary_and_its_objects_are_kept() {
+    let (mut a, mut b, mut model) = running().await;
+    for site in [&mut a, &mut b] {
+        site.rhio.allow_event("sites-both-active");
+    }
+    move_site(&a, &b, &model).await;
+    model.put_many(&b, "b", 2, "first").await;
+    is_ready(&a, &b, &model).await;
+    move_site(&b, &a, &model).await;
+    is_ready(&b, &a, &model).await;
+
+    assert!(b.rhio.cli_ok(&["promote", "--all", "--force"]).await.contains("this is a drill"));
+    for key in ["a0", "b0", "new"] {
+        put(&b, FILES, key, format!("drill {key}")).await;
+    }
+    for key in ["a1", "b1"] {
+        delete(&b, FILES, key).await;
+    }
+    b.rhio.terminate().await;
+    b.rhio.set_env("RHIO_FAILPOINTS", "drill-object-kept:1");
+    b.start().await;
+    b.rhio.remove_env("RHIO_FAILPOINTS");
+    model.put(&a, "during", "the drill").await;
+    buckets::wait_for_object(&b, FILES, "during", b"the drill").await;
+    role_is(&b, "drill").await;
+    tokio::select! {
+        output = b.rhio.cli(&["demote", "--all"]) => assert!(!output.status.success(), "it does not crash"),
+        () = async { eventually!(SOON, "a kept object", keys(&b, FILES).await.iter().any(|key| key.starts_with(KEPT))) } => {}
+    }
+    b.rhio.wait_exit(SOON).await.expect("the crash");
+    b.start().await;
+    let report = eventually!(SOON, "the end of the drill", {
+        let output = b.rhio.cli(&["demote", "--all"]).await;
+        if output.status.success() { Ok(String::from_utf8(output.stdout).unwrap()) } else { Err(format!("{output:?}")) }
+    });
+    assert!(report.contains("of the drill to '.rhio-kept/"), "{report}");
+
+    is_ready(&b, &a, &model).await;
+    let kept: Vec<_> = keys(&b, FILES).await.into_iter().filter(|key| key.starts_with(KEPT)).collect();
+    for key in ["a0", "b0", "new"] {
+        let name = kept.iter().find(|name| name.ends_with(&format!("/{key}"))).expect("it is kept");
+        assert_eq!(get(&b, FILES, name).await.unwrap(), format!("drill {key}").as_bytes());
+    }
+    assert!(keys(&a, FILES).await.iter().eq(model.0.keys()));
+    assert!(!a.rhio.get("/api/v1/status").await.body.contains("object-missed"));
+    finish(a, b).await;
+}
+
+/// Sites without streams have no roles. Both have the same object `same` from the start.
+async fn equals() -> (Cluster, Cluster, Model) {
+    let (mut a, mut b) = tokio::join!(buckets::cluster("a", Kind::Folder), buckets::cluster("b", Kind::Folder));
+    configure(&mut a, &b, false);
+    configure(&mut b, &a, false);
+    let mut model = Model::default();
+    for site in [&a, &b] {
+        site.create_bucket(FILES).await;
+        model.put(site, "same", "at both").await;
+    }
+    model.put_many(&a, "a", 15, "first").await;
+    start(&mut a, &mut b).await;
+    model.reaches(&b).await;
+    eventually!(SOON, "both subscriptions", a.rhio.cli(&["verify", FILES]).await.status.success());
+    move_site(&a, &b, &model).await;
+    (a, b, model)
+}
+
+#[tokio::test]
+async fn a_mass_delete_of_copies_needs_one_confirmation_and_can_be_undone() {
+    let (mut a, b, mut model) = equals().await;
+    a.rhio.allow_event("deletes-held");
+    let delete_most = async |model: &mut Model| {
+        b.rhio.cli_ok(&["pause", FILES]).await;
+        for number in 0..14 {
+            model.delete(&b, &format!("a{number}")).await;
+        }
+        eventually!(SOON, "a listing", b.rhio.cli(&["verify", FILES]).await.status.code() == Some(1));
+        b.rhio.cli_ok(&["resume", FILES]).await;
+        has_problem(&a, "copies of 14 of").await;
+    };
+    delete_most(&mut model.clone()).await;
+    assert_eq!(model.compare(&a).await, Ok(()));
+    b.rhio.cli_ok(&["resync", FILES]).await;
+    model.reaches(&b).await;
+    health_is(&a, "Running").await;
+
+    delete_most(&mut model).await;
+    a.rhio.cli_ok(&["confirm-deletes", FILES]).await;
+    model.reaches(&a).await;
+    move_site(&b, &a, &model).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn an_object_that_both_sites_wrote_follows_either_and_survives_a_crash() {
+    let (mut a, b, mut model) = equals().await;
+    model.put(&b, "same", "edited").await;
+    model.reaches(&a).await;
+    model.put(&a, "same", "edited again").await;
+    model.reaches(&b).await;
+
+    a.rhio.terminate().await;
+    for key in ["same", "a0", "a1"] {
+        model.delete(&b, key).await;
+    }
+    a.rhio.set_env("RHIO_FAILPOINTS", "original-removed:1");
+    a.rhio.spawn().unwrap();
+    a.rhio.wait_exit(SOON).await.expect("the crash");
+    a.rhio.remove_env("RHIO_FAILPOINTS");
+    a.start().await;
+    model.reaches(&a).await;
+    move_site(&b, &a, &model).await;
+    finish(a, b).await;
+}
