@@ -3,6 +3,7 @@
 mod access;
 mod buckets;
 mod commands;
+pub mod crashes;
 mod faults;
 mod following;
 mod kinds;

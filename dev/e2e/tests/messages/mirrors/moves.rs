@@ -8,6 +8,7 @@ use common::{SOON, counted, entries, finish, start};
 use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, eventually};
 
+use super::crashes;
 use super::sites::{
     add_consumer, both_ways, describe, has_problem, health_is, identical, kept_streams, leaf_site, refusal, role_is,
     send, sites, stored, work,
@@ -82,6 +83,7 @@ async fn a_site_moves_there_and_back_and_only_new_messages_cross_the_link() {
     assert_eq!(role_is(&b, "standby").await["seconds_at_risk"], 0.0);
     assert!(b.rhio.cli_ok(&["status"]).await.contains("Site: standby, ready"));
     assert_eq!(counted(&b, "rhio_site_ready").await, 1.0);
+    entries::finding(&entries::findings(&b).await, "publish_pattern", "ok", "matches 2 names");
 
     a.rhio.cli_ok(&["demote", "--all"]).await;
     assert!(!accepts_producers(&a, "s").await);
@@ -108,54 +110,17 @@ async fn a_site_moves_there_and_back_and_only_new_messages_cross_the_link() {
     finish(a, b).await;
 }
 
-/// Restarts a node that dies at this point.
-async fn arm(site: &mut Cluster, point: &str) {
-    site.rhio.terminate().await;
-    site.rhio.set_env("RHIO_FAILPOINTS", &format!("{point}:1"));
-    site.start().await;
-    site.rhio.remove_env("RHIO_FAILPOINTS");
-}
-
-async fn crash_in(site: &mut Cluster, command: &str, point: &str) {
-    arm(site, point).await;
-    // Until the node has reconnected, the command may be refused. After the crash, it would wait for a response.
-    eventually!(SOON, format!("the crash at {point}"), {
-        let output = tokio::time::timeout(Duration::from_secs(2), site.rhio.cli(&[command, "--all"])).await;
-        assert!(!output.is_ok_and(|output| output.status.success()), "it does not reach {point}");
-        site.rhio.wait_exit(Duration::from_secs(1)).await
-    });
-    site.start().await;
-}
-
 #[tokio::test]
 async fn repeating_a_command_finishes_it_after_a_crash_at_any_step() {
     let (mut a, mut b) = running().await;
     for site in [&mut a, &mut b] {
-        site.rhio.allow_events(["move-unfinished", "mirror-stalled", "no-progress"]);
+        site.rhio.allow_events(crashes::WARNINGS);
     }
     let configs = configs(&a).await;
-    for point in ["move-consumer-paused", "move-stream-fenced"] {
-        crash_in(&mut a, "demote", point).await;
-    }
-    a.rhio.cli_ok(&["demote", "--all"]).await;
-    for point in ["move-intent-recorded", "move-consumer-deleted", "move-stream-opened", "move-consumer-resumed"] {
-        crash_in(&mut b, "promote", point).await;
-        refusal(&a, &["promote", "--all", "--timeout", "1s"], "").await;
-        refusal(&b, &["promote", "--all", "--dry-run", "--timeout", "1s"], "promotion is unfinished").await;
-    }
-    a.rhio.terminate().await;
-    crash_in(&mut b, "promote", "move-finished").await;
-    b.rhio.cli_ok(&["promote", "--all"]).await;
+    crashes::move_site(&mut a, &mut b, Duration::from_secs(2)).await;
     continues(&b, &configs).await;
 
-    for point in ["mirror-kept", "mirror-deleted", "mirror-refilled"] {
-        a.rhio.set_env("RHIO_FAILPOINTS", &format!("{point}:1"));
-        a.rhio.spawn().unwrap();
-        // A server waits 30 s for the response to a request that the dying process has missed.
-        a.rhio.wait_exit(3 * SOON).await.unwrap_or_else(|| panic!("it does not reach {point}"));
-    }
-    a.rhio.remove_env("RHIO_FAILPOINTS");
-    a.start().await;
+    crashes::become_standby(&mut a).await;
     eventually!(3 * SOON, "a ready standby", a.rhio.get("/api/v1/status").await.json()["site"]["ready"] == true);
     is_standby_of(&a, &b).await;
     eventually!(3 * SOON, "the copies to be deleted", kept_streams(&a).await.is_empty());

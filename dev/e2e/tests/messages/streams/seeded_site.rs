@@ -12,6 +12,7 @@ mod settings;
 mod worker;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use common::{dice, finish, start};
 use testkit::{Cluster, LogEvent, NatsOptions, NatsServer};
@@ -20,6 +21,7 @@ use client::Client;
 use history::Servers;
 use plan::{Class, Fate, Outage, Phase, Plan, Standby, Step};
 
+use crate::mirrors::crashes;
 use crate::mirrors::sites::leaf_site;
 
 const SEED: &str = "RHIO_SITE_SEED";
@@ -140,6 +142,25 @@ async fn move_mirrored_site(seed: u64) {
     finish(primary, standby).await;
 }
 
+/// The first move leaves out what is refused. The move back meets an operator's mistakes, and a crash at every step.
+async fn move_mirrored_site_through_faults(seed: u64) {
+    let mut plan = Plan { standby: Standby::Mirrors, ..generator::full_site(seed) };
+    println!("{SEED}={seed}, outage: {:?}", plan.outage);
+    let Deployment { mut primary, mut standby, servers, _reference } = Deployment::with_history(&plan).await;
+    let mut failures = operator::move_what_can_move(&mut primary, &mut standby, &mut plan, &servers).await;
+    for site in [&mut primary, &mut standby] {
+        site.rhio.allow_events(crashes::WARNINGS);
+        site.rhio.allow_event("sites-both-active");
+    }
+    operator::make_mistakes(&standby, &primary).await;
+    crashes::move_site(&mut standby, &mut primary, Duration::from_secs(15)).await;
+    crashes::become_standby(&mut standby).await;
+    operator::await_ready(&standby).await;
+    failures.extend(application::differences(&plan, &servers.primary, &servers.reference, 10_000).await);
+    assert_none(&failures, seed);
+    finish(primary, standby).await;
+}
+
 /// What was given up, although the runbook's table does not list it.
 fn undocumented_refusals(plan: &Plan) -> Vec<String> {
     let mut failures = Vec::new();
@@ -215,6 +236,12 @@ mod release {
         for seed in seeds().into_iter().take(5) {
             move_mirrored_site(seed).await;
         }
+    }
+
+    #[tokio::test]
+    #[ignore = "slow: make test-release"]
+    async fn a_site_of_mirrors_moves_through_mistakes_and_crashes() {
+        move_mirrored_site_through_faults(dice::number(SEED).unwrap_or_else(dice::fresh)).await;
     }
 
     #[tokio::test]

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use common::SOON;
 use serde_json::{Value, json};
-use testkit::Cluster;
+use testkit::{Cluster, eventually};
 
 use super::client::Client;
 use super::history::Servers;
@@ -52,6 +52,23 @@ async fn run(site: &Cluster, arguments: &[&str]) -> Result<(), String> {
 pub async fn planned_move(from: &Cluster, to: &Cluster, timeout: Duration) -> Result<(), String> {
     run(from, &["demote", "--all"]).await?;
     run(to, &["promote", "--all", "--timeout", &format!("{}s", timeout.as_secs())]).await
+}
+
+pub async fn await_ready(standby: &Cluster) {
+    eventually!(3 * SOON, "a ready standby", run(standby, &["promote", "--all", "--dry-run"]).await);
+}
+
+/// Runs each command at the wrong site or time, cancels a move, and forces one while the primary runs.
+pub async fn make_mistakes(active: &Cluster, standby: &Cluster) {
+    await_ready(standby).await;
+    assert!(run(standby, &["promote", "--all", "--timeout", "1s"]).await.is_err(), "both sites are active");
+    for (site, command) in [(standby, "demote"), (active, "promote"), (active, "demote"), (active, "promote")] {
+        assert_eq!(run(site, &[command, "--all"]).await, Ok(()), "{command} at {}", site.rhio.name());
+    }
+    await_ready(standby).await;
+    assert_eq!(run(standby, &["promote", "--all", "--force"]).await, Ok(()));
+    assert_eq!(run(standby, &["demote", "--all"]).await, Ok(()));
+    await_ready(standby).await;
 }
 
 /// Repeats the move, each time without the unusual items that the refusal has named. Returns the broken promises.
