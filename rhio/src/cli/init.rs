@@ -37,14 +37,12 @@ const EXAMPLES: &str = r#"
 
 # What peers may replicate from this node. The streams and buckets must exist.
 #publish:
-#  nats_subjects:
-#    - { subject: "energy.>", stream: "energy" }
+#  streams: [{ match: "energy" }]
 #  s3_buckets: ["outbox"]
 
-# What this node replicates from peers, into streams and buckets that exist here.
+# What this node replicates from peers, into buckets that exist here. rhio creates the streams.
 #subscribe:
-#  nats_subjects:
-#    - { name: "weather", node: "hamburg", subject: "weather.>", stream: "weather" }
+#  streams: [{ node: "hamburg", match: "weather" }]
 #  s3_buckets:
 #    - { name: "files", node: "hamburg", remote_bucket: "outbox", local_bucket: "inbox" }
 "#;

@@ -9,7 +9,7 @@ use futures_util::future::OptionFuture;
 use p2panda_core::SigningKey;
 use rhio_api::model::{MatchState, Peer};
 use rhio_config::{Node, SubscribeSubject};
-use rhio_core::patterns::{Expansion, Facts, Input, LocalStream, Outcome, Report, expand};
+use rhio_core::patterns::{Expansion, Facts, Input, LocalStream, Outcome, Reason, Report, expand};
 use rhio_core::settings::patterns::{is_pattern, matches};
 use rhio_router::{Diagnostic, ErrorCode};
 use tokio::sync::OnceCell;
@@ -99,7 +99,9 @@ async fn check(env: &Environment, expanded: &Expanded, report: &Report) -> Check
     let mut results = Vec::new();
     match &report.node {
         None => {
-            let matched = report.matches.iter().filter(|one| one.outcome == Outcome::Matched);
+            // A standby publishes its mirrors once they are promoted.
+            let is_match = |outcome: &Outcome| matches!(outcome, Outcome::Matched | Outcome::Skipped(Reason::Standby));
+            let matched = report.matches.iter().filter(|one| is_match(&one.outcome));
             results.push(matching(matched.map(|one| &one.source).collect(), "name", "nothing"));
         }
         Some(node) if is_pattern(node) => {
