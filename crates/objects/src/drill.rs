@@ -18,7 +18,6 @@ use rhio_core::objects::writer::bucket::is_folder_marker;
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::progress::Progress;
 
-use crate::bucket::KEPT_PREFIX;
 use crate::bucket::probe::is_probe;
 use crate::context::Context;
 use crate::import::source::Source;
@@ -26,11 +25,13 @@ use crate::import::{blob_download, upload};
 use crate::publication::BucketPublication;
 use crate::publisher::hashing;
 use crate::publisher::ownership::{Ownership, classify};
+use crate::store::KEPT_PREFIX;
 use crate::store::transfers::Direction;
 use crate::subscription::BucketSubscription;
 use crate::writer::inspect::has_content;
 
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(3600);
+const NO_REPLICA: &str = "if the other site never had it, turn 'mirror' off for the bucket, which publishes its loss";
 const PAGE_LEN: usize = 1000;
 const MAX_CONCURRENT: usize = 8;
 
@@ -159,7 +160,9 @@ impl Undo<'_> {
             });
             let (puts, Some(last)) = page.context(not_loaded)? else { return Ok(restored) };
             let fetches = stream::iter(puts).map(|put| async move {
-                self.restore(&put).await.map_err(|error| anyhow!("failed to restore '{}': {error}", put.key))
+                self.restore(&put)
+                    .await
+                    .map_err(|error| anyhow!("failed to restore '{}': {error}; {NO_REPLICA}", put.key))
             });
             let fetched: Vec<bool> = fetches.buffer_unordered(MAX_CONCURRENT).try_collect().await?;
             restored += fetched.into_iter().map(u64::from).sum::<u64>();

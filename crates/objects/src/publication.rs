@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use listing_request::{ListingResponse, Ticket};
+use listing_request::{ListingResponse, ListingState, Ticket};
 use notified::NotifiedKeys;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use read_failures::ReadFailures;
@@ -52,6 +52,8 @@ pub(crate) mod source_folder;
 pub(crate) mod tags_request;
 
 const QUEUE_LEN: usize = 64;
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(600);
+const PUBLISH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an import waits for its catalog entry to be durable.
 pub const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -355,6 +357,23 @@ impl BucketPublication {
         let (respond, response) = oneshot::channel();
         self.requests.send(Request::PollListing(ticket, respond)).await.ok()?;
         response.await.ok()
+    }
+
+    /// Lists the bucket, and returns the catalog's end once that has every change from before the call.
+    pub async fn await_published(&self) -> Option<CatalogEnd> {
+        let polling = async {
+            let mut ticket = None;
+            loop {
+                let response = self.poll_listing(ticket).await?;
+                match response.state {
+                    ListingState::Published { .. } => return self.view.borrow().clone(),
+                    ListingState::Failed => return None,
+                    ListingState::Listing { .. } | ListingState::Publishing { .. } => ticket = Some(response.ticket),
+                }
+                tokio::time::sleep(PUBLISH_POLL_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(PUBLISH_TIMEOUT, polling).await.ok()?
     }
 
     /// Schedules a check of these objects, without a listing. Returns `false` if the request queue is full.

@@ -14,6 +14,7 @@ use rhio_blobs::outboard::OutboardStore;
 use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::objects::subscriber::concurrency;
 use rhio_core::objects::subscriber::transfer_plan::{MAX_LARGE_TRANSFERS, MAX_SMALL_OBJECT_SIZE};
+use rhio_core::settings::patterns;
 use rhio_nats::lease::Lease;
 use rhio_net::priority::Priority;
 use rhio_replication::runtime::quotas::{Pool, PoolPermit, QuotaPermit, Quotas};
@@ -29,8 +30,6 @@ use transfers::Transfers;
 use super::fencing::bucket::fenced;
 use super::index::IndexDir;
 
-use crate::bucket::KEPT_PREFIX;
-
 pub mod buckets;
 pub(crate) mod checksums;
 pub(crate) mod content_cache;
@@ -38,6 +37,8 @@ pub(crate) mod partial;
 pub(super) mod spool;
 pub mod transfers;
 
+/// Where a bucket with `mirror` keeps the objects that a drill has written. Nothing below it is replicated.
+pub const KEPT_PREFIX: &str = ".rhio-kept/";
 /// From this size on, an object is read in concurrent ranges, and hashing it is logged.
 pub const LARGE: u64 = 64 * 1024 * 1024;
 /// Objects that are hashed concurrently. Large ones have a limit of their own, because one may take hours.
@@ -181,7 +182,7 @@ impl ObjectStore {
     }
 
     pub fn is_mirrored(&self, bucket: &str) -> bool {
-        self.mirrored.read().iter().any(|pattern| rhio_core::settings::patterns::matches(pattern, bucket))
+        self.mirrored.read().iter().any(|pattern| patterns::matches(pattern, bucket))
     }
 
     /// Whether a key is under a subscription's `backup_prefix`, or was kept from a drill.

@@ -208,6 +208,10 @@ impl BucketSubscription {
         !self.bucket.name().is_empty()
     }
 
+    pub fn follows_deletes(&self) -> bool {
+        self.deletes == Deletes::Follow
+    }
+
     pub fn takes_pins(&self) -> bool {
         self.fetch == Fetch::OnDemand && self.has_bucket()
     }

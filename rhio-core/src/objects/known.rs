@@ -45,11 +45,7 @@ impl ObjectVersion {
 
     /// The ETag in the author's bucket.
     pub fn etag(&self) -> Cow<'_, str> {
-        match &self.etag {
-            Etag::Md5(bytes) => hex::encode(bytes).into(),
-            Etag::File(packed) => packed.unpack().into(),
-            Etag::Text(text) => (&**text).into(),
-        }
+        self.etag.text()
     }
 
     /// The replicated metadata and tags.
@@ -127,6 +123,14 @@ impl Etag {
     pub fn new(text: &str) -> Self {
         let packed = md5(text).map(Self::Md5).or_else(|| FileEtag::pack(text).map(Self::File));
         packed.unwrap_or_else(|| Self::Text(text.into()))
+    }
+
+    pub fn text(&self) -> Cow<'_, str> {
+        match self {
+            Self::Md5(bytes) => hex::encode(bytes).into(),
+            Self::File(packed) => packed.unpack().into(),
+            Self::Text(text) => (&**text).into(),
+        }
     }
 
     pub fn is(&self, text: &str) -> bool {

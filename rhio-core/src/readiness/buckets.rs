@@ -45,7 +45,10 @@ pub enum BucketGap {
          ones"
     )]
     Kept(KeySample),
-    #[error("the source lacks objects that this site wrote ({0}); delete them here too, or run `rhio resync` there")]
+    #[error(
+        "the source lacks objects that this site wrote ({0}); delete them here too, with `rhio confirm-deletes` if they \
+         are held, or run `rhio resync` there"
+    )]
     NotAtSource(KeySample),
     #[error(
         "objects have other tags at the source (at least {0}); set the same tags at both sites, or add the bucket to \

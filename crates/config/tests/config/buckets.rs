@@ -92,3 +92,15 @@ fn a_backup_prefix_is_a_folder_apart_from_the_destinations() {
     let archived = subscribe("local_bucket: out").replace("s3: {}", "s3: {storage_class: GLACIER}");
     assert_problem(&archived, &place.replace("[0]", "[1]"), &["storage_class"]);
 }
+
+#[test]
+fn a_mirror_needs_every_object_under_the_authors_key() {
+    let with = |keys: &str| {
+        let entry = format!("{{node: a, remote_bucket: x, local_bucket: y, mirror: true, {keys}}}");
+        format!("{{s3: {{}}, subscribe: {{s3_buckets: [{entry}]}}}}")
+    };
+    assert!(load(&with("prefix: team/")).subscribe.s3_buckets[0].mirror);
+    let place = "config.yaml:1: subscribe.s3_buckets[0].mirror: ";
+    assert_problem(&with("fetch: on_demand"), place, &["fetch: all"]);
+    assert_problem(&with("local_prefix: a/"), place, &["local_prefix"]);
+}

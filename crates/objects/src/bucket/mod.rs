@@ -13,9 +13,6 @@ use rhio_core::objects::keys::KeyPatterns;
 use rhio_core::objects::markers::CommitMarkers;
 use rhio_core::objects::writer::bucket::BucketCapabilities;
 
-/// Where a bucket with `mirror` keeps the objects that a drill has written. Nothing below it is replicated.
-pub const KEPT_PREFIX: &str = ".rhio-kept/";
-
 /// Applies the `commit_markers` setting. A commit marker is an object, such as `_SUCCESS`, that must arrive after the
 /// data written before it. Patterns replace the standard markers, so an empty list turns that ordering off.
 pub fn commit_markers(patterns: Option<&KeyPatterns>) -> CommitMarkers {

@@ -5,7 +5,7 @@ use rhio_blobs::bucket::BucketError;
 use rhio_core::object::{MAX_KEY_LEN, ObjectKey, is_side_file};
 use rhio_core::settings::router::SubscribeBucket;
 
-use crate::bucket::KEPT_PREFIX;
+use crate::store::KEPT_PREFIX;
 
 /// The transfer plan and the list of failures use the author's keys. Requests to the destination bucket use local keys.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,16 +1,20 @@
 //! The state of a subscription with `mirror`, and the services with which it reaches its counterpart at the other site.
 //! [`rhio_core::objects::succession`] has the rules.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use rhio_blobs::bucket::Object;
 use rhio_core::id::{BlobHash, LogId};
+use rhio_core::object::ObjectKey;
 use rhio_core::objects::succession::{OriginalsGuard, VersionId};
 use rhio_net::protocol::service::{COPIES_DELETED, PREDECESSOR};
 use rhio_replication::services::{Json, Service};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
+
+use crate::publication::BucketPublication;
 
 /// The most deletes in one request.
 pub const MAX_DELETES: usize = 64;
@@ -22,6 +26,10 @@ pub struct MirrorState {
     pub guard: Mutex<OriginalsGuard>,
     /// The author's held deletes would remove copies. They are not just its account of changes that were made here.
     pub holds_real_deletes: AtomicBool,
+    /// Keys whose originals the author may have given up, and whose echo is still due.
+    pub released: Mutex<BTreeSet<ObjectKey>>,
+    /// The publication's count of found replicas when all of them were last compared with the plan.
+    pub examined: Mutex<u64>,
     pub deletes: mpsc::Sender<QueuedDeletes>,
     /// Locked by the worker.
     pub queued_deletes: tokio::sync::Mutex<mpsc::Receiver<QueuedDeletes>>,
@@ -33,9 +41,20 @@ impl Default for MirrorState {
         Self {
             guard: Mutex::default(),
             holds_real_deletes: AtomicBool::new(false),
+            released: Mutex::default(),
+            examined: Mutex::default(),
             deletes,
             queued_deletes: queued.into(),
         }
+    }
+}
+
+impl MirrorState {
+    /// The publication's count of found replicas, if that has changed since they were examined.
+    pub fn unexamined(&self, publication: &BucketPublication) -> Option<u64> {
+        publication
+            .read_inventory(|inventory| inventory.replicas_found())
+            .filter(|found| *found != *self.examined.lock())
     }
 }
 
@@ -99,7 +118,7 @@ pub struct DeletesRequest {
     pub buckets: BucketPair,
     /// At most [`MAX_DELETES`].
     pub originals: Vec<Original>,
-    /// These, and those of the requests that follow.
+    /// How many of these, and of those that follow, were not renamed.
     pub remaining: usize,
     pub after: CatalogCut,
 }
@@ -120,7 +139,9 @@ pub enum DeletesResponse {
     Kept,
     /// The receiver has no subscription to the sender's bucket with `mirror`.
     NoMirror,
-    /// The sender has to repeat the request. The receiver's status has the reason, if that lasts.
-    #[serde(other)]
+    /// Nothing is deleted, and the sender has to repeat the request.
     Later,
+    /// The same, but some originals may be deleted.
+    #[serde(other)]
+    Failed,
 }

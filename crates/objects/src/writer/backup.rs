@@ -242,19 +242,19 @@ impl Backups<'_> {
     }
 }
 
-struct Copier<'a> {
-    destination: &'a Destination,
-    bucket: &'a dyn Bucket,
-    from: &'a ObjectKey,
-    object: &'a Object,
-    to: &'a ObjectKey,
+pub(super) struct Copier<'a> {
+    pub destination: &'a Destination,
+    pub bucket: &'a dyn Bucket,
+    pub from: &'a ObjectKey,
+    pub object: &'a Object,
+    pub to: &'a ObjectKey,
     /// The copy's metadata and tags.
-    labels: Labels,
+    pub labels: Labels,
 }
 
 impl Copier<'_> {
     /// The result is `checked` if the server has confirmed that both objects are equal.
-    async fn run(&self, condition: &Condition) -> Result<Written<Etag>, TransferError> {
+    pub async fn run(&self, condition: &Condition) -> Result<Written<Etag>, TransferError> {
         verify::precondition(self.bucket, self.to, condition).await?;
         match self.attempt(condition).await {
             // Some versioned buckets take a deleted object for an existing one.
@@ -276,7 +276,7 @@ impl Copier<'_> {
                 Err(error @ (BucketError::Conflict | BucketError::Changed)) => return Err(error.into()),
                 Err(error) => {
                     let span = self.destination.subscription.status.span();
-                    debug!(parent: span, key = %self.from, %error, "server-side copy failed; streaming the backup");
+                    debug!(parent: span, key = %self.from, %error, "server-side copy failed; streaming the object");
                 }
             }
         }

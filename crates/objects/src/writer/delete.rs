@@ -2,13 +2,15 @@
 //! was there before replication (adopted) has a record in rhio's state, which is deleted with it.
 
 use rhio_blobs::bucket::BucketError;
+use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::succession::SiteRole;
 use rhio_core::objects::writer::bucket::ObjectCheck;
 use tokio_util::sync::CancellationToken;
 
 use super::destination::Destination;
 use super::inspect::Inspection;
-use super::{adoption, backup};
+use super::{adoption, backup, claims};
 use crate::transfer::error::TransferError;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -16,6 +18,29 @@ pub enum DeleteReason {
     Author,
     /// Other nodes now own the key and have confirmed their copies, so it needs no backup.
     Handover,
+}
+
+/// Applies the author's delete of a version with this content. In a bucket with `mirror`, the replica is claimed instead
+/// if the delete is an echo, or if this site is active and the author has only stopped listing the key (`is_omitted`).
+pub async fn follow(
+    destination: &Destination,
+    key: &ObjectKey,
+    hash: BlobHash,
+    is_omitted: bool,
+    stop: &CancellationToken,
+) -> Result<(), TransferError> {
+    let Destination { cx, subscription, .. } = destination;
+    let released = claims::released(cx, subscription, key).await?;
+    let is_kept =
+        released == Some(hash) || is_omitted && subscription.mirror.is_some() && cx.registry.role() == SiteRole::Active;
+    match is_kept && !key.as_str().ends_with('/') {
+        true => Box::pin(claims::claim_if_replica(destination, key)).await?,
+        false => delete(destination, key, DeleteReason::Author, stop).await?,
+    }
+    if released.is_some() {
+        claims::forget_release(cx, subscription, key).await?;
+    }
+    Ok(())
 }
 
 pub async fn delete(

@@ -6,6 +6,7 @@
 pub(crate) mod admission;
 pub(crate) mod adoption;
 pub(crate) mod backup;
+pub(crate) mod claims;
 pub(crate) mod copy;
 pub(crate) mod delete;
 pub(crate) mod delta;

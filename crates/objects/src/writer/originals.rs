@@ -1,16 +1,22 @@
 //! Lets the other site's changes replace and delete this node's own objects, in a bucket with `mirror`.
 
+use std::time::Duration;
+
 use rhio_blobs::bucket::{BucketError, Object};
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::succession::VersionId;
 use rhio_replication::services::{CallError, PeerRequestError, Service};
+use tokio::time::timeout;
 
 use super::backup;
 use super::destination::Destination;
 use crate::subscription::mirror::{Original, Predecessor, PredecessorRequest, version_id};
 use crate::transfer::error::TransferError;
+
+/// With high availability, a request waits for the journal, which only a connected subscription writes.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The content hash of `object`, if the author's `put` succeeds it.
 pub async fn succeeded_by(
@@ -51,7 +57,8 @@ pub async fn delete(destination: &Destination, key: &ObjectKey, original: &Origi
             return Ok(false);
         }
     }
-    bucket.delete_version(key, &object.etag).await?;
+    let deleting = timeout(DELETE_TIMEOUT, bucket.delete_version(key, &object.etag));
+    deleting.await.map_err(|_| TransferError::Retry("the request has timed out"))??;
     failpoint::hit("original-removed");
     Ok(true)
 }

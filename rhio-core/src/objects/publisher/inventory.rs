@@ -124,6 +124,8 @@ pub struct Inventory {
     foreign: ObjectTable<Exclusion>,
     /// How many rows have left `foreign` because their object was gone or overwritten.
     foreign_removed: u64,
+    /// How many rows requests have added to it, as opposed to this node's own writes.
+    foreign_found: u64,
     unread: ObjectTable<Unreadable>,
     /// The keys in `unread` that are inaccessible paths.
     unread_paths: usize,
@@ -190,6 +192,7 @@ impl Inventory {
             unread: ObjectTable::new(&index, tables::UNREADABLE),
             index,
             foreign_removed: 0,
+            foreign_found: 0,
             unread_paths: 0,
             seen: Seen::default(),
             hidden: HiddenFolders::default(),
@@ -306,6 +309,12 @@ impl Inventory {
             self.foreign.remove(slot);
             self.seen.foreign.remove(slot);
         }
+    }
+
+    /// A request has found a replica.
+    pub(super) fn exclude_found(&mut self, key: &ObjectKey, etag: &str, modified: Option<u64>) {
+        self.foreign_found += 1;
+        self.exclude_listed(key, etag, modified);
     }
 
     /// A request has found no object under this key.
@@ -534,6 +543,25 @@ impl Inventory {
     /// Whether the key had a replica when it was last seen.
     pub fn has_replica(&self, key: &ObjectKey) -> bool {
         self.foreign.contains(key) && !self.holds(key)
+    }
+
+    /// Up to `max` replicas after this key, in order, each with its ETag.
+    pub fn replicas_after(&self, after: Option<&ObjectKey>, max: usize) -> Vec<(ObjectKey, String)> {
+        self.foreign
+            .scan_after(after)
+            .take(max)
+            .map(|row| (row.key.clone(), row.value.etag.text().into_owned()))
+            .collect()
+    }
+
+    /// The key's object is this node's own from now on.
+    pub fn forget_replica(&mut self, key: &ObjectKey) {
+        self.include(key);
+    }
+
+    /// Rises whenever a scan finds a replica that this process has not written.
+    pub fn replicas_found(&self) -> u64 {
+        self.foreign_found
     }
 
     /// Rises whenever a replica turns out to be gone.

@@ -3,25 +3,29 @@
 //!
 //! The bucket's publication lists it anyway, so this compares the plan with that inventory, and confirms with a HEAD.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_core::id::LogId;
+use rhio_core::object::ObjectKey;
+use rhio_core::objects::publisher::inventory::Inventory;
 use rhio_core::objects::subscriber::transfer_plan::SettledCopy;
 use rhio_core::objects::succession::SiteRole;
 use rhio_replication::services::{CallError, PeerRequestError, Service};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tracing::debug;
 
 use crate::integrity::{EntrySet, query_with_log};
 use crate::publication::BucketPublication;
-use crate::publication::listing_request::ListingState;
 use crate::subscriber::sampler::Sampler;
 use crate::subscription::mirror::{CatalogCut, CopiesDeleted, DeletesRequest, DeletesResponse, MAX_DELETES, Original};
+use crate::writer::claims;
 use crate::writer::destination::Destination;
 
 const NOTICE: &str = "mirror";
@@ -32,8 +36,6 @@ const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(120);
 const PAUSE_FACTOR: u32 = 10;
 /// How long deletes may stay undelivered before the status shows it.
 const NOTICE_DELAY: Duration = Duration::from_secs(60);
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(600);
-const PUBLISH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const PAGE_LEN: usize = 1000;
 const MAX_CONCURRENT: usize = 16;
 
@@ -55,8 +57,8 @@ struct Vanished {
     delivered: EntrySet,
     /// `None` once another one is found.
     cut: Option<CatalogCut>,
-    /// The author has put off a request, so it may hold the deletes.
-    is_put_off: bool,
+    /// The keys of the last request, if the author has deleted none of them. It may hold those deletes.
+    put_off: BTreeSet<ObjectKey>,
 }
 
 struct Pass<'a> {
@@ -140,8 +142,9 @@ impl Pass<'_> {
         }
         let count = self.count().await?;
         if count > 0 {
-            self.deliver(count).await?;
-        } else if std::mem::take(&mut self.vanished.is_put_off) {
+            self.deliver().await?;
+        } else if !self.vanished.put_off.is_empty() {
+            self.release(&[]).await?;
             // Without this request, the author's hold ends after a timeout.
             let _ = self.send(Vec::new(), 0).await;
         }
@@ -155,7 +158,8 @@ impl Pass<'_> {
         let (log, (mut copies, next)) =
             query_with_log(subscription, move |plan| plan.settled_copies(from, PAGE_LEN)).await?;
         if log != self.vanished.log {
-            *self.vanished = Vanished { log, is_put_off: self.vanished.is_put_off, ..Vanished::default() };
+            *self.vanished =
+                Vanished { log, put_off: std::mem::take(&mut self.vanished.put_off), ..Vanished::default() };
             ensure!(from == 0, "the author has started a new catalog");
         }
         *cursor = next;
@@ -186,6 +190,7 @@ impl Pass<'_> {
     }
 
     async fn restore(&mut self) -> Result<usize> {
+        self.release(&[]).await?;
         let subscription = &self.destination.subscription;
         let mut restored = 0;
         let mut cursor = Some(0);
@@ -199,7 +204,6 @@ impl Pass<'_> {
         Ok(restored)
     }
 
-    /// The author needs the total before the first delete, to recognise a mass delete.
     async fn count(&mut self) -> Result<usize> {
         let mut count = 0;
         let mut cursor = Some(0);
@@ -216,20 +220,54 @@ impl Pass<'_> {
         Ok(count)
     }
 
-    async fn deliver(&mut self, mut remaining: usize) -> Result<()> {
+    /// How many of these copies have content that none of this node's own objects has, so that they were not renamed.
+    fn lost(&self, copies: &[SettledCopy]) -> Result<usize> {
+        let lost = |inventory: &Inventory| {
+            copies.iter().filter(|it| inventory.find(&it.version.hash()).next().is_none()).count()
+        };
+        self.publication.read_inventory(lost).context("the bucket's catalog is not loaded")
+    }
+
+    /// The next page's copies that are known to have vanished.
+    async fn found(&mut self, cursor: &mut Option<usize>) -> Result<Option<Vec<SettledCopy>>> {
+        let candidates = self.candidates(cursor).await?;
+        Ok(candidates.map(|all| all.into_iter().filter(|copy| self.vanished.found.contains(copy.entry)).collect()))
+    }
+
+    async fn deliver(&mut self) -> Result<()> {
         let is_empty = self.destination.subscription.bucket.list(None).await?.objects.is_empty();
         ensure!(!is_empty, "the bucket is empty, as one with a lost disk is; write any object to confirm the deletes");
+        // The author needs the total before the first delete, to recognise a mass delete.
+        self.cut().await?;
+        let mut remaining = 0;
+        let mut counting = Some(0);
+        while let Some(found) = self.found(&mut counting).await? {
+            remaining += self.lost(&found)?;
+        }
         let mut cursor = Some(0);
-        while let Some(mut candidates) = self.candidates(&mut cursor).await? {
-            candidates.retain(|copy| self.vanished.found.contains(copy.entry));
-            for batch in candidates.chunks(MAX_DELETES) {
+        while let Some(found) = self.found(&mut cursor).await? {
+            for batch in found.chunks(MAX_DELETES) {
                 let copies = self.confirm(batch.to_vec()).await?;
                 if !copies.is_empty() {
-                    self.send(copies, remaining.max(batch.len())).await?;
+                    self.release(&copies).await?;
+                    self.send(copies, remaining).await?;
                 }
-                remaining = remaining.saturating_sub(batch.len());
+                remaining = remaining.saturating_sub(self.lost(batch)?);
             }
         }
+        Ok(())
+    }
+
+    /// Records that echoes are due for these copies, and none for the others that the author has put off.
+    async fn release(&mut self, copies: &[SettledCopy]) -> Result<()> {
+        let Destination { cx, subscription, .. } = self.destination;
+        let put_off = std::mem::take(&mut self.vanished.put_off);
+        for key in put_off.iter().filter(|key| copies.iter().all(|copy| copy.key != **key)) {
+            claims::forget_release(cx, subscription, key).await?;
+        }
+        let new =
+            copies.iter().filter(|copy| !put_off.contains(&copy.key) || !claims::is_released(subscription, &copy.key));
+        try_join_all(new.map(|copy| claims::release(cx, subscription, &copy.key, copy.version.hash()))).await?;
         Ok(())
     }
 
@@ -245,13 +283,16 @@ impl Pass<'_> {
         let originals = copies.iter().map(original).collect();
         let request = DeletesRequest { buckets: subscription.bucket_pair(), originals, remaining, after };
         let response = CopiesDeleted::call(&cx.replication, &subscription.author, &request).await;
-        self.vanished.is_put_off |= matches!(response, Ok(DeletesResponse::Later));
+        if matches!(response, Ok(DeletesResponse::Later | DeletesResponse::Kept | DeletesResponse::NoMirror)) {
+            self.vanished.put_off = copies.iter().map(|copy| copy.key.clone()).collect();
+        }
         match response {
             Ok(DeletesResponse::Applied | DeletesResponse::Kept) => {
                 copies.iter().for_each(|copy| self.vanished.delivered.insert(copy.entry));
                 Ok(())
             }
             Ok(DeletesResponse::Later) => bail!("the author is active, behind, or holds them; see 'rhio status' there"),
+            Ok(DeletesResponse::Failed) => bail!("the author fails to delete them; see 'rhio status' there"),
             Ok(DeletesResponse::NoMirror) => bail!("the author does not subscribe to this bucket with 'mirror'"),
             Err(CallError::NoResponse(PeerRequestError::Unsupported)) => bail!("the author's release has no 'mirror'"),
             Err(error) => bail!("the author does not respond ({error})"),
@@ -264,22 +305,9 @@ impl Pass<'_> {
         if let Some(cut) = self.vanished.cut.filter(|cut| publication.has_log(cut.log)) {
             return Ok(cut);
         }
-        let published = timeout(PUBLISH_TIMEOUT, await_published(publication)).await.ok().flatten();
+        let published =
+            publication.await_published().await.map(|end| CatalogCut { log: end.log, entries: end.total.items });
         self.vanished.cut = published;
         published.context("earlier changes of the bucket are not published")
     }
-}
-
-async fn await_published(publication: &BucketPublication) -> Option<CatalogCut> {
-    let mut ticket = None;
-    loop {
-        let response = publication.poll_listing(ticket).await?;
-        match response.state {
-            ListingState::Published { .. } => break,
-            ListingState::Failed => return None,
-            ListingState::Listing { .. } | ListingState::Publishing { .. } => ticket = Some(response.ticket),
-        }
-        sleep(PUBLISH_POLL_INTERVAL).await;
-    }
-    publication.view().borrow().as_ref().map(|end| CatalogCut { log: end.log, entries: end.total.items })
 }

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::Deletes;
+use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use rhio_core::shell;
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::status::Count;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::time::timeout;
 
-use crate::integrity::query_with_log;
+use crate::integrity::{query, query_with_log};
 use crate::publication::BucketPublication;
 use crate::subscription::BucketSubscription;
 use crate::subscription::mirror::{CatalogCut, DeletesRequest, DeletesResponse, MirrorState, Original};
@@ -47,7 +47,7 @@ async fn apply(destination: &Destination, mirror: &MirrorState, request: Deletes
         withdraw(subscription, mirror);
         return DeletesResponse::Applied;
     }
-    if subscription.deletes == Deletes::Keep {
+    if !subscription.follows_deletes() {
         return DeletesResponse::Kept;
     }
     let is_due = cx.registry.role().takes_successors() && has_stored(subscription, request.after).await;
@@ -57,8 +57,12 @@ async fn apply(destination: &Destination, mirror: &MirrorState, request: Deletes
     };
     let Some(own) = publication.read_inventory(|inventory| inventory.len()) else { return DeletesResponse::Later };
     let objects = own + subscription.stored().messages as usize;
-    if !mirror.guard.lock().admit(request.originals.len(), request.remaining, objects, now_millis()) {
-        report(subscription, &held(subscription, request.remaining, objects));
+    let batch = request.originals.clone();
+    let not_renamed = move |plan: &TransferPlan| batch.iter().filter(|original| !is_renamed(plan, original)).count();
+    let Ok(lost) = query(subscription, not_renamed).await else { return DeletesResponse::Later };
+    let remaining = request.remaining.max(lost);
+    if lost > 0 && !mirror.guard.lock().admit(lost, remaining, objects, now_millis()) {
+        report(subscription, &held(subscription, remaining, objects));
         return DeletesResponse::Later;
     }
     let deletes = stream::iter(request.originals).map(|original| delete(destination, &publication, original));
@@ -67,13 +71,20 @@ async fn apply(destination: &Destination, mirror: &MirrorState, request: Deletes
     match results.into_iter().find_map(Result::err) {
         Some(failure) => {
             report(subscription, &failure);
-            DeletesResponse::Later
+            DeletesResponse::Failed
         }
         None => {
-            subscription.notices.clear(NOTICE);
+            if mirror.guard.lock().held().is_none() {
+                subscription.notices.clear(NOTICE);
+            }
             DeletesResponse::Applied
         }
     }
+}
+
+/// Whether the other site has the original's content under another key, which is stored here.
+fn is_renamed(plan: &TransferPlan, original: &Original) -> bool {
+    plan.find(&original.hash).is_some_and(|key| key.as_str() != original.key && plan.settled_copy(key).is_some())
 }
 
 /// Whether what the other site wrote before the deletes is here, such as the result of a compaction.

@@ -10,6 +10,8 @@ use std::time::Duration;
 use anyhow::Result;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
+use rhio_core::objects::succession::SiteRole;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
@@ -17,8 +19,8 @@ use crate::bucket::is_replica_of;
 use crate::integrity::{query, query_with_log};
 use crate::publication::BucketPublication;
 use crate::subscription::mirror::MirrorState;
-use crate::writer::adoption;
 use crate::writer::destination::Destination;
+use crate::writer::{adoption, claims};
 
 /// Well within the plan's delay of deletes.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
@@ -54,6 +56,9 @@ async fn screen(destination: &Destination) -> Result<bool> {
         let (log, (deletes, next)) =
             query_with_log(subscription, move |plan| plan.unconfirmed_deletes(from, PAGE_LEN)).await?;
         let count = deletes.len();
+        if cx.registry.role() == SiteRole::Active && publication.is_some() && count > 0 {
+            claim_omitted(destination, &deletes).await?;
+        }
         let checks = stream::iter(deletes).map(|(key, entry)| {
             let publication = publication.as_deref();
             async move { anyhow::Ok((!has_copy(destination, publication, &key).await?).then_some((key, entry))) }
@@ -67,6 +72,15 @@ async fn screen(destination: &Destination) -> Result<bool> {
         cursor = next;
     }
     Ok(has_real && query(subscription, |plan| plan.deletes_held().is_some()).await?)
+}
+
+/// An author that has lost its bucket gets the objects back from the active site, which needs no confirmation.
+async fn claim_omitted(destination: &Destination, deletes: &[(ObjectKey, u64)]) -> Result<()> {
+    let keys: Vec<_> = deletes.iter().map(|(key, _)| key.clone()).collect();
+    let omitted = move |plan: &TransferPlan| Vec::from_iter(keys.into_iter().filter(|key| plan.is_omitted(key)));
+    let omitted = query(&destination.subscription, omitted).await?;
+    let claims = stream::iter(omitted).map(|key| async move { claims::claim_if_replica(destination, &key).await });
+    Ok(claims.buffer_unordered(MAX_CONCURRENT).try_collect::<()>().await?)
 }
 
 async fn has_copy(destination: &Destination, publication: Option<&BucketPublication>, key: &ObjectKey) -> Result<bool> {

@@ -4,6 +4,7 @@
 mod deleted_copies;
 mod deleted_originals;
 mod echoes;
+mod restored_copies;
 pub mod server;
 
 use std::convert::Infallible;
@@ -18,6 +19,7 @@ pub(super) async fn run(destination: &Destination, sampler: &Sampler<'_>) -> Inf
     tokio::select! {
         never = deleted_copies::run(destination, sampler) => never,
         never = deleted_originals::run(destination, mirror) => never,
+        never = restored_copies::run(destination, mirror) => never,
         never = echoes::run(destination, mirror) => never,
         never = retry_conflicts(destination) => never,
     }

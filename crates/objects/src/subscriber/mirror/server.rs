@@ -13,6 +13,7 @@ use crate::subscription::mirror::{
     BucketPair, CopiesDeleted, DeletesRequest, DeletesResponse, MAX_DELETES, Original, Predecessor, PredecessorRequest,
     PredecessorResponse, version_id,
 };
+use crate::writer::claims;
 
 pub fn predecessor_route(cx: Arc<Context>) -> Route {
     Predecessor::route(cx, serve_predecessor)
@@ -49,13 +50,14 @@ async fn serve_predecessor(
     };
     let Some(copy) = subscription.queries.settled_copy(key.clone()).await? else { return Some(none) };
     // The copy was stored before this HEAD, so an object that is there now was written over it.
-    let current = subscription.bucket.head(&key).await.ok()??;
+    subscription.bucket.head(&key).await.ok()?.filter(|current| version_id(current) == request.successor)?;
+    claims::release(&cx, &subscription, &key, copy.version.hash()).await.ok()?;
     let predecessor = Original { key: key.to_string(), hash: copy.version.hash(), version: (&copy.version).into() };
-    (version_id(&current) == request.successor).then_some(PredecessorResponse { predecessor: Some(predecessor) })
+    Some(PredecessorResponse { predecessor: Some(predecessor) })
 }
 
 async fn serve_deletes(cx: Arc<Context>, peer: PublicKey, request: DeletesRequest) -> Option<DeletesResponse> {
-    if request.originals.len() > MAX_DELETES.min(request.remaining) {
+    if request.originals.len() > MAX_DELETES {
         return None;
     }
     let Some(subscription) = counterpart(&cx, peer, &request.buckets)? else { return Some(DeletesResponse::NoMirror) };

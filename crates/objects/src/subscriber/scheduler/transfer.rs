@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rhio_blobs::bucket::Content;
+use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::{Outcome, Task};
@@ -22,7 +23,7 @@ use crate::transfer::error::TransferError;
 use crate::writer::destination::Destination;
 use crate::writer::fetcher::Fetcher;
 use crate::writer::put::{ObjectWriter, Stored};
-use crate::writer::{delete, omitted};
+use crate::writer::{claims, delete, omitted};
 
 const ARRIVAL_SUBJECT: &str = "rhio.events.object";
 
@@ -127,15 +128,9 @@ impl Transfer {
         let bucket = self.destination.bucket();
         let stop = &self.stop;
         let keys = &destination.subscription.keys;
-        let Task::Land { put, before, .. } = &self.task else {
-            // Nothing can be stored under a key that is too long or reserved for backups.
-            let Ok(key) = keys.local(self.task.key()) else { return Ok(Outcome::Done) };
-            if let Some(epoch) = self.omitted_since {
-                let confirming =
-                    Box::pin(omitted::confirm(&destination.cx, &destination.subscription, self.task.key(), epoch));
-                stop.run_until_cancelled(confirming).await.ok_or(TransferError::Superseded)??;
-            }
-            return delete::delete(destination, &key, delete::DeleteReason::Author, stop).await.map(|()| Outcome::Done);
+        let (put, before) = match &self.task {
+            Task::Land { put, before, .. } => (put, before),
+            Task::Remove { key, hash, .. } => return Box::pin(self.remove(key, *hash)).await.map(|()| Outcome::Done),
         };
         let resume = destination.resume_states.begin(put, &destination.cx.store.partial_objects);
         let put = &Put { key: keys.local(&put.key)?, ..put.clone() };
@@ -178,6 +173,10 @@ impl Transfer {
             Stored::Unchanged => return Ok(Outcome::Done),
             Stored::Written(etag) => etag,
         };
+        // The author has kept its original, so no echo is due.
+        if claims::is_released(&destination.subscription, &put.key) {
+            claims::forget_release(&destination.cx, &destination.subscription, &put.key).await?;
+        }
         // Cache the hash, so that a later check for an application's overwrite need not read the
         // object. For an object that is written from memory (up to `held` bytes), the ETag alone shows an overwrite.
         if put.size > bucket.limits().held {
@@ -192,6 +191,17 @@ impl Transfer {
         self.announce(put).await?;
         failpoint::hit("arrival-told");
         Ok(Outcome::Done)
+    }
+
+    async fn remove(&self, key: &ObjectKey, hash: BlobHash) -> Result<(), TransferError> {
+        let destination = &*self.destination;
+        // Nothing can be stored under a key that is too long or reserved for backups.
+        let Ok(local) = destination.subscription.keys.local(key) else { return Ok(()) };
+        if let Some(epoch) = self.omitted_since {
+            let confirming = Box::pin(omitted::confirm(&destination.cx, &destination.subscription, key, epoch));
+            self.stop.run_until_cancelled(confirming).await.ok_or(TransferError::Superseded)??;
+        }
+        delete::follow(destination, &local, hash, self.omitted_since.is_some(), &self.stop).await
     }
 
     /// Announces that an object is whole and readable. A repeat after a crash has the same message id. An object that

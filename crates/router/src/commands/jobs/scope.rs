@@ -147,7 +147,7 @@ impl Scope {
         match kind {
             _ if count == 0 => None,
             JobKind::Demote { .. } => {
-                Some(format!("S3 cannot refuse writers; stop the applications that write to {buckets}"))
+                Some("S3 cannot refuse writers; stop whatever writes to the buckets here".to_owned())
             }
             JobKind::Promote { force: false, .. } if self.is_compared => {
                 Some(format!("compared {buckets} with the source: equal"))
@@ -176,7 +176,8 @@ impl Scope {
             title: stream.title.clone(),
             progress: Progress::default(),
         };
-        let buckets = self.companions.iter().filter(|_| self.has_only_buckets());
+        // The comparison of all buckets is one part.
+        let buckets = self.companions.first().filter(|_| self.has_only_buckets());
         self.targets.iter().chain(buckets).map(part).chain(self.mirrored.iter().map(of_stream)).collect()
     }
 

@@ -65,13 +65,14 @@ fn configure(site: &mut Cluster, peer: &Cluster, has_streams: bool) {
     entries::configure(site, &[peer], &sections);
 }
 
+async fn site(name: &str) -> Cluster {
+    let mut site = Cluster::try_with_s3(name, NatsOptions::new().leaf_listener(), |rhio| rhio).await.unwrap();
+    use_leaf_ports(&mut site);
+    site
+}
+
 /// `a` is active, with a stream and 15 objects, and `b` is its standby.
 async fn running() -> (Cluster, Cluster, Model) {
-    let site = async |name| {
-        let mut site = Cluster::try_with_s3(name, NatsOptions::new().leaf_listener(), |rhio| rhio).await.unwrap();
-        use_leaf_ports(&mut site);
-        site
-    };
     let (mut a, mut b) = tokio::join!(site("a"), site("b"));
     configure(&mut a, &b, true);
     configure(&mut b, &a, true);
@@ -133,6 +134,58 @@ async fn edits_and_deletes_of_the_other_sites_objects_move_there_and_back() {
     for site in [&a, &b] {
         health_is(site, "Running").await;
     }
+    finish(a, b).await;
+}
+
+/// Writes an object with the metadata that a copy had, as a server-side copy from a backup of it does.
+async fn undo(site: &Cluster, key: &str, saved: &[(String, String)], content: &[u8]) {
+    let headers: Vec<_> = saved.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    site.bucket(FILES).unwrap().put_with(key, content.to_vec(), &headers).await;
+}
+
+async fn metadata(site: &Cluster, key: &str) -> Vec<(String, String)> {
+    let (headers, _) = site.bucket(FILES).unwrap().head(key).await.unwrap();
+    let metadata: Vec<_> = headers.into_iter().filter(|(name, _)| name.starts_with("x-amz-meta-")).collect();
+    assert!(metadata.iter().any(|(name, _)| name.contains("rhio")), "{metadata:?}");
+    metadata
+}
+
+#[tokio::test]
+async fn a_change_that_is_undone_with_rhios_metadata_loses_nothing() {
+    let (a, mut b, mut model) = running().await;
+    move_site(&a, &b, &model).await;
+    let mut saved = BTreeMap::new();
+    for key in ["a0", "a1", "a2", "a3"] {
+        saved.insert(key, (metadata(&b, key).await, model.0[key].clone()));
+    }
+    // These are undone after the echo.
+    model.delete(&b, "a0").await;
+    model.put(&b, "a1", "edited").await;
+    is_ready(&a, &b, &model).await;
+    // These before it, while rhio does not run.
+    model.delete(&b, "a2").await;
+    model.put(&b, "a3", "edited").await;
+    model.reaches(&a).await;
+    b.rhio.kill();
+    for (key, (metadata, content)) in saved {
+        undo(&b, key, &metadata, &content).await;
+        model.0.insert(key.to_owned(), content);
+    }
+    b.start().await;
+    is_ready(&a, &b, &model).await;
+    move_site(&b, &a, &model).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_rename_of_many_copies_needs_no_confirmation() {
+    let (a, b, mut model) = equals().await;
+    for number in 0..15 {
+        let key = format!("a{number}");
+        model.put(&b, &format!("renamed/{key}"), model.0[&key].clone()).await;
+        model.delete(&b, &key).await;
+    }
+    move_site(&b, &a, &model).await;
     finish(a, b).await;
 }
 
@@ -237,6 +290,23 @@ async fn a_drill_leaves_no_trace_at_the_primary_and_its_objects_are_kept() {
     assert!(keys(&a, FILES).await.iter().eq(model.0.keys()));
     assert!(!a.rhio.get("/api/v1/status").await.body.contains("object-missed"));
     finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_primary_that_has_lost_everything_gets_its_objects_back() {
+    let (mut a, mut b, mut model) = running().await;
+    a.rhio.kill();
+    b.rhio.cli_ok(&["promote", "--all", "--force"]).await;
+    model.put(&b, "a0", "edited").await;
+    let mut rebuilt = site("a").await;
+    configure(&mut rebuilt, &b, true);
+    configure(&mut b, &rebuilt, true);
+    b.rhio.restart().await;
+    rebuilt.start().await;
+    has_bucket(&rebuilt).await;
+    is_ready(&rebuilt, &b, &model).await;
+    move_site(&b, &rebuilt, &model).await;
+    finish(rebuilt, b).await;
 }
 
 /// Sites without streams have no roles. Both have the same object `same` from the start.

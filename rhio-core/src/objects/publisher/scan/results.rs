@@ -76,7 +76,7 @@ impl ScanScheduler {
                     ScanRequest::Read { seen, .. } if seen.etag == etag => Some(seen.modified),
                     _ => None,
                 };
-                inventory.exclude_listed(&key, &etag, listed);
+                inventory.exclude_found(&key, &etag, listed);
                 self.resolve(&key);
                 self.queue_delete(inventory, key);
             }
