@@ -1950,6 +1950,10 @@ spec:
                       description: Precedes the author's key in the destination.
                       nullable: true
                       type: string
+                    mirror:
+                      description: Edits and deletes of copies reach the originals. Set it at both sites.
+                      nullable: true
+                      type: boolean
                     name:
                       description: A name for the daemon's status, metrics and commands.
                       nullable: true
