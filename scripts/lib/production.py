@@ -1,11 +1,14 @@
-"""Follows a production guide, and provides what both guides require of a site.
+"""Follows the production guide for one platform, and provides what it requires of a site.
 
-The first line of an `sh` block says where it runs. The first block sets up the shell, so it precedes each of the
-others. A `text` block shows how the output ends, and the `conf` block has the NATS users.
+The platform's page runs first, and then the commands of docs/guides/production.md. The first line of an `sh` block
+says where it runs. The first block sets up the shell, so it precedes each of the others. A `text` block shows how the
+output ends, and the `conf` blocks have the NATS users and the leaf node port.
 """
 
 from __future__ import annotations
 
+import base64
+import json
 import re
 import secrets
 import subprocess
@@ -14,13 +17,21 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from lib.pages import Step, normalise, parse
+from lib.pages import ROOT, Step, normalise, parse
 
 SITES = ("berlin", "hamburg")
 TIMEOUT_SECONDS = 300
 # A block of only these commands changes nothing, and is repeated until it succeeds. Any other runs once.
 READ_ONLY = re.compile(r"#|curl |rhio (check|status|verify|promote .*--dry-run)")
 ORDERS = ["order 1", "order 2", "order 3"]
+# With more than ten streams, status abbreviates its lists.
+OTHER_STREAMS = """
+for number in {1..9}; do nats stream add log-$number --subjects log-$number --defaults; done
+nats stream add jobs --subjects jobs --retention work --replicas 3 --defaults
+nats pub --jetstream jobs 'job 1'
+nats kv add settings
+nats kv put settings colour green
+"""
 INVOICE = b"Invoice 1\n"
 
 
@@ -52,22 +63,26 @@ class Shell:
     def wait_for_jetstream(self) -> None:
         self.run("nats stream add probe --subjects probe --replicas 3 --defaults; nats stream rm -f probe", retry=True)
 
-    def check_orders(self) -> None:
-        """Reads the stream without rhio. It must hold each order of the drill once, in order."""
-        count = len(ORDERS)
-        stored = self.run(f"nats sub --stream orders --all --count {count} --raw")
-        assert normalise(stored).splitlines()[-count:] == ORDERS, f"{self.site} has {stored}"
-        info = self.run("nats stream info orders --json")
-        for field in (f'"messages": {count},', '"num_replicas": 3,', '"allow_batched": true'):
-            assert field in info, f"{self.site} lacks {field} in {info}"
+    def check_streams(self, is_active: bool) -> None:
+        """Reads the streams without rhio. `orders` must hold each order of the guide once, in order."""
+        for sequence, order in enumerate(ORDERS, 1):
+            stored = json.loads(self.run(f"nats stream get orders {sequence} --json"))
+            assert base64.b64decode(stored["data"]).decode() == order, f"{self.site} has {stored}"
+        for stream, count in {"orders": len(ORDERS), "jobs": 1, "KV_settings": 1}.items():
+            info = json.loads(self.run(f"nats stream info {stream} --json"))
+            assert info["state"]["messages"] == count, f"{self.site} has {info}"
+            assert ("mirror" not in info["config"]) == is_active, f"{self.site} has {info}"
+            assert stream == "KV_settings" or info["config"]["num_replicas"] == 3, f"{self.site} has {info}"
 
 
 class Guide:
     def __init__(self, page: str) -> None:
-        before, users, after = re.split(r"```conf\n(.*?)```", page, flags=re.DOTALL)
+        shared = (ROOT / "docs/guides/production.md").read_text("utf-8")
+        before, users, between, leafnodes, after = re.split(r"```conf\n(.*?)```", shared, flags=re.DOTALL)
         self.password = f"secret-{secrets.token_hex(8)}"
         self.users = users.replace("…", self.password)
-        self.preamble, *self.steps = parse(before + after)
+        self.leafnodes = leafnodes
+        self.preamble, *self.steps = parse(page + before + between + after)
 
     def write_files(self, folder: Path, names: Sequence[str]) -> None:
         """Writes the files that the reader brings. One certificate covers all `names`."""
@@ -83,7 +98,10 @@ class Guide:
             (folder / name).write_text(f"{self.password}\n")
 
     def nats_config(self, listen: str, routes: Sequence[str], index: int, store: Path, certificates: Path) -> str:
-        """For the server whose cluster address is `routes[index]`."""
+        """For the server whose cluster address is `routes[index]`. The leaf port has the client port's offset."""
+        host, _, port = listen.rpartition(":")
+        leafnodes = self.leafnodes.replace("port: 7422", f'listen: "{host}:{int(port) - 4222 + 7422}"')
+        leafnodes = leafnodes.replace("/etc/nats", str(certificates)).replace("tls {", "tls { timeout: 60,")
         return f"""
             server_name: nats-{index}
             listen: "{listen}"
@@ -91,21 +109,26 @@ class Guide:
             tls {{ cert_file: "{certificates}/tls.crt", key_file: "{certificates}/tls.key", timeout: 60 }}
             cluster {{ name: site, listen: "{routes[index]}", routes: {[f"nats://{each}" for each in routes]} }}
             authorization {{ timeout: 60, {self.users} }}
+            {leafnodes}
         """
 
     def nats_login(self, address: str) -> dict[str, str]:
         return {"NATS_URL": address, "NATS_USER": "app", "NATS_PASSWORD": self.password, "NATS_TIMEOUT": "30s"}
 
     def follow(self, places: Mapping[str, Sequence[Shell]]) -> None:
+        places["In Berlin"][0].run(OTHER_STREAMS)
         for step in self.steps:
             for shell in places[step.commands.splitlines()[0].removeprefix("# ")]:
                 self.run(step, shell)
 
     def check_health(self, shell: Shell) -> None:
-        """Both commands also succeed with warnings. The guide must leave none."""
-        for command, summary in {"rhio status": "no problems$", "rhio check": "none failed$"}.items():
-            script = f'report=$({command}) || true; echo "$report"; grep -q \'{summary}\' <<<"$report"'
-            shell.run(self.preamble.commands + script, retry=True)
+        """Both commands also succeed with warnings. The guide must leave none, except for the idle direction."""
+        script = """
+            status=$(rhio status) || true; echo "$status"; grep -q 'no problems$' <<<"$status"
+            report=$(rhio check); echo "$report"
+            test -z "$(grep '^warn' <<<"$report" | grep -v 'matches nothing now')"
+        """
+        shell.run(self.preamble.commands + script, retry=True)
 
     def run(self, step: Step, shell: Shell) -> None:
         preamble = self.preamble.commands

@@ -21,8 +21,10 @@ def config_map(name: str, data: Mapping[str, str]) -> Object:
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": dict(data)}
 
 
-def service(name: str, port: int) -> Object:
-    spec = {"selector": {"app.kubernetes.io/name": name}, "ports": [{"port": port}]}
+def service(name: str, *ports: int) -> Object:
+    # Kubernetes requires names once there are several ports.
+    entries = [{"port": port, **({"name": f"tcp-{port}"} if len(ports) > 1 else {})} for port in ports]
+    spec = {"selector": {"app.kubernetes.io/name": name}, "ports": entries}
     return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
 
 

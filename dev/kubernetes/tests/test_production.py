@@ -1,4 +1,4 @@
-"""The commands of docs/guides/production-kubernetes.md.
+"""The commands of docs/guides/production-kubernetes.md and docs/guides/production.md.
 
 A namespace stands in for each cluster, and a Service's own address for its load balancer. No Prometheus runs.
 """
@@ -68,7 +68,7 @@ def start_servers(guide: Guide, namespace: Namespace) -> None:
     arguments = f"--access rhio --secret {guide.password} --port :9000 --cert /config/tls.crt --key /config/tls.key"
     arguments += " --quiet posix --sidecar /metadata /data"
     s3 = manifests.server_pod("s3", cluster.settings.s3_image, 9000, arguments.split(), VOLUMES)
-    services = [manifests.service("nats", 4222), manifests.service("s3", 9000)]
+    services = [manifests.service("nats", 4222, 7422), manifests.service("s3", 9000)]
     namespace.apply(manifests.secret("servers", files), *services, nats, s3)
     namespace.kubectl("wait", "--for=condition=Ready", "pod/nats", "pod/s3", "--timeout=280s")
 
@@ -99,7 +99,7 @@ def s3_request(terminal: Shell, method: str, path: str) -> str:
 
 
 @pytest.mark.node
-def test_the_production_guide_ends_with_a_passed_drill(cluster):
+def test_the_production_guide_moves_a_site_there_and_back(cluster):
     namespaces = [cluster.namespace(site) for site in SITES]
     guide = guide_for(cluster, namespaces[0])
     guide.write_files(cluster.folder, ["nats", "s3", *(f"rhio-http.{each.name}.svc" for each in namespaces)])
@@ -109,14 +109,14 @@ def test_the_production_guide_ends_with_a_passed_drill(cluster):
         start_servers(guide, namespace)
         terminal = open_terminal(guide, site, namespace)
         terminal.wait_for_jetstream()
-        s3_request(terminal, "PUT", "files")
         terminals.append(terminal)
+    s3_request(terminals[0], "PUT", "files")
 
     guide.follow({"At both sites": terminals, "In Berlin": terminals[:1], "In Hamburg": terminals[1:]})
 
     for terminal in terminals:
         guide.check_health(terminal)
-        terminal.check_orders()
+        terminal.check_streams(is_active=terminal.site == "berlin")
         assert s3_request(terminal, "GET", "files/invoice.txt").encode() == INVOICE
         terminal.run("kubectl get servicemonitor/rhio prometheusrule/rhio networkpolicy/rhio")
         terminal.run(f"grep -Eqx '[0-9a-f]{{64}}' {terminal.site}-private-key")
