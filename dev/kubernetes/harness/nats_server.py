@@ -17,6 +17,7 @@ from . import manifests
 from .cluster import Namespace, Object, is_ready
 
 PORT = 4222
+LEAF_PORT = 7422
 TIMEOUT = 60
 # The rights in docs/reference/permissions.md, for any key, stream, collection and pattern.
 PUBLISH = [
@@ -28,6 +29,12 @@ PUBLISH = [
     *("$JS.API.STREAM.NAMES", "$JS.API.STREAM.LIST"),
 ]
 SUBSCRIBE = ["_INBOX.>", "rhio.*", "rhio.node.*.*", "rhio.collections.*.*", "$SRV.>"]
+# What a site with mirrors adds, if the leaf node connection has the same user.
+MIRROR_PUBLISH = [
+    *("$JS.API.STREAM.DELETE.*", "$JS.API.STREAM.LEADER.STEPDOWN.*", "$RHIO_MIRROR.>", "$JS.M.rhio.>", "$JSC.R.>"),
+    *(f"$JS.API.CONSUMER.{rest}" for rest in ("LIST.*", "PAUSE.*.*", "RESET.*.*")),
+]
+MIRROR_SUBSCRIBE = ["$RHIO_MIRROR.>"]
 
 
 @dataclass(frozen=True)
@@ -50,8 +57,10 @@ class NatsServer:
         streams: Sequence[str],
         immutable_secret: bool = False,
         tls: dict[str, str] | None = None,
+        mirrors: bool = False,
     ) -> None:
-        """With `tls`, the entries of a TLS Secret, clients may use TLS."""
+        """With `tls`, the entries of a TLS Secret, clients may use TLS. `mirrors` adds their leaf port and rights."""
+        self.mirrors = mirrors
         self.namespace = namespace
         self.immutable_secret = immutable_secret
         self.streams = streams
@@ -62,12 +71,18 @@ class NatsServer:
 
     def secrets(self) -> list[Object]:
         publish = [*PUBLISH, *(f"{stream}.>" for stream in self.streams)]
-        permissions = {"publish": {"allow": publish}, "subscribe": {"allow": SUBSCRIBE}}
+        subscribe = list(SUBSCRIBE)
+        if self.mirrors:
+            publish += MIRROR_PUBLISH
+            subscribe += MIRROR_SUBSCRIBE
+        permissions = {"publish": {"allow": publish}, "subscribe": {"allow": subscribe}}
         users = [
             {"user": "test", "password": self.test_password},
             {"user": "rhio", "password": self.rhio_password, "permissions": permissions},
         ]
         config = {"port": PORT, "jetstream": {"store_dir": "/data"}, "authorization": {"users": users}}
+        if self.mirrors:
+            config["leafnodes"] = {"port": LEAF_PORT}
         if self.tls:
             config["tls"] = {"cert_file": "/config/tls.crt", "key_file": "/config/tls.key", "timeout": TIMEOUT}
             config["allow_non_tls"] = True
@@ -80,7 +95,8 @@ class NatsServer:
         volumes: dict[str, Object] = {"data": {"emptyDir": {}}, "config": {"secret": {"secretName": "nats-config"}}}
         image = self.namespace.cluster.settings.nats_image
         pod = manifests.server_pod("nats", image, PORT, ["--config", "/config/nats.conf"], volumes)
-        return [*self.secrets(), manifests.service("nats", PORT), pod]
+        ports = (PORT, LEAF_PORT) if self.mirrors else (PORT,)
+        return [*self.secrets(), manifests.service("nats", *ports), pod]
 
     def set_up(self) -> None:
         """Waits for the pod of `objects` and creates the streams."""

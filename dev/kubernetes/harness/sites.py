@@ -38,10 +38,11 @@ class Site:
         immutable_secrets: bool = False,
         namespace: Namespace | None = None,
         nats_tls: dict[str, str] | None = None,
+        mirrors: bool = False,
     ) -> None:
         self.name = name
         self.namespace = namespace or cluster.namespace(name)
-        self.nats = NatsServer(self.namespace, streams, immutable_secrets, nats_tls)
+        self.nats = NatsServer(self.namespace, streams, immutable_secrets, nats_tls, mirrors)
         self.s3 = S3Server(self.namespace, buckets, immutable_secrets)
         self.values: Object = {"nats": {"auth": {"existingSecret": "nats-auth"}}}
         self.namespace.apply(*self.nats.objects(), *(self.s3.objects() if buckets else []))
