@@ -7,6 +7,7 @@
 mod collections;
 mod datasets;
 mod files;
+mod moves;
 mod screen;
 mod signatures;
 mod traffic;
@@ -105,7 +106,8 @@ async fn run(screen: Screen, once: bool) -> anyhow::Result<()> {
 
 /// One cluster whose NATS and S3 servers run, with the stream and the bucket that rhio will work on.
 async fn cluster(name: &str, bucket: &str) -> anyhow::Result<Cluster> {
-    let cluster = Cluster::try_with_s3(name, NatsOptions::new().name(&format!("nats-{name}")), |rhio| {
+    let nats = NatsOptions::new().name(&format!("nats-{name}")).leaf_listener();
+    let cluster = Cluster::try_with_s3(name, nats, |rhio| {
         rhio.allow_any_log().configure(|config| config.log_format = "text".into())
     })
     .await?;
@@ -128,6 +130,9 @@ async fn set_up(screen: Screen) -> anyhow::Result<(Cluster, Cluster)> {
     b.subscribe_bucket(files::OUT, files::IN, &a);
     link(&mut a, &mut b);
     collections::configure(&mut a, &mut b);
+    moves::configure(&mut a, &b);
+    moves::configure(&mut b, &a);
+    moves::start_application(&a).await?;
     let folder = import_folder(&a);
     std::fs::create_dir(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
     a.rhio.rewrite_config(|config| config.import_dirs.push(folder.display().to_string()));
@@ -219,6 +224,7 @@ async fn show(screen: Screen, once: bool, a: &mut Cluster, b: &mut Cluster, show
     datasets::show(screen, a, b, IMPORT.0, &files::content(200, IMPORT.1)).await?;
     signatures::show(screen, a, b, &mut arrivals, ARRIVED_WITHIN).await?;
     collections::show(screen, a, b).await?;
+    moves::show(screen, a, b).await?;
     summary(screen, count, bytes);
     *shown = true;
     if once {
@@ -257,6 +263,7 @@ fn summary(screen: Screen, files: usize, bytes: usize) {
     screen.good(format_args!("{files} files ({}) replicated, verified and signed for", size(bytes as u64)));
     screen.good("a signed message verified, and a changed copy detected");
     screen.good("a collection merged after a partition");
+    screen.good("a stream and its consumer moved to B and back");
     screen.line(NEXT_STEP);
 }
 
