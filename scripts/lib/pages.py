@@ -10,6 +10,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 TOOLS = {
+    "litestream": "RHIO_TEST_LITESTREAM",
     "nats-server": "RHIO_TEST_NATS_SERVER",
     "nats": "RHIO_TEST_NATS_CLI",
     "promtool": "RHIO_TEST_PROMTOOL",
