@@ -32,7 +32,7 @@ nats pub --jetstream jobs 'job 1'
 nats kv add settings
 nats kv put settings colour green
 """
-INVOICE = b"Invoice 1\n"
+INVOICE = b"Invoice 1, paid\n"
 
 
 @dataclass

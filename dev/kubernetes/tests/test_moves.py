@@ -18,13 +18,14 @@ MIRRORS = {"match": "*", "mirror": True}
 CONSUMERS = {"consumers": ["*"]}
 # The retention of each stream.
 STREAMS = {"orders": "limits", "jobs": "workqueue"}
+BUCKET_MIRRORS = {"create": True, "mirror": True, "deletes": "follow"}
 OTHER = dict(zip(SIDES, reversed(SIDES)))
 
 
 def install_chart(pair):
     def install(site):
         node = {"node": OTHER[site.name]}
-        buckets = {"remote_bucket": "*", "local_bucket": "{bucket}", "create": True, "deletes": "follow"}
+        buckets = {"remote_bucket": "*", "local_bucket": "{bucket}", **BUCKET_MIRRORS}
         config = {
             "nats": {"leaf_endpoint": LEAF_ENDPOINT},
             "publish": {"streams": [{**MIRRORS, **CONSUMERS}], "s3_buckets": [{"bucket": "*"}]},
@@ -41,7 +42,7 @@ def install_chart(pair):
 def install_operator(pair):
     declared.start_operators(pair)
     services = declared.link(pair, configuration={"nats": {"leafEndpoint": LEAF_ENDPOINT}})
-    buckets = {"remoteBucket": "*", "localBucket": "{bucket}", "create": True, "deletes": "follow"}
+    buckets = {"remoteBucket": "*", "localBucket": "{bucket}", **BUCKET_MIRRORS}
     for site in pair.sites:
         site.namespace.apply(
             services[site.name],
@@ -97,12 +98,19 @@ def process_next(site, stream):
 
 
 def work(site, turn):
-    """Publishes two messages to each stream and processes one, so each move has a backlog."""
+    """Publishes two messages to each stream and processes one, so each move has a backlog.
+
+    It also overwrites one object of the previous site, and deletes another.
+    """
     start_application(site)
     for stream in STREAMS:
         site.nats.publish(stream, [b"%d" % number for number in (2 * turn - 1, 2 * turn)])
         assert process_next(site, stream) == (turn, b"%d" % turn)
-    site.s3.put(BUCKET, f"turn-{turn}", site.name.encode())
+    if turn > 1:
+        assert site.s3.get(BUCKET, "latest") == b"%d" % (turn - 1)
+        site.s3.request("DELETE", f"/{BUCKET}/turn-{turn - 1}")
+    for key in ("latest", f"turn-{turn}"):
+        site.s3.put(BUCKET, key, b"%d" % turn)
 
 
 def wait_until_standby(site):
@@ -133,7 +141,7 @@ def test_a_site_moves_there_and_back(cluster, install):
         states = {stream: api(site, f"STREAM.INFO.{stream}")["state"] for stream in STREAMS}
         ranges = {stream: (state["first_seq"], state["last_seq"]) for stream, state in states.items()}
         assert ranges == {"orders": (1, 6), "jobs": (4, 6)}, site.name
-        writers = [site.s3.get(BUCKET, f"turn-{turn}").decode() for turn in (1, 2, 3)]
-        assert writers == [first.name, second.name, first.name]
+        objects = {key: site.s3.get(BUCKET, key) for key in site.s3.modification_times(BUCKET)}
+        assert objects == {"latest": b"3", "turn-3": b"3"}, site.name
     if install is install_operator:
         declared.wait_until_ready(*pair.sites)
