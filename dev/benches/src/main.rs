@@ -18,6 +18,7 @@ mod latency;
 mod links;
 mod load;
 mod memory_s3;
+mod moves;
 mod options;
 mod pair;
 mod plot;
@@ -126,6 +127,10 @@ async fn measure_others(options: &Options, report: &mut Report, failed: &mut Vec
     if rhio && options.wants(Part::IdleStreams) {
         eprintln!("idle streams");
         keep(failed, "idle streams", idle_streams::run(options, report).await);
+    }
+    if rhio && options.wants(Part::Moves) {
+        eprintln!("moves");
+        keep(failed, "moves", moves::run(report).await);
     }
     if rhio && options.wants(Part::Reconnect) {
         eprintln!("reconnect");

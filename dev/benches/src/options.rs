@@ -209,6 +209,8 @@ pub enum Part {
     Footprint,
     /// CPU, memory and NATS connections of 30 and of 300 idle streams
     IdleStreams,
+    /// A planned move of 300 mirrored streams, there and back
+    Moves,
     /// What an app's own signature costs
     Signing,
     /// Collection writes beside plain KV puts; memory and restart time with many entities
@@ -280,7 +282,7 @@ impl Part {
             Self::CatchUp | Self::Live | Self::Latency | Self::Reconnect | Self::Footprint | Self::Signing => {
                 Some(Self::Messages)
             }
-            Self::IdleStreams | Self::Publications | Self::LargeMessages => Some(Self::Messages),
+            Self::IdleStreams | Self::Moves | Self::Publications | Self::LargeMessages => Some(Self::Messages),
             Self::Backlog | Self::Replicas | Self::WriteModes => Some(Self::Messages),
             Self::ReplicasBatched | Self::ReplicasDefault => Some(Self::Replicas),
             Self::CollectionWrites | Self::CollectionBatches => Some(Self::Collections),

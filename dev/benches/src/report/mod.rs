@@ -49,7 +49,7 @@ const fn metric(key: &'static str, what: &'static str, unit: &'static str, digit
 }
 
 /// All metrics, in table order.
-const METRICS: [Metric; 40] = [
+const METRICS: [Metric; 42] = [
     metric("plain_p50", "plain publish in B, p50", "ms", 3, false),
     metric("plain_p90", "  p90", "ms", 3, false),
     metric("plain_p99", "  p99", "ms", 3, false),
@@ -77,6 +77,8 @@ const METRICS: [Metric; 40] = [
     metric("idle_30_connections", "NATS connections of both sites, 30 idle streams", "", 0, false),
     metric("idle_300_connections", "  300 idle streams", "", 0, false),
     metric("idle_new_stream", "Arrival of a new stream beside 300 idle ones", "s", 1, false),
+    metric("move_there", "Planned move of 300 streams", "s", 1, false),
+    metric("move_back", "  and back", "s", 1, false),
     metric("common_peak_a", "memory, peak with everything in common, rhio A", "MiB", 1, false),
     metric("common_peak_b", "  rhio B", "MiB", 1, false),
     metric("state_single_a", "state per message, one by one, A", "bytes", 1, false),
