@@ -48,7 +48,9 @@ pub(super) fn describe(cx: &Context, reconciled: &Reconciled, subscriptions: &[S
     let unfinished = is_unfinished.then(|| "a promotion is unfinished".to_owned());
     let reason = unfinished.or_else(|| unready(cx, reconciled, &feeding, subscriptions));
     let risks: Option<Vec<_>> = feeding.iter().map(|mirror| mirror.at_risk()).collect();
-    let seconds_at_risk = risks.and_then(|all| all.into_iter().max()).map(|risk| risk.as_secs_f64());
+    let of_streams = risks.and_then(|all| all.into_iter().max()).map(|risk| risk.as_secs_f64());
+    let buckets = subscriptions.iter().filter(|it| it.kind == Kind::Bucket && it.mirror);
+    let seconds_at_risk = of_streams.map(|risk| buckets.filter_map(|it| it.lag.seconds).fold(risk, f64::max));
     Some(Site { role: SiteRole::Standby, ready: Some(reason.is_none()), seconds_at_risk, reason })
 }
 

@@ -191,7 +191,16 @@ async fn a_rename_of_many_copies_needs_no_confirmation() {
 
 #[tokio::test]
 async fn a_mistake_at_the_standby_never_reaches_the_primarys_objects() {
-    let (mut a, mut b, model) = running().await;
+    let (mut a, mut b, mut model) = running().await;
+    b.rhio.cli_ok(&["pause", FILES]).await;
+    model.put(&a, "new", "while paused").await;
+    eventually!(
+        SOON,
+        "writes at risk",
+        b.rhio.get("/api/v1/status").await.json()["site"]["seconds_at_risk"].as_f64() > Some(0.5)
+    );
+    b.rhio.cli_ok(&["resume", FILES]).await;
+
     a.rhio.allow_event("object-key-taken");
     b.rhio.allow_event("object-key-taken");
     delete(&b, FILES, "a1").await;

@@ -84,6 +84,7 @@ async fn a_site_moves_there_and_back_and_only_new_messages_cross_the_link() {
     assert!(b.rhio.cli_ok(&["status"]).await.contains("Site: standby, ready"));
     assert_eq!(counted(&b, "rhio_site_ready").await, 1.0);
     entries::finding(&entries::findings(&b).await, "publish_pattern", "ok", "matches 2 names");
+    entries::finding(&entries::findings(&a).await, "subscribe_pattern", "ok", "nothing to mirror until a move");
 
     a.rhio.cli_ok(&["demote", "--all"]).await;
     assert!(!accepts_producers(&a, "s").await);
