@@ -119,6 +119,8 @@ pub struct Snapshot {
     stored: Count,
     screened: AdmissionCounts,
     pub holds_deletes: bool,
+    /// The plan has every entry that the provider has announced.
+    pub has_whole_catalog: bool,
     /// The newest catalog, and which of its entries are complete.
     progress: Option<(LogId, Progress)>,
     /// The server's capabilities that writes have shown.

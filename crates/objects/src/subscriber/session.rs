@@ -451,6 +451,8 @@ impl<'a> Session<'a> {
         }
         let held = subscription.held_deletes(&self.catalog.plan);
         subscription.snapshot.lock().holds_deletes = held.is_some();
+        subscription.snapshot.lock().has_whole_catalog =
+            self.catalog.listed().is_some() && !self.catalog.lacks_operations();
         if let Some(held) = held {
             let message = format!(
                 "the author deleted over a fifth of its objects in a short time; the deletes of {} of {} objects are on \

@@ -33,7 +33,8 @@ pub async fn run(destination: &Destination, mirror: &MirrorState) -> Infallible 
     let mut succeeded_at = Instant::now();
     loop {
         sleep(POLL_INTERVAL).await;
-        let is_due = cx.registry.role().sends_successors() && subscription.provider().is_some();
+        let is_current = subscription.provider().is_some() && subscription.snapshot.lock().has_whole_catalog;
+        let is_due = is_current && cx.registry.role().sends_successors();
         let publication = cx.registry.publication(subscription.bucket.name()).filter(|_| is_due);
         let unexamined = publication.and_then(|it| Some((mirror.unexamined(&it)?, it)));
         let Some(((found, publication), permit)) = unexamined.zip(subscription.control.permit()) else {
