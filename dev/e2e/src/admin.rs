@@ -40,20 +40,28 @@ pub async fn info(cluster: &Cluster, stream: &str) -> Value {
     api(&cluster.client().await, &format!("STREAM.INFO.{stream}"), Value::Null).await
 }
 
-/// `nats stream backup`, with the consumers.
+/// `nats stream backup`, with the consumers, until it succeeds.
 pub async fn backup(cluster: &Cluster, stream: &str) -> Backup {
     let client = cluster.client().await;
+    eventually!(SOON, format!("a backup of {stream}"), snapshot(&client, stream).await)
+}
+
+/// A NATS 2.15 cluster breaks a snapshot off if a consumer does not report its state in time.
+async fn snapshot(client: &Client, stream: &str) -> Result<Backup, String> {
     let inbox = client.new_inbox();
     let mut delivered = client.subscribe(inbox.clone()).await.expect("a subscription");
-    let reply = api(&client, &format!("STREAM.SNAPSHOT.{stream}"), json!({"deliver_subject": inbox})).await;
+    let reply = api(client, &format!("STREAM.SNAPSHOT.{stream}"), json!({"deliver_subject": inbox})).await;
     let mut chunks = Vec::new();
     loop {
         let chunk = tokio::time::timeout(SOON, delivered.next()).await.expect("a chunk in time").expect("a chunk");
         if let Some(reply) = chunk.reply {
             client.publish(reply, Bytes::new()).await.expect("an acknowledgement");
         }
+        if let Some(status) = chunk.status.filter(|status| !status.is_success()) {
+            return Err(format!("{status}: {}", chunk.description.unwrap_or_default()));
+        }
         if chunk.payload.is_empty() {
-            return Backup { description: json!({"config": reply["config"], "state": reply["state"]}), chunks };
+            return Ok(Backup { description: json!({"config": reply["config"], "state": reply["state"]}), chunks });
         }
         chunks.push(chunk.payload);
     }
