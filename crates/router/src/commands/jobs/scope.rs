@@ -119,7 +119,7 @@ impl Scope {
                 scope.gaps.extend(gaps(pattern, report, purpose, reconciled, refreshed));
                 scope.notes.extend(notes(pattern, report, purpose));
                 // The active site has no mirror.
-                let has_streams = report.is_mirror && (!scope.mirrored.is_empty() || scope.has_only_buckets());
+                let has_streams = report.is_mirror && !scope.mirrored.is_empty();
                 if scope.gaps.is_empty() && !has_streams && pattern.in_state(MatchState::Matched).next().is_none() {
                     scope.gaps.push(format!("pattern '{}' matches nothing", pattern.name));
                 }
