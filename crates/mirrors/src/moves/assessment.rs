@@ -9,10 +9,10 @@ use rhio_nats::mirror::stream::Description;
 use rhio_replication::runtime::clock::describe_span;
 use rhio_replication::status::State;
 
-use super::forced;
 use super::proof::{self, Proof, Scope};
 use super::rules::{self, Refusal};
 use super::selection::{Options, Selected};
+use super::{forced, message_ids};
 use crate::context::Context;
 use crate::error::Error;
 use crate::mirror::Mirror;
@@ -158,7 +158,7 @@ impl<'a> Assessor<'a> {
             Some(age) => format!("the source's writes of the last {} may be missing", describe_span(age)),
             None => format!("the source's messages after sequence {} are missing, if it had any", local.state.last),
         });
-        notes.extend(proof::dedupe_note(cx, &source, local).await.ok().flatten());
+        notes.extend(message_ids::note(cx, &source, local).await.ok().flatten());
         let age_seconds = age.map(|age| age.as_secs());
         let replayed =
             |copy| MovedConsumer { replayed: Some(ConsumerSnapshot::backlog(copy)), age_seconds, ..proof::moved(copy) };

@@ -9,6 +9,7 @@
 //! | `assessment` | finds out what a promotion does with one stream |
 //! | `proof` | compares a mirror with its demoted source |
 //! | `forced` | derives the settings of a forced promotion |
+//! | `message_ids` | tells whether a producer's retry would be stored again |
 //! | `activation` | carries out a recorded intent |
 //! | `rules`, `order` | decide what can move, with which settings, and in which order |
 
@@ -16,6 +17,7 @@ mod activation;
 mod assessment;
 mod demotion;
 mod forced;
+mod message_ids;
 mod order;
 mod promotion;
 mod proof;

@@ -1,7 +1,7 @@
 //! Compares a mirror and its consumers with their source, for a planned move and for its dry run.
 
 use rhio_api::model::{ConsumerRole, MovedConsumer};
-use rhio_core::messages::headers::{self, HeaderFlags};
+use rhio_core::messages::headers::HeaderFlags;
 use rhio_core::mirrors::StreamState;
 use rhio_core::mirrors::history::History;
 use rhio_nats::consumers::{self, ConsumerSnapshot};
@@ -11,6 +11,7 @@ use rhio_replication::runtime::clock::now_nanos;
 use rhio_replication::status::State;
 use rhio_replication::status::text::counted;
 
+use super::message_ids;
 use super::rules::{self, Pair, Refusal};
 use crate::context::Context;
 use crate::error::Error;
@@ -69,7 +70,7 @@ pub async fn prove(cx: &Context, mirror: &Mirror, standing: &Standing, scope: Sc
         proof.consumers.push(MovedConsumer { replayed: Some(0), skipped: Some(0), ..moved(copy) });
     }
     proof.notes.extend(rules::left_out(mirror, report).map_err(Refusal::Gap)?);
-    proof.notes.extend(dedupe_note(cx, &source, &local).await?);
+    proof.notes.extend(message_ids::note(cx, &source, &local).await?);
     Ok(proof)
 }
 
@@ -147,17 +148,4 @@ async fn refuse_schedules(cx: &Context, mirror: &Mirror, source: &Description) -
         ))),
         None => Ok(()),
     }
-}
-
-/// A cluster tracks no message ids in a mirror. The last message shows whether the producers set them.
-pub async fn dedupe_note(cx: &Context, source: &Description, local: &Description) -> Result<Option<String>, Error> {
-    let Some(window) = source.limit("duplicate_window").filter(|_| local.limit("duplicate_window").is_none()) else {
-        return Ok(None);
-    };
-    let name = local.text("name");
-    let newest = contents::last_up_to(&cx.client, name, local.state.last).await?;
-    let Some(newest) = newest.filter(|it| it.time.saturating_add(window) > now_nanos()) else { return Ok(None) };
-    let has_id = |block: &[u8]| headers::get(block, "Nats-Msg-Id").is_some();
-    let found = contents::find_by_headers(&cx.client, name, newest.seq.0, has_id).await?;
-    Ok(found.map(|_| "NATS stores a producer's retry of a message from before the move again".to_owned()))
 }

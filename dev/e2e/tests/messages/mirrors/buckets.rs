@@ -383,3 +383,16 @@ async fn an_object_that_both_sites_wrote_follows_either_and_survives_a_crash() {
     move_site(&b, &a, &model).await;
     finish(a, b).await;
 }
+
+#[tokio::test]
+async fn equal_buckets_do_not_excuse_a_stream_pattern_that_matches_nothing() {
+    let (mut a, mut b) = tokio::join!(site("a"), site("b"));
+    configure(&mut a, &b, true);
+    configure(&mut b, &a, true);
+    a.create_bucket(FILES).await;
+    Model::default().put_many(&a, "a", 1, "first").await;
+    start(&mut a, &mut b).await;
+    has_bucket(&b).await;
+    refusal(&b, &["promote", "--all"], "pattern 'all' matches nothing").await;
+    finish(a, b).await;
+}

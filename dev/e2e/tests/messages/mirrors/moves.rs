@@ -10,8 +10,8 @@ use testkit::{Cluster, NatsOptions, eventually};
 
 use super::crashes;
 use super::sites::{
-    add_consumer, both_ways, describe, has_problem, health_is, identical, kept_streams, leaf_site, refusal, role_is,
-    send, sites, stored, work,
+    HOUR_NANOS, add_consumer, both_ways, describe, has_problem, health_is, identical, is_duplicate, kept_streams,
+    leaf_site, refusal, role_is, send, sites, stored, work,
 };
 
 const STREAMS: [&str; 2] = ["Q", "S"];
@@ -267,5 +267,28 @@ async fn a_drill_sends_nothing_to_the_primary_even_if_it_is_forgotten() {
     is_standby_of(&b, &a).await;
     assert_eq!((b.stream_len("S").await, b.stream_len("Q").await), (20, 6));
     assert_eq!(kept_payloads(&b, 2).await, ["100", "101"]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_retry_after_a_move_is_dropped_or_was_announced() {
+    let (mut a, mut b) = sites().await;
+    let source = a.client().await;
+    a.create_stream_with("S", &["s"], json!({"duplicate_window": HOUR_NANOS})).await;
+    a.create_stream_with("Q", &["q"], json!({"duplicate_window": HOUR_NANOS, "retention": "workqueue"})).await;
+    add_consumer(&source, "Q", "workers").await;
+    for (subject, id) in [("s", "order"), ("q", "finished"), ("q", "pending")] {
+        assert!(!is_duplicate(&source, subject, id).await);
+    }
+    send(&source, "q", 0..3).await;
+    work(&source, "Q", "workers", 1, |_| false).await;
+    start(&mut a, &mut b).await;
+    role_is(&b, "standby").await;
+
+    a.rhio.cli_ok(&["demote", "--all"]).await;
+    let report = b.rhio.cli_ok(&["promote", "--all"]).await;
+    assert!(report.matches("retry").count() == 1 && report.contains("retry of a finished job"), "{report}");
+    let promoted = b.client().await;
+    assert!(is_duplicate(&promoted, "s", "order").await && is_duplicate(&promoted, "q", "pending").await);
     finish(a, b).await;
 }

@@ -10,8 +10,8 @@ use serde_json::json;
 use testkit::{Cluster, NatsOptions, eventually};
 
 use super::sites::{
-    add_consumer, both_ways, describe, health_is, identical_within, kept_streams, leaf_site, pair, send, sites,
-    use_leaf_ports, work,
+    HOUR_NANOS, add_consumer, both_ways, describe, health_is, identical_within, is_duplicate, kept_streams, leaf_site,
+    pair, send, sites, use_leaf_ports, work,
 };
 
 const CATCH_UP: Duration = Duration::from_secs(180);
@@ -165,13 +165,13 @@ async fn memory_is_bounded_for_a_large_backlog_and_for_three_hundred_streams() {
     finish(a, b).await;
 }
 
-/// Returns how long the two commands took.
-async fn move_site(from: &Cluster, to: &Cluster) -> Duration {
+/// Returns how long the two commands took, and the promotion's report.
+async fn move_site(from: &Cluster, to: &Cluster) -> (Duration, String) {
     eventually!(CATCH_UP, "a ready standby", to.rhio.cli(&["promote", "--all", "--dry-run"]).await.status.success());
     let started = Instant::now();
     from.rhio.cli_ok(&["demote", "--all"]).await;
-    to.rhio.cli_ok(&["promote", "--all"]).await;
-    started.elapsed()
+    let report = to.rhio.cli_ok(&["promote", "--all"]).await;
+    (started.elapsed(), report)
 }
 
 /// Moves streams with a half-finished consumer each there and back, and prints how long that takes.
@@ -195,7 +195,7 @@ async fn move_streams(mut a: Cluster, mut b: Cluster, count: u64) {
             work(old, name, "billing", 1, |_| false).await;
             configs.push(describe(old, name).await.unwrap()["config"].take());
         }
-        println!("{count} streams move in {:.1?}", move_site(from, to).await);
+        println!("{count} streams move in {:.1?}", move_site(from, to).await.0);
         for (name, config) in names.iter().zip(configs) {
             api(new, &format!("STREAM.CREATE.{name}"), config).await;
             let consumer = api(new, &format!("CONSUMER.INFO.{name}.billing"), json!({})).await;
@@ -215,6 +215,21 @@ async fn move_streams(mut a: Cluster, mut b: Cluster, count: u64) {
 async fn two_clusters_move_there_and_back() {
     let (a, b) = clusters().await;
     move_streams(a, b, 6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: make test-release"]
+async fn a_move_to_a_cluster_says_that_a_retry_is_stored_again() {
+    let (mut a, mut b) = clusters().await;
+    let source = a.client().await;
+    a.create_stream_with("S", &["s"], json!({"num_replicas": 3, "duplicate_window": HOUR_NANOS})).await;
+    assert!(!is_duplicate(&source, "s", "order-1").await);
+    send(&source, "s", 0..3).await;
+    start(&mut a, &mut b).await;
+    let (_, report) = move_site(&a, &b).await;
+    assert!(report.contains("retry of a message from before the move"), "{report}");
+    assert!(!is_duplicate(&b.client().await, "s", "order-1").await, "NATS tracks the ids now, so drop the note");
+    finish(a, b).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,6 +11,7 @@ use testkit::{Cluster, NatsOptions, eventually};
 
 /// The server's code for "no message found".
 const NO_MESSAGE: u64 = 10037;
+pub const HOUR_NANOS: u64 = 3_600_000_000_000;
 
 /// `b` mirrors all streams of `a`. Neither runs yet.
 pub async fn sites() -> (Cluster, Cluster) {
@@ -86,6 +87,15 @@ pub async fn send(client: &Client, subject: &str, numbers: Range<u64>) {
     }
 }
 
+/// Publishes a message with this `Nats-Msg-Id`.
+pub async fn is_duplicate(client: &Client, subject: &str, id: &str) -> bool {
+    let mut context = jetstream::new(client.clone());
+    context.set_timeout(SOON);
+    let mut headers = async_nats::HeaderMap::new();
+    headers.insert("Nats-Msg-Id", id);
+    context.publish_with_headers(subject.to_owned(), headers, "".into()).await.unwrap().await.unwrap().duplicate
+}
+
 pub async fn delete(client: &Client, stream: &str, seq: u64) {
     api(client, &format!("STREAM.MSG.DELETE.{stream}"), json!({"seq": seq, "no_erase": true})).await;
 }
@@ -104,7 +114,7 @@ pub async fn work(client: &Client, stream: &str, consumer: &str, count: usize, i
 }
 
 pub async fn add_consumer(client: &Client, stream: &str, name: &str) {
-    let config = json!({"durable_name": name, "ack_policy": "explicit", "ack_wait": 3_600_000_000_000_u64});
+    let config = json!({"durable_name": name, "ack_policy": "explicit", "ack_wait": HOUR_NANOS});
     api(client, &format!("CONSUMER.CREATE.{stream}.{name}"), json!({"stream_name": stream, "config": config})).await;
 }
 
