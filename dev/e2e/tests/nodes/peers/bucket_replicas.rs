@@ -147,9 +147,10 @@ async fn a_revoked_node_gets_nothing_from_a_replica() {
     a.rhio.rewrite_config(|config| config.publish_buckets[0].allow = only_b);
     a.rhio.reload();
     a.rhio.wait_for_event("config_reloaded", SOON).await;
+    // The revocation takes a moment to reach the replica.
+    waits_with(&c, "peer-no-address", "add 'endpoints'").await;
     put(&a, "out", "after", "2").await;
     wait_for_object(&b, "inbox", "after", b"2").await;
-    waits_with(&c, "peer-no-address", "add 'endpoints'").await;
     assert_eq!(keys(&c, "inbox").await, ["before"]);
     finish([a, b, c]).await;
 }
