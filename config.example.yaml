@@ -330,9 +330,15 @@
 #    - "cam-*"
 #    - bucket: "bucket-out-2"
 #      name: "reports"
-      # Publishes only keys with this prefix that match none of these patterns, which work as in .gitignore.
+      # Publishes only keys with this prefix that match "include" and not "exclude". Patterns work as in .gitignore.
 #      prefix: "team/"
+#      include: ["*.csv"]
 #      exclude: ["*.tmp"]
+      # Deletes each original that is older than "min_age", once "copies" of these nodes store it. Default: no deletes.
+#      move:
+#        nodes: ["hamburg"]
+#        copies: 1
+#        min_age: "1h"
       # Keys that are published only after the data written before them. Default: the markers of Spark, Delta and Iceberg.
 #      commit_markers: ["_SUCCESS", "*.done"]
 #      allow: ["hamburg"]
@@ -391,6 +397,8 @@
 #      local_prefix: "hamburg/"
       # Keeps what replication replaces or deletes in this folder of "local_bucket". Default: no backups.
 #      backup_prefix: ".old/"
+      # "hold" keeps a mass overwrite back until it is confirmed.
+#      overwrites: "follow"
       # Keys that arrive only after the data written before them. Default: the markers of Spark, Delta and Iceberg.
 #      commit_markers: ["_SUCCESS", "*.done"]
       # "all" stores every object. "on_demand" follows only the catalog, for `rhio ls` and `rhio get`, and stores what

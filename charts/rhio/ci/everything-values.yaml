@@ -83,6 +83,7 @@ config:
         prefix: team/a/
         local_prefix: hamburg/
         backup_prefix: .old/
+        overwrites: hold
         commit_markers: []
         require: valid
         delta: false

@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use listing_request::{ListingResponse, ListingState, Ticket};
+use moves::Moves;
 use notified::NotifiedKeys;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use read_failures::ReadFailures;
@@ -45,6 +46,7 @@ use super::index::blocking;
 use super::validation::Candidate;
 
 pub(crate) mod listing_request;
+pub mod moves;
 pub(crate) mod notified;
 pub(crate) mod read_failures;
 pub(crate) mod recent;
@@ -91,6 +93,8 @@ impl CatalogEnd {
 pub enum Request {
     /// Add an imported object to the catalog, and signal when its entry is durable.
     Announce(Put, oneshot::Sender<()>),
+    /// Mark these versions as moved, if the catalog still has them.
+    Release(Vec<Put>, oneshot::Sender<Release>),
     List,
     /// Report on the listing that a subscriber has requested, or start one.
     PollListing(Option<Ticket>, oneshot::Sender<ListingResponse>),
@@ -99,6 +103,9 @@ pub enum Request {
     /// Hash an object again, because its content does not match the catalog.
     Rehash(ObjectKey),
 }
+
+/// The versions whose marks are queued, and the signal that those are durable.
+pub type Release = (Vec<Put>, oneshot::Receiver<()>);
 
 /// A version of an object in a local bucket.
 #[derive(Clone, Debug)]
@@ -119,6 +126,7 @@ pub struct BucketPublication {
     /// Patterns of commit markers: objects, such as `_SUCCESS`, that are published after the data written before them.
     /// `None`: the defaults.
     pub commit_markers: Option<KeyPatterns>,
+    pub moves: Moves,
     /// The oldest epoch that was written under this filter, once the catalog is recovered.
     pub oldest_epoch: OnceLock<u64>,
     inventory: RwLock<Inventory>,
@@ -172,6 +180,7 @@ impl BucketPublication {
             folder: SourceFolder::default(),
             filter: KeyFilter::default(),
             commit_markers: None,
+            moves: Moves::default(),
             oldest_epoch: OnceLock::new(),
             inventory: RwLock::default(),
             lookups: Default::default(),
@@ -342,6 +351,17 @@ impl BucketPublication {
         let announced =
             async { self.requests.send(Request::Announce(put, done)).await.is_ok() && durable.await.is_ok() };
         tokio::time::timeout(ANNOUNCE_TIMEOUT, announced).await.unwrap_or(false)
+    }
+
+    /// Takes versions out of the catalog as moved. Returns those whose marks are durable; `None` after [`ANNOUNCE_TIMEOUT`].
+    pub(crate) async fn release(&self, puts: Vec<Put>) -> Option<Vec<Put>> {
+        let (respond, response) = oneshot::channel();
+        let releasing = async {
+            self.requests.send(Request::Release(puts, respond)).await.ok()?;
+            let (released, durable) = response.await.ok()?;
+            (released.is_empty() || durable.await.is_ok()).then_some(released)
+        };
+        tokio::time::timeout(ANNOUNCE_TIMEOUT, releasing).await.ok()?
     }
 
     pub fn request_listing(&self) {

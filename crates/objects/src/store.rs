@@ -164,6 +164,14 @@ impl ObjectStore {
         self.buckets.find(name).map(|bucket| fenced(bucket, &self.lease, None))
     }
 
+    /// Like [`Self::find_bucket`], for deleting an application's objects: a folder keeps its directories.
+    pub(crate) fn find_source(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
+        match self.buckets.folder(name) {
+            Some(folder) => Ok(fenced(Arc::new(folder.keeping_directories()), &self.lease, None)),
+            None => self.find_bucket(name),
+        }
+    }
+
     pub fn set_destinations(&self, buckets: BTreeSet<(String, String)>) {
         *self.destinations.write() = buckets;
     }

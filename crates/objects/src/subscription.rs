@@ -7,6 +7,7 @@
 //! bucket, and fetches the missing objects again.
 
 pub mod handover;
+pub(crate) mod journal;
 pub mod keys;
 pub(crate) mod losses;
 pub mod mirror;
@@ -22,6 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use handover::Handover;
+use journal::JournalState;
 use keys::KeyMap;
 use losses::{EMPTIED_NOTICE, Losses};
 use mirror::{BucketPair, MirrorState};
@@ -73,6 +75,8 @@ pub struct BucketSubscription {
     configured: Selection,
     pub pins: Pins,
     pub deletes: Deletes,
+    /// A mass overwrite waits for confirmation (`overwrites: hold`).
+    guards_overwrites: bool,
     pub mirror: Option<MirrorState>,
     /// Only content that the nodes have voted valid is stored (`require: valid`).
     pub requires_valid: bool,
@@ -83,6 +87,8 @@ pub struct BucketSubscription {
     pub(crate) deletes_confirmed: Notify,
     /// The local copies of the author's catalogs.
     pub catalog_copies: LogReplicas,
+    /// How much of them is in the destination bucket, for `rhio restore`.
+    pub(crate) journal: JournalState,
     /// The peers that read those copies.
     pub readership: Readership,
     /// The peers that content can be fetched from.
@@ -118,6 +124,7 @@ pub struct Snapshot {
     pub slot: usize,
     stored: Count,
     screened: AdmissionCounts,
+    /// The plan holds a mass delete or a mass overwrite.
     pub holds_deletes: bool,
     /// The plan has every entry that the provider has announced.
     pub has_whole_catalog: bool,
@@ -159,12 +166,14 @@ impl BucketSubscription {
             configured: Selection::of(&entry.fetch, me),
             pins: Pins::new(status.state_key()),
             deletes: entry.deletes,
+            guards_overwrites: entry.holds_overwrites,
             mirror: entry.mirror.then(MirrorState::default),
             requires_valid: entry.requires_valid,
             delta: entry.delta,
             commit_markers: entry.commit_markers.clone(),
             deletes_confirmed: Notify::new(),
             catalog_copies: LogReplicas::default(),
+            journal: JournalState::default(),
             readership: Readership::new(Readers::Listed(BTreeSet::new())),
             sources: Arc::default(),
             backlog: watch::Sender::default(),
@@ -193,6 +202,7 @@ impl BucketSubscription {
             && self.keys == KeyMap::of(entry)
             && self.delta == entry.delta
             && self.deletes == entry.deletes
+            && self.guards_overwrites == entry.holds_overwrites
             && self.requires_valid == entry.requires_valid
             && self.commit_markers == entry.commit_markers
     }
@@ -203,6 +213,7 @@ impl BucketSubscription {
             .with_prefix(&self.keys.prefix)
             .with_markers(commit_markers(self.commit_markers.as_ref()))
             .with_screening(self.requires_valid)
+            .with_overwrite_guard(self.guards_overwrites)
             .with_selector(Arc::new(self.selection()))
     }
 
@@ -282,7 +293,7 @@ impl BucketSubscription {
         Candidate::of(self.author, &self.remote, put, None)
     }
 
-    /// Whether a mass delete awaits confirmation: of copies, of originals, or one in the destination.
+    /// Whether a mass overwrite or delete awaits confirmation. A delete may be of copies, of originals, or in the destination.
     pub fn holds_deletes(&self) -> bool {
         self.holds_deletes_of_copies() || self.mirror.as_ref().is_some_and(|it| it.guard.lock().held().is_some())
     }

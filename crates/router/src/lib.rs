@@ -40,8 +40,8 @@ mod serve;
 mod tasks;
 
 pub use commands::Command;
-pub use commands::jobs::JobKind;
 use commands::jobs::Jobs;
+pub use commands::jobs::{JobKind, RestoreRequest};
 use contexts::Contexts;
 pub use follower::{FollowerReport, IndexFollower};
 use membership::Membership;

@@ -100,14 +100,29 @@ impl KeyPatterns {
 pub struct KeyFilter {
     /// Every key starts with it.
     pub prefix: String,
-    /// No key matches these. They apply to the whole key, prefix included.
+    /// Every key matches one of these, unless there are none. They apply to the whole key, prefix included.
+    pub include: KeyPatterns,
+    /// No key matches these.
     pub exclude: KeyPatterns,
+    /// The bucket has `move`, so subscribers must not take an absent key for a deleted one.
+    pub has_moves: bool,
 }
 
 impl KeyFilter {
     /// Whether the key is published.
     pub fn admits(&self, key: &str) -> bool {
-        key.starts_with(&self.prefix) && !is_side_file(key) && !self.exclude.matches(key)
+        key.starts_with(&self.prefix) && !is_side_file(key) && self.selects(key)
+    }
+
+    /// Whether the patterns let the key through.
+    pub fn selects(&self, key: &str) -> bool {
+        (self.include.is_empty() || self.include.matches(key)) && !self.exclude.matches(key)
+    }
+
+    /// Whether a published object may be below a folder, whose name ends in `/`. Any may have one that `include` matches.
+    pub fn may_admit_below(&self, folder: &str) -> bool {
+        let is_inside = folder.starts_with(&self.prefix) && !is_side_file(folder) && !self.exclude.matches(folder);
+        is_inside || self.prefix.starts_with(folder)
     }
 }
 
@@ -147,8 +162,19 @@ mod tests {
 
     #[test]
     fn a_filter_needs_the_prefix_and_no_excluded_pattern() {
-        let filter = KeyFilter { prefix: "team/".into(), exclude: patterns("*.tmp").unwrap() };
+        let filter = KeyFilter { prefix: "team/".into(), exclude: patterns("*.tmp").unwrap(), ..KeyFilter::default() };
         assert_eq!(["team/a", "team/a.tmp", "teams/a"].map(|key| filter.admits(key)), [true, false, false]);
+    }
+
+    #[test]
+    fn exclude_wins_over_include() {
+        let filter = KeyFilter {
+            include: patterns("*.csv").unwrap(),
+            exclude: patterns("tmp/").unwrap(),
+            ..KeyFilter::default()
+        };
+        assert_eq!(["d/a.csv", "d/a.txt", "tmp/a.csv"].map(|key| filter.admits(key)), [true, false, false]);
+        assert_eq!(["d/", "tmp/"].map(|folder| filter.may_admit_below(folder)), [true, false]);
     }
 
     #[test]

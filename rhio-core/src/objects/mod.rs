@@ -8,6 +8,9 @@ pub mod hidden;
 mod hidden;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
+pub mod history;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
 pub mod index;
 #[cfg(not(feature = "unstable"))]
 #[allow(missing_docs, unused_imports)]
@@ -19,6 +22,12 @@ mod known;
 #[cfg(feature = "unstable")]
 pub mod listing;
 pub mod markers;
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+pub mod moves;
+#[cfg(not(feature = "unstable"))]
+#[allow(dead_code)]
+mod moves;
 pub mod publisher;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use super::missing::{MissingItems, Reason};
 use crate::log::catalog::{CatalogEntry, Put};
 use crate::object::ObjectKey;
+use crate::objects::moves;
 use crate::objects::publisher::inventory::{CatalogPosition, Inventory};
 
 pub const MAX_NODES: usize = 64;
@@ -167,8 +168,9 @@ impl ObjectBarrier {
         if !is_new {
             need.entries.clear();
         }
-        need.is_unreadable = matches!(entry, CatalogEntry::Unread(unread) if unread.size == need.size);
-        if matches!(entry, CatalogEntry::Delete(_)) && !need.entries.is_empty() {
+        let is_moved = moves::marked(entry).is_some();
+        need.is_unreadable = !is_moved && matches!(entry, CatalogEntry::Unread(unread) if unread.size == need.size);
+        if (is_moved || matches!(entry, CatalogEntry::Delete(_))) && !need.entries.is_empty() {
             need.deleted = Some(operation);
         }
     }

@@ -188,6 +188,16 @@ pub struct PublishBucket {
     pub allow: Option<Vec<PeerRef>>,
     /// Maximum subscribers that this node serves itself; further ones are redirected to them.
     pub max_direct: u32,
+    /// When its originals are deleted. `None`: never.
+    pub moves: Option<MoveRule>,
+}
+
+/// An original is deleted once `copies` of `nodes` store it, and it is older than `min_age`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MoveRule {
+    pub nodes: Vec<PeerRef>,
+    pub copies: usize,
+    pub min_age: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -256,6 +266,8 @@ pub struct SubscribeBucket {
     pub author: PeerRef,
     /// Whether the author's deletes are replicated.
     pub deletes: Deletes,
+    /// A mass overwrite waits for confirmation.
+    pub holds_overwrites: bool,
     /// Edits and deletes of copies reach the originals, in both directions.
     pub mirror: bool,
     /// Only the author's keys that start with it are replicated.

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::client::Target;
 use super::jobs;
-use crate::server::options::parse_consumer;
+use crate::server::options::{parse_consumer, parse_time};
 use crate::server::request::{Request, parse_endpoint};
 
 const REFRESH_INTERVALS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(86_400);
@@ -39,6 +39,38 @@ impl SubscriptionArgs {
 
     pub fn prune(self) -> (Target, Request) {
         (self.target, jobs::request(Verb::Resync, json!({ "name": self.name, "prune": true })))
+    }
+}
+
+/// What `rhio restore` takes.
+#[derive(Clone, Debug, Args)]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    subscription: SubscriptionArgs,
+
+    /// The time to go back to, such as 2027-01-02T15:04:05Z
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| parse_time(text).map(|_| text.to_owned()))]
+    at: String,
+
+    /// An existing bucket for the objects, or a folder in one
+    #[arg(long, value_name = "[self/]BUCKET[/PREFIX]")]
+    to: String,
+
+    /// Restore only the author's keys that start with this
+    #[arg(long)]
+    prefix: Option<String>,
+
+    /// Write nothing; exits with 1 unless every object could be restored
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl RestoreArgs {
+    pub fn request(self) -> (Target, Request) {
+        let Self { subscription: SubscriptionArgs { name, target }, at, to, prefix, dry_run } = self;
+        let options =
+            json!({ "name": name, "at": at, "to": to, "prefix": prefix.unwrap_or_default(), "dry_run": dry_run });
+        (target, jobs::request(Verb::Restore, options))
     }
 }
 

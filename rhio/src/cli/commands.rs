@@ -9,7 +9,9 @@ use clap_complete::Shell;
 use rhio_api::operations::Verb;
 use rhio_client::commands::{Collection, Get, Ls, POSITIVE_DURATION, Put, Vote, Votes, duration, path};
 
-use super::args::{InviteArgs, MoveArgs, PinArgs, StatusArgs, SubscriptionArgs, WaitArgs, kubernetes_name, name};
+use super::args::{
+    InviteArgs, MoveArgs, PinArgs, RestoreArgs, StatusArgs, SubscriptionArgs, WaitArgs, kubernetes_name, name,
+};
 use super::client::Target;
 use super::invocation::Invocation;
 use super::{
@@ -161,6 +163,9 @@ pub enum Command {
         #[arg(long)]
         deep: bool,
     },
+    /// Write a bucket's objects as they were at a time, from the backups
+    #[command(after_help = help::RESTORE_HELP)]
+    Restore(RestoreArgs),
     /// Activate this site's mirrors and consumers for its applications
     #[command(after_help = help::PROMOTE_HELP)]
     Promote {
@@ -322,6 +327,7 @@ impl Command {
             Self::Resync { args, prune: true } => job(args.prune()),
             Self::Verify { args, deep } => job(args.verify(deep)),
             Self::Promote { args, dry_run, force, timeout } => job(args.promote(dry_run, force, timeout)),
+            Self::Restore(args) => job(args.request()),
             Self::Demote(args) => job(args.demote()),
             Self::ConfirmDeletes(args) => send(args.request(Verb::ConfirmDeletes)),
             Self::Invite(args) => send(args.request()),

@@ -5,7 +5,7 @@ use rhio_client::commands::Groups;
 pub const GROUPS: Groups = &[
     ("Set up and inspect a node", &["init", "check", "status", "config"]),
     ("Link sites", &["invite", "join", "peers"]),
-    ("Manage subscriptions", &["verify", "pause", "resume", "resync", "confirm-deletes"]),
+    ("Manage subscriptions", &["verify", "pause", "resume", "resync", "confirm-deletes", "restore"]),
     ("Fail over to another site", &["demote", "promote"]),
     ("Read and write data", &["ls", "get", "put", "pin", "unpin", "collection"]),
     ("Confirm delivery and validity", &["wait", "receipts", "proof", "vote", "votes"]),
@@ -190,6 +190,13 @@ To check a proof file, use `rhio proof verify`.
 Exit status:
   0 equal; 1 different or unknown; 2 invalid command line or configuration";
 
+pub const RESTORE_HELP: &str = command_help!(
+    "\
+Run it against a subscriber that has a 'backup_prefix'. The author need not exist any more. Each
+object is verified against the author's signed hash. It overwrites nothing, so repeat the command
+to resume. It exits with 1 if an object is missing, and names it. See docs/guides/restore.md."
+);
+
 pub const PROMOTE_HELP: &str = command_help!(
     "\
 Run it at the standby site, after `rhio demote` at the other site. It compares the two sites, and
@@ -215,6 +222,7 @@ the other site is promoted. The other site need not be reachable."
 pub const CONFIRM_DELETES_HELP: &str = command_help!(
     "\
 With 'deletes: follow', rhio holds a mass delete until you confirm it. `rhio status` shows it.
+With 'overwrites: hold', the same goes for a mass overwrite.
 An author holds the deletes of a published folder that was replaced; give it that bucket's name.
 If `rhio resync --prune` has held a KV bucket's keys, confirm them, then repeat that command."
 );

@@ -1,4 +1,4 @@
-//! The commands that run as jobs: `promote`, `demote`, `verify` and `resync --prune`.
+//! The commands that run as jobs: `promote`, `demote`, `verify`, `restore` and `resync --prune`.
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;

@@ -6,12 +6,21 @@ use rhio_api::CommandError;
 use rhio_api::operations::{Verb, encoded};
 use rhio_core::duration;
 use rhio_core::settings::streams::is_jetstream_name;
-use rhio_router::{Command, JobKind};
+use rhio_router::{Command, JobKind, RestoreRequest};
 use serde_json::{Map, Value};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(15);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 pub const MAX_DURATION: Duration = Duration::from_secs(86_400);
+
+/// A time in RFC 3339, as microseconds since the Unix epoch.
+pub fn parse_time(text: &str) -> Result<u64, &'static str> {
+    let nanos = OffsetDateTime::parse(text, &Rfc3339).ok().map(OffsetDateTime::unix_timestamp_nanos);
+    let micros = nanos.and_then(|nanos| u64::try_from(nanos / 1000).ok());
+    micros.ok_or("expected a time with its offset, such as 2027-01-02T15:04:05Z or 2027-01-02T16:04:05+01:00")
+}
 
 /// A command's `name` and its options. A value from a query is a string.
 pub struct Options(pub Map<String, Value>);
@@ -48,12 +57,28 @@ impl Options {
             },
             Verb::Demote => JobKind::Demote { consumer: self.consumer()? },
             Verb::Verify => JobKind::Verify { deep: self.flag("deep")? },
+            Verb::Restore => JobKind::Restore(self.restore()?),
             Verb::Resync if self.flag("prune")? => JobKind::Prune,
             Verb::Resync => return Ok(Command::Resync(name)),
             Verb::Job => return Ok(Command::PollJob { id: name, wait: wait.unwrap_or_default() }),
             _ => return Err(CommandError::invalid(format!("{} takes no options", verb.name()))),
         };
         Ok(Command::StartJob { name, kind, wait: wait.unwrap_or(DEFAULT_WAIT) })
+    }
+
+    fn restore(&self) -> Result<RestoreRequest, CommandError> {
+        let option = |key: &str| self.0.get(key).map(text).unwrap_or_default();
+        let at =
+            parse_time(&option("at")).map_err(|expected| CommandError::invalid(format!("invalid 'at': {expected}")))?;
+        let to = option("to");
+        let local = to.strip_prefix("self/").unwrap_or(&to);
+        let (bucket, prefix) = local.split_once('/').unwrap_or((local, ""));
+        if bucket.is_empty() {
+            return Err(CommandError::invalid("invalid 'to': expected BUCKET or BUCKET/PREFIX"));
+        }
+        let folder = if prefix.is_empty() || prefix.ends_with('/') { prefix.to_owned() } else { format!("{prefix}/") };
+        let is_dry_run = self.flag("dry_run")?;
+        Ok(RestoreRequest { at, bucket: bucket.to_owned(), folder, prefix: option("prefix"), is_dry_run })
     }
 
     /// An empty or null value is an error, so that a script's unset variable does not move every consumer.

@@ -66,7 +66,7 @@ impl Request {
         match self.verb {
             Verb::Pause => Ok(Command::Pause(text)),
             Verb::Resume => Ok(Command::Resume(text)),
-            Verb::Resync | Verb::Promote | Verb::Demote | Verb::Verify | Verb::Job => {
+            Verb::Resync | Verb::Promote | Verb::Demote | Verb::Verify | Verb::Restore | Verb::Job => {
                 self.options().unwrap_or_else(|| Options::named(text)).decode(self.verb)
             }
             Verb::ConfirmDeletes => Ok(Command::ConfirmDeletes(text)),

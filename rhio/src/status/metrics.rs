@@ -288,8 +288,11 @@ fn subscription_states(page: &Page, subscriptions: &[Subscription]) -> Result<()
     let bytes = page.gauge("rhio_subscription_lag_bytes", "Bytes not yet replicated", SUBSCRIPTION)?;
     let help = "Upper bound on the age of the oldest unreplicated item";
     let seconds = page.gauge("rhio_subscription_lag_seconds", help, SUBSCRIPTION)?;
-    let held =
-        page.gauge("rhio_subscription_held_deletes", "1 while a mass delete waits to be confirmed", SUBSCRIPTION)?;
+    let held = page.gauge(
+        "rhio_subscription_held_deletes",
+        "1 while a mass delete or overwrite waits to be confirmed",
+        SUBSCRIPTION,
+    )?;
     let help = "Objects that are held back for lack of a valid verdict";
     let held_back = page.gauge("rhio_subscription_held_back_objects", help, &with(SUBSCRIPTION, "verdict"))?;
     let help = "Time of the last write, in Unix seconds";

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::consumers::Move;
 use super::patterns::PeerPublications;
-use super::verification::{Pruned, Verification};
+use super::verification::{Pruned, Restored, Verification};
 
 /// A duration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -141,6 +141,9 @@ pub struct Job {
     pub verifications: Vec<Verification>,
     /// The results of `resync --prune`.
     pub pruned: Vec<Pruned>,
+    /// The results of `restore`.
+    #[serde(default)]
+    pub restored: Vec<Restored>,
     /// One error for each subscription that has no result, and for each pattern that the results do not cover.
     pub errors: Vec<String>,
     /// Whether results and errors are left out to fit the NATS server's `max_payload`. Never true over HTTP.

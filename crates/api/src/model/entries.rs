@@ -186,9 +186,15 @@ pub struct Publication {
     /// Only keys that start with this are published; `null` unless the entry has a `prefix`.
     #[serde(default)]
     pub prefix: Option<String>,
+    /// If there are any, only keys that match one of these patterns are published.
+    #[serde(default)]
+    pub include: Vec<String>,
     /// Patterns of keys that are not published.
     #[serde(default)]
     pub exclude: Vec<String>,
+    /// What `move` has done; `null` without it.
+    #[serde(default, rename = "move")]
+    pub moves: Option<MoveProgress>,
     /// Its state.
     pub state: EntryState,
     /// Why it is waiting.
@@ -407,4 +413,19 @@ impl Subscription {
     pub fn author_title(&self) -> &str {
         super::peers::title(self.author_name.as_deref(), &self.author)
     }
+}
+
+/// The originals that a publication with `move` has deleted, and those that are left.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MoveProgress {
+    /// Originals that were deleted since the start.
+    pub freed_objects: u64,
+    /// Their total size.
+    pub freed_bytes: u64,
+    /// Published objects that are still here.
+    pub waiting_objects: u64,
+    /// Their total size.
+    pub waiting_bytes: u64,
+    /// The named nodes that are not connected, or lack some of those. The others wait only for `min_age`.
+    pub waiting_for: Vec<String>,
 }

@@ -27,7 +27,7 @@ pub use commands::{
     CommandResult, Invite, InviteRequest, Job, JobProgress, JobState, JoinRequest, JoinedPeer, Outcome, Ttl,
 };
 pub use consumers::{ActiveSite, ConsumerRole, FollowedConsumer, Move, MovedConsumer};
-pub use entries::{Blocker, EntryErrors, Handover, HandoverReason, HeldBack};
+pub use entries::{Blocker, EntryErrors, Handover, HandoverReason, HeldBack, MoveProgress};
 pub use entries::{EntryState, Kind, Lag, LogPosition, Losses, Obstacle, Publication, Reader, Subscription, Totals};
 pub use objects::{Blob, BlobTotals, Catalog, CatalogObject, CatalogPage, Direction, StoredObject, Transfer};
 pub use operations::{Contradiction, Fork, Operation, OperationCount, OperationKind, SignedOperation};
@@ -38,7 +38,7 @@ pub use receipts::{
 };
 pub use site::{Site, SiteRole};
 pub use subscribers::{Bound, Delivery, LaggingPublication, Subscriber, SubscriberLag, SubscriberState};
-pub use verification::{Comparison, Difference, DifferenceKind, Pruned, Verification};
+pub use verification::{Comparison, Difference, DifferenceKind, Pruned, Restored, Unrestored, Verification};
 pub use votes::{ContentVerdict, ValidationStatus, Vote, VoteRequest, VoteVerdict, Votes};
 
 /// Overall health status.

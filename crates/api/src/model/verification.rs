@@ -129,3 +129,33 @@ pub struct Pruned {
     /// What the resync restored, and why keys were kept.
     pub notes: Vec<String>,
 }
+
+/// The result of `restore`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Restored {
+    /// The subscription's name, else its id.
+    pub subscription: String,
+    /// Whether nothing was written.
+    pub dry_run: bool,
+    /// When the author signed the last change that the result includes.
+    pub last_change: String,
+    /// Objects that were written, or in a dry run would be.
+    pub objects: u64,
+    /// Their total size.
+    pub bytes: u64,
+    /// Objects that the target already had with the same content.
+    pub existing: u64,
+    /// Objects that could not be restored.
+    pub missing: u64,
+    /// The first 100 of them.
+    pub missing_objects: Vec<Unrestored>,
+}
+
+/// An object that could not be restored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Unrestored {
+    /// The author's key.
+    pub key: String,
+    /// Why it is missing.
+    pub reason: String,
+}

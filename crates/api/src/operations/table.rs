@@ -141,6 +141,12 @@ operations! {
             input: SUBSCRIPTION,
             output: schema::<Job>,
         },
+        Restore: "Write a bucket subscription's objects as they were at a time" => CommandSpec {
+            route: post("/api/v1/subscriptions/{name}/restore"),
+            subject: per_node("restore"),
+            input: SUBSCRIPTION,
+            output: schema::<Job>,
+        },
         Job: "Get the progress or the result of a job" => CommandSpec {
             route: get("/api/v1/jobs/{name}"),
             subject: per_node("job"),
@@ -340,6 +346,11 @@ const DEEP: CommandOption = flag("deep", "Also rehash the content.");
 const PRUNE: CommandOption = flag("prune", "Also remove KV keys that the source no longer has. The result is a `Job`.");
 const TIMEOUT: CommandOption =
     string("timeout", "How long the source may take to drain, such as `90` or `5m`. Default 60 s.");
+const AT: CommandOption = string("at", "The time, in RFC 3339. Required.");
+const TO: CommandOption = string("to", "`BUCKET` or `BUCKET/PREFIX` for the objects. Required.");
+const PREFIX: CommandOption = string("prefix", "Restore only the author's keys with this prefix.");
+const CHECK_ONLY: CommandOption =
+    flag("dry_run", "Write nothing. The job fails unless every object could be restored.");
 const WAIT: CommandOption = string("wait", "Seconds to wait for the job's end. Default and maximum 15.");
 const POLL: CommandOption = string("wait", "Seconds to wait for the job's end. Default 0, maximum 15.");
 
@@ -358,6 +369,7 @@ impl Verb {
             Self::Promote => &[CONSUMER, DRY_RUN, FORCE, TIMEOUT, WAIT],
             Self::Demote => &[CONSUMER, WAIT],
             Self::Verify => &[DEEP, WAIT],
+            Self::Restore => &[AT, TO, PREFIX, CHECK_ONLY, WAIT],
             Self::Resync => &[PRUNE, WAIT],
             Self::Job => &[POLL],
             _ => &[],

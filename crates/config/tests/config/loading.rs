@@ -148,7 +148,8 @@ subscribe:
             filter: Default::default(),
             commit_markers: None,
             allow: None,
-            max_direct: 8
+            max_direct: 8,
+            moves: None
         }
     );
     assert_eq!(config.publish.s3_buckets[1].allow.as_ref().unwrap()[0].to_string(), KEY_B);

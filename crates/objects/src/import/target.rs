@@ -65,6 +65,7 @@ pub(crate) async fn store(
     if let Some(filter) = catalog.map(|publication| &publication.filter).filter(|filter| !filter.admits(key.as_str())) {
         let reason = match key.as_str().starts_with(&filter.prefix) {
             _ if is_side_file(key.as_str()) => "is reserved for a side file of the original rhio".to_owned(),
+            true if !filter.exclude.matches(key.as_str()) => "does not match the publication's 'include'".to_owned(),
             true => "matches the publication's 'exclude'".to_owned(),
             false => format!("is outside the published prefix '{}'", filter.prefix),
         };

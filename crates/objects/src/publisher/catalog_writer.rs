@@ -41,6 +41,7 @@ mod compaction;
 mod epochs;
 mod error;
 mod history;
+mod moves;
 mod reconnect;
 mod saving;
 mod scope_marks;
@@ -201,6 +202,7 @@ impl CatalogWriter {
     /// Signs and appends the collected changes, unless an operation is not durable yet.
     pub fn flush(&mut self, scheduler: &mut ScanScheduler) -> Result<(), StoreError> {
         let next = if self.log.staged().is_none() { self.next_entries(scheduler) } else { None };
+        let next = next.map(|(source, changes)| (source, self.mark_possible_moves(changes, scheduler)));
         self.check_index(scheduler)?;
         if let Some((source, changes)) = next {
             self.small_signed_at = (changes.entries().len() < MIN_LARGE_OPERATION).then(Instant::now);

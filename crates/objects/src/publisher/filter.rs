@@ -1,4 +1,4 @@
-//! Applies a publication's `prefix` and `exclude` to listing pages. It also leaves out rhio's probe objects, and side
+//! Applies a publication's `prefix`, `include` and `exclude` to listing pages. It also leaves out rhio's probe objects, and side
 //! files: the metadata objects of the original rhio, this project's predecessor. `KeyFilter::admits` rejects those.
 //!
 //! A page's `hidden` names are links and unreadable folders, below which absent keys must not count as deleted.
@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use rhio_blobs::bucket::{Listed, Page, Skipped};
 use rhio_core::object::{SIDE_FILE_FOLDER, is_side_file};
-use rhio_core::objects::keys::KeyFilter;
+use rhio_core::objects::keys::{KeyFilter, KeyPatterns};
+use rhio_core::objects::moves;
 use rhio_core::objects::publisher::inventory::Inventory;
 use rhio_core::objects::publisher::scan::ScanScheduler;
 
@@ -16,7 +17,7 @@ use crate::bucket::probe::is_probe;
 /// Whether the catalog, which subscribers read, may contain this key. That includes the folders above the prefix, which
 /// can hide published objects and whose names the prefix discloses anyway.
 pub(super) fn catalog_may_contain(filter: &KeyFilter, key: &str) -> bool {
-    filter.admits(key) || (key.ends_with('/') && filter.prefix.starts_with(key))
+    filter.admits(key) || (key.ends_with('/') && filter.may_admit_below(key))
 }
 
 /// An excluded object of a page that has no published one. It proves that the bucket is not empty, so that the deletion
@@ -43,6 +44,7 @@ pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
     // `skipped` names the entries that cannot be replicated, for this node's status only. The names may be truncated,
     // so they are not compared with the prefix, which the bucket's listing has applied.
     page.skipped.retain(|skipped| !filter.exclude.matches(&skipped.name) && !unpublished.contains(&skipped.name));
+    page.skipped.retain(|skipped| skipped.why.may_be_folder() || filter.selects(&skipped.name));
     page.skipped.retain(|skipped| !is_side_file(&skipped.name));
     page
 }
@@ -61,13 +63,17 @@ pub(super) fn scope(filter: &KeyFilter, secret: &[u8; 32]) -> Option<String> {
     if *filter == KeyFilter::default() {
         return None;
     }
-    let mut patterns: Vec<&String> = filter.exclude.patterns().iter().collect();
-    patterns.sort_unstable();
-    patterns.dedup();
     let mut hasher = blake3::Hasher::new_derive_key("rhio catalog scope 1");
     hasher.update(secret);
-    for text in [&filter.prefix].into_iter().chain(patterns) {
+    // No pattern starts with `!`, so the lists cannot be confused, and a filter without `include` keeps its id.
+    let included = sorted(&filter.include).map(|pattern| format!("!{pattern}"));
+    for text in [filter.prefix.clone()].into_iter().chain(sorted(&filter.exclude).cloned()).chain(included) {
         hasher.update(&(text.len() as u64).to_be_bytes()).update(text.as_bytes());
     }
-    Some(hasher.finalize().to_hex().to_string())
+    let id = hasher.finalize().to_hex().to_string();
+    Some(if filter.has_moves { moves::scope(&id) } else { id })
+}
+
+fn sorted(patterns: &KeyPatterns) -> impl Iterator<Item = &String> {
+    BTreeSet::from_iter(patterns.patterns()).into_iter()
 }

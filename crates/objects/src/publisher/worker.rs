@@ -132,6 +132,7 @@ impl Session {
                 () = publication.log_superseded.notified() => return Err(PublishError::Superseded),
                 Some(request) = requests.recv() => match request {
                     Request::Announce(put, done) => catalog.announce(&mut scanner.scheduler, put, done),
+                    Request::Release(puts, respond) => drop(respond.send(catalog.release(&mut scanner.scheduler, puts))),
                     Request::List => scanner.listings.list_now(),
                     Request::PollListing(ticket, respond) => drop(respond.send(scanner.poll_listing(ticket))),
                     Request::Check(keys) => scanner.hint(keys),

@@ -129,6 +129,18 @@ async fn list(cx: &Context, subscription: &BucketSubscription, bucket: &dyn Buck
     Ok(matches)
 }
 
+/// Checks the copies of these keys, without a listing. Returns how many are lost.
+pub async fn keys(cx: &Context, subscription: &BucketSubscription, keys: BTreeSet<ObjectKey>) -> Result<u64> {
+    let find = move |plan: &TransferPlan| keys.iter().filter_map(|key| candidate(plan.live_object(key)?)).collect();
+    let (log, mut candidates): (_, Vec<Candidate>) = query_with_log(subscription, find).await?;
+    same_bucket::check(cx, subscription, candidates.first().map(|it| it.known.put(it.key.clone()))).await?;
+    for Candidate { key, known, is_suspect, .. } in &mut candidates {
+        let keys = subscription.losses.keys.lock();
+        *is_suspect = keys.lost.get(key) == Some(&known.hash()) || keys.suspects.contains(key);
+    }
+    check_all(cx, subscription, log, candidates).await
+}
+
 /// Checks the copies that reads have failed on.
 pub async fn suspects(cx: &Context, subscription: &BucketSubscription, keys: BTreeSet<ObjectKey>) -> Result<u64> {
     let find = move |plan: &TransferPlan| {

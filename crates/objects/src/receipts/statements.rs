@@ -68,6 +68,11 @@ impl ReceiptTask<'_> {
                     self.posting.lock().await.post(Vec::new());
                     let outcome = Err(error.to_string());
                     self.subscription.losses.audits.take().into_values().for_each(|of| respond(of, &outcome));
+                    self.subscription
+                        .losses
+                        .take_key_audits()
+                        .into_iter()
+                        .for_each(|(_, of)| respond(vec![of], &outcome));
                     sleep(RETRY_INTERVAL).await;
                 }
             }
@@ -199,6 +204,12 @@ impl ReceiptTask<'_> {
                 self.record(&mut recorded).await;
                 self.post().await;
                 respond(requesters, &outcome);
+            }
+            for (keys, requester) in losses.take_key_audits() {
+                let outcome = audit::keys(cx, subscription, keys).await.map_err(|error| error.to_string());
+                self.record(&mut recorded).await;
+                self.post().await;
+                respond(vec![requester], &outcome);
             }
             let has_numbers = self.renumber_losses().await;
             let is_done = self.record(&mut recorded).await && has_numbers && losses.keys.lock().suspects.is_empty();

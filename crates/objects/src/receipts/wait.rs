@@ -232,7 +232,7 @@ impl BucketWait {
         // Names outside the published prefix are not disclosed.
         let named = |name: &str| name.starts_with(&filter.prefix).then(|| name.to_owned());
         for skipped in page.skipped {
-            let is_excluded = matches!(skipped.why, Unfit::Kind(_)) || filter.exclude.matches(&skipped.name);
+            let is_excluded = matches!(skipped.why, Unfit::Kind(_)) || !filter.selects(&skipped.name);
             let reason = if is_excluded { Reason::Unpublished } else { Reason::Unreadable };
             rejected.add(None, reason, 1, || named(&skipped.name));
         }

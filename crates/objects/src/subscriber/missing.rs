@@ -8,6 +8,7 @@ use std::time::Duration;
 use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::moves;
 use rhio_core::objects::subscriber::transfer_plan::{Outcome, Task, TransferPlan};
 use rhio_replication::status::Count;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
@@ -192,6 +193,9 @@ pub fn report_failure(subscription: &BucketSubscription, task: &Task, error: &Tr
 /// Applies a new catalog entry, which the plan has received, to the list of failures.
 pub fn apply_entry(subscription: &BucketSubscription, entry: &CatalogEntry, plan: &TransferPlan) {
     let failures = &subscription.failures;
+    if let Some(key) = moves::marked(entry) {
+        return failures.clear(key.as_str());
+    }
     match entry {
         // `Unread` also encodes folders that the author cannot list, which have a `place`, and the marks that begin and
         // end the listing of a filtered bucket. The end mark stands for `Complete`.

@@ -184,6 +184,7 @@ impl<'a> Scheduler<'a> {
                 // A key is omitted if the author has rebuilt its catalog in a new epoch that lacks it.
                 omitted_since: plan.is_omitted(key).then_some(oldest_epoch),
                 is_marker: plan.is_marker(key),
+                may_overwrite: plan.may_overwrite(key),
                 rejection: put.and_then(|put| self.expected_rejection(plan, key, put.size)),
                 is_volatile: attempt.is_some_and(VersionAttempt::needs_single_request),
                 release,
@@ -391,6 +392,7 @@ impl<'a> Scheduler<'a> {
                 return Ok(true);
             }
             Err(TransferError::State(error)) => return Err(error.into()),
+            Err(TransferError::UncountedOverwrite) => catalog.plan.report_overwrite(key, entry, now_millis()),
             Err(error) if error.is_connection() => {
                 self.destination.admission.interrupt();
                 return Err(SubscribeError::Write(error));

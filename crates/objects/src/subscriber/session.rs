@@ -49,6 +49,7 @@ use crate::subscription::BucketSubscription;
 use crate::writer::destination::Destination;
 
 mod author_listing;
+mod holds;
 mod pacing;
 mod resync;
 mod screening;
@@ -407,7 +408,7 @@ impl<'a> Session<'a> {
         stored
     }
 
-    /// Deletes the copies of superseded epochs, except one that a forwarding grant still names.
+    /// Deletes the copies of superseded epochs, except those that a forwarding grant or the journal still needs.
     async fn drop_old_epochs(&mut self) -> Result<(), SubscribeError> {
         // The entry of a key that a former leader was writing may be in an older epoch.
         if self.fence.is_some_and(Fence::has_unscheduled) {
@@ -418,7 +419,10 @@ impl<'a> Session<'a> {
         let is_granted = |log: &LogDescriptor| {
             grant.as_ref().is_some_and(|grant| grant.statement().terms(author, log.id()).is_some())
         };
-        for descriptor in self.catalog.retire_old_epochs(is_granted) {
+        let BucketSubscription { keys, journal, .. } = self.subscription;
+        let is_unjournaled =
+            |log: &LogDescriptor| keys.backup_prefix.is_some() && !journal.closed.lock().contains(&log.id());
+        for descriptor in self.catalog.retire_old_epochs(|log| is_granted(log) || is_unjournaled(log)) {
             let log = descriptor.id();
             let (checkpoint, _) = self.stored.settled(log).await?;
             self.subscription.catalog_copies.remove(log);
@@ -428,16 +432,9 @@ impl<'a> Session<'a> {
     }
 
     fn confirm_deletes(&mut self) {
-        let Some(held) = self.catalog.plan.deletes_held() else {
+        if !blocking(|| holds::confirm(self.subscription, &mut self.catalog.plan)) {
             return self.subscription.losses.confirmed.notify_one();
-        };
-        info!(
-            parent: self.subscription.status.span(),
-            code = "deletes_confirmed",
-            objects = held.count,
-            "mass delete confirmed; deleting the objects"
-        );
-        blocking(|| self.catalog.plan.confirm_deletes());
+        }
         self.subscription.status.set_active();
     }
 
@@ -449,19 +446,12 @@ impl<'a> Session<'a> {
             let message = "object content that does not match the author's signed hash".to_owned();
             return Err(SubscribeError::Violation(Rejection::Digest, message));
         }
-        let held = subscription.held_deletes(&self.catalog.plan);
+        let held = holds::describe(subscription, &self.catalog.plan);
         subscription.snapshot.lock().holds_deletes = held.is_some();
         subscription.snapshot.lock().has_whole_catalog =
             self.catalog.listed().is_some() && !self.catalog.lacks_operations();
         if let Some(held) = held {
-            let message = format!(
-                "the author deleted over a fifth of its objects in a short time; the deletes of {} of {} objects are on \
-                 hold until you confirm them with: rhio confirm-deletes {}",
-                held.count,
-                held.of,
-                rhio_core::shell::operand(subscription.destination())
-            );
-            subscription.status.set_waiting(Diagnostic::new(ErrorCode::DeletesHeld, message));
+            subscription.status.set_waiting(held);
         } else if self.catalog.listed().is_some() {
             match provider.is_replica() && self.scheduler.is_idle() && !self.catalog.lacks_operations() {
                 true => self.check_idle_replica()?,

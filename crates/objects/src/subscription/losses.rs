@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use rhio_core::id::{BlobHash, LogId};
 use rhio_core::object::ObjectKey;
 use rhio_core::ranges::Ranges;
-use rhio_replication::audit_queue::AuditQueue;
-use tokio::sync::Notify;
+use rhio_replication::audit_queue::{AuditQueue, Outcome};
+use tokio::sync::{Notify, oneshot};
 
 /// The name of the notice that most copies have vanished from the destination.
 pub const EMPTIED_NOTICE: &str = "destination";
@@ -104,10 +104,14 @@ pub struct Keys {
     pub checking: BTreeSet<ObjectKey>,
 }
 
+/// A request for an audit of single keys.
+pub type KeyAudit = (BTreeSet<ObjectKey>, oneshot::Sender<Outcome>);
+
 #[derive(Debug, Default)]
 pub struct Losses {
     pub keys: Mutex<Keys>,
     pub audits: AuditQueue,
+    key_audits: Mutex<Vec<KeyAudit>>,
     /// Signalled when an audit is requested, a key becomes a suspect, or the last loss is repaired.
     pub changed: Notify,
     /// Signalled when the operator confirms that the copies were deleted on purpose.
@@ -115,6 +119,19 @@ pub struct Losses {
 }
 
 impl Losses {
+    /// Like [`AuditQueue::push`], for single keys.
+    pub fn audit_keys(&self, keys: &[String]) -> oneshot::Receiver<Outcome> {
+        let (requester, outcome) = oneshot::channel();
+        let mut queued = self.key_audits.lock();
+        queued.retain(|(_, requester)| !requester.is_closed());
+        queued.push((keys.iter().filter_map(|key| ObjectKey::new(key.as_str()).ok()).collect(), requester));
+        outcome
+    }
+
+    pub fn take_key_audits(&self) -> Vec<KeyAudit> {
+        std::mem::take(&mut self.key_audits.lock())
+    }
+
     /// Queues a copy that a read has found missing or changed. A background check decides whether it is lost.
     pub fn suspect(&self, key: ObjectKey) {
         let mut keys = self.keys.lock();

@@ -45,6 +45,9 @@ pub enum TransferError {
     /// A race that a retry resolves.
     #[error("{0}")]
     Retry(&'static str),
+    /// The plan has not counted it towards a mass overwrite.
+    #[error("it would replace other content")]
+    UncountedOverwrite,
     #[error("rhio is shutting down")]
     Stopped,
     #[error("superseded by a newer change to the object")]
@@ -69,7 +72,9 @@ impl From<&TransferError> for ErrorCode {
             TransferError::Unreadable => Self::ObjectUnreadable,
             TransferError::NoSource => Self::NoReplicaHasData,
             TransferError::Stalled => Self::NoProgress,
-            TransferError::Retry(_) | TransferError::Superseded => Self::ObjectChanging,
+            TransferError::Retry(_) | TransferError::Superseded | TransferError::UncountedOverwrite => {
+                Self::ObjectChanging
+            }
             TransferError::Stopped => Self::Internal,
         }
     }

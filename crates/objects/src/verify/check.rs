@@ -132,6 +132,7 @@ impl Checker<'_> {
         if is_published || cx.registry.subscriptions().iter().any(belongs_to) {
             return Ok(Finding::OutOfScope);
         }
-        Ok(if is_own && subscription.deletes == Deletes::Keep { Finding::Kept } else { EXTRA })
+        let is_kept = is_own && (subscription.deletes == Deletes::Keep || self.query(|plan| plan.has_moves()).await?);
+        Ok(if is_kept { Finding::Kept } else { EXTRA })
     }
 }

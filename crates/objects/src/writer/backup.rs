@@ -29,6 +29,8 @@ use crate::transfer::multipart::{PartUploads, layout};
 /// How long the retries of a replacement reuse its backup, in milliseconds.
 const MAX_REUSE_MS: u64 = 3_600_000;
 const BY_HASH: &str = ".by-hash";
+/// The folder of the [journal](crate::restore::journal).
+pub const JOURNAL: &str = ".journal";
 
 /// Backs up a replica that was just inspected, unless it has the same content as its replacement, whose hash is
 /// `successor` (`None` for a delete). After an error, the caller must not replace or delete the replica. A newer
@@ -327,6 +329,12 @@ impl Copier<'_> {
     }
 }
 
+/// Where a backup of this version may be, in the order in which a version passes through those keys.
+pub fn locations(prefix: &str, key: &ObjectKey, hash: &BlobHash) -> Vec<ObjectKey> {
+    let names = Names { prefix, key };
+    names.latest().into_iter().chain(names.versioned(hash)).collect()
+}
+
 /// Where the versions of one local key go. Names that would be too long are left out.
 struct Names<'a> {
     prefix: &'a str,
@@ -336,8 +344,8 @@ struct Names<'a> {
 impl Names<'_> {
     /// The key of the version that was replaced or deleted last.
     fn latest(&self) -> Option<ObjectKey> {
-        // An author's key must not be able to block the last resort.
-        let is_reserved = self.key.as_str().split('/').next() == Some(BY_HASH);
+        // An author's key must not be able to block the last resort, or to reach the journal.
+        let is_reserved = matches!(self.key.as_str().split('/').next(), Some(BY_HASH | JOURNAL));
         ObjectKey::new(format!("{}{}", self.prefix, self.key)).ok().filter(|_| !is_reserved)
     }
 
@@ -368,7 +376,7 @@ mod tests {
         let by_hash = format!(".old/.by-hash/{}", "ab".repeat(32));
         assert_eq!(all("d/k"), [".old/d/k", ".old/d/k.~abababababababab~", by_hash.as_str()]);
         let longest = "k".repeat(MAX_KEY_LEN);
-        for key in [".by-hash", ".by-hash/k", longest.as_str()] {
+        for key in [".by-hash", ".by-hash/k", ".journal/k", longest.as_str()] {
             assert_eq!(all(key), [by_hash.as_str()]);
         }
         let long = "k".repeat(MAX_KEY_LEN - 5);

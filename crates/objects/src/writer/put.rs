@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rhio_blobs::bucket::{BucketError, Condition, Content, Etag, Labels, Object, Written};
+use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey, TAGS_ATTRIBUTE};
 use rhio_core::objects::subscriber::transfer_plan::PriorState;
@@ -25,8 +26,8 @@ use super::copy::Provenance;
 use super::fetcher::Fetcher;
 use super::inspect::Inspection;
 use super::{adoption, backup, copy, multipart, originals, same_bucket, verify};
-use crate::bucket::is_replica_of;
 use crate::bucket::verified::VerifiedVersion;
+use crate::bucket::{is_replica_of, origin_hash};
 use crate::store::transfers::Direction;
 use crate::transfer::checkpoint;
 use crate::transfer::error::TransferError;
@@ -52,6 +53,8 @@ pub struct ObjectWriter<'a> {
     rejection: Option<&'a Diagnostic>,
     /// It is a commit marker, such as `_SUCCESS`, so a new version is written even if its content is the same.
     is_marker: bool,
+    /// The guard against a mass overwrite lets it replace other content.
+    pub may_overwrite: bool,
     /// The object that it is about to replace has an [adoption] record, which holds its origin in JetStream.
     replaces_adopted: AtomicBool,
 }
@@ -74,7 +77,15 @@ impl<'a> ObjectWriter<'a> {
             likely_name: matching_etags.is_none().then(|| Etag(put.etag.clone())),
             ..Labels::of_author(put.attributes.clone(), put.hash.to_string(), subscription.author.to_string())
         };
-        Self { content, labels, copy_from, rejection, is_marker, replaces_adopted: AtomicBool::new(false) }
+        Self {
+            content,
+            labels,
+            copy_from,
+            rejection,
+            is_marker,
+            may_overwrite: true,
+            replaces_adopted: AtomicBool::new(false),
+        }
     }
 
     pub async fn store(&self, before: PriorState) -> Result<Stored, TransferError> {
@@ -199,6 +210,7 @@ impl<'a> ObjectWriter<'a> {
         let replaces = matches!(action, PutAction::UpdateMetadata | PutAction::Overwrite);
         self.replaces_adopted.store(is_adopted && replaces, Ordering::Relaxed);
         if action == PutAction::Overwrite {
+            self.check_overwrite(origin_hash(&object))?;
             backup::keep(destination, &put.key, &object, Some(put.hash)).await?;
         }
         // Fails if a second process with this node's key may have written a newer version.
@@ -236,12 +248,18 @@ impl<'a> ObjectWriter<'a> {
         })
     }
 
+    fn check_overwrite(&self, stored: Option<BlobHash>) -> Result<(), TransferError> {
+        let is_allowed = self.may_overwrite || stored == Some(self.content.put.hash);
+        if is_allowed { Ok(()) } else { Err(TransferError::UncountedOverwrite) }
+    }
+
     /// An application's object is a conflict, unless the author's succeeds it.
     async fn replace_original(&self, object: Object) -> Result<ControlFlow<Stored, Condition>, TransferError> {
         let Fetcher { destination, put, .. } = self.content;
         let Some(hash) = originals::succeeded_by(destination, put, &object).await? else {
             return Ok(Break(Stored::Conflict));
         };
+        self.check_overwrite(Some(hash))?;
         backup::keep_content(destination, &put.key, &object, hash).await?;
         destination.check_freshness().await?;
         self.content.set_delta_basis(&object);

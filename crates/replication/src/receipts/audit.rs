@@ -36,6 +36,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from
 pub struct Request {
     pub bucket: Option<String>,
     pub prefix: String,
+    /// If there are any, only these keys need a check. Earlier releases check the whole prefix.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<String>,
     /// The subject filters of a stream's publications.
     pub subjects: Vec<String>,
     /// That stream's name; `None` from rhio 0.4.
@@ -91,6 +94,9 @@ pub struct AuditResult {
     pub lost: u64,
     /// Whether an audited subscription applies the author's deletes.
     pub follows_deletes: bool,
+    /// Whether the subscriber tells a moved object from a deleted one. Earlier releases do not.
+    #[serde(default)]
+    pub knows_moves: bool,
     /// Where the subscriber writes, if the request had `identify`. Releases before 0.5 describe none.
     #[serde(default)]
     destinations: Vec<Destination>,
@@ -119,7 +125,7 @@ impl AuditResult {
         let next_version = now_micros();
         let own = cx.receipts.signed_by(cx.me, author);
         let versions = own.iter().map(|receipt| (name(receipt), receipt.claim().version)).collect();
-        Self { lost, follows_deletes, destinations, versions, next_version }
+        Self { lost, follows_deletes, knows_moves: true, destinations, versions, next_version }
     }
 
     fn min_version(&self, receipt: &Receipt) -> u64 {

@@ -14,6 +14,7 @@ use rhio_core::log::catalog::CatalogEntry;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::{CanonicalRecord, SourceRecord};
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::moves;
 use rhio_core::receipts::format::{ItemSelector, MAX_CHAIN_LEN, Proof};
 use rhio_messages::publication::Publication;
 use rhio_nats::state::{LogSubject, StateError};
@@ -131,6 +132,9 @@ impl Router {
             let Some(found) = search::entry(state, &log.subject, key).await.map_err(unavailable)? else { continue };
             return match found.operation.entries().get(found.index) {
                 Some(CatalogEntry::Put(_)) => self.assemble(&log, &found, None).await,
+                Some(entry) if moves::marked(entry).is_some() => {
+                    Err(CommandError::new(ErrorKind::Gone, format!("the author has moved '{bucket}/{key}'")))
+                }
                 Some(CatalogEntry::Unread(_)) => Err(unreadable(bucket, key)),
                 _ => Err(CommandError::new(ErrorKind::Gone, format!("the author has deleted '{bucket}/{key}'"))),
             };

@@ -418,6 +418,7 @@ fn start_audits(cx: &Contexts, target: &Target) -> Auditor {
     let request = audit::Request {
         bucket,
         prefix: prefix.unwrap_or_default(),
+        keys: Vec::new(),
         subjects,
         stream: target.stream.clone(),
         identify,

@@ -13,13 +13,13 @@ use rhio_core::messages::subscriber::overlap::{self, SubscriptionScope};
 use rhio_core::patterns::Expansion;
 use rhio_core::peers::grant::Offer;
 use rhio_core::settings::router::{
-    DesiredEntries, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket, SubscribeSubject,
+    DesiredEntries, MoveRule, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket, SubscribeSubject,
 };
 use rhio_messages::publication::Publication;
 use rhio_messages::subscription::Subscription;
 use rhio_net::links::Directory;
 use rhio_objects::context::PublishedPatterns;
-use rhio_objects::publication::BucketPublication;
+use rhio_objects::publication::{BucketPublication, moves};
 use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::subscription::no_bucket::NoBucket;
 use rhio_replication::forwarding::grant_issuer;
@@ -198,6 +198,15 @@ fn published_patterns(desired: &DesiredEntries) -> PublishedPatterns {
     PublishedPatterns { readers: readers.collect(), is_expanded: false }
 }
 
+fn resolved(rule: &MoveRule, desired: &DesiredEntries) -> moves::Rule {
+    let node = |peer: &PeerRef| {
+        let key = peer.resolve(&desired.nodes);
+        let name = desired.nodes.iter().find(|node| Some(node.public_key) == key).and_then(|node| node.name.clone());
+        moves::Node { name: name.unwrap_or_else(|| peer.to_string()), key }
+    };
+    moves::Rule { nodes: rule.nodes.iter().map(node).collect(), copies: rule.copies, min_age: rule.min_age }
+}
+
 fn reconcile_objects(
     cx: &Arc<rhio_objects::context::Context>,
     tasks: &Tasks,
@@ -212,6 +221,7 @@ fn reconcile_objects(
         running.status.set_pattern(entry.pattern.clone());
         running.set_max_direct(entry.max_direct);
         running.set_readers(readers_of(entry));
+        running.moves.set_rule(entry.moves.as_ref().map(|rule| resolved(rule, desired)).unwrap_or_default());
     };
     cx.registry.set_publications(reconcile(
         &cx.registry.publications(),
@@ -233,6 +243,9 @@ fn reconcile_objects(
             publication.status.set_lease(&cx.lease);
             let worker = rhio_objects::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication), requests);
             let issuer = rhio_objects::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
+            if entry.filter.has_moves {
+                tasks.spawn("mover", rhio_objects::mover::run(Arc::clone(cx), Arc::clone(&publication)));
+            }
             spawn_publisher(tasks, gate, &*publication, worker, issuer);
             Some(publication)
         },
@@ -263,6 +276,12 @@ fn reconcile_objects(
                 "bucket-subscriber",
                 rhio_objects::subscriber::worker::run(Arc::clone(cx), Arc::clone(&subscription)),
             );
+            if entry.backup_prefix.is_some() {
+                tasks.spawn(
+                    "backup-journal",
+                    rhio_objects::restore::writer::run(Arc::clone(cx), Arc::clone(&subscription)),
+                );
+            }
             tasks.spawn("bucket-receipts", rhio_objects::receipts::statements::run(cx, Arc::clone(&subscription)));
             Some(subscription)
         },

@@ -74,7 +74,11 @@ async fn audit(cx: &Contexts, author: PublicKey, request: &Request) -> Result<Au
             && request.bucket.as_ref() == Some(&subscription.remote)
             && (own.starts_with(requested) || requested.starts_with(own))
         {
-            outcomes.push((subscription.losses.audits.push(own.max(requested)), subscription.stop.clone()));
+            let outcome = match request.keys.is_empty() {
+                true => subscription.losses.audits.push(own.max(requested)),
+                false => subscription.losses.audit_keys(&request.keys),
+            };
+            outcomes.push((outcome, subscription.stop.clone()));
             subscription.losses.changed.notify_one();
             follows_deletes |= subscription.deletes == Deletes::Follow;
             if request.identify && subscription.has_bucket() {

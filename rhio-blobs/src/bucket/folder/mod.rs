@@ -98,7 +98,13 @@ impl FolderRoot {
         if name.is_empty() || name.starts_with('.') || name.len() > 255 || name.contains(['/', '\0']) {
             return Err(BadName(name.to_owned()));
         }
-        Ok(FolderBucket { dir: BucketDir { root: Arc::clone(&self.0), name: name.to_owned(), prefix: String::new() } })
+        let dir = BucketDir {
+            root: Arc::clone(&self.0),
+            name: name.to_owned(),
+            prefix: String::new(),
+            keeps_directories: false,
+        };
+        Ok(FolderBucket { dir })
     }
 }
 
@@ -115,6 +121,8 @@ struct BucketDir {
     name: String,
     /// Listings and watches cover only keys that start with this.
     prefix: String,
+    /// A delete removes no directory.
+    keeps_directories: bool,
 }
 
 impl BucketDir {
@@ -202,6 +210,13 @@ impl FolderBucket {
     #[must_use]
     pub fn with_prefix(mut self, prefix: &str) -> Self {
         prefix.clone_into(&mut self.dir.prefix);
+        self
+    }
+
+    /// The same bucket, in which a delete leaves an empty directory in place, because an application may write there again.
+    #[must_use]
+    pub fn keeping_directories(mut self) -> Self {
+        self.dir.keeps_directories = true;
         self
     }
 

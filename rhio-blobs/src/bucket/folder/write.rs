@@ -258,7 +258,10 @@ impl BucketDir {
             _ => {}
         }
         self.prune_sidecars(key, None);
-        let left = self.remove_empty_folders(&path, usize::MAX);
+        let left = match path.parent().filter(|_| self.keeps_directories) {
+            Some(parent) => parent.to_owned(),
+            None => self.remove_empty_folders(&path, usize::MAX),
+        };
         sync_folder(&left).map_err(|e| self.error("fsync the directory", &e))
     }
 

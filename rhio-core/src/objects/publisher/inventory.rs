@@ -15,12 +15,19 @@ use crate::object::ObjectKey;
 use crate::objects::hidden::HiddenFolders;
 use crate::objects::index::{Index, KeyCursor, LogEnd, ObjectTable, Row, SlotSet, StoreError, repr, tables};
 use crate::objects::known::{Etag, ObjectVersion};
+use crate::objects::moves;
+use ages::Ages;
+#[cfg(feature = "unstable")]
+pub use ages::{AgeCursor, Aged};
 #[cfg(feature = "unstable")]
 pub use numbering::CatalogPosition;
 #[cfg(feature = "unstable")]
 pub use snapshot::Snapshot;
 pub(super) use unlisted::{FoundKeys, Unlisted};
 
+#[allow(missing_docs)]
+#[cfg_attr(not(feature = "unstable"), allow(dead_code))]
+mod ages;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
 mod listing;
@@ -130,6 +137,8 @@ pub struct Inventory {
     /// The keys in `unread` that are inaccessible paths.
     unread_paths: usize,
     seen: Seen,
+    /// Only for a publication with `move`.
+    ages: Option<Ages>,
     hidden: HiddenFolders,
     /// The last operation that was numbered.
     end: Option<LogEnd>,
@@ -195,6 +204,7 @@ impl Inventory {
             foreign_found: 0,
             unread_paths: 0,
             seen: Seen::default(),
+            ages: None,
             hidden: HiddenFolders::default(),
             end: None,
             is_numbered: false,
@@ -231,6 +241,10 @@ impl Inventory {
             CatalogEntry::Unread(unread) => match ScopeMark::of(entry) {
                 Some(ScopeMark::Begin(_)) => {}
                 Some(ScopeMark::End(_)) => self.apply(&CatalogEntry::Complete),
+                None if moves::marked(entry).is_some() => {
+                    self.forget_unread(&unread.key);
+                    self.forget(&unread.key);
+                }
                 None => self.apply_unread(unread),
             },
             CatalogEntry::Complete => (self.complete, self.expected) = (true, 0),
@@ -253,6 +267,7 @@ impl Inventory {
             None => (self.objects.insert(put.key.clone(), object), None),
         };
         self.bytes = self.bytes.saturating_add(put.size).saturating_sub(old.as_ref().map_or(0, ObjectVersion::size));
+        self.update_age(slot, old.as_ref().map(ObjectVersion::modified), Some(put.modified));
         self.objects.index(slot, old.map(|old| old.hash()), Some(put.hash));
         self.seen.objects.insert(slot);
     }
@@ -272,6 +287,7 @@ impl Inventory {
         if let Some((_, old)) = self.objects.remove(slot) {
             self.bytes = self.bytes.saturating_sub(old.known.size());
             self.seen.objects.remove(slot);
+            self.update_age(slot, Some(old.known.modified()), None);
         }
     }
 

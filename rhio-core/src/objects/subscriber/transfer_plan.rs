@@ -41,6 +41,9 @@ use losses::Losses;
 pub use mirror::SettledCopy;
 use nesting::Nesting;
 use order::Order;
+#[cfg(feature = "unstable")]
+pub use overwrite_guard::HeldOverwrites;
+use overwrite_guard::OverwriteGuard;
 use queue::Queues;
 use recent_deletes::RecentDeletes;
 pub use refused::Refusal;
@@ -78,6 +81,8 @@ mod losses;
 mod mirror;
 mod nesting;
 mod order;
+#[allow(missing_docs)]
+mod overwrite_guard;
 mod queue;
 mod receive;
 mod recent_deletes;
@@ -185,6 +190,7 @@ pub struct TransferPlan {
     /// The number of pending deletes that are not confirmed.
     unconfirmed: usize,
     recent_deletes: RecentDeletes,
+    overwrites: OverwriteGuard,
     conflicts: Set<usize>,
     /// The resync in progress.
     check: Option<Check>,
@@ -246,6 +252,7 @@ impl TransferPlan {
             lag: Lag::default(),
             unconfirmed: 0,
             recent_deletes: RecentDeletes::default(),
+            overwrites: OverwriteGuard::new(&index),
             conflicts: Set::scratch(&index),
             check: None,
             losses: Losses::default(),
@@ -267,6 +274,7 @@ impl TransferPlan {
         let mut plan = Self::in_index(self.deletes, index).with_markers(self.order.markers);
         plan.prefix = self.prefix;
         plan.screening.is_on = self.screening.is_on;
+        plan.overwrites.is_on = self.overwrites.is_on;
         plan.selection.selector = self.selection.selector;
         plan.selection.encoded = self.selection.encoded;
         plan

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use rhio_api::model::folding::{Entry, MAX_LISTED, fold};
 use rhio_api::model::{
-    Blocker, CheckState, Direction, EntryErrors, EntryState, Kind, Lag, Losses, NodeStatus, Obstacle, OpenInvite, Peer,
-    Publication, Side, Subscriber, Subscription, Totals, Transfer, Way, title,
+    Blocker, CheckState, Direction, EntryErrors, EntryState, Kind, Lag, Losses, MoveProgress, NodeStatus, Obstacle,
+    OpenInvite, Peer, Publication, Side, Subscriber, Subscription, Totals, Transfer, Way, title,
 };
 
 use super::View;
@@ -264,7 +264,8 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
         notes.extend(selection(entry));
         notes.extend(progress(entry));
         if let Some(name) = entry.bucket_path().or_else(|| entry.label.clone()).filter(|_| entry.held_deletes) {
-            notes.push((Tone::Warning, "mass delete is held until you confirm it".to_owned()));
+            let change = if entry.blocker.code.as_deref() == Some("overwrites-held") { "overwrite" } else { "delete" };
+            notes.push((Tone::Warning, format!("mass {change} is held until you confirm it")));
             notes.push((Tone::Plain, format!("→ rhio confirm-deletes {}", rhio_core::shell::operand(&name))));
         }
         if let Some(held) = entry.held_back.filter(|held| held.undecided + held.invalid > 0) {
@@ -310,6 +311,18 @@ pub(super) fn subscriptions(status: &NodeStatus, view: &View<'_>) -> Vec<String>
     partial_section("Subscriptions", &columns, &rows, status.subscriptions.len(), view)
 }
 
+/// What `move` has freed, and what is left.
+fn moves(progress: &MoveProgress) -> (Tone, String) {
+    let amount = |objects, size| format!("{} ({})", counted(objects, "object"), bytes(size));
+    let freed = format!("moved {} since the start", amount(progress.freed_objects, progress.freed_bytes));
+    let waiting = amount(progress.waiting_objects, progress.waiting_bytes);
+    match (progress.waiting_objects, &progress.waiting_for[..]) {
+        (0, _) => (Tone::Dim, freed),
+        (_, []) => (Tone::Dim, format!("{freed}; {waiting} waiting for 'min_age'")),
+        (_, nodes) => (Tone::Dim, format!("{freed}; {waiting} waiting for {}", nodes.join(", "))),
+    }
+}
+
 pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     let columns = [
         Column::name("NAME"),
@@ -345,6 +358,7 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
             let what = counted(gone, noun(entry.kind));
             notes.push((Tone::Warning, format!("{what} discarded before signing; raise the stream's limits")));
         }
+        notes.extend(entry.moves.as_ref().map(moves));
         notes.extend(possible_losses(entry.losses, "the stream discarded"));
         failed_objects(status, &entry.errors, &mut notes);
         notices(&entry.notices, &mut notes);

@@ -36,5 +36,6 @@ pub fn job(outcome: &mut Outcome) {
     job.moves.clear();
     job.verifications.clear();
     job.pruned.clear();
+    job.restored.clear();
     job.errors.truncate(MAX_ERRORS);
 }

@@ -59,6 +59,8 @@ keys! {
     PUBLIC_KEY: Key = raw("subscribe.s3_buckets[].public_key", &values::PUBLIC_KEY).default_doc("required, or `node`");
     /// `keep` or [`follow`](../guides/buckets.md#deletes).
     DELETES: Key<Deletes> = key("subscribe.s3_buckets[].deletes", &DELETE_POLICIES).default("keep");
+    /// `follow`, or [`hold`](../guides/restore.md#hold-a-mass-overwrite) a mass overwrite until it is confirmed.
+    OVERWRITES: Key<bool> = key("subscribe.s3_buckets[].overwrites", &HOLDS_OVERWRITES).default("follow");
     /// Lets edits and deletes of copies [reach the originals](../guides/buckets.md#mirrors). Set it at both sites.
     MIRROR: Key<bool> = key("subscribe.s3_buckets[].mirror", &values::BOOLEAN).default("false");
     /// Fetches [only the changed blocks](../guides/buckets.md#delta-transfer) of an object, and reads the others from
@@ -118,6 +120,7 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
     } else if mirror && !local_prefix.is_empty() {
         MIRROR.problem(&table, "needs the same keys at both sites, expected no \"local_prefix\"".into());
     }
+    let holds_overwrites = OVERWRITES.value(&table);
     let delta = DELTA.value(&table);
     let paused = PAUSED.value(&table);
     let at = LOCAL_BUCKET.at(&table);
@@ -131,6 +134,7 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
         fetch: fetch?,
         author: author?,
         deletes,
+        holds_overwrites,
         mirror,
         prefix,
         local_prefix,
@@ -214,6 +218,7 @@ fn shard(item: &Item, members: &Key, copies: &Key, context: &Context) -> Option<
 }
 
 const DELETE_POLICIES: Choice<Deletes> = Choice(&[("keep", Deletes::Keep), ("follow", Deletes::Follow)]);
+const HOLDS_OVERWRITES: Choice<bool> = Choice(&[("follow", false), ("hold", true)]);
 const IS_ON_DEMAND: Choice<bool> = Choice(&[("all", false), ("on_demand", true)]);
 const GROUP: Raw = Raw { expected: "a section with among and copies", schema: |children| children };
 const COPY_COUNT: Integer = Integer("a number of copies", 1, MAX_SHARD_MEMBERS as u64);

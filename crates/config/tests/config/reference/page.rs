@@ -28,7 +28,7 @@ method replaces the file's method. The original rhio's variables without the pre
 | Without a value, or `null` | Result |
 | --- | --- |
 | `allow` | It admits nobody, like `[]`. rhio warns, and status shows a notice. |
-| A key that restricts something: `bind_address`, `http_bind_address`, `network_id`, `api.require_token`, `api.tls`, `relay.tls`, `relay.require_bound_login`, `nats.tls`, `forwarding.enabled`, `forwarding.valid_for`, `network.gossip`, `publish.s3_buckets[].prefix`, `publish.nats_subjects[].signatures`, `subscribe.s3_buckets[].require`, `s3.encryption`, `s3.kms_key_id`, `network.rate_schedule[].days`, `network.rate_schedule[].from`, `network.rate_schedule[].to`, `network.rate_schedule[].time_zone` | An error. Set or remove the key. |
+| A key that restricts something: `bind_address`, `http_bind_address`, `network_id`, `api.require_token`, `api.tls`, `relay.tls`, `relay.require_bound_login`, `nats.tls`, `forwarding.enabled`, `forwarding.valid_for`, `network.gossip`, `publish.s3_buckets[].prefix`, `publish.s3_buckets[].include`, `publish.s3_buckets[].move.copies`, `publish.s3_buckets[].move.min_age`, `publish.nats_subjects[].signatures`, `subscribe.s3_buckets[].require`, `s3.encryption`, `s3.kms_key_id`, `network.rate_schedule[].days`, `network.rate_schedule[].from`, `network.rate_schedule[].to`, `network.rate_schedule[].time_zone` | An error. Set or remove the key. |
 | Any other list or section | It is empty, or has its default. |
 | Any other key | It is unset. rhio warns, unless you write `null`. |
 

@@ -54,6 +54,7 @@ impl History {
             if is_outside || (index == 0 && mark != self.scope.as_deref().map(ScopeMark::Begin)) {
                 self.other_scope.insert(epoch);
             }
+            self.tombstones.forget_moved(entry);
             if let CatalogEntry::Delete(key) = entry
                 && !is_outside
                 && self.scope.is_some()

@@ -10,6 +10,7 @@ use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::log::catalog::{Catalog, CatalogEntry, MAX_ENTRIES};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::markers::CommitMarkers;
+use rhio_core::objects::moves;
 use rhio_core::objects::publisher::inventory::{Inventory, Snapshot};
 
 /// The most deletes of older epochs that a new one repeats, for subscribers that missed them.
@@ -31,6 +32,13 @@ impl Tombstones {
         self.keys.insert(key, self.position);
         if self.keys.len() >= MAX_TOMBSTONES + TRIM_BATCH {
             self.trim();
+        }
+    }
+
+    /// A key that was written again and has moved must not be deleted by its earlier delete.
+    pub fn forget_moved(&mut self, entry: &CatalogEntry) {
+        if let Some(key) = moves::marked(entry) {
+            self.keys.remove(key);
         }
     }
 
@@ -105,7 +113,7 @@ impl ScopeMarks {
             self.ending = (keys.len() == MAX_ENTRIES).then(|| Ending::Gone(keys.last().cloned()));
             self.queue.extend(keys.into_iter().filter(|key| !inventory.holds(key)).map(CatalogEntry::Delete));
             if self.ending.is_none() {
-                self.queue.push_back(ScopeMark::End(&self.scope).entry());
+                self.queue.push_back(ScopeMark::End(&moves::end_scope(&self.scope)).entry());
             }
         }
         Catalog::take(&mut self.queue)
@@ -114,13 +122,14 @@ impl ScopeMarks {
     /// The entries of a compacted epoch.
     pub fn snapshot(&mut self, inventory: &Inventory, markers: CommitMarkers) -> Snapshot {
         let deletes = self.tombstones.take(|key| inventory.holds(key)).map(CatalogEntry::Delete);
-        let end = deletes.chain([ScopeMark::End(&self.scope).entry()]).collect();
+        let end = deletes.chain([ScopeMark::End(&moves::end_scope(&self.scope)).entry()]).collect();
         Snapshot::between(markers, Some(ScopeMark::Begin(&self.scope).entry()), end)
     }
 
     /// Records the deletes among durable entries, for the next epoch.
     pub fn on_committed(&mut self, entries: &[CatalogEntry]) {
         for entry in entries {
+            self.tombstones.forget_moved(entry);
             if let CatalogEntry::Delete(key) = entry {
                 self.tombstones.insert(key.clone());
             }

@@ -169,6 +169,8 @@ async fn run(
         return Ok(None);
     }
     let transfer = Transfer {
+        // The plan has already allowed this version.
+        may_overwrite: true,
         destination,
         task: task(&check.expected),
         wanted: WantedContent { log: *log, entry: *entry, is_rare: false, spares_author: false },

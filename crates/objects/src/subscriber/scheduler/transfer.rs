@@ -61,6 +61,8 @@ pub struct Transfer {
     pub omitted_since: Option<u64>,
     /// It is a commit marker: an object, such as `_SUCCESS`, that must be written after its data.
     pub is_marker: bool,
+    /// The guard against a mass overwrite lets it replace other content.
+    pub may_overwrite: bool,
     /// Why the bucket is expected to reject it.
     pub rejection: Option<Diagnostic>,
     /// The source keeps replacing the object, so it has to be fetched with a single request.
@@ -160,11 +162,13 @@ impl Transfer {
             drop(meter);
             stop.run_until_cancelled(release).await.and_then(Result::ok).ok_or(TransferError::Superseded)?;
         }
-        let writer = ObjectWriter::new(content, copy_from.as_ref(), self.rejection.as_ref(), self.is_marker);
+        let mut writer = ObjectWriter::new(content, copy_from.as_ref(), self.rejection.as_ref(), self.is_marker);
+        writer.may_overwrite = self.may_overwrite;
         // `before` says whether the key is known to have a copy already, and whether that has the same content.
         let stored = writer.store(*before).await;
         match &stored {
             Ok(Stored::Written(_)) => destination.subscription.status.count_write(true),
+            Err(TransferError::UncountedOverwrite) => {}
             Err(_) if !stop.is_cancelled() => destination.subscription.status.count_write(false),
             _ => {}
         }

@@ -532,6 +532,16 @@ error_codes! {
     DeletesHeld: "deletes-held" =>
         "A mass delete by the author, or in the destination bucket, is waiting for confirmation.",
         "if the deletes are intended, confirm them with the command in the error (docs/guides/buckets.md)";
+    OverwritesHeld: "overwrites-held" =>
+        "A mass overwrite by the author is waiting for confirmation.",
+        "if the new versions are intended, confirm them with the command in the error; otherwise restore the objects at \
+         the source (docs/guides/restore.md)";
+    MoveBlocked: "move-blocked" =>
+        "A publication with 'move' cannot delete originals, or cannot count a node's copies.",
+        "follow the error; the originals stay until then (docs/guides/move.md)";
+    JournalFailed: "journal-failed" =>
+        "The history that 'rhio restore' needs cannot be written under 'backup_prefix'.",
+        "let rhio list and write there; replication continues, and rhio retries (docs/guides/restore.md)";
     DeletesPending: "deletes-pending" =>
         "Copies in a bucket with 'mirror' were deleted, and the other site has not deleted the originals.",
         "remove the cause in the error, or restore the copies with 'rhio resync' (docs/guides/buckets.md)";

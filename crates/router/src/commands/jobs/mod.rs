@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use rhio_api::CommandError;
 use rhio_api::model::{Job, JobProgress};
 use rhio_core::id::PublicKey;
+pub use rhio_objects::restore::Request as RestoreRequest;
 use rhio_replication::runtime::progress::Progress;
 use rhio_replication::status::Diagnostic;
 use tokio::time::Instant;
@@ -34,7 +35,7 @@ const MAX_RESULTS: usize = 32;
 const RESULT_TTL: Duration = Duration::from_secs(600);
 /// The longest wait of one request.
 const MAX_WAIT: Duration = Duration::from_secs(15);
-/// A verification is cancelled if it is not polled for this long.
+/// A verification or a restore is cancelled if it is not polled for this long.
 const POLL_TIMEOUT: PollTimeout = PollTimeout::FromStart(Duration::from_secs(60));
 const SUPERSEDED: &str = "cancelled by a later demote";
 
@@ -65,21 +66,23 @@ pub enum JobKind {
     },
     /// Resyncs a KV bucket, and removes the keys that the source no longer has.
     Prune,
+    /// Writes a bucket's objects as they were at a time.
+    Restore(RestoreRequest),
 }
 
 impl JobKind {
     fn is_scan(&self) -> bool {
-        matches!(self, Self::Verify { .. } | Self::Prune)
+        matches!(self, Self::Verify { .. } | Self::Prune | Self::Restore(_))
     }
 
     fn needs_source(&self) -> bool {
-        !matches!(self, Self::Promote { force: true, .. } | Self::Demote { .. })
+        !matches!(self, Self::Promote { force: true, .. } | Self::Demote { .. } | Self::Restore(_))
     }
 
     fn consumer(&self) -> Option<&str> {
         match self {
             Self::Promote { consumer, .. } | Self::Demote { consumer } => consumer.as_deref(),
-            Self::Verify { .. } | Self::Prune => None,
+            Self::Verify { .. } | Self::Prune | Self::Restore(_) => None,
         }
     }
 
@@ -126,7 +129,7 @@ impl JobEntry {
 
     /// Returns the reason once the job is no longer wanted.
     pub async fn cancelled(&self) -> &'static str {
-        if !matches!(self.kind, JobKind::Verify { .. }) {
+        if !matches!(self.kind, JobKind::Verify { .. } | JobKind::Restore(_)) {
             self.superseded.cancelled().await;
             return SUPERSEDED;
         }

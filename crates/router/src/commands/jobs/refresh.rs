@@ -34,7 +34,7 @@ pub async fn run(listings: &Listings, reconciler: &Reconciler, name: &str, kind:
         }
     }
     let has_mirrors = before.reports.iter().any(moves_mirrors);
-    if wanted.is_empty() && !has_mirrors {
+    if wanted.is_empty() && !has_mirrors || matches!(kind, JobKind::Restore(_)) {
         return Refreshed::new();
     }
     let deadline = Instant::now()

@@ -4,7 +4,8 @@
 //! differences that `verify` found between source and destination, or the KV keys that `resync --prune` removed.
 
 use rhio_api::model::{
-    Comparison, ConsumerRole, Difference, DifferenceKind, Job, JobState, Move, MovedConsumer, Pruned, Verification,
+    Comparison, ConsumerRole, Difference, DifferenceKind, Job, JobState, Move, MovedConsumer, Pruned, Restored,
+    Verification,
 };
 use rhio_core::text::visible;
 use rhio_replication::status::text::counted;
@@ -21,6 +22,7 @@ const MAX_DETAIL_LINES: usize = 5;
 pub fn conclude(kind: &JobKind, job: Job, parts: &[JobPart], notes: &[String]) -> Job {
     let has_succeeded = job.errors.is_empty()
         && job.verifications.iter().all(|one| one.result == Comparison::Equal)
+        && job.restored.iter().all(|one| one.missing == 0)
         && !job.moves.iter().any(|one| fails_readiness_check(kind, one) || promotes_nothing(kind, one));
     let shown = for_display(job.clone(), parts);
     let is_large = parts.len() > MAX_LISTED;
@@ -40,7 +42,8 @@ pub fn conclude(kind: &JobKind, job: Job, parts: &[JobPart], notes: &[String]) -
 fn for_display(mut job: Job, parts: &[JobPart]) -> Job {
     let moved = job.moves.iter_mut().map(|one| &mut one.subscription);
     let verified = job.verifications.iter_mut().map(|one| &mut one.subscription);
-    for name in moved.chain(verified).chain(job.pruned.iter_mut().map(|one| &mut one.subscription)) {
+    let restored = job.restored.iter_mut().map(|one| &mut one.subscription);
+    for name in moved.chain(verified).chain(restored).chain(job.pruned.iter_mut().map(|one| &mut one.subscription)) {
         if let Some(part) = parts.iter().find(|part| part.id == *name) {
             name.clone_from(&part.title);
         }
@@ -51,7 +54,8 @@ fn for_display(mut job: Job, parts: &[JobPart]) -> Job {
 /// The lines of each result.
 fn results(kind: &JobKind, job: &Job) -> Vec<Vec<String>> {
     let moves = job.moves.iter().map(|one| move_lines(kind, one));
-    moves.chain(job.verifications.iter().map(verification_lines)).chain(job.pruned.iter().map(prune_lines)).collect()
+    let scans = job.verifications.iter().map(verification_lines).chain(job.pruned.iter().map(prune_lines));
+    moves.chain(scans).chain(job.restored.iter().map(restore_lines)).collect()
 }
 
 /// The totals of a job on `total` subscriptions, and its worst results.
@@ -83,6 +87,7 @@ fn totals(kind: &JobKind, job: &Job, total: usize) -> String {
             let compared: u64 = job.verifications.iter().map(|one| one.compared).sum();
             format!("{equal} of {total} subscriptions are equal ({compared} compared)")
         }
+        JobKind::Restore(_) => format!("{} of {total} subscriptions are restored", job.restored.len()),
         JobKind::Prune => {
             let keys = counted(job.pruned.iter().map(|one| one.removed).sum(), "key");
             format!("{} of {total} subscriptions: removed {keys} that the source no longer has", job.pruned.len())
@@ -238,6 +243,16 @@ fn difference_line(difference: &Difference) -> String {
         difference.local_sequence.map(|sequence| format!("local sequence {sequence}")),
     ];
     format!("  {kind}  {}", facts.into_iter().flatten().collect::<Vec<_>>().join("  "))
+}
+
+fn restore_lines(restored: &Restored) -> Vec<String> {
+    let Restored { subscription, last_change, missing, missing_objects, .. } = restored;
+    let verb = if restored.dry_run { "would restore" } else { "restored" };
+    let mut facts = vec![format!("{subscription}: {verb} {} as of {last_change}", counted(restored.objects, "object"))];
+    facts.extend(tally(&[(restored.existing, "already there"), (*missing, "missing")]));
+    let unnamed = missing.saturating_sub(missing_objects.len() as u64);
+    let named = missing_objects.iter().map(|it| format!("  missing '{}': {}", it.key, it.reason));
+    [facts.join("; ")].into_iter().chain(named).chain((unnamed > 0).then(|| format!("  and {unnamed} more"))).collect()
 }
 
 fn prune_lines(pruned: &Pruned) -> Vec<String> {

@@ -26,6 +26,7 @@ use super::report::conclude;
 use super::scope::Scope;
 use super::{Admission, JobEntry, JobKind, JobPart, MAX_WAIT, Refreshed, mirrored, readiness};
 use crate::Router;
+use crate::commands::replies::MAX_LISTED;
 use crate::commands::selection::Target;
 use crate::contexts::Contexts;
 use crate::long_command::STOPPING;
@@ -52,6 +53,13 @@ pub async fn start(router: &Router, name: &str, kind: JobKind, wait: Duration) -
         loading.map_err(|error| CommandError::unavailable(format!("failed to read the streams' roles: {error}")))?;
     }
     let scope = Scope::of(contexts, reconciler, name, &kind, &refreshed)?;
+    if matches!(kind, JobKind::Restore(_)) && scope.targets.len() > 1 {
+        let names: Vec<_> = scope.targets.iter().take(MAX_LISTED).map(|it| format!("'{}'", it.destination())).collect();
+        return Err(CommandError::conflict(format!(
+            "that selects several subscriptions; give one of {}",
+            names.join(", ")
+        )));
+    }
     let wait = wait.min(MAX_WAIT).saturating_sub(requested.elapsed());
     let entry = match jobs.admit(kind, scope.parts(contexts), scope.gaps.clone(), requested)? {
         Admission::New(entry) => entry,
@@ -106,7 +114,9 @@ impl Runner {
                     Box::pin(self.promote_all(&name, &mut scope, &options)).await
                 }
             }
-            JobKind::Verify { .. } | JobKind::Prune => Box::pin(self.scan_each(&name, &mut scope)).await,
+            JobKind::Verify { .. } | JobKind::Prune | JobKind::Restore(_) => {
+                Box::pin(self.scan_each(&name, &mut scope)).await
+            }
         };
         // The applications may start as soon as the command returns.
         self.reconciler.update_role();
@@ -342,7 +352,7 @@ impl Runner {
     /// Whether the scope is determined again. An author that has failed is reported, and not awaited twice.
     fn needs_recheck(&self, scope: &Scope) -> bool {
         let is_needed = match self.entry.kind {
-            JobKind::Demote { .. } => false,
+            JobKind::Demote { .. } | JobKind::Restore(_) => false,
             JobKind::Promote { .. } => true,
             JobKind::Verify { .. } | JobKind::Prune => scope.has_whole_pattern,
         };

@@ -245,6 +245,7 @@ impl Scope {
 pub fn inapplicable(kind: &JobKind) -> CommandError {
     match kind {
         JobKind::Prune => CommandError::invalid("only a KV bucket can be pruned"),
+        JobKind::Restore(_) => CommandError::invalid("only a subscription to a bucket can be restored"),
         _ => CommandError::conflict(
             "no selected subscription has 'mirror' or 'consumers'; set subscribe.nats_subjects[].consumers or \
              subscribe.streams[].consumers (docs/operations/site-failover.md)",
@@ -259,6 +260,7 @@ fn selects_all(name: &str, kind: &JobKind) -> bool {
 fn applies_to(kind: &JobKind, target: &Target) -> bool {
     match (kind, target) {
         (JobKind::Verify { .. }, _) => true,
+        (JobKind::Restore(_), target) => matches!(target, Target::Bucket(_)),
         (_, Target::Mirror(_) | Target::Bucket(_)) => false,
         (JobKind::Prune, Target::Stream(entry)) => entry.stream.starts_with("KV_"),
         (_, Target::Stream(entry)) => !entry.consumers().is_empty(),

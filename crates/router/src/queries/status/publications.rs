@@ -47,7 +47,8 @@ pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
 
 pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication) {
     let BucketPublication { status, readership, failures, filter, .. } = publication;
-    builder.degrade(status, [status.conditions(), failures.conditions()].concat());
+    let moves = publication.moves.report.lock().clone();
+    builder.degrade(status, [status.conditions(), failures.conditions(), Vec::from_iter(moves.error)].concat());
     let snapshot = builder.contexts.objects.registry.counts.get(publication);
     let skipped = builder.notices.of_publication(status.id(), readership);
     let mut notices = builder.add_skip_warnings(status, &skipped);
@@ -68,7 +69,15 @@ pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication)
     let mut described = model::Publication {
         bucket: Some(bucket.to_owned()),
         prefix: non_empty(&filter.prefix),
+        include: filter.include.patterns().to_vec(),
         exclude: filter.exclude.patterns().to_vec(),
+        moves: filter.has_moves.then(|| model::MoveProgress {
+            freed_objects: moves.freed.messages,
+            freed_bytes: moves.freed.bytes,
+            waiting_objects: snapshot.counts.map_or(0, |counts| counts.objects),
+            waiting_bytes: snapshot.counts.map_or(0, |counts| counts.bytes),
+            waiting_for: moves.waiting_for,
+        }),
         position: end.map(api::position),
         lag: Lag { objects: unpublished, ..size_and_age(pending) },
         readers: builder.readers(readership),

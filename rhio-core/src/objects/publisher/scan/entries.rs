@@ -56,6 +56,18 @@ impl ScanScheduler {
         self.waiting.len()
     }
 
+    /// Queues the mark of a version that is about to move, unless its key is busy or has another version. Returns the number
+    /// of queued entries.
+    #[cfg(feature = "unstable")]
+    pub fn release(&mut self, inventory: &Inventory, put: &Put) -> Option<usize> {
+        if !self.complete || self.busy.contains(&put.key) || !inventory.has_put(put) {
+            return None;
+        }
+        self.mark_busy(put.key.clone());
+        self.waiting.push_back(crate::objects::moves::mark(put.key.clone()));
+        Some(self.waiting.len())
+    }
+
     /// Takes the entries for the next operation, if any. Must not be called while an earlier operation is being stored.
     pub fn take(&mut self) -> Option<Catalog> {
         if !self.complete && self.listed && self.unresolved.is_empty() && self.sweeps.allows_complete() {

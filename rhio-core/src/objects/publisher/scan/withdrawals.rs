@@ -11,6 +11,7 @@ use super::{ScanRequest, ScanResult, ScanScheduler};
 use crate::log::catalog::CatalogEntry;
 use crate::object::ObjectKey;
 use crate::objects::markers::{self, COMPLETION};
+use crate::objects::moves;
 use crate::objects::publisher::inventory::Inventory;
 
 /// The entries that wait for one marker, oldest first.
@@ -50,7 +51,8 @@ impl Withdrawals {
 
     /// An entry is durable. Returns whether it is a withdrawal, which leaves the work on the marker's next version as it is.
     pub fn confirm(&mut self, entry: &CatalogEntry) -> bool {
-        matches!(entry, CatalogEntry::Delete(key) if self.pending.remove(key))
+        let removed = if let CatalogEntry::Delete(key) = entry { Some(key) } else { moves::marked(entry) };
+        removed.is_some_and(|key| self.pending.remove(key))
     }
 }
 

@@ -21,6 +21,7 @@ use bytes::{Buf, Bytes};
 use super::lineage::LINEAGES;
 use crate::log::catalog::CatalogEntry;
 use crate::log::catalog::progress::{MAX_RANGES, Progress};
+use crate::objects::moves;
 use crate::objects::publisher::resume::Commits;
 use crate::objects::subscriber::transfer_plan::{OUTDATED, TransferPlan};
 use crate::ranges::Ranges;
@@ -127,7 +128,9 @@ impl Checkpoint {
                 for (index, entry) in (operation.before().items..).zip(operation.entries()) {
                     let key = match entry {
                         CatalogEntry::Put(put) => &put.key,
-                        CatalogEntry::Unread(unread) if unread.place().is_none() => &unread.key,
+                        CatalogEntry::Unread(unread) if unread.place().is_none() && moves::marked(entry).is_none() => {
+                            &unread.key
+                        }
                         _ => continue,
                     };
                     if !key.as_str().starts_with(&self.prefix) {

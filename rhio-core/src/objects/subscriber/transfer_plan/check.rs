@@ -54,8 +54,7 @@ impl TransferPlan {
         }
         self.selection.end_check(self.epoch, &mut self.losses);
         self.clear_refusals();
-        self.queues.small.wake_all();
-        self.queues.large.wake_all();
+        self.queues.wake_puts();
         self.lag
     }
 

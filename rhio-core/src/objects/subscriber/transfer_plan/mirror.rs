@@ -64,8 +64,7 @@ impl TransferPlan {
     /// Ends the backoff of all transfers, so that conflicts are examined again.
     pub fn retry_conflicts(&mut self) {
         if !self.conflicts.is_empty() {
-            self.queues.small.wake_all();
-            self.queues.large.wake_all();
+            self.queues.wake_puts();
         }
     }
 }

@@ -216,7 +216,7 @@ impl TransferPlan {
 
     /// Whether no small object before this position is still queued.
     fn has_passed(&self, position: u64) -> bool {
-        self.queues.small.fresh().is_none_or(|(entry, _)| position_of(entry) >= position)
+        self.queues.first_small().is_none_or(|(entry, _)| position_of(entry) >= position)
     }
 
     /// Whether a marker's table has an outstanding change before its position.

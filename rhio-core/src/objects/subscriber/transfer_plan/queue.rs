@@ -4,6 +4,9 @@ use super::MAX_SMALL_OBJECT_SIZE;
 use super::state::ChangeKind;
 use crate::objects::index::{Index, Set};
 
+/// Puts of up to this many bytes, such as an alarm or an index, start before any larger one.
+const MAX_TINY_OBJECT_SIZE: u64 = 64 << 10;
+
 /// A change's entry index and slot. The slot distinguishes the deletes that one entry implies.
 pub type Item = (u64, usize);
 
@@ -42,11 +45,6 @@ impl Queue {
         }
     }
 
-    /// Makes every retry due now.
-    pub fn wake_all(&mut self) {
-        self.wake(u64::MAX);
-    }
-
     pub fn fresh(&self) -> Option<Item> {
         self.fresh.first()
     }
@@ -64,7 +62,9 @@ impl Queue {
 
 #[derive(Debug)]
 pub struct Queues {
-    /// Puts of up to [`MAX_SMALL_OBJECT_SIZE`] bytes.
+    /// Puts of up to [`MAX_TINY_OBJECT_SIZE`] bytes.
+    pub tiny: Queue,
+    /// Larger puts of up to [`MAX_SMALL_OBJECT_SIZE`] bytes.
     pub small: Queue,
     /// Larger puts.
     pub large: Queue,
@@ -73,12 +73,28 @@ pub struct Queues {
 
 impl Queues {
     pub fn new(index: &Index) -> Self {
-        Self { small: Queue::new(index), large: Queue::new(index), removals: Queue::new(index) }
+        Self {
+            tiny: Queue::new(index),
+            small: Queue::new(index),
+            large: Queue::new(index),
+            removals: Queue::new(index),
+        }
+    }
+
+    /// The first of the tiny and small puts that await their first attempt.
+    pub fn first_small(&self) -> Option<Item> {
+        self.tiny.fresh().into_iter().chain(self.small.fresh()).min()
+    }
+
+    /// Makes every retry of a put due now.
+    pub fn wake_puts(&mut self) {
+        [&mut self.tiny, &mut self.small, &mut self.large].into_iter().for_each(|queue| queue.wake(u64::MAX));
     }
 
     /// The queue for this kind of change; `None` if it needs no task.
     pub fn of(&mut self, kind: &ChangeKind) -> Option<&mut Queue> {
         match kind {
+            ChangeKind::Put(known) if known.size() <= MAX_TINY_OBJECT_SIZE => Some(&mut self.tiny),
             ChangeKind::Put(known) if known.size() <= MAX_SMALL_OBJECT_SIZE => Some(&mut self.small),
             ChangeKind::Put(_) => Some(&mut self.large),
             ChangeKind::Delete => Some(&mut self.removals),

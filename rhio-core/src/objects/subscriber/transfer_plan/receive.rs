@@ -6,8 +6,8 @@ use crate::log::catalog::scope::ScopeMark;
 use crate::log::catalog::{CatalogEntry, Put, Unread};
 use crate::log::operation::Operation;
 use crate::object::ObjectKey;
-use crate::objects::ObjectVersion;
 use crate::objects::index::KeyCursor;
+use crate::objects::{ObjectVersion, moves};
 
 impl TransferPlan {
     /// Receives consecutive entries, starting at index `first`. Entries that were already received are skipped. The
@@ -34,6 +34,10 @@ impl TransferPlan {
             self.progress.receive(self.next);
             if let Some((superseded, _)) = entry.key().and_then(|key| self.withdrawals.take_successor(key)) {
                 self.progress.insert(superseded);
+            }
+            if let Some(key) = moves::marked(entry) {
+                self.receive_moved(index, key);
+                continue;
             }
             if self.receive_selection(index, entry) {
                 continue;
@@ -89,6 +93,7 @@ impl TransferPlan {
             return self.prune(slot);
         }
         if was_settled {
+            self.replay_overwrite(slot, &wanted);
             self.set_stored(slot, Some(wanted), Certainty::Presumed);
             return self.prune(slot);
         }
@@ -191,6 +196,26 @@ impl TransferPlan {
         }
         let Some(slot) = self.objects.slot(key) else { return self.progress.insert(index) };
         let was_settled = self.was_settled(index);
+        let superseded = self.supersede(slot, key);
+        let mut change = Change::new(index, ChangeKind::Delete);
+        change.confirmed = superseded.is_some_and(|old| !old.is_put() && old.confirmed);
+        if !self.delete(slot, change, was_settled, now_ms) {
+            self.progress.insert(index);
+        }
+    }
+
+    /// The author no longer has the object, and its copy stays whatever `deletes` says.
+    fn receive_moved(&mut self, index: u64, key: &ObjectKey) {
+        self.unlist_moved(key);
+        if let Some(slot) = self.objects.slot(key) {
+            self.supersede(slot, key);
+            self.forget(slot);
+        }
+        self.progress.insert(index);
+    }
+
+    /// Ends the change of a key that has left the catalog, and returns it.
+    fn supersede(&mut self, slot: usize, key: &ObjectKey) -> Option<Change> {
         // A refused or conflicting put does not count as missed: the delete is not why it failed to arrive.
         let is_blocked = self.change(slot).is_some_and(|change| change.conflict || change.refused.is_some());
         let superseded = self.settle_change(slot);
@@ -211,11 +236,7 @@ impl TransferPlan {
                 }
             }
         }
-        let mut change = Change::new(index, ChangeKind::Delete);
-        change.confirmed = superseded.is_some_and(|old| !old.is_put() && old.confirmed);
-        if !self.delete(slot, change, was_settled, now_ms) {
-            self.progress.insert(index);
-        }
+        superseded
     }
 
     fn receive_complete(&mut self, index: u64, scope: Option<&str>, now_ms: u64) {
@@ -233,9 +254,7 @@ impl TransferPlan {
         {
             for slot in omitted {
                 let Some(object) = self.objects.get_mut(slot) else { continue };
-                let is_same_scope =
-                    scope.is_none_or(|scope| self.scopes.get(&object.epoch).is_some_and(|its| **its == *scope));
-                if !is_same_scope {
+                if !moves::is_deleted_by_omission(self.scopes.get(&object.epoch).map(|its| &**its), scope) {
                     self.forget(slot);
                     continue;
                 }

@@ -195,8 +195,11 @@ impl TransferPlan {
         if let Some((_, removals)) = self.complete.as_mut().filter(|_| saved.implied) {
             *removals += 1;
         }
-        let Change { entry, since, implied, kind, .. } = saved;
+        let Change { entry, since, implied, is_held, kind, .. } = saved;
         self.assume_attempted(slot, &kind);
         self.add_change(slot, Change { since, position, implied, ..Change::new(entry, kind) });
+        if is_held {
+            self.overwrites.inherit(slot);
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Issues the tasks that are due, and records how they end.
 
-use super::queue::Queues;
+use super::queue::{Queue, Queues};
 use super::state::{Certainty, Change, ChangeKind};
 use super::task::{Outcome, Task};
 use super::{MAX_LARGE_TRANSFERS, TransferPlan, backoff_ms};
@@ -10,18 +10,20 @@ use crate::object::ObjectKey;
 const POSTPONE_MS: u64 = 2_000;
 
 impl TransferPlan {
-    /// Issues the next task that is due: first attempts before retries, each in log order.
+    /// Issues the next task that is due: first attempts before retries, each in log order. Objects of up to 64 KiB
+    /// go before larger ones.
     pub fn next(&mut self, now_ms: u64) -> Option<Task> {
         if self.replaying || self.index.is_failed() {
             return None;
         }
+        self.release_overwrites(now_ms);
         self.release_markers(now_ms);
         if let Some(slot) = self.next_prefetch() {
             return self.issue(slot);
         }
         loop {
             let slot = self.next_queued(now_ms)?;
-            if !self.hold(slot) && !self.block(slot) && !self.await_commit(slot) {
+            if !self.hold(slot) && !self.hold_overwrite(slot, now_ms) && !self.block(slot) && !self.await_commit(slot) {
                 return self.issue(slot);
             }
         }
@@ -29,14 +31,15 @@ impl TransferPlan {
 
     fn next_queued(&mut self, now_ms: u64) -> Option<usize> {
         let removes = self.deletes_held().is_none() && self.quiet_until().is_none_or(|until| until <= now_ms);
-        let Queues { small, large, removals } = &mut self.queues;
-        let mut queues = vec![small];
-        queues.extend((self.large < MAX_LARGE_TRANSFERS).then_some(large));
-        queues.extend(removes.then_some(removals));
-        queues.iter_mut().for_each(|queue| queue.wake(now_ms));
-        let fresh = queues.iter().filter_map(|queue| queue.fresh()).min();
-        let (_, slot) = fresh.or_else(|| queues.iter().filter_map(|queue| queue.retry()).min())?;
-        Some(slot)
+        let Queues { tiny, small, large, removals } = &mut self.queues;
+        [&mut *tiny, small, large, removals].into_iter().for_each(|queue| queue.wake(now_ms));
+        let large = (self.large < MAX_LARGE_TRANSFERS).then_some(&*large);
+        let removals = removes.then_some(&*removals);
+        let first = |of: fn(&Queue) -> Option<_>| {
+            let put = of(tiny).or_else(|| of(small).into_iter().chain(large.and_then(of)).min());
+            put.into_iter().chain(removals.and_then(of)).min()
+        };
+        first(Queue::fresh).or_else(|| first(Queue::retry)).map(|(_, slot)| slot)
     }
 
     /// When [`TransferPlan::next`] may next return a task; 0 means now. `None` if that takes a new entry, a task's end
@@ -48,7 +51,8 @@ impl TransferPlan {
         let large = self.queues.large.due().filter(|_| self.large < MAX_LARGE_TRANSFERS);
         let removals = self.queues.removals.due().filter(|_| self.deletes_held().is_none());
         let removals = removals.map(|due| due.max(self.quiet_until().unwrap_or(0)));
-        [self.queues.small.due(), large, removals, self.markers_due()].into_iter().flatten().min()
+        let puts = [self.queues.tiny.due(), self.queues.small.due(), large];
+        puts.into_iter().chain([removals, self.markers_due(), self.overwrites_due()]).flatten().min()
     }
 
     /// Whether a task in flight is still needed. A superseded task should be cancelled, but its end must still be
@@ -64,6 +68,9 @@ impl TransferPlan {
         let Some((slot, in_flight)) = self.take_current(key, entry, outcome == Outcome::Done) else { return };
         self.mark_seen(slot);
         self.clear_refusal(slot, outcome == Outcome::Done);
+        if outcome == Outcome::Done {
+            self.overwrites.apply(slot);
+        }
         let is_moved = self.renames.moved.contains(&slot);
         match (in_flight.version, outcome) {
             (Some(stored), Outcome::Done) => self.set_stored(slot, Some(stored), Certainty::Certain),
@@ -124,7 +131,7 @@ impl TransferPlan {
         let slot = self.objects.slot(key).filter(|_| !self.replaying)?;
         let (_, object) = self.objects.get(slot).filter(|(_, object)| object.in_flight().is_none())?;
         let is_ready = |change: &Change| change.is_put() && !change.tried && !change.is_parked();
-        if !object.change().is_some_and(is_ready) || self.hold(slot) || self.block(slot) {
+        if !object.change().is_some_and(is_ready) || self.overwrites.has(slot) || self.hold(slot) || self.block(slot) {
             return None;
         }
         self.issue(slot)

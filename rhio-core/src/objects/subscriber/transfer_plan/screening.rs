@@ -84,6 +84,11 @@ impl TransferPlan {
         if self.change(slot).is_none_or(|change| change.admission == Admission::Granted) {
             return false;
         }
+        self.park(slot)
+    }
+
+    /// Takes a put out of its queue until it is enqueued again. Returns whether the slot has one.
+    pub(super) fn park(&mut self, slot: usize) -> bool {
         // It cannot be the trial for other refused objects.
         self.clear_refusal(slot, false);
         let Some(change) = self.objects.get_mut(slot).and_then(Object::change_mut) else { return false };

@@ -364,6 +364,13 @@ impl TransferPlan {
         self.selection.remove(slot);
     }
 
+    /// Drops an unselected key that the author has moved. Its copy, if any, stays.
+    pub(super) fn unlist_moved(&mut self, key: &ObjectKey) {
+        if let Some(slot) = self.selection.remote.slot(key) {
+            self.selection.remove(slot);
+        }
+    }
+
     /// The epoch is complete: drops the unselected keys that it has not repeated.
     pub(super) fn unlist_omitted(&mut self, was_settled: bool) {
         let mut cursor = KeyCursor::default();

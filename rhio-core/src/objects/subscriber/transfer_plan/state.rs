@@ -85,7 +85,7 @@ pub struct Change {
     /// A delete that is in no queue until a [commit](super::commits) is stored.
     pub awaits_commit: bool,
     pub admission: Admission,
-    /// It is in no queue until it is admitted.
+    /// It is in no queue until it is admitted, or as an [overwrite](super::overwrite_guard) that may not start.
     pub is_held: bool,
     /// It has waited for a copy.
     pub was_paired: bool,
@@ -328,6 +328,7 @@ impl TransferPlan {
         self.order_change(slot, &mut change);
         self.add_commit(slot, &change);
         self.screening.add(slot, &mut change);
+        self.add_overwrite(slot, &change);
         self.begin_withdrawal(slot, &change);
         let Some(object) = self.objects.get_mut(slot) else { return };
         self.overdue.extend((change.since != change.entry).then_some((change.since, slot)));
@@ -375,6 +376,7 @@ impl TransferPlan {
         self.unorder(slot, &change);
         self.remove_commit(slot, &change);
         self.screening.remove(slot, &change);
+        self.overwrites.remove(slot);
         self.end_withdrawal(slot, &change);
         if change.since != change.entry {
             self.overdue.remove(&(change.since, slot));

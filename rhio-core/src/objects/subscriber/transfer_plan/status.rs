@@ -44,9 +44,10 @@ impl TransferPlan {
         self.next
     }
 
-    /// Whether older epochs must be kept: the snapshot is incomplete, or objects that it omitted are not deleted yet.
+    /// Whether older epochs must be kept: the snapshot is incomplete, or objects that it omitted are not deleted yet. They
+    /// also show which puts are overwrites.
     pub fn needs_older(&self) -> bool {
-        self.complete.is_none_or(|(_, removals)| removals > 0)
+        self.complete.is_none_or(|(_, removals)| removals > 0) || self.overwrites.is_pending()
     }
 
     /// How often the key's pending change has failed.
@@ -137,6 +138,11 @@ impl TransferPlan {
 
 #[cfg(feature = "unstable")]
 impl TransferPlan {
+    /// Whether the author has `move`, so that copies of objects which its catalog lacks are expected.
+    pub fn has_moves(&self) -> bool {
+        self.scopes.get(&self.epoch).is_some_and(|scope| crate::objects::moves::is_move_scope(scope))
+    }
+
     /// Whether this key is to be deleted only because the current epoch omits it. A marker that has returned since is not:
     /// the author would never confirm its delete.
     pub fn is_omitted(&self, key: &ObjectKey) -> bool {

@@ -7,6 +7,10 @@ mod commits;
 mod epochs;
 #[cfg(feature = "unstable")]
 mod expectation;
+#[cfg(feature = "unstable")]
+mod moves;
+#[cfg(feature = "unstable")]
+mod overwrites;
 mod pipelines;
 mod refused;
 mod renames;
@@ -433,4 +437,15 @@ fn failed_delete_is_not_retried_while_deletes_are_held() {
     plan.confirm_deletes();
     assert_eq!(plan.next_due(), Some(QUIET));
     assert_eq!(work(&mut plan, u64::MAX).len(), 40);
+}
+
+#[test]
+fn a_tiny_object_starts_before_a_backlog_of_larger_ones() {
+    let sized = |name: &str, size| match put(name, 1) {
+        CatalogEntry::Put(put) => CatalogEntry::Put(Put { size, ..put }),
+        other => other,
+    };
+    let mut plan = follow();
+    receive(&mut plan, &[sized("film", 1 << 30), sized("clip", 500_000), sized("alarm", 200)]);
+    assert_eq!([(); 3].map(|()| next_put(&mut plan, 0).0), ["alarm", "film", "clip"]);
 }

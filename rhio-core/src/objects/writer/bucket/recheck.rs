@@ -13,6 +13,7 @@ use crate::id::LogId;
 use crate::log::catalog::scope::ScopeMark;
 use crate::log::catalog::{CatalogEntry, Put};
 use crate::object::ObjectKey;
+use crate::objects::moves;
 pub use lookup::Rechecks;
 
 mod lookup;
@@ -214,7 +215,7 @@ impl RecheckSchedule {
     fn complete(&mut self, log: LogId, entry: u64, scope: Option<&str>) {
         for watched in self.watched.values_mut() {
             let Some(old) = watched.expected.take_if(|old| old.log != log) else { continue };
-            if self.follows_deletes && (scope.is_none() || scope == watched.scope.as_deref()) {
+            if self.follows_deletes && moves::is_deleted_by_omission(watched.scope.as_deref(), scope) {
                 watched.expected = Some(ExpectedEntry { log, entry, put: None, ..old });
                 watched.reset_backoff();
             }

@@ -42,12 +42,17 @@ function entryNotes(entry) {
   if (entry.waits_for && !isExplained(entry, entry.waits_for, entry.code)) {
     notes.push({ id: "waits", level: "warn", lead: "Waiting", text: withNames(entry.waits_for), remedy: entry.remedy });
   }
-  if (entry.held_deletes && entry.code !== "deletes-held") {
+  if (entry.held_deletes && !["deletes-held", "overwrites-held"].includes(entry.code)) {
     notes.push({
       id: "deletes", level: "warn", lead: "Deletes are held",
       text: "a mass delete at the source needs an operator's confirmation. Nothing is deleted here.",
       remedy: `to confirm, run: rhio confirm-deletes ${shellOperand(bucketPath(entry) ?? entry.label ?? entry.name)}`,
     });
+  }
+  if (entry.move) {
+    const { freed_objects, freed_bytes, waiting_objects, waiting_for } = entry.move;
+    const waiting = waiting_objects ? `; ${count(waiting_objects)} waiting for ${waiting_for.join(", ") || "min_age"}` : "";
+    notes.push({ id: "move", level: "past", lead: "Moved", text: `${count(freed_objects)} (${bytes(freed_bytes)}) since the start${waiting}` });
   }
   if (entry.held_back?.undecided || entry.held_back?.invalid) {
     notes.push({ id: "held", level: "warn", lead: "Objects held back", text: `${count(entry.held_back.undecided)} undecided, ${count(entry.held_back.invalid)} invalid` });

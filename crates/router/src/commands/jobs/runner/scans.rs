@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use rhio_api::CommandError;
-use rhio_api::model::{Job, Pruned, Verification};
+use rhio_api::model::{Job, Pruned, Restored, Verification};
 use rhio_messages::consumers;
 use rhio_messages::subscription::{ResyncReport, Subscription};
 use rhio_replication::runtime::progress::Progress;
@@ -30,6 +30,7 @@ const BLOCKED_TIMEOUT: Duration = Duration::from_secs(10);
 enum Output {
     Verified(Verification),
     Pruned(Pruned),
+    Restored(Restored),
 }
 
 impl Runner {
@@ -43,6 +44,7 @@ impl Runner {
             match result {
                 Ok(Output::Verified(verification)) => job.verifications.push(verification),
                 Ok(Output::Pruned(pruned)) => job.pruned.push(pruned),
+                Ok(Output::Restored(restored)) => job.restored.push(restored),
                 Err(error) => job.errors.push(error),
             }
         }
@@ -52,7 +54,7 @@ impl Runner {
         job
     }
 
-    /// Verifies or prunes one subscription. `annotate` adds warnings about items that the author does not publish.
+    /// Verifies, prunes or restores one subscription. `annotate` adds warnings about items that the author does not publish.
     async fn scan(&self, target: &Target, progress: &Progress) -> Result<Output, CommandError> {
         self.await_start(target, progress).await;
         let cx = &*self.contexts.messages;
@@ -92,6 +94,9 @@ impl Runner {
                 }
                 pruned.notes.extend(describe_unrestored(report));
                 Ok(Output::Pruned(pruned))
+            }
+            (JobKind::Restore(request), Target::Bucket(entry)) => {
+                rhio_objects::restore::run(&self.contexts.objects, entry, request, progress).await.map(Output::Restored)
             }
             (kind, _) => Err(inapplicable(kind)),
         }

@@ -1,0 +1,161 @@
+//! The task of a publication with `move`. It deletes each original that is old enough, and that enough of the named nodes
+//! have just confirmed. [`rhio_core::objects::moves`] keeps subscribers from following those deletes.
+//!
+//! A pass takes the due objects in batches, oldest first. It keeps no state: after a crash, an original that was marked
+//! and not deleted is published again, and then moves like any other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use rhio_core::objects::moves::is_movable;
+use rhio_core::objects::publisher::inventory::{AgeCursor, Inventory};
+use rhio_replication::runtime::clock::now_millis;
+use rhio_replication::runtime::supervisor::BoxedTask;
+use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
+use tokio::time::{Instant, sleep};
+
+use crate::context::Context;
+use crate::publication::moves::Rule;
+use crate::publication::{BucketPublication, CatalogEnd};
+use evidence::{Candidate, Evidence};
+
+mod evidence;
+mod removal;
+
+/// The keys of one audit. They fit into its request even if every character needs an escape.
+const MAX_BATCH: usize = 160;
+/// The objects that are read while the inventory is locked.
+const PAGE_LEN: usize = 1000;
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+/// Reading the inventory is followed by a pause of this many times its duration.
+const PAUSE_FACTOR: u32 = 10;
+/// Neither a connection nor a step of the clock wakes the task, so it looks for those this often.
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+const MIN_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(300);
+
+pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> BoxedTask {
+    Box::pin(async move {
+        let mover = Mover { cx: &cx, publication: &publication, batch_len: 1, examined: None, reading: Duration::ZERO };
+        publication.stop.run_until_cancelled(Box::pin(mover.run())).await;
+    })
+}
+
+/// Everything that can make an object movable. A pass is repeated only after it has changed.
+#[derive(PartialEq, Eq)]
+struct Fingerprint {
+    rule: Rule,
+    receipts: Vec<u64>,
+    /// The time of the oldest object that is not due.
+    next_modified: Option<u64>,
+}
+
+struct Mover<'a> {
+    cx: &'a Arc<Context>,
+    publication: &'a Arc<BucketPublication>,
+    /// Grows with each success. If deletes are denied, each attempt then publishes only one object again.
+    batch_len: usize,
+    examined: Option<Fingerprint>,
+    /// How long the last pass has read the inventory.
+    reading: Duration,
+}
+
+impl Mover<'_> {
+    async fn run(mut self) {
+        let mut receipts = self.cx.replication.receipts.changes();
+        let mut backoff = MIN_BACKOFF;
+        loop {
+            receipts.mark_unchanged();
+            let outcome = Box::pin(self.step()).await;
+            self.report(outcome.as_ref().err());
+            let Ok(idle) = outcome else {
+                self.batch_len = 1;
+                sleep(backoff).await;
+                backoff = (backoff * 2).min(MAX_BACKOFF);
+                continue;
+            };
+            backoff = MIN_BACKOFF;
+            sleep(MIN_PAUSE.max(std::mem::take(&mut self.reading) * PAUSE_FACTOR)).await;
+            let _ = tokio::time::timeout(idle.min(MAX_PAUSE), receipts.changed()).await;
+        }
+    }
+
+    fn report(&self, error: Option<&anyhow::Error>) {
+        let diagnostic = error.map(|error| Diagnostic::new(ErrorCode::MoveBlocked, format!("{error:#}")));
+        let before = std::mem::replace(&mut self.publication.moves.report.lock().error, diagnostic.clone());
+        if let Some(diagnostic) = diagnostic.filter(|_| before.is_none()) {
+            self.publication.status.report_error(&diagnostic);
+        }
+    }
+
+    /// Runs a pass if one is needed. Returns the time until the next object is due.
+    async fn step(&mut self) -> Result<Duration> {
+        let Self { cx, publication, .. } = *self;
+        let is_ready = publication.is_complete() && cx.is_publishing(publication.bucket.name());
+        let Some(view) = publication.view().borrow().clone().filter(|_| is_ready) else { return Ok(MIN_PAUSE) };
+        let rule = publication.moves.rule.borrow().clone();
+        let due = now_millis().saturating_sub(rule.min_age_ms());
+        let Some((objects, next_modified)) = self.read_ages(due).await else { return Ok(MIN_PAUSE) };
+        let Ok(evidence) = Evidence::stored(cx, publication, &view, &rule).await else { return Ok(MIN_PAUSE) };
+        publication.moves.report.lock().waiting_for = evidence.waiting_for(&rule, objects);
+        let fingerprint = Fingerprint { receipts: evidence.versions(), next_modified, rule };
+        if self.examined.as_ref() != Some(&fingerprint) {
+            let is_final = !evidence.has_enough_nodes() || self.pass(&view, &fingerprint.rule, &evidence, due).await?;
+            self.examined = is_final.then_some(fingerprint);
+        }
+        Ok(next_modified.map_or(MAX_PAUSE, |modified| Duration::from_millis(modified.saturating_sub(due))))
+    }
+
+    /// The number of objects, and the time of the oldest one after `due`. `None` while the catalog is being loaded.
+    async fn read_ages(&self, due: u64) -> Option<(usize, Option<u64>)> {
+        while !self.publication.update_inventory(|inventory| inventory.index_ages(PAGE_LEN))? {
+            tokio::task::yield_now().await;
+        }
+        self.publication.read_inventory(|inventory| (inventory.len(), inventory.next_modified(due)))
+    }
+
+    /// Moves the due objects that the stored receipts cover. Returns `false` if it has found any, so that another pass follows.
+    async fn pass(&mut self, view: &CatalogEnd, rule: &Rule, evidence: &Evidence, due: u64) -> Result<bool> {
+        let Self { cx, publication, .. } = *self;
+        let mut candidates = Vec::new();
+        let mut cursor = Some((0, 0));
+        let mut is_final = true;
+        while cursor.is_some() || !candidates.is_empty() {
+            if let Some(from) = cursor.filter(|_| candidates.len() < self.batch_len) {
+                let Some((page, next)) = self.read_due(view, due, from) else { return Ok(false) };
+                candidates.extend(page.into_iter().filter(|it| evidence.covers(it.entry)));
+                cursor = next;
+                tokio::task::yield_now().await;
+                continue;
+            }
+            is_final = false;
+            let batch: Vec<_> = candidates.drain(..self.batch_len.min(candidates.len())).collect();
+            let confirmed = Box::pin(evidence::confirm(cx, publication, view, rule, batch)).await?;
+            if confirmed.puts.is_empty() || *publication.moves.rule.borrow() != *rule {
+                break;
+            }
+            Box::pin(removal::remove(cx, publication, confirmed)).await?;
+            self.batch_len = (self.batch_len * 8).min(MAX_BATCH);
+        }
+        Ok(is_final)
+    }
+
+    /// `None` once the epoch has changed, and while the catalog is being loaded.
+    fn read_due(
+        &mut self,
+        view: &CatalogEnd,
+        due: u64,
+        from: AgeCursor,
+    ) -> Option<(Vec<Candidate>, Option<AgeCursor>)> {
+        let started = Instant::now();
+        // An entry's number means another object in another epoch.
+        let read = |inventory: &Inventory| {
+            inventory.position().filter(|it| it.log == view.log).map(|_| inventory.older_than(due, from, PAGE_LEN))
+        };
+        let (page, next) = self.publication.read_inventory(read)??;
+        self.reading += started.elapsed();
+        let movable = page.into_iter().filter(|it| is_movable(&it.put.key));
+        Some((movable.filter_map(|it| Some(Candidate { entry: it.entry?, put: it.put })).collect(), next))
+    }
+}

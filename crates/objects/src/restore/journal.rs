@@ -1,0 +1,107 @@
+//! The journal: the author's signed catalogs, as objects under the subscription's `backup_prefix`. It outlasts their
+//! compaction, the state stream and the author.
+//!
+//! A segment is one object with consecutive operations of one epoch, in the state stream's commit format. Segments may
+//! overlap. Its key is `<backup_prefix>.journal/<source>/<epoch>/<first>-<end>-<state>`, with numbers of 20 digits.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, anyhow};
+use rhio_blobs::bucket::{Bucket, Condition, Content, Labels, Listed};
+use rhio_core::id::BlobHash;
+use rhio_core::log::commit::Commit;
+use rhio_core::log::operation::Operation;
+use rhio_core::object::{Attributes, ObjectKey};
+
+use crate::context::Context;
+use crate::subscription::BucketSubscription;
+use crate::writer::backup::JOURNAL;
+
+/// A segment takes no further operation once it has this many bytes.
+pub const TARGET_LEN: usize = 1 << 20;
+const MAX_LEN: u64 = 4 << 20;
+
+#[derive(Clone, Debug)]
+pub struct Segment {
+    pub epoch: u64,
+    pub operations: Range<u64>,
+    /// The state stream's sequence of its last operation, when it was written.
+    pub state_seq: u64,
+    pub object: Listed,
+}
+
+pub struct Journal<'a> {
+    cx: &'a Context,
+    subscription: &'a BucketSubscription,
+    folder: String,
+    bucket: Arc<dyn Bucket>,
+}
+
+/// The segments of a listing, in the order of their keys.
+pub struct Listing {
+    bucket: Arc<dyn Bucket>,
+    folder: String,
+    /// `None` after the last page.
+    token: Option<Option<String>>,
+}
+
+impl Listing {
+    /// The next page's segments; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Vec<Segment>>> {
+        let Some(token) = self.token.take() else { return Ok(None) };
+        let page = self.bucket.list(token.as_deref()).await.context("failed to list the journal")?;
+        self.token = page.next.map(Some);
+        let mut segments: Vec<_> = page.objects.into_iter().filter_map(|it| segment(&self.folder, it)).collect();
+        segments.sort_by(|one, other| one.object.key.cmp(&other.object.key));
+        Ok(Some(segments))
+    }
+}
+
+fn segment(folder: &str, object: Listed) -> Option<Segment> {
+    let name = object.key.as_str().strip_prefix(folder)?;
+    let numbers: Vec<u64> = name.split(['/', '-']).map(|number| number.parse().ok()).collect::<Option<_>>()?;
+    let [epoch, first, end, state_seq] = numbers[..] else { return None };
+    (first < end).then_some(Segment { epoch, operations: first..end, state_seq, object })
+}
+
+impl<'a> Journal<'a> {
+    pub fn new(cx: &'a Context, subscription: &'a BucketSubscription, backup_prefix: &str) -> Result<Self> {
+        let source = blake3::hash(format!("{}/{}", subscription.author, subscription.remote).as_bytes()).to_hex();
+        let folder = format!("{backup_prefix}{JOURNAL}/{source:.16}/");
+        let bucket = cx.store.find_bucket(subscription.bucket.name()).map_err(|error| anyhow!("{error}"))?;
+        Ok(Self { cx, subscription, folder, bucket })
+    }
+
+    /// Lists one epoch, or all.
+    pub fn list(&self, epoch: Option<u64>) -> Result<Listing> {
+        let prefix = epoch.map_or_else(|| self.folder.clone(), |epoch| format!("{}{epoch:020}/", self.folder));
+        let bucket =
+            self.cx.store.buckets().find_in(self.bucket.name(), &prefix).map_err(|error| anyhow!("{error}"))?;
+        Ok(Listing { bucket, folder: self.folder.clone(), token: Some(None) })
+    }
+
+    /// Its origin metadata keeps every release from publishing it.
+    pub async fn write(&self, epoch: u64, operations: &[Operation], state_seq: u64) -> Result<()> {
+        let Some((first, last)) = operations.first().zip(operations.last()) else { return Ok(()) };
+        let name = format!("{}{epoch:020}/{:020}-{:020}-{state_seq:020}", self.folder, first.seq().0, last.seq().0 + 1);
+        let raw = operations.iter().map(|operation| operation.raw().clone()).collect();
+        let content = Commit { operations: raw, ..Commit::own(first.raw().clone()) }.encode();
+        let hash = BlobHash::from_bytes(*blake3::hash(&content).as_bytes());
+        let labels = Labels::of_author(Attributes::default(), hash.to_string(), self.subscription.author.to_string());
+        self.bucket.put(&ObjectKey::new(name)?, Content::from_bytes(content), &labels, &Condition::None).await?;
+        Ok(())
+    }
+
+    /// The segment's operations, with valid signatures. `None` if it is damaged.
+    pub async fn read(&self, segment: &Segment) -> Result<Option<Vec<Operation>>> {
+        let key = &segment.object.key;
+        let reading = async {
+            let Some((object, content)) = self.bucket.open(key).await? else { return Ok(None) };
+            if object.size > MAX_LEN { Ok(None) } else { content.collect().await.map(Some) }
+        };
+        let content = reading.await.with_context(|| format!("failed to read '{key}'"))?;
+        let commit = content.and_then(|content| Commit::decode(content).ok());
+        Ok(commit.and_then(|commit| commit.operations.into_iter().map(|raw| Operation::verify(raw).ok()).collect()))
+    }
+}

@@ -1,0 +1,94 @@
+//! Reads the [journal](super::journal) into a [`Replay`], up to a time. Only the author's unbroken chain counts.
+
+use anyhow::Result;
+use futures_util::{StreamExt, stream};
+use rhio_core::log::chain::Chain;
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::log::operation::Operation;
+use rhio_core::object::ObjectKey;
+use rhio_core::objects::history::Replay;
+use rhio_replication::runtime::progress::Progress;
+
+use super::journal::{Journal, Segment};
+use crate::subscription::BucketSubscription;
+
+const MAX_CONCURRENT: usize = 8;
+
+pub struct Reader<'a> {
+    subscription: &'a BucketSubscription,
+    prefix: &'a str,
+    /// In microseconds.
+    at: u64,
+    pub replay: Replay,
+    epoch: Option<(u64, Chain)>,
+    /// When the last operation that was applied was signed, in microseconds.
+    pub signed_at: u64,
+}
+
+impl<'a> Reader<'a> {
+    pub fn new(subscription: &'a BucketSubscription, prefix: &'a str, at: u64, replay: Replay) -> Self {
+        Self { subscription, prefix, at, replay, epoch: None, signed_at: 0 }
+    }
+
+    pub async fn read(&mut self, journal: &Journal<'_>, progress: &Progress) -> Result<()> {
+        let mut listing = journal.list(None)?;
+        // Segments may overlap, so a later one can still supply what a damaged one should have had.
+        let mut expected = 0;
+        while let Some(segments) = listing.next().await? {
+            let mut reads = Vec::new();
+            for segment in &segments {
+                reads.push(Box::pin(async move { (segment, journal.read(segment).await) }));
+            }
+            let mut reads = stream::iter(reads).buffered(MAX_CONCURRENT);
+            while let Some((segment, operations)) = reads.next().await {
+                if self.epoch.as_ref().is_none_or(|(epoch, _)| *epoch != segment.epoch) {
+                    self.end_epoch(std::mem::take(&mut expected));
+                    self.begin_epoch(segment);
+                }
+                let operations = operations?.unwrap_or_default();
+                let is_later = operations.is_empty() && segment.epoch.saturating_mul(1000) > self.at;
+                if is_later || !self.apply(segment, &operations) {
+                    return Ok(());
+                }
+                expected = expected.max(segment.operations.end);
+                progress.add(1);
+            }
+        }
+        self.end_epoch(expected);
+        Ok(())
+    }
+
+    fn begin_epoch(&mut self, segment: &Segment) {
+        let descriptor = LogDescriptor::bucket(self.subscription.author, segment.epoch, &self.subscription.remote);
+        self.epoch = Some((segment.epoch, Chain::new(descriptor.author, descriptor.id(), descriptor.kind())));
+        self.replay.begin_epoch();
+    }
+
+    /// `expected` is the end of its last segment.
+    fn end_epoch(&mut self, expected: u64) {
+        if self.epoch.as_ref().is_some_and(|(_, chain)| chain.next().0 < expected) {
+            self.replay.skip_epoch();
+        }
+    }
+
+    /// Applies the operations that continue the chain. Returns `false` once the time is reached.
+    fn apply(&mut self, segment: &Segment, operations: &[Operation]) -> bool {
+        let Self { subscription, prefix, at, replay, epoch: Some((_, chain)), signed_at } = self else { return true };
+        let is_wanted = |key: &ObjectKey| key.as_str().starts_with(*prefix) && subscription.selects(key.as_str());
+        // An epoch is numbered by its start, so one that lacks its first segments can still be too late.
+        if chain.head().is_none() && segment.operations.start > 0 {
+            return segment.epoch.saturating_mul(1000) <= *at;
+        }
+        for operation in operations {
+            if operation.seq() != chain.next() || chain.accept(operation).is_err() {
+                continue;
+            }
+            if operation.signed_at() > *at {
+                return false;
+            }
+            operation.entries().iter().for_each(|entry| replay.apply(entry, is_wanted));
+            *signed_at = operation.signed_at();
+        }
+        true
+    }
+}

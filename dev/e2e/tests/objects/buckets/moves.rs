@@ -1,0 +1,221 @@
+//! `move` deletes an original only while another site has that version, and `include` selects keys.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use common::buckets::{self, Kind, content, delete, get, keys, put, wait_for_keys, wait_for_object, wait_until_gone};
+use common::s3_proxy::{Fate, S3Proxy};
+use common::{SOON, delete_stream, entries, finish, start};
+use serde_json::{Value, json};
+use testkit::{Cluster, eventually};
+
+fn publish(edge: &mut Cluster, hubs: &[&Cluster], settings: Value) {
+    let mut entry = json!({"bucket": "out"});
+    entry.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
+    entries::configure(edge, hubs, &json!({"publish": {"s3_buckets": [entry]}}));
+}
+
+async fn hub(name: &str, edge: &Cluster) -> Cluster {
+    let mut hub = buckets::cluster(name, Kind::Folder).await;
+    hub.create_bucket("inbox").await;
+    let entry = json!({"node": edge.rhio.name(), "remote_bucket": "out", "local_bucket": "inbox", "deletes": "follow"});
+    entries::configure(&mut hub, &[edge], &json!({"subscribe": {"s3_buckets": [entry]}}));
+    hub
+}
+
+/// `a` publishes `out` with these settings, and `b` follows its deletes.
+async fn sites(source: Kind, settings: Value) -> (Cluster, Cluster) {
+    let mut a = buckets::cluster("a", source).await;
+    a.create_bucket("out").await;
+    let b = hub("b", &a).await;
+    publish(&mut a, &[&b], settings);
+    (a, b)
+}
+
+fn to_b(min_age: &str) -> Value {
+    json!({"move": {"nodes": ["b"], "min_age": min_age}})
+}
+
+async fn progress_is(edge: &Cluster, holds: impl Fn(&Value) -> bool) {
+    eventually!(SOON, "the move's progress", {
+        let progress = edge.rhio.get("/api/v1/status").await.json()["publications"][0]["move"].take();
+        if holds(&progress) { Ok(()) } else { Err(progress) }
+    });
+}
+
+/// Moves one more object, and waits until the hub tracks no copy. It has then applied every entry.
+async fn assert_hub_has(a: &Cluster, b: &Cluster, model: &BTreeMap<String, Vec<u8>>) {
+    put(a, "out", "last", fastrand::u64(..).to_string()).await;
+    eventually!(SOON, "an empty source", keys(a, "out").await.is_empty());
+    eventually!(SOON, "a hub that tracks nothing", {
+        let job: Value = serde_json::from_slice(&b.rhio.cli(&["verify", "inbox", "--json"]).await.stdout).unwrap();
+        let result = &job["verifications"][0];
+        if result["compared"] == 0 && result["extra"] == 0 { Ok(()) } else { Err(job) }
+    });
+    for (key, content) in model {
+        assert!(get(b, "inbox", key).await.as_ref() == Some(content), "'{key}' in {:?}", keys(b, "inbox").await);
+    }
+}
+
+async fn write(a: &Cluster, model: &mut BTreeMap<String, Vec<u8>>, prefix: &str, count: usize) {
+    for number in 0..count {
+        let key = format!("{prefix}{number}");
+        let bytes = content(fastrand::u64(..), 1000);
+        put(a, "out", &key, bytes.clone()).await;
+        model.insert(key, bytes);
+    }
+}
+
+#[tokio::test]
+async fn originals_wait_for_the_hub_and_are_then_freed() {
+    for source in [Kind::Folder, Kind::S3] {
+        let (mut a, mut b) = sites(source, to_b("0s")).await;
+        let mut model = BTreeMap::new();
+        write(&a, &mut model, "day/", 30).await;
+        a.start().await;
+        progress_is(&a, |it| it["waiting_objects"] == 30 && it["waiting_for"] == json!(["b"])).await;
+        assert!(a.rhio.cli_ok(&["status"]).await.contains("waiting for b"));
+        assert_eq!(keys(&a, "out").await.len(), 30);
+
+        b.start().await;
+        progress_is(&a, |it| it["freed_objects"] == 30 && it["freed_bytes"] == 30_000).await;
+        assert!(source != Kind::Folder || a.folder().join("out/day").is_dir(), "the writer's directory is gone");
+        assert_hub_has(&a, &b, &model).await;
+        finish(a, b).await;
+    }
+}
+
+#[tokio::test]
+async fn a_young_object_stays_and_its_delete_is_followed() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("1s")).await;
+    put(&a, "out", "old", "old").await;
+    start(&mut a, &mut b).await;
+    wait_until_gone(&a, "out", "old").await;
+    publish(&mut a, &[&b], to_b("1h"));
+    a.rhio.restart().await;
+    for key in ["young", "deleted"] {
+        put(&a, "out", key, key).await;
+    }
+    wait_for_keys(&b, "inbox", &["deleted", "old", "young"]).await;
+    delete(&a, "out", "deleted").await;
+    wait_for_keys(&b, "inbox", &["old", "young"]).await;
+    progress_is(&a, |it| it["waiting_objects"] == 1 && it["waiting_for"] == json!([])).await;
+    b.rhio.cli_ok(&["verify", "inbox"]).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn no_crash_compaction_or_lost_state_deletes_the_last_copy() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
+    a.rhio.set_env("RHIO_TEST_COMPACTION_SLACK", "5");
+    a.rhio.set_env("RHIO_TEST_COMPACTION_SECONDS", "0");
+    let mut model = BTreeMap::new();
+    b.start().await;
+    for point in ["move-marked", "move-checked", "move-deleted"] {
+        write(&a, &mut model, point, 4).await;
+        a.rhio.set_env("RHIO_FAILPOINTS", &format!("{point}:2"));
+        a.rhio.spawn().unwrap();
+        a.rhio.wait_exit(SOON).await.expect("the crash");
+    }
+    a.rhio.remove_env("RHIO_FAILPOINTS");
+    a.start().await;
+    assert_hub_has(&a, &b, &model).await;
+
+    // The hub misses the mark, and next sees a catalog without `move` that lacks the key.
+    write(&a, &mut model, "unseen", 1).await;
+    a.rhio.terminate().await;
+    publish(&mut a, &[&b], to_b("1h"));
+    a.start().await;
+    wait_for_object(&b, "inbox", "unseen0", &model["unseen0"]).await;
+    b.rhio.cli_ok(&["verify", "inbox"]).await;
+    a.rhio.terminate().await;
+    b.rhio.terminate().await;
+    delete(&a, "out", "unseen0").await;
+    delete_stream(&a, "RHIO").await;
+    publish(&mut a, &[&b], json!({}));
+    put(&a, "out", "plain", "plain").await;
+    put(&a, "out", "deleted", "deleted").await;
+    start(&mut a, &mut b).await;
+    wait_for_object(&b, "inbox", "deleted", b"deleted").await;
+    delete(&a, "out", "deleted").await;
+    wait_until_gone(&b, "inbox", "deleted").await;
+    for (key, content) in &model {
+        assert_eq!(get(&b, "inbox", key).await.as_ref(), Some(content), "{key}");
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn an_original_stays_if_its_copy_was_deleted_or_altered() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("1h")).await;
+    let mut model = BTreeMap::new();
+    write(&a, &mut model, "k", 12).await;
+    start(&mut a, &mut b).await;
+    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    delete(&b, "inbox", "k0").await;
+    fs::write(b.folder().join("inbox/k1"), content(1, 1000)).unwrap();
+
+    publish(&mut a, &[&b], to_b("0s"));
+    a.rhio.reload();
+    progress_is(&a, |it| it["freed_objects"] == 10 && it["waiting_for"] == json!(["b"])).await;
+    assert_eq!(keys(&a, "out").await, ["k0", "k1"]);
+
+    delete(&b, "inbox", "k1").await;
+    b.rhio.cli_ok(&["resync", "inbox"]).await;
+    assert_hub_has(&a, &b, &model).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_rewrite_during_the_delete_and_a_denied_delete_lose_nothing() {
+    let (mut a, mut b) = sites(Kind::S3, to_b("0s")).await;
+    a.rhio.allow_event("move-blocked");
+    let proxy = S3Proxy::of(&mut a).await;
+    proxy.set(|request| if request.method == "DELETE" { Fate::Hold } else { Fate::Pass });
+    put(&a, "out", "k", "first").await;
+    start(&mut a, &mut b).await;
+    eventually!(SOON, "the delete", proxy.count(|request| request.method == "DELETE") > 0);
+    put(&a, "out", "k", "second").await;
+    proxy.heal();
+    assert_hub_has(&a, &b, &BTreeMap::from([("k".to_owned(), b"second".to_vec())])).await;
+
+    proxy.set(|request| if request.method == "DELETE" { Fate::refusal(403, "AccessDenied") } else { Fate::Pass });
+    put(&a, "out", "denied", "denied").await;
+    eventually!(SOON, "the problem", a.rhio.get("/health").await.json()["problems"].to_string().contains("'denied'"));
+    proxy.heal();
+    assert_hub_has(&a, &b, &BTreeMap::from([("denied".to_owned(), b"denied".to_vec())])).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn copies_says_how_many_nodes_are_enough() {
+    let (mut a, mut b) = sites(Kind::Folder, json!({})).await;
+    let mut c = hub("c", &a).await;
+    publish(&mut a, &[&b, &c], json!({"move": {"nodes": ["b", "c"]}}));
+    put(&a, "out", "both", "both").await;
+    start(&mut a, &mut b).await;
+    progress_is(&a, |it| it["waiting_objects"] == 1 && it["waiting_for"] == json!(["c"])).await;
+    c.start().await;
+    wait_until_gone(&a, "out", "both").await;
+    assert!(get(&b, "inbox", "both").await.is_some() && get(&c, "inbox", "both").await.is_some());
+
+    c.rhio.terminate().await;
+    publish(&mut a, &[&b, &c], json!({"move": {"nodes": ["b", "c"], "copies": 1}}));
+    a.rhio.reload();
+    assert_hub_has(&a, &b, &BTreeMap::new()).await;
+    c.rhio.finish().await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn include_selects_what_is_published_and_moved() {
+    let settings = json!({"include": ["*.csv"], "exclude": ["tmp/"], "move": {"nodes": ["b"]}});
+    let (mut a, mut b) = sites(Kind::Folder, settings).await;
+    for key in ["a.csv", "d/b.csv", "notes.txt", "tmp/c.csv"] {
+        put(&a, "out", key, key).await;
+    }
+    start(&mut a, &mut b).await;
+    wait_for_keys(&a, "out", &["notes.txt", "tmp/c.csv"]).await;
+    assert_eq!(keys(&b, "inbox").await, ["a.csv", "d/b.csv"]);
+    finish(a, b).await;
+}

@@ -1,0 +1,216 @@
+//! `rhio restore` brings back earlier states, and `overwrites: hold` keeps a mass overwrite from the copies.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use common::buckets::{self, Kind, content, delete, get, keys, put, wait_for_object, wait_until_gone};
+use common::{SOON, delete_stream, entries, finish, start, waits_with};
+use serde_json::{Value, json};
+use testkit::{Cluster, eventually};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+type Model = BTreeMap<String, Vec<u8>>;
+
+/// `b` subscribes to `out` with these settings, and has a bucket `restored`.
+async fn sites(destination: Kind, settings: Value) -> (Cluster, Cluster) {
+    let (mut a, mut b) = tokio::join!(buckets::cluster("a", Kind::Folder), buckets::cluster("b", destination));
+    a.create_bucket("out").await;
+    b.create_bucket("inbox").await;
+    b.create_bucket("restored").await;
+    let mut entry = json!({"name": "docs", "node": "a", "remote_bucket": "out", "local_bucket": "inbox"});
+    entry.as_object_mut().unwrap().extend(settings.as_object().unwrap().clone());
+    entries::configure(&mut a, &[&b], &json!({"publish": {"s3_buckets": ["out"]}}));
+    entries::configure(&mut b, &[&a], &json!({"subscribe": {"s3_buckets": [entry]}}));
+    (a, b)
+}
+
+fn with_backups() -> Value {
+    json!({"deletes": "follow", "backup_prefix": ".old/"})
+}
+
+fn now() -> String {
+    OffsetDateTime::now_utc().format(&Rfc3339).unwrap()
+}
+
+async fn replicate(a: &Cluster, b: &Cluster, key: &str, content: &[u8]) {
+    put(a, "out", key, content).await;
+    wait_for_object(b, "inbox", key, content).await;
+}
+
+async fn restored(b: &Cluster, folder: &str) -> Model {
+    let mut found = Model::new();
+    for key in keys(b, "restored").await {
+        if let Some(name) = key.strip_prefix(&format!("{folder}/")) {
+            found.insert(name.to_owned(), get(b, "restored", &key).await.unwrap());
+        }
+    }
+    found
+}
+
+async fn fails(b: &Cluster, arguments: &[&str], reason: &str) {
+    let output = b.rhio.cli(&[&["restore", "docs"], arguments].concat()).await;
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.code() == Some(1) && text.contains(reason), "{text}");
+}
+
+async fn every_instant_is_restored(destination: Kind) {
+    let seed = fastrand::u64(..);
+    println!("seed {seed}");
+    let mut rng = fastrand::Rng::with_seed(seed);
+    let (mut a, mut b) = sites(destination, with_backups()).await;
+    a.rhio.set_env("RHIO_TEST_COMPACTION_SLACK", "2");
+    a.rhio.set_env("RHIO_TEST_COMPACTION_SECONDS", "0");
+    b.rhio.set_env("RHIO_TEST_RESTORE_KEYS", "2");
+    start(&mut a, &mut b).await;
+    replicate(&a, &b, "stays", b"").await;
+    let mut model = Model::from([("stays".to_owned(), Vec::new())]);
+    let mut instants = Vec::new();
+    for _ in 0..16 {
+        let key = format!("d/{}", rng.u8(..3));
+        if model.contains_key(&key) && rng.u8(..4) == 0 {
+            delete(&a, "out", &key).await;
+            wait_until_gone(&b, "inbox", &key).await;
+            model.remove(&key);
+        } else {
+            // A key gets earlier content again.
+            let bytes = content(rng.u64(..3), 500);
+            if model.insert(key.clone(), bytes.clone()).as_ref() != Some(&bytes) {
+                replicate(&a, &b, &key, &bytes).await;
+            }
+        }
+        instants.push((now(), model.clone()));
+    }
+    b.rhio.cli_ok(&["restore", "docs", "--at", &now(), "--to", "restored/unused", "--dry-run"]).await;
+    assert_eq!(keys(&b, "restored").await, [""; 0]);
+
+    a.rhio.terminate().await;
+    b.rhio.terminate().await;
+    delete_stream(&b, "RHIO").await;
+    b.start().await;
+    for (number, (at, model)) in instants.iter().enumerate() {
+        b.rhio.cli_ok(&["restore", "docs", "--at", at, "--to", &format!("restored/{number}")]).await;
+        assert!(restored(&b, &number.to_string()).await == *model, "instant {number}");
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn every_instant_is_restored_in_a_folder_without_the_author_and_the_state() {
+    every_instant_is_restored(Kind::Folder).await;
+}
+
+#[tokio::test]
+async fn every_instant_is_restored_in_s3_without_the_author_and_the_state() {
+    every_instant_is_restored(Kind::S3).await;
+}
+
+#[tokio::test]
+async fn a_restore_resumes_overwrites_nothing_and_names_what_is_missing() {
+    let (mut a, mut b) = sites(Kind::Folder, with_backups()).await;
+    let before = now();
+    b.rhio.set_env("RHIO_FAILPOINTS", "object-restored:2");
+    start(&mut a, &mut b).await;
+    let names = ["corrupt", "expired", "fine", "other", "taken"];
+    for name in names {
+        replicate(&a, &b, name, b"good").await;
+    }
+    let at = now();
+    for name in names {
+        replicate(&a, &b, name, b"evil").await;
+    }
+    let all = ["--at", at.as_str(), "--to", "restored/all"];
+    let command = [&["restore", "docs"], &all[..]].concat();
+    assert!(!b.rhio.cli(&command).await.status.success());
+    b.rhio.wait_exit(SOON).await.expect("the crash");
+    b.rhio.remove_env("RHIO_FAILPOINTS");
+    b.start().await;
+    assert!(b.rhio.cli_ok(&command).await.contains("already there"));
+    assert_eq!(restored(&b, "all").await, names.map(|name| (name.to_owned(), b"good".to_vec())).into());
+
+    fs::write(b.folder().join("inbox/.old/corrupt"), "rust").unwrap();
+    delete(&b, "inbox", ".old/expired").await;
+    put(&b, "restored", "some/taken", "mine").await;
+    for name in ["corrupt", "expired", "taken"] {
+        fails(&b, &["--at", &at, "--to", "restored/dry", "--dry-run"], "2 missing").await;
+        fails(&b, &["--at", &at, "--to", "restored/some"], &format!("missing '{name}'")).await;
+    }
+    let expected = [("fine", "good"), ("other", "good"), ("taken", "mine")];
+    assert_eq!(restored(&b, "some").await, expected.map(|(key, text)| (key.to_owned(), text.into())).into());
+    b.rhio.cli_ok(&["restore", "docs", "--at", &at, "--to", "restored/one", "--prefix", "fi"]).await;
+    assert_eq!(restored(&b, "one").await.len(), 1);
+    fails(&b, &["--at", &at, "--to", "restored/none", "--prefix", "x"], "no key had that prefix").await;
+    fails(&b, &["--at", &before, "--to", "restored/none"], "begins after that time").await;
+    fails(&b, &["--at", &at, "--to", "absent"], "cannot restore to bucket 'absent'").await;
+
+    let segment = keys(&b, "inbox").await.into_iter().find(|key| key.starts_with(".old/.journal/")).unwrap();
+    fs::write(b.folder().join("inbox").join(&segment), "damaged").unwrap();
+    fails(&b, &["--at", &at, "--to", "restored/none"], "expired or is damaged").await;
+    delete(&b, "inbox", &segment).await;
+    b.rhio.restart().await;
+    let repaired = ["restore", "docs", "--at", &at, "--to", "restored/again", "--prefix", "fi"];
+    eventually!(SOON, "the journal to be written again", b.rhio.cli(&repaired).await.status.success());
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_mass_overwrite_is_held_through_restarts_until_it_is_confirmed() {
+    let (mut a, mut b) = sites(Kind::Folder, json!({"overwrites": "hold"})).await;
+    b.rhio.allow_event("overwrites-held");
+    let names: Vec<_> = (0..30).map(|number| format!("k{number}")).collect();
+    for name in &names {
+        put(&a, "out", name, "good").await;
+    }
+    start(&mut a, &mut b).await;
+    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    replicate(&a, &b, "k0", b"edited").await;
+
+    a.rhio.terminate().await;
+    for name in &names {
+        put(&a, "out", name, "evil").await;
+    }
+    a.start().await;
+    for loses_state in [false, false, true] {
+        b.rhio.terminate().await;
+        if loses_state {
+            delete_stream(&b, "RHIO").await;
+        }
+        b.start().await;
+        waits_with(&b, "overwrites-held", "confirm them").await;
+        replicate(&a, &b, &format!("new{}", fastrand::u64(..)), b"new").await;
+        for name in &names {
+            assert_ne!(get(&b, "inbox", name).await.unwrap(), b"evil", "{name}");
+        }
+    }
+    eventually!(SOON, "all to be counted", b.rhio.cli_ok(&["status"]).await.contains("new versions of 30 of"));
+    b.rhio.cli_ok(&["confirm-deletes", "docs"]).await;
+    for name in &names {
+        wait_for_object(&b, "inbox", name, b"evil").await;
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn an_alarm_does_not_wait_behind_the_video_of_an_outage() {
+    let (mut a, mut b) = sites(Kind::Folder, json!({})).await;
+    a.rhio.rewrite_config(|config| config.extra += "\nnetwork: { max_rate: 2Mbit/s }");
+    for number in 0..150 {
+        put(&a, "out", &format!("video/{number}"), content(number, if number % 10 == 0 { 2_000_000 } else { 200_000 }))
+            .await;
+    }
+    a.start().await;
+    let published = async |count: u64| {
+        eventually!(SOON, "the catalog", {
+            let status = a.rhio.get("/api/v1/status").await.json();
+            status["publications"][0]["sealed"]["messages"] == count
+        });
+    };
+    published(150).await;
+    put(&a, "out", "z-alarm", "fire").await;
+    published(151).await;
+    b.start().await;
+    wait_for_object(&b, "inbox", "z-alarm", b"fire").await;
+    // In the log's order, more than half of the videos would arrive first.
+    assert!(keys(&b, "inbox").await.len() < 40);
+    finish(a, b).await;
+}
