@@ -20,6 +20,7 @@
 //! | [`run`] | a seed, from beginning to verdict |
 //! | [`sites`] | a separate simulation: discovery and fan-out among many sites, without faults |
 //! | [`mirror`] | a separate simulation: the feed of one mirror |
+//! | [`moves`] | a separate simulation: an author with `move`, and its hub |
 //!
 //! A process does nothing between two `await`s but compute, and a fault may strike at any event, so a crash comes between
 //! any two things that can be seen from outside.
@@ -37,6 +38,7 @@ pub mod faults;
 pub mod invariant;
 pub mod mirror;
 pub mod model;
+pub mod moves;
 pub mod nats;
 pub mod network;
 pub mod node;

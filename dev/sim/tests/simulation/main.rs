@@ -2,4 +2,5 @@
 
 mod failover;
 mod mirrors;
+mod moves;
 mod seeds;
