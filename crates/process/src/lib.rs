@@ -1,7 +1,9 @@
 //! What the daemon, the relay and the operator share as long-running processes: [`signals`], a [`stderr`] that never blocks,
-//! a limit on TCP [`connections`] that idle clients cannot exhaust, and the [`allocator`]'s settings.
+//! a limit on TCP [`connections`] that idle clients cannot exhaust, the [`allocator`]'s settings, and a check for a file's
+//! [`writers`].
 
 pub mod allocator;
 pub mod connections;
 pub mod signals;
 pub mod stderr;
+pub mod writers;

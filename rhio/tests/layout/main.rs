@@ -39,7 +39,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rhio-mirrors", &["rhio-api", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net", "rhio-replication"]),
     (
         "rhio-objects",
-        &["rhio-api", "rhio-blobs", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net", "rhio-replication"],
+        &[
+            "rhio-api",
+            "rhio-blobs",
+            "rhio-core",
+            "rhio-failpoint",
+            "rhio-nats",
+            "rhio-net",
+            "rhio-process",
+            "rhio-replication",
+        ],
     ),
     (
         "rhio-router",

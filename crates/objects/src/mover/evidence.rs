@@ -10,6 +10,8 @@ use rhio_core::log::catalog::Put;
 use rhio_core::receipts::format::Receipt;
 use rhio_replication::receipts::audit::{AUDIT_TIMEOUT, AuditProgress, AuditResult, Auditor, Audits, Request};
 use rhio_replication::receipts::chain::{ChainCheck, LogState};
+use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
+use rhio_replication::status::text::counted;
 use tokio::time::{Instant, timeout};
 
 use crate::context::Context;
@@ -55,10 +57,10 @@ impl Evidence {
         let mut nodes = rule.keys();
         nodes.retain(|node| cx.replication.links.get(node).is_some() && publication.readership.admits(node));
         let counts = |receipt: &Receipt| nodes.contains(&receipt.signer()) && is_wanted(receipt);
+        // The marks of earlier batches have extended the catalog.
+        let head = publication.view().borrow().as_ref().filter(|now| now.log == view.log).and_then(|now| now.head);
         let mut receipts = BTreeMap::<_, Vec<_>>::new();
-        for receipt in
-            ChainCheck::default().receipts(&cx.replication, view.log, view.head, LogState::Live, counts).await?
-        {
+        for receipt in ChainCheck::default().receipts(&cx.replication, view.log, head, LogState::Live, counts).await? {
             receipts.entry(receipt.signer()).or_default().push(receipt);
         }
         Ok(Self { receipts, copies: rule.copies.max(1) })
@@ -93,11 +95,11 @@ fn keeps_moved(result: &AuditResult) -> bool {
 
 /// The nodes whose audit counts, each with its time.
 fn audited(audits: &Audits) -> BTreeMap<PublicKey, Instant> {
-    let counted = audits.0.iter().filter_map(|(node, progress)| match progress {
+    let recent = audits.0.iter().filter_map(|(node, progress)| match progress {
         AuditProgress::Audited(result, at) if keeps_moved(result) && at.elapsed() < MAX_AUDIT_AGE => Some((*node, *at)),
         _ => None,
     });
-    counted.collect()
+    recent.collect()
 }
 
 /// Has the nodes check their copies, and returns the objects that enough of them still store. Fails if too few can.
@@ -134,6 +136,7 @@ pub async fn confirm(
         let has_all_receipts = pending == 0 && evidence.receipts.len() == nodes.len();
         let is_over = has_all_receipts || Instant::now() >= deadline || !publication.has_log(view.log);
         if is_over || batch.iter().all(|it| evidence.covers(it.entry)) {
+            report_losses(publication, rule, &audits);
             batch.retain(|it| evidence.covers(it.entry));
             let expires = nodes.into_values().min().unwrap_or_else(Instant::now) + MAX_AUDIT_AGE;
             return Ok(Confirmed { puts: batch.into_iter().map(|it| it.put).collect(), expires });
@@ -145,6 +148,20 @@ pub async fn confirm(
             }
         };
         let _ = timeout(POLL_INTERVAL, changed).await;
+    }
+}
+
+/// A node's next receipt leaves those objects out, so this is reported once.
+fn report_losses(publication: &BucketPublication, rule: &Rule, audits: &Audits) {
+    for Node { name, key } in &rule.nodes {
+        if let Some(AuditProgress::Audited(result, _)) = key.and_then(|key| audits.0.get(&key))
+            && result.lost > 0
+        {
+            let objects = counted(result.lost, "object");
+            let message =
+                format!("node '{name}' has lost or altered its copies of {objects}; `rhio verify` there names them");
+            publication.status.report_error(&Diagnostic::new(ErrorCode::MoveBlocked, message));
+        }
     }
 }
 

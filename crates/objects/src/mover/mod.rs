@@ -21,6 +21,7 @@ use crate::publication::{BucketPublication, CatalogEnd};
 use evidence::{Candidate, Evidence};
 
 mod evidence;
+mod open_files;
 mod removal;
 
 /// The keys of one audit. They fit into its request even if every character needs an escape.
@@ -28,16 +29,25 @@ const MAX_BATCH: usize = 160;
 /// The objects that are read while the inventory is locked.
 const PAGE_LEN: usize = 1000;
 const MIN_PAUSE: Duration = Duration::from_millis(250);
-/// Reading the inventory is followed by a pause of this many times its duration.
+/// A pass is followed by a pause of this many times its search for candidates, up to a minute.
 const PAUSE_FACTOR: u32 = 10;
 /// Neither a connection nor a step of the clock wakes the task, so it looks for those this often.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 const MIN_BACKOFF: Duration = Duration::from_secs(2);
-const MAX_BACKOFF: Duration = Duration::from_secs(300);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// A pass ends after this many failed batches. Each has its objects published again.
+const MAX_FAILURES: usize = 16;
 
 pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> BoxedTask {
     Box::pin(async move {
-        let mover = Mover { cx: &cx, publication: &publication, batch_len: 1, examined: None, reading: Duration::ZERO };
+        let mover = Mover {
+            cx: &cx,
+            publication: &publication,
+            batch_len: 1,
+            examined: None,
+            resume: (0, 0),
+            reading: Duration::ZERO,
+        };
         publication.stop.run_until_cancelled(Box::pin(mover.run())).await;
     })
 }
@@ -54,10 +64,12 @@ struct Fingerprint {
 struct Mover<'a> {
     cx: &'a Arc<Context>,
     publication: &'a Arc<BucketPublication>,
-    /// Grows with each success. If deletes are denied, each attempt then publishes only one object again.
+    /// Grows with each success. If deletes are denied, each failure then publishes only one object again.
     batch_len: usize,
     examined: Option<Fingerprint>,
-    /// How long the last pass has read the inventory.
+    /// Where the next pass starts, so that objects which cannot be deleted hold back no others.
+    resume: AgeCursor,
+    /// How long the last pass has read the inventory and checked files.
     reading: Duration,
 }
 
@@ -70,13 +82,12 @@ impl Mover<'_> {
             let outcome = Box::pin(self.step()).await;
             self.report(outcome.as_ref().err());
             let Ok(idle) = outcome else {
-                self.batch_len = 1;
                 sleep(backoff).await;
                 backoff = (backoff * 2).min(MAX_BACKOFF);
                 continue;
             };
             backoff = MIN_BACKOFF;
-            sleep(MIN_PAUSE.max(std::mem::take(&mut self.reading) * PAUSE_FACTOR)).await;
+            sleep((std::mem::take(&mut self.reading) * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_BACKOFF)).await;
             let _ = tokio::time::timeout(idle.min(MAX_PAUSE), receipts.changed()).await;
         }
     }
@@ -119,8 +130,10 @@ impl Mover<'_> {
     async fn pass(&mut self, view: &CatalogEnd, rule: &Rule, evidence: &Evidence, due: u64) -> Result<bool> {
         let Self { cx, publication, .. } = *self;
         let mut candidates = Vec::new();
-        let mut cursor = Some((0, 0));
-        let mut is_final = true;
+        let start = std::mem::take(&mut self.resume);
+        let mut cursor = Some(start);
+        let mut is_final = start == (0, 0);
+        let mut failures = Vec::new();
         while cursor.is_some() || !candidates.is_empty() {
             if let Some(from) = cursor.filter(|_| candidates.len() < self.batch_len) {
                 let Some((page, next)) = self.read_due(view, due, from) else { return Ok(false) };
@@ -130,15 +143,24 @@ impl Mover<'_> {
                 continue;
             }
             is_final = false;
-            let batch: Vec<_> = candidates.drain(..self.batch_len.min(candidates.len())).collect();
+            let taken: Vec<_> = candidates.drain(..self.batch_len.min(candidates.len())).collect();
+            let started = Instant::now();
+            let batch = open_files::finished(cx, publication.bucket.name(), rule, taken).await;
+            self.reading += started.elapsed();
+            let Some(newest) = batch.last().map(|it| it.put.modified) else { continue };
             let confirmed = Box::pin(evidence::confirm(cx, publication, view, rule, batch)).await?;
             if confirmed.puts.is_empty() || *publication.moves.rule.borrow() != *rule {
                 break;
             }
-            Box::pin(removal::remove(cx, publication, confirmed)).await?;
-            self.batch_len = (self.batch_len * 8).min(MAX_BATCH);
+            let removed = Box::pin(removal::remove(cx, publication, confirmed)).await;
+            self.batch_len = if removed.is_ok() { (self.batch_len * 8).min(MAX_BATCH) } else { 1 };
+            failures.extend(removed.err());
+            if failures.len() == MAX_FAILURES {
+                self.resume = (newest.saturating_add(1), 0);
+                break;
+            }
         }
-        Ok(is_final)
+        failures.into_iter().next().map_or(Ok(is_final), Err)
     }
 
     /// `None` once the epoch has changed, and while the catalog is being loaded.

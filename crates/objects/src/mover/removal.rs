@@ -53,12 +53,9 @@ async fn delete(bucket: &dyn Bucket, put: &Put, expires: Instant) -> Result<bool
         Err(error) if is_denied_by_policy(&error) => bucket.head(&put.key).await?,
         described => described?,
     };
-    let Some(object) = found.filter(|it| is_version(it, put) && it.attributes == put.attributes) else {
-        return Ok(false);
-    };
-    if Instant::now() >= expires {
-        return Ok(false);
-    }
+    let Some(object) = found.filter(|it| is_version(it, put)) else { return Ok(false) };
+    ensure!(object.attributes == put.attributes, "its metadata or tags differ from the published ones");
+    ensure!(Instant::now() < expires, "the nodes' confirmation has expired");
     failpoint::hit("move-checked");
     bucket.delete_version(&put.key, &object.etag).await?;
     failpoint::hit("move-deleted");

@@ -220,6 +220,11 @@ impl FolderBucket {
         self
     }
 
+    /// The path of a key's file.
+    pub fn path_of(&self, key: &ObjectKey) -> PathBuf {
+        self.dir.object(key)
+    }
+
     /// Checks that objects can be written below the prefix, without writing anything.
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 
 use common::buckets::{self, Kind, content, delete, get, keys, put, wait_for_keys, wait_for_object, wait_until_gone};
 use common::s3_proxy::{Fate, S3Proxy};
@@ -148,6 +149,7 @@ async fn no_crash_compaction_or_lost_state_deletes_the_last_copy() {
 #[tokio::test]
 async fn an_original_stays_if_its_copy_was_deleted_or_altered() {
     let (mut a, mut b) = sites(Kind::Folder, to_b("1h")).await;
+    a.rhio.allow_event("move-blocked");
     let mut model = BTreeMap::new();
     write(&a, &mut model, "k", 12).await;
     start(&mut a, &mut b).await;
@@ -159,6 +161,7 @@ async fn an_original_stays_if_its_copy_was_deleted_or_altered() {
     a.rhio.reload();
     progress_is(&a, |it| it["freed_objects"] == 10 && it["waiting_for"] == json!(["b"])).await;
     assert_eq!(keys(&a, "out").await, ["k0", "k1"]);
+    assert!(a.rhio.has_text("has lost or altered its copies"));
 
     delete(&b, "inbox", "k1").await;
     b.rhio.cli_ok(&["resync", "inbox"]).await;
@@ -179,9 +182,14 @@ async fn a_rewrite_during_the_delete_and_a_denied_delete_lose_nothing() {
     proxy.heal();
     assert_hub_has(&a, &b, &BTreeMap::from([("k".to_owned(), b"second".to_vec())])).await;
 
-    proxy.set(|request| if request.method == "DELETE" { Fate::refusal(403, "AccessDenied") } else { Fate::Pass });
+    proxy.set(|request| {
+        let is_denied = request.method == "DELETE" && request.path.ends_with("denied");
+        if is_denied { Fate::refusal(403, "AccessDenied") } else { Fate::Pass }
+    });
     put(&a, "out", "denied", "denied").await;
     eventually!(SOON, "the problem", a.rhio.get("/health").await.json()["problems"].to_string().contains("'denied'"));
+    put(&a, "out", "later", "later").await;
+    wait_for_keys(&a, "out", &["denied"]).await;
     proxy.heal();
     assert_hub_has(&a, &b, &BTreeMap::from([("denied".to_owned(), b"denied".to_vec())])).await;
     finish(a, b).await;
@@ -217,5 +225,20 @@ async fn include_selects_what_is_published_and_moved() {
     start(&mut a, &mut b).await;
     wait_for_keys(&a, "out", &["notes.txt", "tmp/c.csv"]).await;
     assert_eq!(keys(&b, "inbox").await, ["a.csv", "d/b.csv"]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_file_stays_until_its_writer_closes_it() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
+    let mut recording = fs::File::create(a.folder().join("out/recording")).unwrap();
+    recording.write_all(b"first").unwrap();
+    start(&mut a, &mut b).await;
+    a.rhio.cli_ok(&["wait", "out/recording", "--node", "b"]).await;
+    put(&a, "out", "later", "later").await;
+    wait_for_keys(&a, "out", &["recording"]).await;
+    recording.write_all(b", second").unwrap();
+    drop(recording);
+    assert_hub_has(&a, &b, &BTreeMap::from([("recording".to_owned(), b"first, second".to_vec())])).await;
     finish(a, b).await;
 }
