@@ -426,6 +426,6 @@ pub struct MoveProgress {
     pub waiting_objects: u64,
     /// Their total size.
     pub waiting_bytes: u64,
-    /// The named nodes that are not connected, or lack some of those. The others wait only for `min_age`.
+    /// The named nodes that are not connected, or lack some of those.
     pub waiting_for: Vec<String>,
 }

@@ -2,7 +2,7 @@
 //! compaction, the state stream and the author.
 //!
 //! A segment is one object with consecutive operations of one epoch, in the state stream's commit format. Segments may
-//! overlap. Its key is `<backup_prefix>.journal/<source>/<epoch>/<first>-<end>-<state>`, with numbers of 20 digits.
+//! overlap. Its key is `<backup_prefix>.journal/<author>/<bucket>/<epoch>/<first>-<end>-<state>`, with numbers of 20 digits.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -67,8 +67,7 @@ fn segment(folder: &str, object: Listed) -> Option<Segment> {
 
 impl<'a> Journal<'a> {
     pub fn new(cx: &'a Context, subscription: &'a BucketSubscription, backup_prefix: &str) -> Result<Self> {
-        let source = blake3::hash(format!("{}/{}", subscription.author, subscription.remote).as_bytes()).to_hex();
-        let folder = format!("{backup_prefix}{JOURNAL}/{source:.16}/");
+        let folder = format!("{backup_prefix}{JOURNAL}/{}/{}/", subscription.author, subscription.remote);
         let bucket = cx.store.find_bucket(subscription.bucket.name()).map_err(|error| anyhow!("{error}"))?;
         Ok(Self { cx, subscription, folder, bucket })
     }

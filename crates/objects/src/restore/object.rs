@@ -45,7 +45,7 @@ impl Restorer<'_> {
         if let Some(object) = self.target.head(&key).await? {
             let is_equal = object.size == put.size
                 && (put.size == 0 || has_content(&*self.target, &key, &object, &put.hash, put.size).await?);
-            ensure!(is_equal, "'{key}' exists with other content");
+            ensure!(is_equal, "'{key}' exists with other content, and is not overwritten");
             return Ok(Outcome::Existing);
         }
         self.target.check_key(&key, put.size).await?;
@@ -69,7 +69,7 @@ impl Restorer<'_> {
                 Err(error) => failure = Some(error.context(format!("failed to copy '{from}'"))),
             }
         }
-        Err(failure.unwrap_or_else(|| anyhow!("no backup has this version; it has expired, or never arrived")))
+        Err(failure.unwrap_or_else(|| anyhow!("no backup has this version; it has expired, or has not arrived")))
     }
 
     /// The object becomes visible only if its content has the author's hash. It gets no origin, so it is this site's own.

@@ -84,7 +84,11 @@ impl Writer<'_> {
                 succeeded_at = Instant::now();
                 notices.clear(NOTICE);
             }
-            let _ = timeout(if outcome.is_ok() { INTERVAL } else { RETRY_INTERVAL }, journal.flush.notified()).await;
+            let interval = if outcome.is_ok() { INTERVAL } else { RETRY_INTERVAL };
+            // Before a restore, expired or deleted segments are written again.
+            if timeout(interval, journal.flush.notified()).await.is_ok() {
+                self.cursors.clear();
+            }
         }
     }
 

@@ -21,7 +21,7 @@ pub enum Finding {
     OutOfScope,
     /// This node has written the object and publishes it.
     Original,
-    /// A copy that `deletes: keep` retains.
+    /// A copy that `deletes: keep` or the author's `move` retains.
     Kept,
     /// The author, the node that publishes the bucket, cannot read the object.
     Unreadable,
@@ -114,7 +114,9 @@ impl Report {
             self.inconclusive("no object was compared; check the bucket, prefixes and pins at both ends".to_owned());
         }
         if kept > 0 {
-            self.verification.notes.push(format!("copies that the source no longer has ('deletes: keep'): {kept}"));
+            self.verification
+                .notes
+                .push(format!("copies that the source no longer has ('deletes: keep' or 'move'): {kept}"));
         }
         self.verification.finish(self.unknown)
     }

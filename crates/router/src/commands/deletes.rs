@@ -5,6 +5,7 @@
 use rhio_api::{CommandError, ErrorKind};
 use rhio_core::shell;
 use rhio_replication::status::text::counted;
+use rhio_replication::status::{ErrorCode, State};
 
 use crate::contexts::Contexts;
 
@@ -95,8 +96,10 @@ fn confirm_subscription_deletes(contexts: &Contexts, name: &str) -> Result<Strin
     match &found[..] {
         [] => Err(CommandError::conflict(format!("no deletes are held for bucket '{bucket}'"))),
         [only] => {
+            let is_overwrite = matches!(only.status.report().state, State::Waiting(cause) if cause.error_code() == ErrorCode::OverwritesHeld);
             only.confirm_deletes();
-            Ok(format!("applying the held deletes to bucket '{}'", only.destination()))
+            let changes = if is_overwrite { "overwrites" } else { "deletes" };
+            Ok(format!("applying the held {changes} to bucket '{}'", only.destination()))
         }
         several => Err(ambiguous(several.iter().map(|entry| entry.destination()))),
     }

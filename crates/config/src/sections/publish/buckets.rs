@@ -70,7 +70,7 @@ fn filter(table: &Table) -> KeyFilter {
     }
     let include = INCLUDE.get(table);
     if include.as_ref().is_some_and(KeyPatterns::is_empty) {
-        INCLUDE.problem(table, "is empty, expected a pattern; remove it to publish every key".into());
+        INCLUDE.problem(table, "has no valid pattern, expected at least one".into());
     }
     let filter =
         KeyFilter { prefix, include: include.unwrap_or_default(), exclude: EXCLUDE.value(table), has_moves: false };

@@ -147,9 +147,7 @@ async fn a_restore_resumes_overwrites_nothing_and_names_what_is_missing() {
     fs::write(b.folder().join("inbox").join(&segment), "damaged").unwrap();
     fails(&b, &["--at", &at, "--to", "restored/none"], "expired or is damaged").await;
     delete(&b, "inbox", &segment).await;
-    b.rhio.restart().await;
-    let repaired = ["restore", "docs", "--at", &at, "--to", "restored/again", "--prefix", "fi"];
-    eventually!(SOON, "the journal to be written again", b.rhio.cli(&repaired).await.status.success());
+    b.rhio.cli_ok(&["restore", "docs", "--at", &at, "--to", "restored/again", "--prefix", "fi"]).await;
     finish(a, b).await;
 }
 

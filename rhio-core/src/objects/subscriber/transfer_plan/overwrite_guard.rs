@@ -66,7 +66,7 @@ impl OverwriteGuard {
         }
     }
 
-    /// The slot's change has ended.
+    /// The slot's change has ended, or has found an application's object.
     pub fn remove(&mut self, slot: usize) {
         if self.has(slot) {
             self.pending.remove(&slot);
@@ -91,7 +91,7 @@ impl OverwriteGuard {
 impl TransferPlan {
     fn held_overwrites(&self) -> Option<HeldOverwrites> {
         let OverwriteGuard { pending, recent, inherited, .. } = &self.overwrites;
-        let held = HeldOverwrites { count: pending.len(), of: self.stored_objects() };
+        let held = HeldOverwrites { count: pending.len(), of: self.stored_objects().max(pending.len()) };
         let is_mass = *inherited > MASS_DELETE_THRESHOLD || is_mass_delete(held.count + recent.len(), held.of);
         (held.count > 0 && is_mass).then_some(held)
     }

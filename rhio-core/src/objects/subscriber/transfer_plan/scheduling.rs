@@ -68,8 +68,9 @@ impl TransferPlan {
         let Some((slot, in_flight)) = self.take_current(key, entry, outcome == Outcome::Done) else { return };
         self.mark_seen(slot);
         self.clear_refusal(slot, outcome == Outcome::Done);
-        if outcome == Outcome::Done {
-            self.overwrites.apply(slot);
+        match outcome {
+            Outcome::Done => self.overwrites.apply(slot),
+            Outcome::Kept => self.overwrites.remove(slot),
         }
         let is_moved = self.renames.moved.contains(&slot);
         match (in_flight.version, outcome) {
