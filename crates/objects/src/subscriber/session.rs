@@ -419,9 +419,13 @@ impl<'a> Session<'a> {
         let is_granted = |log: &LogDescriptor| {
             grant.as_ref().is_some_and(|grant| grant.statement().terms(author, log.id()).is_some())
         };
-        let BucketSubscription { keys, journal, .. } = self.subscription;
-        let is_unjournaled =
-            |log: &LogDescriptor| keys.backup_prefix.is_some() && !journal.closed.lock().contains(&log.id());
+        let BucketSubscription { keys, journal, catalog_copies, .. } = self.subscription;
+        // `catalog_copies` lacks those in format 1, which a restore could not verify.
+        let is_unjournaled = |log: &LogDescriptor| {
+            keys.backup_prefix.is_some()
+                && catalog_copies.find(log.id()).is_some()
+                && !journal.closed.lock().contains(&log.id())
+        };
         for descriptor in self.catalog.retire_old_epochs(|log| is_granted(log) || is_unjournaled(log)) {
             let log = descriptor.id();
             let (checkpoint, _) = self.stored.settled(log).await?;
