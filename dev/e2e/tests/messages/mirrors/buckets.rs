@@ -244,7 +244,11 @@ async fn after_a_forced_move_both_versions_of_a_conflict_stay() {
     at_primary.0.insert("a0".to_owned(), b"only at the primary".to_vec());
     at_primary.reaches(&a).await;
     has_problem(&a, "'a0'").await;
-    assert_eq!(a.rhio.get("/api/v1/status").await.json()["site"]["ready"], false);
+    eventually!(SOON, "a standby that is not ready", {
+        let site = a.rhio.get("/api/v1/status").await.json()["site"].take();
+        let is_unready = site["ready"] == false && site["reason"].as_str().is_some_and(|it| it.contains(FILES));
+        if is_unready { Ok(()) } else { Err(site) }
+    });
 
     delete(&a, FILES, "a0").await;
     a.rhio.cli_ok(&["resync", FILES]).await;

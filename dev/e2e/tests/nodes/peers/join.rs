@@ -351,7 +351,9 @@ async fn unknown_nodes_read_nothing_and_are_bounded_while_an_invite_is_open() {
     assert_eq!(a.rhio.get("/api/v1/peers").await.json(), Value::Array(Vec::new()));
     let codes = futures_util::future::join_all(connections.iter().map(closed_with)).await;
     let count = |code| codes.iter().filter(|found| **found == code).count();
-    assert_eq!((count(CloseCode::Refused), count(CloseCode::Unavailable)), (32, 8));
+    // The three connections above may not have given their slots back yet.
+    let screened = count(CloseCode::Refused);
+    assert!((29..=32).contains(&screened) && screened + count(CloseCode::Unavailable) == 40, "{codes:?}");
 
     b.rhio.cli_ok(&["join", &token, "--name", "berlin"]).await;
     wait_for_records(&b, "S", 1).await;

@@ -182,6 +182,7 @@ async fn the_nats_service_is_listed_and_returns_the_status() {
         "pin",
         "promote",
         "remove-peer",
+        "restore",
         "resume",
         "resync",
         "show-peer",
