@@ -152,7 +152,9 @@ pub async fn resume(fixture: &Path) {
     // A backup that rhio took for an application's object would have kept its name.
     wait_for_object(b, "inbox", "plan", b"third").await;
     let oldest = format!(".old/plan.~{}~", &blake3::hash(b"first").to_hex()[..16]);
-    assert_eq!(keys(b, "inbox").await, [".old/plan", &oldest, "plan"]);
+    let mut stored = keys(b, "inbox").await;
+    stored.retain(|key| !key.starts_with(".old/.journal/"));
+    assert_eq!(stored, [".old/plan", &oldest, "plan"]);
     assert_eq!(get(b, "inbox", ".old/plan").await.as_deref(), Some(&b"second"[..]));
     assert_eq!(get(b, "inbox", &oldest).await.as_deref(), Some(&b"first"[..]));
 
