@@ -170,6 +170,29 @@ async fn an_original_stays_if_its_copy_was_deleted_or_altered() {
 }
 
 #[tokio::test]
+async fn every_original_stays_if_the_destination_was_wiped() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("1h")).await;
+    a.rhio.allow_event("move-blocked");
+    let mut model = BTreeMap::new();
+    write(&a, &mut model, "k", 12).await;
+    start(&mut a, &mut b).await;
+    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    for key in model.keys() {
+        delete(&b, "inbox", key).await;
+    }
+
+    publish(&mut a, &[&b], to_b("0s"));
+    a.rhio.reload();
+    eventually!(SOON, "the problem", a.rhio.has_text("has lost or altered its copies"));
+    progress_is(&a, |it| it["freed_objects"] == 0 && it["waiting_objects"] == 12).await;
+    assert_eq!(keys(&a, "out").await, model.keys().cloned().collect::<Vec<_>>());
+
+    b.rhio.cli_ok(&["resync", "inbox"]).await;
+    assert_hub_has(&a, &b, &model).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_rewrite_during_the_delete_and_a_denied_delete_lose_nothing() {
     let (mut a, mut b) = sites(Kind::S3, to_b("0s")).await;
     a.rhio.allow_event("move-blocked");
