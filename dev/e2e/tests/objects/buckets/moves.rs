@@ -146,14 +146,19 @@ async fn no_crash_compaction_or_lost_state_deletes_the_last_copy() {
     finish(a, b).await;
 }
 
-#[tokio::test]
-async fn an_original_stays_if_its_copy_was_deleted_or_altered() {
+async fn signed_but_too_young_to_move() -> (Cluster, Cluster, BTreeMap<String, Vec<u8>>) {
     let (mut a, mut b) = sites(Kind::Folder, to_b("1h")).await;
     a.rhio.allow_event("move-blocked");
     let mut model = BTreeMap::new();
     write(&a, &mut model, "k", 12).await;
     start(&mut a, &mut b).await;
     a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    (a, b, model)
+}
+
+#[tokio::test]
+async fn an_original_stays_if_its_copy_was_deleted_or_altered() {
+    let (mut a, b, model) = signed_but_too_young_to_move().await;
     delete(&b, "inbox", "k0").await;
     fs::write(b.folder().join("inbox/k1"), content(1, 1000)).unwrap();
 
@@ -171,12 +176,7 @@ async fn an_original_stays_if_its_copy_was_deleted_or_altered() {
 
 #[tokio::test]
 async fn every_original_stays_if_the_destination_was_wiped() {
-    let (mut a, mut b) = sites(Kind::Folder, to_b("1h")).await;
-    a.rhio.allow_event("move-blocked");
-    let mut model = BTreeMap::new();
-    write(&a, &mut model, "k", 12).await;
-    start(&mut a, &mut b).await;
-    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    let (mut a, b, model) = signed_but_too_young_to_move().await;
     for key in model.keys() {
         delete(&b, "inbox", key).await;
     }
