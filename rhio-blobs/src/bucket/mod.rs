@@ -436,6 +436,8 @@ pub struct ServerBehavior {
     pub unreadable_tags: bool,
     /// It rejects a PUT with `If-None-Match` or `If-Match`. A HEAD before the request takes their place.
     pub rejects_conditions: bool,
+    /// It has rejected a DELETE whose `If-Match` held. A HEAD before the request takes its place.
+    pub rejects_conditional_delete: bool,
     /// It rejects other headers that a write can do without.
     pub rejects_optional_headers: bool,
     /// It accepts `If-Match` only without quotes.

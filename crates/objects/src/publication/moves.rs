@@ -39,6 +39,8 @@ pub struct Report {
     pub freed: Count,
     /// The names of the nodes that are not connected, or lack a published object.
     pub waiting_for: Vec<String>,
+    /// Whether a delete spares a newer version. `None` before the first one.
+    pub has_conditional_deletes: Option<bool>,
     pub error: Option<Diagnostic>,
 }
 

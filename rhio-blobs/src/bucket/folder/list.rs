@@ -16,6 +16,7 @@ use rhio_core::object::{MAX_KEY_LEN, ObjectKey};
 use rhio_core::text::visible;
 
 use super::BucketDir;
+use super::aside::is_set_aside;
 use super::names::{Name, Prefix, path_of};
 use super::read::{etag, is_absent, modified};
 use super::write::unique_id;
@@ -184,6 +185,13 @@ impl BucketDir {
             }
         };
         let path = entry.path();
+        if is_set_aside(&entry.file_name()) {
+            // If this walk misses the file under its own name, the watch or the next listing finds it.
+            if let Err(e) = self.recover(&path) {
+                skip(page, path.strip_prefix(self.folder()).unwrap_or(&path), unreadable(&e));
+            }
+            return Ok(true);
+        }
         if self.is_state_dir(&path) || self.is_outside(prefix, &entry.file_name()) {
             return Ok(true);
         }

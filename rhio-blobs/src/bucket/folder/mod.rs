@@ -13,6 +13,7 @@
 //! - `notes/<bucket>/`: sidecar files, which hold each object version's metadata (its [`Labels`]);
 //! - `born/<bucket>`: the creation time of a destination bucket, to detect that it was re-created.
 
+mod aside;
 mod list;
 #[doc(hidden)]
 pub mod mounts;
@@ -103,6 +104,7 @@ impl FolderRoot {
             name: name.to_owned(),
             prefix: String::new(),
             keeps_directories: false,
+            is_in_use: |_| false,
         };
         Ok(FolderBucket { dir })
     }
@@ -123,6 +125,8 @@ struct BucketDir {
     prefix: String,
     /// A delete removes no directory.
     keeps_directories: bool,
+    /// Whether a delete of a version has to keep this file, although it is unchanged.
+    is_in_use: fn(&Path) -> bool,
 }
 
 impl BucketDir {
@@ -217,6 +221,13 @@ impl FolderBucket {
     #[must_use]
     pub fn keeping_directories(mut self) -> Self {
         self.dir.keeps_directories = true;
+        self
+    }
+
+    /// The same bucket, in which [`Bucket::delete_version`] keeps a file that is in use, such as one that is open for writing.
+    #[must_use]
+    pub fn keeping_files_in_use(mut self, is_in_use: fn(&Path) -> bool) -> Self {
+        self.dir.is_in_use = is_in_use;
         self
     }
 
@@ -326,7 +337,7 @@ impl Bucket for FolderBucket {
 
     async fn head(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
         let key = key.clone();
-        self.run_blocking(move |dir| dir.head(&key)).await
+        self.run_blocking(move |dir| dir.stat_or_recover(&key)?.map(|file| dir.describe(&key, &file)).transpose()).await
     }
 
     /// Reads a byte range of exactly this version, or fails with [`BucketError::Changed`].

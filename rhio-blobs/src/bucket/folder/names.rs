@@ -14,7 +14,7 @@ const ESCAPE_PREFIX: &str = ".rhio~";
 /// The prefix of a folder whose segment continues in the next name.
 const CONTINUATION_PREFIX: &str = ".rhio~+";
 /// The maximum length of a file name, in bytes.
-const MAX_NAME_LEN: usize = 255;
+pub(super) const MAX_NAME_LEN: usize = 255;
 /// The bytes of a split segment that fit in one name.
 const PIECE_LEN: usize = MAX_NAME_LEN - CONTINUATION_PREFIX.len();
 const ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');

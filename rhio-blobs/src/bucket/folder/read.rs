@@ -115,28 +115,27 @@ impl BucketDir {
         Ok(link.map(|name| format!("'{name}' is a symbolic link; rhio does not follow links")))
     }
 
-    pub(super) fn head(&self, key: &ObjectKey) -> Result<Option<Object>, BucketError> {
-        let Some(file) = self.stat(key)? else { return Ok(None) };
-        let Labels { attributes, origin, .. } = match self.read_sidecar(key, &file)? {
+    pub(super) fn describe(&self, key: &ObjectKey, file: &Metadata) -> Result<Object, BucketError> {
+        let Labels { attributes, origin, .. } = match self.read_sidecar(key, file)? {
             Some(sidecar) => sidecar.into(),
             // An application's file.
             None => Labels {
-                attributes: Attributes::keep(mtime(&file).map(|time| (MTIME_ATTRIBUTE.to_owned(), time))),
+                attributes: Attributes::keep(mtime(file).map(|time| (MTIME_ATTRIBUTE.to_owned(), time))),
                 ..Labels::default()
             },
         };
-        Ok(Some(Object {
+        Ok(Object {
             is_encrypted: false,
             size: file.size(),
-            modified: modified(&file),
-            etag: etag(&file),
+            modified: modified(file),
+            etag: etag(file),
             attributes,
             origin,
             // A sidecar applies only to the key and the content for which rhio wrote it. So an origin is never
             // that of another key (`is_elsewhere`), and the content is what rhio wrote (`is_as_written`).
             is_elsewhere: false,
             is_as_written: Some(true),
-        }))
+        })
     }
 
     /// Opens the file if it has exactly this version.

@@ -22,6 +22,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::BucketDir;
+use super::aside::is_set_aside;
 use super::names::{Name, Prefix};
 use super::volumes::Volumes;
 use crate::bucket::{Change, Changes};
@@ -117,6 +118,7 @@ fn is_within_prefix(dir: &BucketDir, folder: &Path, keys: &Prefix, name: &OsStr)
     let start = below(keys, name).unwrap_or_else(|| keys.clone()).display_path();
     let is_split_segment = matches!(keys.name(name), Some(Name::Partial(_)));
     !dir.is_state_dir(&folder.join(name))
+        && !is_set_aside(name)
         && (is_split_segment || start.starts_with(&dir.prefix) || dir.prefix.starts_with(&start))
 }
 

@@ -249,11 +249,15 @@ impl BucketDir {
 
     pub(super) fn delete(&self, key: &ObjectKey, version: Option<&Etag>) -> Result<(), BucketError> {
         let _lock = self.root.install_lock.lock();
-        if self.stat(key)?.is_none_or(|found| version.is_some_and(|version| etag(&found) != *version)) {
-            return Ok(());
-        }
+        let is_wanted = |found: &Metadata| version.is_none_or(|version| etag(found) == *version);
+        let Some(found) = self.stat(key)?.filter(is_wanted) else { return Ok(()) };
         let path = self.object(key);
-        match fs::remove_file(&path) {
+        let removed = match version {
+            Some(_) => self.unlink_version(&path, &found),
+            None => fs::remove_file(&path).map(|()| true),
+        };
+        match removed {
+            Ok(false) => return Ok(()),
             Err(e) if !is_absent(&e) => return Err(self.error("remove the file", &e)),
             _ => {}
         }

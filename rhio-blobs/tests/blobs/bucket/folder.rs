@@ -51,6 +51,19 @@ async fn deleting_a_version_spares_its_replacement() {
     assert_eq!(get(&*fixture.bucket, "k").await, None);
 }
 
+#[tokio::test]
+async fn the_file_of_an_interrupted_delete_is_put_back() {
+    let fixture = on_folder().await;
+    for name in ["requested", "listed"] {
+        fs::write(path(&fixture, &format!("bucket/.rhio~deleting~{name}")), name).unwrap();
+    }
+    assert_eq!(get(&*fixture.bucket, "requested").await.unwrap(), b"requested");
+    let page = fixture.bucket.list(None).await.unwrap();
+    assert!(page.skipped.is_empty(), "{page:?}");
+    assert_eq!(fs::read(path(&fixture, "bucket/listed")).unwrap(), b"listed");
+    assert_eq!(fs::read_dir(path(&fixture, "bucket")).unwrap().count(), 2);
+}
+
 fn set_time(path: &Path, time: SystemTime) {
     let file = fs::File::options().write(true).open(path).unwrap();
     file.set_times(FileTimes::new().set_modified(time)).unwrap();

@@ -77,6 +77,7 @@ pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication)
             waiting_objects: snapshot.counts.map_or(0, |counts| counts.objects),
             waiting_bytes: snapshot.counts.map_or(0, |counts| counts.bytes),
             waiting_for: moves.waiting_for,
+            conditional_deletes: moves.has_conditional_deletes,
         }),
         position: end.map(api::position),
         lag: Lag { objects: unpublished, ..size_and_age(pending) },

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::Write;
 
 use common::buckets::{self, Kind, content, delete, get, keys, put, wait_for_keys, wait_for_object, wait_until_gone};
-use common::s3_proxy::{Fate, S3Proxy};
+use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, delete_stream, entries, finish, start};
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
@@ -197,10 +197,13 @@ async fn a_rewrite_during_the_delete_and_a_denied_delete_lose_nothing() {
     let (mut a, mut b) = sites(Kind::S3, to_b("0s")).await;
     a.rhio.allow_event("move-blocked");
     let proxy = S3Proxy::of(&mut a).await;
-    proxy.set(|request| if request.method == "DELETE" { Fate::Hold } else { Fate::Pass });
-    put(&a, "out", "k", "first").await;
+    put(&a, "out", "probed", "probed").await;
     start(&mut a, &mut b).await;
-    eventually!(SOON, "the delete", proxy.count(|request| request.method == "DELETE") > 0);
+    progress_is(&a, |it| it["freed_objects"] == 1 && it["conditional_deletes"] == true).await;
+    let is_delete = |request: &Asked| request.method == "DELETE" && request.path.ends_with("/k");
+    proxy.set(move |request| if is_delete(request) { Fate::Hold } else { Fate::Pass });
+    put(&a, "out", "k", "first").await;
+    eventually!(SOON, "the delete", proxy.count(is_delete) > 0);
     put(&a, "out", "k", "second").await;
     proxy.heal();
     assert_hub_has(&a, &b, &BTreeMap::from([("k".to_owned(), b"second".to_vec())])).await;
@@ -215,6 +218,35 @@ async fn a_rewrite_during_the_delete_and_a_denied_delete_lose_nothing() {
     wait_for_keys(&a, "out", &["denied"]).await;
     proxy.heal();
     assert_hub_has(&a, &b, &BTreeMap::from([("denied".to_owned(), b"denied".to_vec())])).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_server_without_conditional_deletes_is_named() {
+    let ignoring = || Fate::without(&["if-match"]);
+    let rejecting = || Fate::refusal(501, "NotImplemented");
+    for fate in [ignoring, rejecting] {
+        let (mut a, mut b) = sites(Kind::S3, to_b("0s")).await;
+        a.rhio.allow_event("move_unconditional");
+        let proxy = S3Proxy::of(&mut a).await;
+        let is_conditional = |request: &Asked| request.method == "DELETE" && request.header("if-match").is_some();
+        proxy.set(move |request| if is_conditional(request) { fate() } else { Fate::Pass });
+        let mut model = BTreeMap::new();
+        write(&a, &mut model, "k", 3).await;
+        start(&mut a, &mut b).await;
+        progress_is(&a, |it| it["freed_objects"] == 3 && it["conditional_deletes"] == false).await;
+        assert!(a.rhio.cli_ok(&["status"]).await.contains("no conditional DELETE"));
+        assert_hub_has(&a, &b, &model).await;
+        finish(a, b).await;
+    }
+}
+
+#[tokio::test]
+async fn a_file_that_a_crash_has_left_aside_is_put_back_and_moved() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
+    fs::write(a.folder().join("out/.rhio~deleting~k"), "rewritten").unwrap();
+    start(&mut a, &mut b).await;
+    assert_hub_has(&a, &b, &BTreeMap::from([("k".to_owned(), b"rewritten".to_vec())])).await;
     finish(a, b).await;
 }
 

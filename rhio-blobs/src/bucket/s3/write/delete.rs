@@ -45,7 +45,11 @@ pub(crate) async fn delete_if_match(client: &BucketClient, key: &ObjectKey, vers
     }
     // The server may reject or misjudge `If-Match`, so check with a HEAD. Another version is kept, without an error.
     match Reader::new(client).stat(key).await? {
-        Some(current) if current.etag == *version => send_delete(client, key, &condition).await,
+        Some(current) if current.etag == *version => {
+            send_delete(client, key, &condition).await?;
+            client.detected.behavior().rejects_conditional_delete = true;
+            Ok(())
+        }
         _ => Ok(()),
     }
 }
