@@ -55,6 +55,7 @@ pub fn run<'a>(
         let backup_prefix = subscription.keys.backup_prefix.as_deref().ok_or_else(no_backups)?;
         let restorer = restorer(cx, subscription, backup_prefix, request).await?;
         let journal = Journal::new(cx, subscription, backup_prefix).map_err(unavailable)?;
+        let known_end = catalog_end(subscription);
         flush(subscription).await;
         let mut report = Restored {
             subscription: subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned()),
@@ -68,7 +69,12 @@ pub fn run<'a>(
             let mut reader = Reader::new(subscription, &request.prefix, request.at, Replay::new(from, max_keys));
             reader.read(&journal, progress).await.map_err(unavailable)?;
             report.last_change = describe_time(reader.signed_at);
-            let Page { versions, next } = reader.replay.finish().map_err(refusal)?;
+            let is_lagging = reader.end().is_some_and(|end| end < known_end);
+            let Page { versions, next } = match reader.replay.finish() {
+                Ok(_) if is_lagging => return Err(lagging(subscription, Some(&report.last_change))),
+                Err(Incomplete::TooEarly) if is_lagging => return Err(lagging(subscription, None)),
+                page => page.map_err(refusal)?,
+            };
             restore_all(&restorer, &versions, &mut report, progress).await;
             from = next;
             if from.is_none() {
@@ -102,9 +108,22 @@ async fn flush(subscription: &BucketSubscription) {
     for _ in 0..2 {
         let flushed = subscription.journal.flushed.notified();
         subscription.journal.flush.notify_one();
-        // The result names the last change that the journal has.
+        // An earlier time does not need it, and a later one is refused.
         let _ = timeout(FLUSH_TIMEOUT, flushed).await;
     }
+}
+
+/// The newest epoch that the subscription has operations of, and their number.
+fn catalog_end(subscription: &BucketSubscription) -> (u64, u64) {
+    let copies = &subscription.catalog_copies;
+    let ends = copies.all().into_iter().map(|log| (log.descriptor.epoch, copies.next(log.log).0));
+    ends.filter(|(_, end)| *end > 0).max().unwrap_or_default()
+}
+
+fn lagging(subscription: &BucketSubscription, last_change: Option<&String>) -> CommandError {
+    let cause = if subscription.control.permit().is_none() { "it is paused" } else { "see `rhio status`" };
+    let earlier = last_change.map(|time| format!(", or choose a time up to {time}")).unwrap_or_default();
+    CommandError::unavailable(format!("the journal lacks the author's latest changes ({cause}); retry{earlier}"))
 }
 
 async fn restore_all(

@@ -23,11 +23,18 @@ pub struct Reader<'a> {
     epoch: Option<(u64, Chain)>,
     /// When the last operation that was applied was signed, in microseconds.
     pub signed_at: u64,
+    has_passed_time: bool,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(subscription: &'a BucketSubscription, prefix: &'a str, at: u64, replay: Replay) -> Self {
-        Self { subscription, prefix, at, replay, epoch: None, signed_at: 0 }
+        Self { subscription, prefix, at, replay, epoch: None, signed_at: 0, has_passed_time: false }
+    }
+
+    /// The journal's last epoch, and the number of its operations, if it ends before the time.
+    pub fn end(&self) -> Option<(u64, u64)> {
+        let end = self.epoch.as_ref().map(|(epoch, chain)| (*epoch, chain.next().0));
+        (!self.has_passed_time && self.signed_at < self.at).then(|| end.unwrap_or_default())
     }
 
     pub async fn read(&mut self, journal: &Journal<'_>, progress: &Progress) -> Result<()> {
@@ -48,6 +55,7 @@ impl<'a> Reader<'a> {
                 let operations = operations?.unwrap_or_default();
                 let is_later = operations.is_empty() && segment.epoch.saturating_mul(1000) > self.at;
                 if is_later || !self.apply(segment, &operations) {
+                    self.has_passed_time = true;
                     return Ok(());
                 }
                 expected = expected.max(segment.operations.end);
@@ -73,7 +81,9 @@ impl<'a> Reader<'a> {
 
     /// Applies the operations that continue the chain. Returns `false` once the time is reached.
     fn apply(&mut self, segment: &Segment, operations: &[Operation]) -> bool {
-        let Self { subscription, prefix, at, replay, epoch: Some((_, chain)), signed_at } = self else { return true };
+        let Self { subscription, prefix, at, replay, epoch: Some((_, chain)), signed_at, .. } = self else {
+            return true;
+        };
         let is_wanted = |key: &ObjectKey| key.as_str().starts_with(*prefix) && subscription.selects(key.as_str());
         // An epoch is numbered by its start, so one that lacks its first segments can still be too late.
         if chain.head().is_none() && segment.operations.start > 0 {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use common::buckets::{self, Kind, content, delete, get, keys, put, wait_for_object, wait_until_gone};
+use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, delete_stream, entries, finish, start, waits_with};
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
@@ -148,6 +149,33 @@ async fn a_restore_resumes_overwrites_nothing_and_names_what_is_missing() {
     fails(&b, &["--at", &at, "--to", "restored/none"], "expired or is damaged").await;
     delete(&b, "inbox", &segment).await;
     b.rhio.cli_ok(&["restore", "docs", "--at", &at, "--to", "restored/again", "--prefix", "fi"]).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_time_that_the_journal_has_not_reached_is_refused() {
+    let (mut a, mut b) = sites(Kind::S3, with_backups()).await;
+    b.rhio.allow_event("journal-failed");
+    let proxy = S3Proxy::of(&mut b).await;
+    start(&mut a, &mut b).await;
+    replicate(&a, &b, "k", b"first").await;
+    let report = b.rhio.cli_ok(&["restore", "docs", "--at", &now(), "--to", "restored/first", "--json"]).await;
+    let report: Value = serde_json::from_str(&report).unwrap();
+    let last_change = report["restored"][0]["last_change"].as_str().unwrap_or_else(|| panic!("{report}"));
+
+    proxy.set(|request| {
+        let is_denied = request.method == "PUT" && request.path.contains(".journal");
+        if is_denied { Fate::refusal(403, "AccessDenied") } else { Fate::Pass }
+    });
+    replicate(&a, &b, "k", b"second").await;
+    let at = now();
+    fails(&b, &["--at", &at, "--to", "restored/second"], &format!("choose a time up to {last_change}")).await;
+    b.rhio.cli_ok(&["restore", "docs", "--at", last_change, "--to", "restored/earlier"]).await;
+    assert_eq!(restored(&b, "earlier").await["k"], b"first");
+
+    proxy.heal();
+    b.rhio.cli_ok(&["restore", "docs", "--at", &at, "--to", "restored/second"]).await;
+    assert_eq!(restored(&b, "second").await["k"], b"second");
     finish(a, b).await;
 }
 
