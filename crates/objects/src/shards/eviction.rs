@@ -55,6 +55,18 @@ pub async fn is_copy(destination: &Destination, key: &ObjectKey) -> Result<bool,
     Ok(is_replica_of(&object, &subscription.author))
 }
 
+/// Records a copy of the listed version whose transfer ended after the last checkpoint. Without the author, nothing else
+/// would let its owners fetch it. After a failure, the next round tries again.
+pub async fn record_copy(destination: &Destination, key: &ObjectKey, listed: BlobHash) {
+    let subscription = &destination.subscription;
+    let Ok(local) = subscription.keys.local(key) else { return };
+    if let Ok(Some(object)) = fetched_copy(destination, &local).await
+        && origin_hash(&object) == Some(listed)
+    {
+        subscription.queries.found_unselected(key.clone(), listed).await;
+    }
+}
+
 /// Runs writes to the bucket unless the subscription is paused. A pause or a stop aborts them after [`DRAIN_TIMEOUT`].
 pub async fn unless_paused<T>(
     subscription: &BucketSubscription,

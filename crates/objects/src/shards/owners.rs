@@ -40,6 +40,8 @@ pub struct Attempt {
     pub key: ObjectKey,
     /// The hash of the author's current version, which supersedes an older local one.
     pub hash: BlobHash,
+    /// The subscription knows that it has this version, and so serves it to the owners.
+    pub is_served: bool,
     pub round: HandoverRound,
     /// Why it cannot be deleted in this round.
     pub blocked_by: Option<Diagnostic>,

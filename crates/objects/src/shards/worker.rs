@@ -20,7 +20,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::shard::Shard;
 use rhio_core::objects::shard::handover::HandoverRound;
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
+use rhio_core::objects::subscriber::transfer_plan::{LiveObject, TransferPlan};
 use rhio_net::protocol::shard::MAX_OBJECTS;
 use rhio_replication::control::DRAIN_TIMEOUT;
 use rhio_replication::runtime::timeouts::RESPONSE_TIMEOUT;
@@ -317,6 +317,9 @@ impl Handover<'_> {
     /// read it back. Deletes the copies that pass both. `evict` returns `false` if it finds no unmodified copy.
     async fn hand_over(&mut self, mut attempts: Vec<Attempt>) {
         let destination = self.destination;
+        for Attempt { key, hash, .. } in attempts.iter().filter(|attempt| !attempt.is_served) {
+            eviction::record_copy(destination, key, *hash).await;
+        }
         owners::request_verdicts(destination, &mut attempts.iter_mut().collect::<Vec<_>>(), Check::Stored).await;
         let mut ready: Vec<_> = attempts.iter_mut().filter(|attempt| attempt.round.is_ready()).collect();
         if let Err(reason) = self.verify(&mut ready).await {
@@ -356,28 +359,30 @@ impl Handover<'_> {
         let Destination { cx, subscription, .. } = &**self.destination;
         let queried = keys.clone();
         let current = move |plan: &TransferPlan| {
-            let hashes: Vec<_> = queried.iter().map(|key| Some(plan.live_object(key)?.known?.hash())).collect();
-            (hashes, plan.is_complete())
+            let version = |object: LiveObject| Some((object.known?.hash(), object.is_stored));
+            let versions: Vec<_> = queried.iter().map(|key| plan.live_object(key).and_then(version)).collect();
+            (versions, plan.is_complete())
         };
-        let Ok(Some((hashes, is_complete))) = timeout(RESPONSE_TIMEOUT, subscription.queries.read(current)).await
+        let Ok(Some((versions, is_complete))) = timeout(RESPONSE_TIMEOUT, subscription.queries.read(current)).await
         else {
             let reason = Diagnostic::new(ErrorCode::NotStarted, "the subscription is loading its catalog");
             keys.into_iter().for_each(|key| self.postpone(key, &reason));
             return Vec::new();
         };
-        self.listing.has_unknown_keys |= hashes.contains(&None);
-        self.listing.awaits_catalog |= !is_complete && hashes.contains(&None);
+        self.listing.has_unknown_keys |= versions.contains(&None);
+        self.listing.awaits_catalog |= !is_complete && versions.contains(&None);
         if is_complete && self.is_leaving() {
             let unlisted: Vec<_> =
-                keys.iter().zip(&hashes).filter(|(_, hash)| hash.is_none()).map(|(key, _)| key.clone()).collect();
+                keys.iter().zip(&versions).filter(|(_, it)| it.is_none()).map(|(key, _)| key.clone()).collect();
             self.count_stranded(unlisted).await;
         }
-        let begin = |(key, hash): (ObjectKey, Option<_>)| {
+        let begin = |(key, version): (ObjectKey, Option<_>)| {
+            let (hash, is_served) = version?;
             let is_pinned = subscription.pins.covers(key.as_str());
             let round = HandoverRound::begin(&self.shard, &cx.me, key.as_str(), is_pinned, self.generation)?;
-            Some(Attempt { key, hash: hash?, round, blocked_by: None })
+            Some(Attempt { key, hash, is_served, round, blocked_by: None })
         };
-        keys.into_iter().zip(hashes).filter_map(begin).collect()
+        keys.into_iter().zip(versions).filter_map(begin).collect()
     }
 
     /// Has the owners read their copies back. A probe is written first, unless all of them have already passed one.

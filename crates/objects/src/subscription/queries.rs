@@ -202,6 +202,20 @@ impl QueryHandle {
         is_recorded
     }
 
+    /// Tells the plan that the local bucket has this content under a key that is no longer selected.
+    pub async fn found_unselected(&self, key: ObjectKey, hash: BlobHash) {
+        let record = move |catalog: &mut CatalogReplica<RecordHandle>| {
+            let is_new = catalog.plan.record_unselected_copy(&key, &hash);
+            if is_new {
+                catalog.mark_dirty();
+            }
+            is_new
+        };
+        if timeout(QUERY_TIMEOUT, self.query_replica(record)).await == Ok(Some(true)) {
+            self.notify();
+        }
+    }
+
     pub async fn settled_copy(&self, key: ObjectKey) -> Option<Option<SettledCopy>> {
         timeout(QUERY_TIMEOUT, self.read(move |plan| plan.settled_copy(&key))).await.ok()?
     }

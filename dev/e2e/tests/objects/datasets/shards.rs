@@ -246,6 +246,28 @@ async fn a_copy_stays_until_a_new_member_has_it_intact_and_deletes_are_allowed()
 }
 
 #[tokio::test]
+async fn a_copy_that_no_checkpoint_has_is_handed_over_without_the_author() {
+    let [mut a, mut b, mut c] = group(["a", "b", "c"].map(|name| (name, Kind::Folder))).await;
+    let (alone, both) = (Shard::new([key_of(&b)], 1), Shard::new([key_of(&b), key_of(&c)], 1));
+    let objects = keys_where("moves/", 1, |key| both.owns(&key_of(&c), key));
+    configure(&mut b, &alone);
+    b.rhio.set_env("RHIO_FAILPOINTS", "object-landed:1");
+    tokio::join!(a.start(), b.start());
+    let grant = || async { b.rhio.get("/api/v1/subscriptions").await.json()[0]["forwardable_until"].is_string() };
+    eventually!(SOON, "the author's grant", grant().await);
+    put(&a, "out", &objects[0], text(&objects[0])).await;
+    b.rhio.wait_exit(SOON).await.expect("the crash");
+    b.rhio.remove_env("RHIO_FAILPOINTS");
+    a.rhio.terminate().await;
+
+    [&mut b, &mut c].into_iter().for_each(|member| configure(member, &both));
+    tokio::join!(b.start(), c.start());
+    stores(&c, &both, &objects, &[]).await;
+    stores(&b, &both, &objects, &[]).await;
+    tokio::join!(b.rhio.finish(), c.rhio.finish());
+}
+
+#[tokio::test]
 async fn members_that_write_to_one_bucket_delete_nothing() {
     let [mut a, mut b, mut c] = group(["a", "b", "c"].map(|name| (name, Kind::Folder))).await;
     b.rhio.set_env("RHIO_TEST_HANDOVER_SECONDS", "0");

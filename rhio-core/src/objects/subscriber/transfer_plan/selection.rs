@@ -417,6 +417,16 @@ impl TransferPlan {
         (copies, last.map(|row| row.key.clone()))
     }
 
+    /// The bucket has this content under an unselected key, from a transfer that no checkpoint has recorded. Returns whether
+    /// that is the listed version, and was unknown.
+    pub fn record_unselected_copy(&mut self, key: &ObjectKey, hash: &BlobHash) -> bool {
+        let remote = self.selection.remote.slot(key).and_then(|slot| self.selection.remote.get(slot));
+        let unknown = remote.filter(|(_, it)| it.epoch == self.epoch && !it.is_stored() && it.hash() == Some(*hash));
+        let Some((entry, listed)) = unknown.map(|(_, it)| (it.entry, it.listed.clone())) else { return false };
+        self.list_remote(key, entry, listed, Recorded::Stored);
+        true
+    }
+
     /// The object with this content is removed from the bucket. If its key is selected, it is wanted again.
     pub fn evict(&mut self, key: &ObjectKey, hash: &BlobHash) {
         let remote = &self.selection.remote;
