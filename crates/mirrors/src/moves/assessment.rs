@@ -21,6 +21,7 @@ use crate::subscriber::{author, consumers, local, source_config};
 use crate::wire::Role;
 
 const FORCE: &str = "run `rhio promote --force` at the site whose data should stay";
+const DEMOTE: &str = "run `rhio demote` at the site whose data should go";
 
 pub struct Plan {
     pub action: Action,
@@ -40,6 +41,8 @@ pub enum Action {
     Cancel,
     /// It takes nothing from the other site.
     Finish,
+    /// It is not at this site.
+    Skip,
 }
 
 pub struct Assessor<'a> {
@@ -59,7 +62,7 @@ impl<'a> Assessor<'a> {
         let Self { cx, selected, options, .. } = *self;
         let Some(local) = local::find(cx, &selected.stream).await? else {
             if selected.mirror.as_ref().is_some_and(|mirror| mirror.is_idle()) {
-                let mut plan = self.plan(Action::Finish, None, Vec::new());
+                let mut plan = self.plan(Action::Skip, None, Vec::new());
                 plan.report.notes.push("it belongs to a drill at the other site, and is not here".to_owned());
                 return Ok(plan);
             }
@@ -129,6 +132,23 @@ impl<'a> Assessor<'a> {
             return Err(Refusal::Wait("the source has not handed it over".to_owned()));
         }
         Ok(self.proven(mirror, &local, proof))
+    }
+
+    /// Fails unless the other site responds that it takes no writes for a stream that is active here.
+    pub async fn confirm_sole(&self) -> Result<(), Refusal> {
+        let Self { cx, selected, options, .. } = *self;
+        let unconfirmed = |cause: &str| format!("it is active here, but may be so at the other site too: {cause}");
+        // Once the source has given way to a mirror, its site no longer publishes it.
+        let Some(mirror) = cx.registry.mirrors().into_iter().find(|mirror| mirror.stream == selected.stream) else {
+            let is_listed = options.silent.is_empty();
+            return if is_listed { Ok(()) } else { Err(Refusal::Gap(unconfirmed("that does not respond"))) };
+        };
+        match author::standing(cx, &mirror, None).await {
+            Ok(standing) if standing.report.role.is_demoted() => Ok(()),
+            Ok(_) => Err(Refusal::Gap(format!("it is active at both sites; {DEMOTE}"))),
+            Err(error) if options.silent.contains(&mirror.author) => Err(Refusal::Gap(unconfirmed(&error.to_string()))),
+            Err(error) => Err(Refusal::Wait(unconfirmed(&error.to_string()))),
+        }
     }
 
     fn proven(&self, mirror: &Mirror, local: &Description, proof: Proof) -> Plan {
@@ -244,7 +264,7 @@ impl<'a> Assessor<'a> {
         };
         let own = cx.roles.role_for(local, &mirror.author).await.map_err(Error::from)?;
         let standing = match author::standing(cx, mirror, None).await {
-            // The source gives way to a mirror.
+            // The source may be giving way to a mirror. `confirm_sole` decides that.
             Err(_) if own == Role::Promoted => return Ok(()),
             standing => standing?,
         };

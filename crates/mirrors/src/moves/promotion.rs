@@ -55,7 +55,7 @@ impl<'a> Promotion<'a> {
 
     /// Whether no stream comes from the other site, as when a move is cancelled.
     pub fn takes_nothing(&self) -> bool {
-        self.streams.iter().all(|(_, plan)| matches!(plan.action, Action::Cancel | Action::Finish))
+        self.streams.iter().all(|(_, plan)| matches!(plan.action, Action::Cancel | Action::Finish | Action::Skip))
     }
 
     async fn assess(&mut self, selected: &'a [Selected]) {
@@ -141,8 +141,8 @@ impl<'a> Promotion<'a> {
     /// A stream that fails does not hold back the others, since those have been handed over.
     pub fn activate(mut self) -> BoxFuture<'a, Outcome> {
         Box::pin(async move {
-            let _alone = self.cx.moves.lock().await;
-            let _holds = self.hold().await;
+            let alone = self.cx.moves.lock().await;
+            let holds = self.hold().await;
             if let Err(errors) = self.record_intents().await {
                 return Outcome { moves: Vec::new(), errors: [errors, vec![UNFINISHED.to_owned()]].concat() };
             }
@@ -163,8 +163,30 @@ impl<'a> Promotion<'a> {
             if self.errors.len() > failed_before {
                 self.errors.push(UNFINISHED.to_owned());
             }
+            drop((holds, alone));
+            self.confirm_sole().await;
             self.into_report()
         })
+    }
+
+    /// A repeated command takes nothing from the other site, which may have been promoted by force since the first.
+    async fn confirm_sole(&mut self) {
+        let Self { cx, options, .. } = *self;
+        let deadline = Instant::now() + STEP_TIMEOUT;
+        let mut steps = Vec::new();
+        for (stream, _) in self.streams.iter().filter(|(_, plan)| plan.action == Action::Finish && !options.force) {
+            steps.push(step(stream, async move {
+                let assessor = Assessor::new(cx, stream, options);
+                loop {
+                    match assessor.confirm_sole().await {
+                        Err(Refusal::Wait(_)) if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
+                        Err(Refusal::Wait(reason) | Refusal::Gap(reason)) => return Err(reason),
+                        Ok(()) => return Ok(()),
+                    }
+                }
+            }));
+        }
+        self.errors.extend(for_each(steps).await.err().unwrap_or_default());
     }
 
     async fn hold(&self) -> Vec<Hold> {
@@ -243,7 +265,7 @@ async fn check_unchanged(cx: &Context, stream: &Selected, plan: &Plan) -> Result
         Action::TakeOver(source) => local::author(&local).is_some() && local.state.last == source.last,
         Action::Force | Action::ForceOrphan => local::author(&local).is_some(),
         Action::Cancel => fence::of(&local.config).is_some_and(|fence| fence.successor.is_none()),
-        Action::Finish => true,
+        Action::Finish | Action::Skip => true,
     });
     if fits { Ok(()) } else { Err(Error::Restart("the stream has changed meanwhile; repeat the command")) }
 }

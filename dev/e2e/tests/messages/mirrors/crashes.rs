@@ -58,7 +58,8 @@ pub async fn move_site(from: &mut Cluster, to: &mut Cluster, patience: Duration)
     }
     from.rhio.terminate().await;
     crash_in(to, "promote", "move-finished", patience).await;
-    to.rhio.cli_ok(&["promote", "--all"]).await;
+    // It finishes the promotion, but exit code 0 needs the other site's response.
+    refusal(to, &["promote", "--all"], "it is active here, but may be so at the other site too").await;
 }
 
 /// Starts the old primary, with a crash at every step on its way to a standby.

@@ -95,6 +95,7 @@ async fn a_site_moves_there_and_back_and_only_new_messages_cross_the_link() {
     continues(&b, &configs).await;
     send(&b.client().await, "s", 20..23).await;
     is_standby_of(&a, &b).await;
+    assert!(b.rhio.cli_ok(&["promote", "--all"]).await.contains("active here already"));
     assert_eq!(counted(&a, "rhio_verified_messages_total").await, 3.0);
     assert!(!accepts_producers(&a, "s").await);
 
@@ -163,6 +164,28 @@ async fn a_mistaken_command_is_refused_or_can_be_undone() {
     identical(&a, &b, "S").await;
     assert!(accepts_producers(&b, "own").await, "the site's own stream was demoted too");
     assert_eq!(kept_payloads(&b, 2).await, ["100", "101"]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_repeated_promotion_succeeds_only_if_the_other_site_takes_no_writes() {
+    let (mut a, mut b) = running().await;
+    for site in [&mut a, &mut b] {
+        site.rhio.allow_event("sites-both-active");
+    }
+    a.rhio.cli_ok(&["demote", "--all"]).await;
+    b.rhio.cli_ok(&["promote", "--all"]).await;
+    b.rhio.cli_ok(&["promote", "--all"]).await;
+    is_standby_of(&a, &b).await;
+
+    b.rhio.terminate().await;
+    a.rhio.cli_ok(&["promote", "--all", "--force"]).await;
+    a.rhio.terminate().await;
+    b.start().await;
+    refusal(&b, &["promote", "--all"], "may be so at the other site too").await;
+    a.start().await;
+    role_is(&b, "conflict").await;
+    refusal(&b, &["promote", "--all"], "both sites").await;
     finish(a, b).await;
 }
 
