@@ -153,6 +153,9 @@
   # Refuse logins that another relay could have obtained from a node. Needs "tls" or "urls". Default: false.
 #  require_bound_login: true
 
+  # Also admit the nodes that a node in "nodes" has invited. Default: false.
+#  admit_invited: true
+
   # UDP port on which nodes discover their public address for NAT traversal. Nodes always query 7842. Requires "tls";
   # 0 disables it.
 #  address_port: 7842

@@ -333,6 +333,8 @@ relay:
   urls: []
   # Refuse logins that another relay could have obtained from a node. Needs a certificate or urls.
   requireBoundLogin: false
+  # Also admit the nodes that one of relay.nodes has invited.
+  admitInvited: false
   # Rate limit per node, such as 10Mbit/s. Empty: no limit.
   maxRate: ""
   maxConnections: 1024

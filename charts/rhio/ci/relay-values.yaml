@@ -6,5 +6,6 @@ relay:
   tls: { existingSecret: relay-tls }
   urls: ["https://relay.example.org"]
   requireBoundLogin: true
+  admitInvited: true
   maxRate: 10Mbit/s
   service: { type: LoadBalancer }

@@ -142,6 +142,7 @@ relay:
     keys: {cert: tls.crt, key: tls.key}
   urls: []
   requireBoundLogin: false
+  admitInvited: false
   maxRate: ''
   maxConnections: 1024
   service:

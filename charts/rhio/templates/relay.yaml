@@ -12,6 +12,9 @@
 {{- if $relay.requireBoundLogin }}
 {{- $_ := set $settings "require_bound_login" $relay.requireBoundLogin }}
 {{- end }}
+{{- if $relay.admitInvited }}
+{{- $_ := set $settings "admit_invited" $relay.admitInvited }}
+{{- end }}
 {{- with $relay.maxConnections }}
 {{- $_ := set $settings "max_connections" (int .) }}
 {{- end }}

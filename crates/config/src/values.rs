@@ -148,6 +148,9 @@ fn relay_url(item: &Item, expected: &str) -> Option<String> {
         if !matches!(url.scheme(), "http" | "https") || !url.has_host() {
             return Err("is not an http:// or https:// URL");
         }
+        if url.path() != "/" {
+            item.warning("the path in the address is not used; a relay needs a host or a port of its own");
+        }
         if !text.contains('@') {
             return Ok(text.to_owned());
         }

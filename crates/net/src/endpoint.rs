@@ -11,6 +11,7 @@ pub(crate) mod port_search;
 pub(crate) mod prober;
 mod raw_keys;
 mod registry;
+mod relays;
 pub(crate) mod resolver;
 pub mod settings;
 
@@ -18,10 +19,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use iroh::SecretKey;
 use iroh::dns::DnsResolver;
 use iroh::endpoint::{BindError, BindOpts, Builder, NetReportConfig, presets};
-use iroh::tls::CaTlsConfig;
-use iroh::{RelayMode, RelayUrl, SecretKey};
 use p2panda_core::SigningKey;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -30,13 +30,12 @@ use crate::congestion::LibraryController;
 use crate::congestion::windows::WindowBudget;
 use crate::connection::Connection;
 use crate::protocol::{Alpns, Version};
-use crate::relay::failure::RelayFailure;
-use crate::relay::monitor;
-use crate::relay::proxy::RelayProxy;
 use crate::{relay, udp};
 use acceptor::{Acceptor, HandshakeLimits};
 use port_search::PortSearch;
 use registry::ConnectionRegistry;
+use relays::Relays;
+use resolver::SystemResolver;
 use settings::Transport;
 
 pub use error::NetworkError;
@@ -53,7 +52,6 @@ pub struct Network {
     alpns: Alpns,
     /// What all connections share: the memory for flow control windows, the rate limit and the compression setting.
     pub(crate) windows: WindowBudget,
-    relays: Vec<RelayUrl>,
     /// Whether this node has `network.metered`.
     pub(crate) is_metered: bool,
     shared: Arc<Shared>,
@@ -64,7 +62,7 @@ struct Shared {
     bind_address: Option<IpAddr>,
     registry: Arc<ConnectionRegistry>,
     ports: PortSearch,
-    relay_failures: monitor::Failures,
+    relays: Arc<Relays>,
     /// Limits the endpoints on ephemeral ports.
     ephemeral: Arc<Semaphore>,
     /// Limits the dials that repeat their DNS lookups, because a peer's failover may change its addresses.
@@ -118,20 +116,14 @@ impl Network {
         transport: &Transport,
         limits: HandshakeLimits,
     ) -> Result<(Self, mpsc::Receiver<Connection>), NetworkError> {
-        let windows = WindowBudget::new(transport.compression);
-        let routes = relay::routes(&transport.relays, &transport.proxies, &transport.relay_roots, transport.metered);
-        let routes = routes.map_err(NetworkError::library)?;
-        let relays: Vec<_> = routes.iter().map(|route| route.url().clone()).collect();
-        // iroh connects to relays through a local HTTP proxy. Without it, a relay that is down would block the others.
-        let proxy = match &relays[..] {
-            [] => None,
-            _ => Some(RelayProxy::bind(Arc::clone(&routes)).await.map_err(NetworkError::library)?),
-        };
+        let windows = WindowBudget::new(transport.compression).with_relays(!transport.relays.is_empty());
+        let (relays, proxy) = Relays::bind(transport).await?;
+        let relays = Arc::new(relays);
         let mut picks = 1..MAX_PORT_PICKS;
         let inner = loop {
             let opened = async {
                 let port = check_port(transport.bind_address, port)?;
-                open(key, &alpns, port, &windows, &relays, proxy.as_ref(), transport).await
+                open(key, &alpns, port, &windows, &relays, transport).await
             };
             match opened.await {
                 // The port was free only for IPv4; another one may be free for both.
@@ -147,7 +139,7 @@ impl Network {
             bind_address: transport.bind_address,
             registry: Arc::clone(&registry),
             ports: PortSearch::new(transport.bind_address),
-            relay_failures: monitor::Failures::default(),
+            relays: Arc::clone(&relays),
             ephemeral: Arc::new(Semaphore::new(dial::MAX_EPHEMERAL)),
             resolving: Semaphore::new(dial::MAX_RESOLVING),
             accepted: connections.downgrade(),
@@ -166,8 +158,7 @@ impl Network {
         tokio::spawn(acceptor.run(limits, stop.clone()));
         if let Some(proxy) = proxy {
             tokio::spawn(proxy.run(relay::proxy::is_online(&inner), closed.clone()));
-            let failures = Arc::clone(&shared.relay_failures);
-            tokio::spawn(monitor::keep_connected(inner.clone(), routes, failures, stop.clone()));
+            tokio::spawn(stop.clone().run_until_cancelled_owned(relays.run(inner.clone(), Arc::clone(&registry))));
         }
         let endpoint = inner.clone();
         tokio::spawn(async move {
@@ -178,7 +169,7 @@ impl Network {
             drop(endpoint);
             closed.cancel();
         });
-        Ok((Self { inner, alpns, windows, relays, is_metered: transport.metered, shared: Arc::new(shared) }, receiver))
+        Ok((Self { inner, alpns, windows, is_metered: transport.metered, shared: Arc::new(shared) }, receiver))
     }
 
     /// Limits the send rate to all peers together, in bytes per second, also for writes that wait. `None` removes the limit.
@@ -189,21 +180,6 @@ impl Network {
     /// For the benchmark: later connections use this congestion controller. Only the first call counts.
     pub fn use_controller(&self, controller: LibraryController) {
         self.windows.use_controller(controller);
-    }
-
-    /// Whether a relay is configured, so that a node can be dialled without an address.
-    pub(crate) fn has_relays(&self) -> bool {
-        !self.relays.is_empty()
-    }
-
-    /// The relays' URLs, without credentials.
-    pub(crate) fn relays(&self) -> Vec<String> {
-        self.relays.iter().map(|url| url.origin().ascii_serialization()).collect()
-    }
-
-    /// Why each relay fails, while this node is connected to none.
-    pub fn relay_failures(&self) -> Vec<RelayFailure> {
-        self.shared.relay_failures.lock().clone()
     }
 
     /// The addresses at which this endpoint listens, with wildcards expanded.
@@ -238,12 +214,12 @@ impl Network {
 }
 
 /// What the endpoints on the configured port and on ephemeral ports have in common.
-fn builder(key: SecretKey, alpns: &Alpns, windows: &WindowBudget, dns: DnsResolver) -> Builder {
+fn builder(key: SecretKey, alpns: &Alpns, windows: &WindowBudget) -> Builder {
     // rhio's relays do not serve the page that this check requests.
     let mut net_report = NetReportConfig::default();
     net_report.captive_portal_check = false;
     iroh::Endpoint::builder(presets::Minimal)
-        .dns_resolver(dns)
+        .dns_resolver(DnsResolver::custom(SystemResolver))
         .net_report_config(net_report)
         .secret_key(key)
         .alpns(alpns.offered(false))
@@ -256,31 +232,19 @@ async fn open(
     alpns: &Alpns,
     port: u16,
     windows: &WindowBudget,
-    relays: &[RelayUrl],
-    proxy: Option<&RelayProxy>,
+    relays: &Relays,
     transport: &Transport,
 ) -> Result<iroh::Endpoint, NetworkError> {
     // IPv6 is optional only if the kernel lacks it. Otherwise its port must be free too.
     let v6 = BindOpts::default().set_is_required(udp::has_ipv6());
-    let relay_mode = if relays.is_empty() { RelayMode::Disabled } else { RelayMode::custom(relays.iter().cloned()) };
-    // Use only the system's DNS servers. By default the library falls back to public ones.
-    let dns = DnsResolver::builder().with_system_defaults().disable_fallback().build();
-    let mut builder = builder(SecretKey::from_bytes(key.as_bytes()), alpns, windows, dns);
-    if let Some(proxy) = proxy {
-        builder = builder.proxy_url(proxy.address.clone().into());
-    }
+    let builder = relays.configure(builder(SecretKey::from_bytes(key.as_bytes()), alpns, windows));
     let builder = match transport.bind_address {
         Some(address) => builder.clear_ip_transports().bind_addr((address, port)),
         None => builder
             .bind_addr((Ipv4Addr::UNSPECIFIED, port))
             .and_then(|builder| builder.bind_addr_with_opts((Ipv6Addr::UNSPECIFIED, port), v6)),
     };
-    let bound = builder
-        .map_err(NetworkError::library)?
-        .relay_mode(relay_mode)
-        .ca_tls_config(CaTlsConfig::default().with_extra_roots(transport.relay_roots.iter().cloned()))
-        .bind()
-        .await;
+    let bound = builder.map_err(NetworkError::library)?.bind().await;
     bound.map_err(|error| match error {
         BindError::Sockets { source, .. } => NetworkError::bind(transport.bind_address, port, source),
         error => NetworkError::library(error),

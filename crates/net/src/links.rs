@@ -16,6 +16,7 @@ mod joining;
 mod metered;
 mod negotiation;
 mod outages;
+mod paths;
 pub mod report;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -539,6 +540,12 @@ impl Links {
             self.inner.stats.lock().update(peer, |record| record.connects += 1);
         }
         self.inner.changed.send_modify(|version| *version += 1);
+        if self.inner.network.has_relays() {
+            let links = self.clone();
+            let connection = connection.clone();
+            let following = async move { links.follow_paths(peer, &connection, dialled).await };
+            self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(following));
+        }
         let links = self.clone();
         self.inner.tasks.spawn(async move { links.serve(peer, connection, dialled).await });
     }

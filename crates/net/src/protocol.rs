@@ -17,6 +17,7 @@ pub mod service;
 pub mod shard;
 pub mod skipped;
 pub mod source_stream;
+pub mod sponsorship;
 pub mod token;
 mod version;
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::stream::{self, BoxStream, StreamExt as _};
 use iroh::{EndpointId, TransportAddr};
 use noq::{AcceptBi, AcceptUni, ConnectionError, ConnectionStats, OpenBi, OpenUni, PathId, VarInt};
 
@@ -76,6 +77,18 @@ impl Quic {
     /// The path that carries the data, or any other while none is selected.
     pub(crate) fn selected_path(&self) -> Option<Path> {
         self.paths().into_iter().min_by_key(|path| !path.is_selected)
+    }
+
+    pub(crate) fn is_relayed(&self) -> bool {
+        self.selected_path().is_some_and(|path| path.remote.is_relay())
+    }
+
+    /// Yields whenever the paths have changed. It ends with the connection, and at once for a plain one.
+    pub(crate) fn path_changes(&self) -> BoxStream<'static, ()> {
+        match self {
+            Self::Iroh(connection) => connection.path_events().map(drop).boxed(),
+            Self::Plain(..) => stream::empty().boxed(),
+        }
     }
 
     /// The RTT of the slowest path.

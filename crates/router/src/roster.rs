@@ -8,6 +8,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::settings::net::NodeEndpoint;
 use rhio_core::settings::router::Node;
 use rhio_net::protocol::join::Verdict;
+use rhio_net::protocol::sponsorship::{Invited, Pass};
 use serde::{Deserialize, Serialize};
 
 const MAX_OPEN_INVITES: usize = 64;
@@ -123,6 +124,17 @@ impl Roster {
 
     pub fn has_open_invite(&self, now: u64) -> bool {
         self.open_invites(now).next().is_some()
+    }
+
+    /// The peers that this node has invited, and its open invites.
+    pub fn invited(&self, configured: &[Node], now: u64) -> Invited {
+        let is_guest =
+            |peer: &&Peer| peer.joined_with.is_none() && !peer.has_left(configured) && !peer.is_shadowed(configured);
+        let open = self.invites.iter().filter(|invite| invite.used_by.is_none() && now < invite.expires);
+        Invited {
+            nodes: self.peers.iter().filter(is_guest).map(|peer| peer.public_key).collect(),
+            passes: open.map(|invite| Pass::of(&invite.digest)).collect(),
+        }
     }
 
     pub fn has_invite(&self, digest: &str) -> bool {

@@ -16,7 +16,8 @@ use rustls::ClientConfig;
 use super::error::Error;
 use super::transport::{Body, Sending, Transport};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Includes the DNS lookup, which takes 5 s for a silent name server.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// A node's HTTP API. Redirects are not followed, so the token goes nowhere else.
 #[derive(Clone)]

@@ -25,9 +25,9 @@ use super::collections::{self, Reconciler};
 use super::nats::Connection;
 use super::port::Endpoint;
 use super::send_rate::SendRate;
-use crate::server;
 use crate::status::overview::{Overview, Running};
 use crate::validation::Validation;
+use crate::{relay, server};
 
 /// How long a router may take to drain. Kubernetes gives a pod 30 s to stop, and users expect 10.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,6 +57,7 @@ pub struct Instance {
     reconciler: Arc<Reconciler>,
     validation: Arc<Validation>,
     send_rate: Arc<SendRate>,
+    network: Network,
     me: PublicKey,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -76,6 +77,8 @@ impl Instance {
         let Connection { client, state } = clients.nats.clone();
         // Before the router starts, so that it sends nothing without the limit.
         let send_rate = SendRate::new(endpoint.network.clone(), Arc::clone(overview), config);
+        let network = endpoint.network.clone();
+        network.rotate_proxy_logins(&relay::proxies(config));
         let (accepted, connections) = mpsc::channel(1);
         let resources = Resources {
             key: host.key.clone(),
@@ -127,12 +130,13 @@ impl Instance {
             tasks.spawn(stop.clone().run_until_cancelled_owned(advertise(endpoint.network, addresses)));
         }
         tasks.close();
-        Self { router, collections, reconciler, validation, send_rate, me, stop, tasks }
+        Self { router, collections, reconciler, validation, send_rate, network, me, stop, tasks }
     }
 
     /// Applies a reloaded configuration. Unchanged entries are not interrupted.
     pub fn reconcile(&self, config: &Config) {
         self.send_rate.configure(config);
+        self.network.rotate_proxy_logins(&relay::proxies(config));
         self.router.reconcile(&collections::desired(config, self.me));
         self.reconciler.configure(config);
         self.validation.configure(config);

@@ -19,10 +19,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-use super::clients::RelayState;
 use super::connection;
 use super::handshake::{Binding, Socket, accept_websocket, authenticate, send_login_result};
 use super::metrics::Refusal;
+use super::state::RelayState;
 
 /// Maximum connections that have not finished their handshake. A further one replaces the one that has been idle longest.
 const MAX_PENDING: usize = 2048;
@@ -97,7 +97,9 @@ impl Acceptor {
             Some(tls) => Either::Right(Box::new(tls.accept(stream).await?)),
             None => Either::Left(stream),
         };
-        let Some(mut upgraded) = accept_websocket(stream, !self.urls.is_empty()).await? else { return Ok(None) };
+        let Some(mut upgraded) = accept_websocket(stream, !self.urls.is_empty(), &self.state).await? else {
+            return Ok(None);
+        };
         let login = authenticate(&mut upgraded, &self.urls).await?;
         Ok(Some(Client { socket: upgraded.socket, login }))
     }
@@ -148,7 +150,7 @@ impl Acceptor {
             }
             return Err((Refusal::Unbound, "the login was not signed for a URL in the relay's 'urls'"));
         };
-        if !self.state.admits(&node) {
+        if !self.state.admits(node.as_bytes()) {
             if self.unlisted_log.lock().allow(Instant::now()) {
                 warn!(
                     code = "relay_node_unlisted",

@@ -1,17 +1,15 @@
-//! The state that all connections of a relay share: the reloadable settings, and the connected clients with their send
-//! queues.
+//! The clients that are connected to a relay, with their send queues.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use rhio_config::Config;
-use rhio_core::id::PublicKey;
 use rhio_core::wire::relay::gone;
 use tokio::sync::mpsc;
 
+use super::admission::Key;
 use super::metrics::Metrics;
 
 /// Maximum queued messages per connection. Further ones are dropped as on a saturated link, to which the nodes'
@@ -21,56 +19,6 @@ const MAX_QUEUED: usize = 4096;
 const MAX_QUEUED_BYTES: usize = 2 * 1024 * 1024;
 /// Maximum connections per node. A restart or a lost path briefly leaves stale ones behind.
 const MAX_PER_NODE: usize = 4;
-
-/// The reloadable settings.
-#[derive(Debug)]
-struct Rules {
-    nodes: BTreeSet<PublicKey>,
-    max_rate: Option<u64>,
-}
-
-impl Rules {
-    fn of(config: &Config) -> Self {
-        let nodes = config.nodes.iter().map(|node| node.public_key).collect();
-        Self { nodes, max_rate: config.relay.max_rate }
-    }
-}
-
-pub(super) struct RelayState {
-    rules: RwLock<Rules>,
-    pub(super) clients: Clients,
-}
-
-impl RelayState {
-    pub(super) fn new(config: &Config, metrics: Metrics) -> Self {
-        Self { rules: RwLock::new(Rules::of(config)), clients: Clients::new(metrics) }
-    }
-
-    /// Applies a new configuration, and disconnects the nodes that it no longer lists.
-    pub(super) fn reload(&self, config: &Config) {
-        *self.rules.write() = Rules::of(config);
-        self.clients.retain(|node| config.nodes.iter().any(|listed| listed.public_key.as_bytes() == node));
-    }
-
-    pub(super) fn admits(&self, node: &PublicKey) -> bool {
-        self.rules.read().nodes.contains(node)
-    }
-
-    /// Adds a connection and returns its slot id. `None` if a reload has removed the node since its login.
-    pub(super) fn register(&self, node: Key, queue: SendQueue, is_bound: bool) -> Option<u64> {
-        // Held throughout, so that a reload either finds the connection or precedes the check.
-        let rules = self.rules.read();
-        let is_listed = rules.nodes.iter().any(|listed| *listed.as_bytes() == node);
-        is_listed.then(|| self.clients.register(node, queue, is_bound))
-    }
-
-    /// Bytes per second that each node may send.
-    pub(super) fn max_rate(&self) -> Option<u64> {
-        self.rules.read().max_rate
-    }
-}
-
-pub(super) type Key = [u8; 32];
 
 /// The sending side of one connection's queue.
 #[derive(Clone, Debug)]
@@ -157,7 +105,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    fn new(metrics: Metrics) -> Self {
+    pub(super) fn new(metrics: Metrics) -> Self {
         Self { slots: RwLock::default(), metrics }
     }
 
@@ -166,7 +114,7 @@ impl Clients {
     ///
     /// Connections with a bound login rank above the others, so a relayed login neither gets their packets nor evicts
     /// them.
-    fn register(&self, node: Key, queue: SendQueue, is_bound: bool) -> u64 {
+    pub(super) fn register(&self, node: Key, queue: SendQueue, is_bound: bool) -> u64 {
         let mut slots = self.slots.write();
         slots.last_id += 1;
         let id = slots.last_id;
@@ -269,15 +217,5 @@ mod tests {
         assert!(queue.try_send(Bytes::from_static(b"x")), "receiving frees capacity");
         let (queue, _receiver) = SendQueue::new();
         assert_eq!((0..2 * MAX_QUEUED).filter(|_| queue.try_send(Bytes::from_static(b"x"))).count(), MAX_QUEUED);
-    }
-
-    #[test]
-    fn a_node_that_is_removed_during_its_login_gets_no_slot() {
-        let node = PublicKey::from(p2panda_core::SigningKey::from_bytes(&[1; 32]).verifying_key());
-        let rules = RwLock::new(Rules { nodes: BTreeSet::from([node]), max_rate: None });
-        let state = RelayState { rules, clients: Clients::new(Metrics::new().unwrap()) };
-        assert!(state.register(*node.as_bytes(), SendQueue::new().0, true).is_some());
-        state.rules.write().nodes.clear();
-        assert_eq!(state.register(*node.as_bytes(), SendQueue::new().0, true), None);
     }
 }

@@ -11,11 +11,13 @@ use rhio_core::wire::relay::{RelayFrame, ping, read};
 use tokio::time::timeout;
 use tokio_websockets::Message;
 
-use super::clients::{Key, RelayState, SendQueue, SendQueueReceiver, WeakSendQueue};
+use super::admission::Key;
+use super::clients::{SendQueue, SendQueueReceiver, WeakSendQueue};
 use super::handshake::{Binding, Socket};
+use super::state::RelayState;
 
-/// Idle time before the relay pings a client. Clients also ping after 15 s without traffic.
-const PING_INTERVAL: Duration = Duration::from_secs(15);
+/// Idle time before the relay pings a client. Clients ping after 15 s without traffic, and one side is enough.
+const PING_INTERVAL: Duration = Duration::from_secs(17);
 /// Unanswered pings after which the connection is closed.
 const MAX_UNANSWERED_PINGS: u32 = 2;
 /// The kernel buffers megabytes, so a write that takes this long means that the connection has stalled.
@@ -68,6 +70,9 @@ async fn read_loop(
             continue;
         }
         match read(BytesMut::from(message.into_payload()), node)? {
+            RelayFrame::Packet { to, message } if !state.may_send(node, &to) => {
+                state.clients.metrics.dropped_absent.inc_by(message.len() as u64);
+            }
             RelayFrame::Packet { message, .. }
                 if !limiter.try_acquire(message.len(), state.max_rate(), Instant::now()) =>
             {

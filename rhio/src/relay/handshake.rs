@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
+use axum::response::IntoResponse as _;
 use data_encoding::BASE64;
 use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::body::Incoming;
@@ -15,12 +16,16 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
 use rhio_core::wire::relay::{CHALLENGE_LEN, DecodeError, MAX_MESSAGE, admitted, challenge, refused, verify_challenge};
+use rhio_net::protocol::sponsorship::INSTANCE_HEADER;
 use rhio_net::relay::login::{CLIENT_AUTH_HEADER, ProtocolVersion, verify_session, verify_url};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 use tokio_websockets::{Limits, Message, ServerBuilder, WebSocketStream};
+
+use super::sponsorship;
+use super::state::RelayState;
 
 /// Maximum size of a request's headers, in bytes.
 const MAX_HEADER: usize = 16 * 1024;
@@ -48,17 +53,23 @@ pub(super) struct Upgraded {
 
 /// Serves one HTTP request, and returns the WebSocket if it was an upgrade. Version 3 is offered only by a relay that
 /// knows its URLs.
-pub(super) async fn accept_websocket(stream: Stream, has_urls: bool) -> Result<Option<Upgraded>> {
+pub(super) async fn accept_websocket(stream: Stream, has_urls: bool, state: &RelayState) -> Result<Option<Upgraded>> {
     let pending: Mutex<Option<(OnUpgrade, ProtocolVersion, Option<HeaderValue>)>> = Mutex::default();
     let service = service_fn(|mut request: Request<Incoming>| {
         let version = negotiate(request.headers(), has_urls);
-        let response = respond(&request, version);
+        let response = respond(&request, version, state);
         if let (StatusCode::SWITCHING_PROTOCOLS, Some(version)) = (response.status(), version) {
             let auth_header = request.headers_mut().remove(CLIENT_AUTH_HEADER);
             let upgrade = hyper::upgrade::on(&mut request);
             *pending.lock() = Some((upgrade, version, auth_header));
         }
-        async { Ok::<_, Infallible>(response) }
+        async move {
+            let (head, body) = request.into_parts();
+            if head.method == "POST" && sponsorship::is_request(state, head.uri.path()) {
+                return Ok(status(sponsorship::serve(state, head.uri.path(), Body::new(body)).await));
+            }
+            Ok::<_, Infallible>(response)
+        }
     });
     hyper::server::conn::http1::Builder::new()
         .keep_alive(false)
@@ -83,15 +94,19 @@ fn negotiate(request: &HeaderMap, has_urls: bool) -> Option<ProtocolVersion> {
     supported.find(|version| offered.split(',').any(|name| name.trim() == version.to_str()))
 }
 
-fn respond(request: &Request<Incoming>, version: Option<ProtocolVersion>) -> Response<Body> {
-    let status = |status: StatusCode| {
-        let mut response = Response::new(Body::from(status.canonical_reason().unwrap_or_default()));
-        *response.status_mut() = status;
-        response
-    };
+fn status(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(Body::from(status.canonical_reason().unwrap_or_default()));
+    *response.status_mut() = status;
+    response
+}
+
+fn respond(request: &Request<Incoming>, version: Option<ProtocolVersion>, state: &RelayState) -> Response<Body> {
     match request.uri().path() {
         _ if request.method() != "GET" => status(StatusCode::METHOD_NOT_ALLOWED),
-        PING_PATH => status(StatusCode::OK),
+        PING_PATH => {
+            let headers = [(INSTANCE_HEADER, state.instance().to_string()), ("cache-control", "no-store".to_owned())];
+            (headers, status(StatusCode::OK)).into_response()
+        }
         RELAY_PATH => match version.and_then(|version| upgrade_headers(request.headers(), version)) {
             Some(headers) => {
                 let mut response = status(StatusCode::SWITCHING_PROTOCOLS);

@@ -3,13 +3,17 @@
 //! [`run`] is the server, and [`transport()`] configures a node to use relays.
 
 mod acceptor;
+mod admission;
 mod clients;
 mod connection;
 mod expiry;
 mod handshake;
 mod metrics;
 mod proxies;
+mod sponsorship;
+mod state;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -21,9 +25,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use rhio_config::{Config, Loaded, Overrides};
 use rhio_net::relay::address_discovery::AddressDiscovery;
-use rhio_net::relay::certificates;
+use rhio_net::relay::tunnel::HttpProxy;
+use rhio_net::relay::{certificates, system_certificates};
 use rhio_net::settings::Transport;
 use rhio_process::signals::{ControlEvent, Signals};
+use ring::rand::SystemRandom;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
@@ -32,10 +38,12 @@ use crate::certificate::{Certificate, Validity};
 use crate::config_file::FileWatcher;
 use crate::server::http::{self, BindError};
 use acceptor::Acceptor;
-use clients::RelayState;
+use admission::Admission;
 use metrics::Metrics;
+use state::RelayState;
 
 const CONFIG_POLL_INTERVAL: Duration = Duration::from_secs(2);
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a relay until it receives a stop signal. Only an error at startup ends it.
@@ -70,7 +78,11 @@ pub async fn run(loaded: Loaded, overrides: Overrides, mut signals: Signals) -> 
 
 fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -> Result<Arc<RelayState>> {
     let metrics = Metrics::new()?;
-    let state = Arc::new(RelayState::new(config, metrics.clone()));
+    let id = ring::rand::generate(&SystemRandom::new()).map_err(|_| anyhow!("failed to generate a random id"))?;
+    let state = Arc::new(RelayState::new(u64::from_be_bytes(id.expose()), config, metrics.clone()));
+    if state.admits_invited {
+        tasks.spawn(stop.clone().run_until_cancelled_owned(expire_guests(Arc::clone(&state))));
+    }
     let relay = &config.relay;
     let listener = http::bind(config.bind_address, relay.bind_port).map_err(|BindError { address, reason }| {
         anyhow!("failed to bind relay address {address}: {reason}; free the port or change relay.bind_port")
@@ -107,6 +119,13 @@ fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -> Resu
         tasks.spawn(http::serve(listener, None, router(metrics, certificate), stop.clone()));
     }
     Ok(state)
+}
+
+async fn expire_guests(state: Arc<RelayState>) {
+    loop {
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
+        state.update(Admission::expire);
+    }
 }
 
 /// Applies renewed certificates until stopped.
@@ -187,16 +206,25 @@ fn reload(config: &mut Config, overrides: &Overrides, state: &RelayState) {
     info!(code = "config_reloaded", nodes = config.nodes.len(), "configuration reloaded");
 }
 
-/// A node's transport settings, including its relays. Loads the certificates in `network.relay_ca`.
+/// A node's transport settings, including its relays. Loads the certificates in `network.relay_ca`, and this host's.
 pub fn transport(config: &Config) -> Result<Transport> {
     let network = &config.network;
-    let relay_roots = network.relay_ca.as_deref().map(certificates).transpose()?.unwrap_or_default();
+    let mut relay_roots = network.relay_ca.as_deref().map(certificates).transpose()?.unwrap_or_default();
+    if !network.relays.is_empty() {
+        relay_roots.extend(system_certificates());
+    }
     Ok(Transport {
         bind_address: config.bind_address,
         compression: network.compression,
         relays: network.relays.clone(),
         relay_roots,
-        proxies: proxies::choose(&network.proxy, network.proxy_key, &network.relays, |name| std::env::var(name).ok()),
+        proxies: proxies(config),
         metered: network.metered,
     })
+}
+
+/// The HTTP proxy of each relay that has one.
+pub fn proxies(config: &Config) -> BTreeMap<String, HttpProxy> {
+    let network = &config.network;
+    proxies::choose(&network.proxy, network.proxy_key, &network.relays, |name| std::env::var(name).ok())
 }

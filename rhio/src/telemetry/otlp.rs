@@ -100,6 +100,7 @@ impl Exporter {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = Client::builder()
             .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
+            .dns_resolver(rhio_dial::HttpResolver)
             .connect_timeout(CONNECT_TIMEOUT)
             .timeout(REQUEST_TIMEOUT)
             // A redirect could send secret headers to another host.

@@ -33,7 +33,7 @@ keys! {
     /// PEM file with the relays' CA.
     RELAY_CA: Key<PathBuf> = key("network.relay_ca", &values::PATH)
         .role(Role::CaFile)
-        .default_doc("public web PKI roots");
+        .default_doc("public roots, and those of this host");
     /// HTTP proxy for connections to relays, as `http://[user:password@]host:port`. `none` ignores the variables.
     PROXY: Key = raw("network.proxy", &values::SECRET)
         .role(Role::SecretUrl)
@@ -82,6 +82,9 @@ pub fn decode(root: &Table) -> Network {
         proxy_key: if is_proxy_in_file { PROXY_FILE.info.path } else { PROXY.info.path },
         metered: METERED.value(&table),
     };
+    if network.relays.is_empty() && matches!(network.proxy, Proxy::Url(_)) {
+        table.warning("the proxy is used only for relays, and 'relays' is empty");
+    }
     table.done();
     network
 }

@@ -25,6 +25,8 @@ keys! {
     URLS: Key = raw("relay.urls", &values::RELAY_URLS);
     /// Refuse logins that another relay could have obtained from a node.
     REQUIRE_BOUND_LOGIN: Key<bool> = key("relay.require_bound_login", &values::BOOLEAN).default("false").needs_value();
+    /// Also admit the nodes that a node in `nodes` has [invited](../guides/discovery-and-relays.md#invited-nodes).
+    ADMIT_INVITED: Key<bool> = key("relay.admit_invited", &values::BOOLEAN).grants_access().default("false");
     /// UDP port for address discovery. `0` disables it.
     ADDRESS_PORT: Key<u16> = key("relay.address_port", &values::UDP_PORT).default("7842");
     /// Concurrent connections.
@@ -42,6 +44,7 @@ pub struct Relay {
     pub tls: Option<TlsFiles>,
     pub urls: Vec<String>,
     pub require_bound_login: bool,
+    pub admit_invited: bool,
     /// Unused without a certificate.
     pub address_port: u16,
     pub max_connections: usize,
@@ -68,6 +71,7 @@ pub fn decode(root: &Table) -> Relay {
         tls,
         urls,
         require_bound_login,
+        admit_invited: ADMIT_INVITED.value(&table),
         max_connections: MAX_CONNECTIONS.value(&table),
         max_rate: MAX_RATE.get(&table),
     };

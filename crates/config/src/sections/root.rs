@@ -367,7 +367,7 @@ impl Config {
             ("network.relays", *relays != new.network.relays),
             ("network.relay_ca", *relay_ca != new.network.relay_ca),
             ("network.compression", *compression != new.network.compression),
-            ("network.proxy", *proxy != new.network.proxy),
+            ("network.proxy", proxy.without_credentials() != new.network.proxy.without_credentials()),
             ("network.metered", *metered != new.network.metered),
         ];
         differs.iter().filter(|(_, differs)| *differs).map(|(key, _)| *key).collect()

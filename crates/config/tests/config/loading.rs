@@ -115,6 +115,7 @@ subscribe:
         tls,
         urls: vec!["https://r.example".to_owned()],
         require_bound_login: true,
+        admit_invited: false,
         address_port: 0,
         max_connections: 9,
         max_rate: Some(1_000_000),

@@ -51,6 +51,9 @@ fn an_invalid_proxy_is_refused_without_its_password() {
 fn the_schedule_reloads_and_the_others_need_a_restart() {
     let new = load("network: {proxy: none, metered: true, rate_schedule: [{max_rate: 1MB/s}]}");
     assert_eq!(load("").needs_restart(&new), ["network.proxy", "network.metered"]);
+    let [old, rotated] =
+        ["old", "new"].map(|password| load(&format!("network: {{proxy: 'http://me:{password}@proxy'}}")));
+    assert_eq!(old.needs_restart(&rotated), [""; 0]);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use noq_proto::RttEstimator;
 use noq_proto::congestion::{Bbr3Config, Controller, ControllerFactory, ControllerMetrics, CubicConfig};
 
-use super::estimator::{Estimator, INITIAL_WINDOW, WallClock};
+use super::estimator::{Estimator, INITIAL_WINDOW, RELAYED_INITIAL_WINDOW, WallClock};
 use super::keep_alive::PingHold;
 use super::send_state::{LOW_RTT, MAX_BURST, SendState};
 
@@ -67,7 +67,13 @@ pub(crate) struct PathController {
 
 impl PathController {
     fn congestion_window(&self) -> u64 {
-        self.library.as_ref().map_or_else(|| self.estimator.window(), |library| library.window())
+        match &self.library {
+            Some(library) => library.window(),
+            None if self.send_state.is_relayed.load(Ordering::Relaxed) => {
+                self.estimator.window_from(RELAYED_INITIAL_WINDOW)
+            }
+            None => self.estimator.window(),
+        }
     }
 
     fn restart_hold(&mut self, now: Instant) {

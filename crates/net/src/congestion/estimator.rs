@@ -21,6 +21,8 @@ use share::{MAX_OVERSHOOT, Probe};
 
 /// The initial window, in packets.
 pub(crate) const INITIAL_WINDOW: u64 = 200;
+/// The same through a relay. TCP buffers what the link cannot carry, so an excess is not dropped, but delays all that follows.
+pub(crate) const RELAYED_INITIAL_WINDOW: u64 = 16;
 /// The minimum window, in packets.
 const MIN_WINDOW: u64 = 2;
 /// Data in flight beyond the BDP, as time at the estimated rate. It covers scheduling delays of a few milliseconds.
@@ -303,7 +305,12 @@ impl Estimator {
 
     /// The congestion window, in bytes.
     pub(crate) fn window(&self) -> u64 {
-        let initial = INITIAL_WINDOW * self.mtu;
+        self.window_from(INITIAL_WINDOW)
+    }
+
+    /// The same with this initial window, in packets.
+    pub(crate) fn window_from(&self, initial: u64) -> u64 {
+        let initial = initial * self.mtu;
         let min = MIN_WINDOW * self.mtu;
         if self.rates.is_empty() {
             return initial;

@@ -2,7 +2,8 @@
 //!
 //! iroh pings every path after 5 s without a packet, and has no setting for a longer interval. The node that accepts a
 //! metered connection therefore holds that ping back with a [`PingHold`]. It leaves with the next packet, at the latest
-//! in response to the dialling node's keep-alive.
+//! in response to the dialling node's keep-alive. Through a relay a ping costs three times as much, so the dialling node
+//! holds it back too.
 
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,9 @@ pub(crate) const METERED_IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 pub(super) const PLAIN_INTERVAL: Duration = Duration::from_secs(25);
 /// After this long without a packet, iroh pings a path.
 const PATH_INTERVAL: Duration = Duration::from_secs(5);
+/// The keep-alive interval of a metered connection that may use a relay. iroh abandons a direct path after 15 s without a
+/// packet, and then also pings the relay.
+const RELAYED_INTERVAL: Duration = Duration::from_secs(14);
 /// How late the library's timer may fire for its ping to be recognised.
 const TIMER_LATENESS: Duration = Duration::from_millis(250);
 /// The library's attempts to send within this time have the same cause.
@@ -27,6 +31,8 @@ const SAME_ATTEMPT: Duration = Duration::from_millis(2);
 pub(crate) enum Timing {
     Ordinary,
     MeteredOutbound,
+    /// As `MeteredOutbound`, at a node with relays.
+    MeteredRelayed,
     MeteredInbound,
 }
 
@@ -36,9 +42,14 @@ impl Timing {
             Self::Ordinary => Duration::from_secs(2),
             // Before the peer's timer, so that only one side pings.
             Self::MeteredOutbound => PATH_INTERVAL - Duration::from_millis(500),
+            Self::MeteredRelayed => RELAYED_INTERVAL,
             // Together with the path's timer, so that there is one ping to hold.
             Self::MeteredInbound => PATH_INTERVAL,
         }
+    }
+
+    pub(super) fn holds_pings(self) -> bool {
+        matches!(self, Self::MeteredInbound | Self::MeteredRelayed)
     }
 
     pub(super) fn idle_timeout(self) -> Duration {

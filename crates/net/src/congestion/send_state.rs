@@ -10,7 +10,7 @@
 //! which gives the exact figure.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use rhio_core::settings::net::Compression;
@@ -64,6 +64,8 @@ pub(crate) struct SendState {
     /// iroh drops up to half on a busy receiver: it discards a transmit whenever polling the socket is pending.
     pub(super) acked: AtomicU64,
     pub(super) lost: AtomicU64,
+    /// Whether the connection's data goes through a relay.
+    pub(crate) is_relayed: AtomicBool,
     capacity: Notify,
     /// Bulk writers wait here for capacity, and rejoin at the back after each write.
     queue: WriteQueue,

@@ -76,12 +76,17 @@ pub(crate) struct WindowBudget {
     /// The rate limit of the whole node.
     limit: Arc<RateLimit>,
     compression: Compression,
+    has_relays: bool,
     controller: Arc<OnceLock<LibraryController>>,
 }
 
 impl WindowBudget {
     pub(crate) fn new(compression: Compression) -> Self {
         Self { compression, ..Self::default() }
+    }
+
+    pub(crate) fn with_relays(self, has_relays: bool) -> Self {
+        Self { has_relays, ..self }
     }
 
     /// Sets the node's rate limit in bytes per second; `None` removes it.
@@ -102,7 +107,8 @@ impl WindowBudget {
 
     /// The settings of a connection of iroh that this node dials.
     pub(crate) fn outbound_config(&self, is_metered: bool) -> (QuicTransportConfig, Arc<SendState>) {
-        self.transport(self.next_receive_window(), if is_metered { Timing::MeteredOutbound } else { Timing::Ordinary })
+        let metered = if self.has_relays { Timing::MeteredRelayed } else { Timing::MeteredOutbound };
+        self.transport(self.next_receive_window(), if is_metered { metered } else { Timing::Ordinary })
     }
 
     /// The settings of a connection that a peer makes. Its window is opened when the peer is admitted.
@@ -131,7 +137,7 @@ impl WindowBudget {
         Arc::new(PathControllerFactory {
             send_state: Arc::clone(send_state),
             forced: self.controller.get().copied(),
-            holds_pings: timing == Timing::MeteredInbound,
+            holds_pings: timing.holds_pings(),
         })
     }
 

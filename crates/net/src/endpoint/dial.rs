@@ -34,10 +34,11 @@ pub(super) const MAX_EPHEMERAL: usize = 128;
 /// Only its one peer has a reason to dial an ephemeral port.
 const EPHEMERAL_LIMITS: HandshakeLimits = HandshakeLimits { handshakes: 4, retry_threshold: 2 };
 /// Covers name resolution and the handshake.
-const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a [`DialUrgency::Sparse`] dial. It ends before the third retransmission.
 const SPARSE_TIMEOUT: Duration = Duration::from_millis(2900);
 /// How long name resolution may delay a dial that a relay can carry. A site behind a proxy may have no outside DNS.
+/// A slower lookup serves the next dial.
 const RELAYED_LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_ROUTES: usize = 8;
 /// How long a handshake on a working route may take, on top of a few round trips.
@@ -66,6 +67,7 @@ impl Network {
         let limit = if urgency == DialUrgency::Sparse && !self.has_relays() { SPARSE_TIMEOUT } else { DIAL_TIMEOUT };
         let dial = async move {
             match timeout(limit, self.race(peer, endpoints, urgency, is_metered)).await {
+                Err(_) | Ok(Err(NetworkError::Timeout)) if self.is_at_relay() => Err(NetworkError::NotAtRelay),
                 Err(_) | Ok(Err(NetworkError::Timeout)) => {
                     Err(self.relay_failures().into_iter().next().map_or(NetworkError::Timeout, NetworkError::NoRelay))
                 }
@@ -92,8 +94,7 @@ impl Network {
         } else {
             resolve(endpoints).await?
         };
-        // The peer may be at any of the relays.
-        let relayed = self.relays.iter().cloned().map(TransportAddr::Relay);
+        let relayed = self.shared.relays.addresses();
         let target = EndpointAddr::from_parts(id, direct.iter().copied().map(TransportAddr::Ip).chain(relayed));
         if is_metered {
             // A sparse dial is for the paths that probes from ephemeral ports cannot test.
@@ -113,7 +114,7 @@ impl Network {
         }
     }
 
-    async fn handshake(
+    pub(super) async fn handshake(
         &self,
         from: &iroh::Endpoint,
         ephemeral_port: Option<u16>,
@@ -229,8 +230,7 @@ impl Network {
     ) -> Result<(iroh::Endpoint, oneshot::Sender<WeakConnectionHandle>), NetworkError> {
         let permit = Arc::clone(&self.shared.ephemeral).try_acquire_owned();
         let permit = permit.map_err(|_| NetworkError::library("too many connections from ephemeral ports"))?;
-        let dns = self.inner.dns_resolver().map_err(NetworkError::library)?.clone();
-        let builder = builder(self.inner.secret_key().clone(), &self.alpns, &self.windows, dns);
+        let builder = builder(self.inner.secret_key().clone(), &self.alpns, &self.windows);
         let builder = builder.relay_mode(RelayMode::Disabled).clear_ip_transports().bind_addr(local);
         let endpoint = builder.map_err(NetworkError::library)?.bind().await.map_err(NetworkError::library)?;
 

@@ -27,6 +27,12 @@ pub enum NetworkError {
     /// A timeout while this node is connected to none of its relays.
     #[error("connection timed out, and no relay is connected: {0}")]
     NoRelay(RelayFailure),
+    /// A timeout while this node is connected to a relay.
+    #[error(
+        "connection timed out, also through the relay: the peer is down, uses another relay, or was sent to another \
+         instance by a load balancer"
+    )]
+    NotAtRelay,
     /// ALPN negotiation failed.
     #[error("protocol mismatch: the peer has a different network_id or an incompatible rhio version")]
     ProtocolMismatch,

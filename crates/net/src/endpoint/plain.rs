@@ -34,7 +34,7 @@ const SERVER_NAME: &str = "rhio.invalid";
 
 impl Network {
     /// Replaces a new metered connection of iroh with a plain one to the same address, if that works.
-    pub(super) async fn prefer_plain(&self, connection: Connection) -> Connection {
+    pub(crate) async fn prefer_plain(&self, connection: Connection) -> Connection {
         if connection.is_metered()
             && matches!(connection.quic, Quic::Iroh(_))
             && let Some(address) = connection.remote_address()

@@ -48,6 +48,10 @@ impl ConnectionRegistry {
         selected.filter_map(|(weak, _)| weak.upgrade()).collect()
     }
 
+    pub(crate) fn has_relayed(&self) -> bool {
+        self.connections(None).iter().any(|connection| connection.close_reason().is_none() && connection.is_relayed())
+    }
+
     /// Closes the connections whose direct paths all lead to these addresses, those of a departing standby process that
     /// forwards peers' packets. The peers then redial at once.
     pub(crate) fn close_from(&self, addresses: &[SocketAddr]) {

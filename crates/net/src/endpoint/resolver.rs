@@ -1,9 +1,11 @@
 //! Resolves the host names of a node concurrently, so that a slow lookup does not hold back the other addresses.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use iroh::dns::{BoxIter, DnsError, Resolver, TxtRecordData};
 use rhio_core::settings::net::NodeEndpoint;
 use tokio::task::JoinSet;
 
@@ -22,8 +24,44 @@ pub(crate) async fn resolve(endpoints: &[NodeEndpoint]) -> Result<Vec<SocketAddr
 }
 
 async fn look_up(endpoint: &NodeEndpoint) -> Result<Vec<SocketAddr>, String> {
-    let found = tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port)).await;
-    found.map(Vec::from_iter).map_err(|error| format!("{endpoint}: {error}"))
+    rhio_dial::lookup(&endpoint.host, endpoint.port).await.map_err(|error| format!("{endpoint}: {error}"))
+}
+
+/// Lets iroh resolve the relays' names as everything else does. Its own resolver would fall back to public servers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SystemResolver;
+
+type Lookup<T> = BoxFuture<'static, Result<BoxIter<T>, DnsError>>;
+
+/// A failure gives no address. The relay's probe reports it.
+fn look_up_family<T: Send + 'static>(host: String, of_family: fn(IpAddr) -> Option<T>) -> Lookup<T> {
+    Box::pin(async move {
+        let found = rhio_dial::lookup(&host, 0).await.unwrap_or_default();
+        let found: BoxIter<T> = Box::new(found.into_iter().filter_map(move |address| of_family(address.ip())));
+        Ok(found)
+    })
+}
+
+impl Resolver for SystemResolver {
+    fn lookup_ipv4(&self, host: String) -> Lookup<Ipv4Addr> {
+        look_up_family(host, |address| if let IpAddr::V4(address) = address { Some(address) } else { None })
+    }
+
+    fn lookup_ipv6(&self, host: String) -> Lookup<Ipv6Addr> {
+        look_up_family(host, |address| if let IpAddr::V6(address) = address { Some(address) } else { None })
+    }
+
+    /// rhio publishes no address in DNS.
+    fn lookup_txt(&self, _: String) -> Lookup<TxtRecordData> {
+        let none: BoxIter<TxtRecordData> = Box::new(std::iter::empty());
+        Box::pin(async move { Ok(none) })
+    }
+
+    fn clear_cache(&self) {}
+
+    fn reset(&self) -> Box<dyn Resolver> {
+        Box::new(Self)
+    }
 }
 
 /// Collects the addresses in the order of their endpoints. After `grace`, it returns as soon as it has any.

@@ -5,10 +5,12 @@
 //! keeps the small initial receive window, and is sent nothing but the verdict.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, FusedFuture as _};
 use rhio_core::id::PublicKey;
 use rhio_core::peers::record::is_usable;
 use rhio_core::settings::net::NodeEndpoint;
@@ -22,6 +24,7 @@ use crate::connection::{CloseReason, Connection};
 use crate::endpoint::NetworkError;
 use crate::protocol::Version;
 use crate::protocol::join::{MAX_FRAME_LEN, Proof, Verdict};
+use crate::protocol::sponsorship::{Invited, Pass};
 use crate::protocol::token::Token;
 use crate::relay::failure::RelayFailure;
 use crate::stream::{self, FrameReader, FrameWriter, StreamError};
@@ -32,6 +35,8 @@ pub(super) const MAX_PENDING_JOINS: usize = 32;
 /// refusal must come sooner.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
+/// Covers the claim at a relay, and the dial.
+const INVITED_DIAL_TIMEOUT: Duration = Duration::from_secs(18);
 /// How long the joiner may take to read the verdict and close the connection.
 const LINGER: Duration = Duration::from_secs(2);
 
@@ -79,7 +84,7 @@ impl Links {
         self.inner.network.relay_failures()
     }
 
-    /// Presents a token to its inviter, within 18 s. Returns the verdict, and the endpoints that are worth dialling
+    /// Presents a token to its inviter, within 26 s. Returns the verdict, and the endpoints that are worth dialling
     /// later.
     pub async fn join(&self, token: &Token) -> Result<(Verdict, Vec<NodeEndpoint>), JoinError> {
         let own: Vec<IpAddr> = self.own_addresses().iter().map(SocketAddr::ip).collect();
@@ -89,7 +94,7 @@ impl Links {
         let mut endpoints = token.endpoints.clone();
         endpoints.retain(|at| !at.host.parse().is_ok_and(|ip| self.inner.network.is_own(SocketAddr::new(ip, at.port))));
 
-        let connection = self.inner.network.dial(token.inviter, &endpoints).await?;
+        let (connection, _endpoint) = self.dial_inviter(token, &endpoints).await?;
         if connection.version() < Version::V2 {
             return Err(JoinError::Unsupported);
         }
@@ -108,6 +113,31 @@ impl Links {
         };
         connection.close(CloseCode::Done);
         Ok((verdict?, endpoints))
+    }
+
+    /// Races an ordinary dial against one through a relay that admits this node only for its invite.
+    async fn dial_inviter(
+        &self,
+        token: &Token,
+        endpoints: &[NodeEndpoint],
+    ) -> Result<(Connection, Option<iroh::Endpoint>), NetworkError> {
+        let network = &self.inner.network;
+        let invited = network.dial_invited(token.inviter, Pass::of(&token.proof().digest()));
+        let mut invited = pin!(timeout(INVITED_DIAL_TIMEOUT, Box::pin(invited)).map(|it| it.ok().flatten()).fuse());
+        let error = tokio::select! {
+            Some((connection, endpoint)) = &mut invited => return Ok((connection, Some(endpoint))),
+            dialled = network.dial(token.inviter, endpoints) => match dialled {
+                Ok(connection) => return Ok((connection, None)),
+                Err(error) => error,
+            },
+        };
+        let dialled = if invited.is_terminated() { None } else { invited.await };
+        dialled.map(|(connection, endpoint)| (connection, Some(endpoint))).ok_or(error)
+    }
+
+    /// Sets the nodes that a relay should admit on this node's word.
+    pub fn set_invited(&self, invited: Invited) {
+        self.inner.network.set_invited(invited);
     }
 
     /// Serves a stream whose [`Incoming::extension_kind`] is a join request.

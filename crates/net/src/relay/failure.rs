@@ -34,7 +34,10 @@ impl FailureKind {
                 "check the proxy's URL and credentials, that it allows CONNECT to the relay's host and port, and that \
                  the relay is running"
             }
-            Self::Refused => "add this node's public key (rhio id) to the relay's 'nodes', or see the relay's log",
+            Self::Refused => {
+                "add this node's public key (rhio id) to the relay's 'nodes', or set relay.admit_invited there and run \
+                 `rhio join`; see also the relay's log"
+            }
             Self::Unreachable => {
                 "check that the relay is running, its TCP port is open, and its URL in network.relays is right; set \
                  network.proxy if this site needs one"

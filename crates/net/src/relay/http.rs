@@ -1,6 +1,7 @@
-//! The little HTTP/1.1 that precedes a tunnel or a WebSocket: a connection, and one request without a body.
+//! The little HTTP/1.1 that precedes a tunnel or a WebSocket: a connection, and one request.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,12 +10,15 @@ use rustls_pki_types::{ServerName, UnixTime};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-/// Covers name resolution and the TCP handshake.
+use crate::protocol::sponsorship::{INSTANCE_HEADER, Instance};
+
+/// Covers the TCP handshakes with all addresses of a name.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Covers two silent name servers. A slower lookup serves the next attempt.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
 const MAX_HEAD_LEN: usize = 16 * 1024;
 const MAX_HEADERS: usize = 100;
 
@@ -30,6 +34,8 @@ pub(super) struct Response {
     pub(super) status: u16,
     /// The header `Sec-WebSocket-Protocol`.
     pub(super) protocol: Option<String>,
+    /// The header [`INSTANCE_HEADER`] of rhio's relay.
+    pub(super) instance: Option<Instance>,
 }
 
 /// Fails with [`io::ErrorKind::TimedOut`] after `limit`.
@@ -38,9 +44,17 @@ pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = io::Re
     timeout(limit, work).await.map_err(timed_out)?
 }
 
+/// The addresses of `host:port`.
+pub(super) async fn resolve(authority: &str) -> io::Result<Vec<SocketAddr>> {
+    let (host, port) = authority.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
+    let lookup = rhio_dial::lookup(host, port.parse().map_err(io::Error::other)?);
+    let timed_out = |_| io::Error::other(format!("DNS lookup of '{host}' timed out"));
+    timeout(LOOKUP_TIMEOUT, lookup).await.map_err(timed_out)?
+}
+
 /// Connects to `host:port`.
 pub(super) async fn connect(authority: &str) -> io::Result<Stream> {
-    let stream = within(CONNECT_TIMEOUT, TcpStream::connect(authority)).await?;
+    let stream = within(CONNECT_TIMEOUT, rhio_dial::connect(&resolve(authority).await?)).await?;
     stream.set_nodelay(true)?;
     Ok(Box::new(stream))
 }
@@ -72,8 +86,8 @@ fn date(at: UnixTime) -> String {
 }
 
 /// Sends a request and reads the head of the response. It reads single bytes, to leave what follows in the stream.
-pub(super) async fn exchange(stream: &mut Stream, request: &str) -> io::Result<Response> {
-    stream.write_all(request.as_bytes()).await?;
+pub(super) async fn exchange(stream: &mut Stream, request: impl AsRef<[u8]>) -> io::Result<Response> {
+    stream.write_all(request.as_ref()).await?;
     stream.flush().await?;
     let mut head = Vec::new();
     while head.len() < MAX_HEAD_LEN {
@@ -96,9 +110,13 @@ fn parse(head: &[u8]) -> io::Result<Option<Response>> {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut response = httparse::Response::new(&mut headers);
     let parsed = response.parse(head).map_err(|error| io::Error::other(format!("invalid HTTP response: {error}")))?;
-    let protocol = response.headers.iter().find(|header| header.name.eq_ignore_ascii_case("sec-websocket-protocol"));
-    let protocol = protocol.map(|header| String::from_utf8_lossy(header.value).into_owned());
-    Ok(response.code.filter(|_| parsed.is_complete()).map(|status| Response { status, protocol }))
+    let header = |name: &str| {
+        let found = response.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
+        found.map(|header| String::from_utf8_lossy(header.value).into_owned())
+    };
+    let protocol = header("sec-websocket-protocol");
+    let instance = header(INSTANCE_HEADER).as_deref().and_then(Instance::parse);
+    Ok(response.code.filter(|_| parsed.is_complete()).map(|status| Response { status, protocol, instance }))
 }
 
 #[cfg(test)]

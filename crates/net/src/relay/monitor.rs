@@ -5,11 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use iroh::{Endpoint, RelayConfig, Watcher as _};
+use iroh::{Endpoint, Watcher as _};
 use parking_lot::Mutex;
 use rhio_core::backoff::Backoff;
 use tokio::time::{Instant, sleep, timeout_at};
-use tokio_util::sync::CancellationToken;
 
 use super::failure::{FailureKind, RelayFailure};
 use super::probe::Reached;
@@ -24,16 +23,11 @@ const METERED_BACKOFF: Backoff = Backoff::new(BACKOFF.min, Duration::from_secs(1
 const PROXY_CHECKS: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(6 * 3600));
 
 /// Why each relay fails. Empty while one works.
-pub(crate) type Failures = Arc<Mutex<Vec<RelayFailure>>>;
+pub(crate) type Failures = Mutex<Vec<RelayFailure>>;
 
 /// Makes iroh choose another home relay when its current one is unreachable. Peers reach this node only there, and iroh
 /// by itself probes the relays only every few minutes.
-pub(crate) async fn keep_connected(
-    endpoint: Endpoint,
-    routes: Arc<[Route]>,
-    failures: Failures,
-    stop: CancellationToken,
-) {
+pub(crate) async fn keep_connected(endpoint: &Endpoint, routes: &[Route], failures: &Failures) {
     let backoff = if routes.iter().any(|route| route.is_metered) { METERED_BACKOFF } else { BACKOFF };
     let monitor = async {
         let mut wait = BACKOFF.min;
@@ -54,10 +48,10 @@ pub(crate) async fn keep_connected(
             let is_late = wait >= 4 * BACKOFF.min;
             wait = backoff.after(wait);
             deadline = Instant::now() + wait;
-            choose_again(&endpoint, &routes).await;
+            choose_again(endpoint, routes).await;
             let found = tokio::select! {
                 () = endpoint.online() => continue,
-                found = join_all(routes.iter().map(|route| diagnose(&endpoint, route, is_late))) => found,
+                found = join_all(routes.iter().map(|route| diagnose(endpoint, route, is_late))) => found,
             };
             let found: Vec<_> = found.into_iter().collect::<Option<_>>().unwrap_or_default();
             for failure in &found {
@@ -69,14 +63,14 @@ pub(crate) async fn keep_connected(
             *failures.lock() = found;
         }
     };
-    let checks = join_all(routes.iter().map(|route| check_optional_proxy(&endpoint, route)));
-    stop.run_until_cancelled(join(monitor, checks)).await;
+    let checks = join_all(routes.iter().map(|route| check_optional_proxy(endpoint, route)));
+    join(monitor, checks).await;
 }
 
 /// A proxy may break the tunnels to only one relay, which is a peer's home while this node's own works.
 async fn check_optional_proxy(endpoint: &Endpoint, route: &Route) {
     let mut wait = PROXY_CHECKS.min;
-    while route.proxy().is_some_and(|proxy| proxy.is_optional) {
+    while route.has_optional_proxy() {
         if probe(endpoint, route).await.is_ok() {
             wait = PROXY_CHECKS.min;
             sleep(PROXY_CHECKS.max).await;
@@ -108,9 +102,9 @@ fn warn(failure: &RelayFailure) {
 }
 
 /// iroh probes all relays when the list changes, and this counts as a change.
-async fn choose_again(endpoint: &Endpoint, routes: &[Route]) {
+pub(crate) async fn choose_again(endpoint: &Endpoint, routes: &[Route]) {
     if let Some(route) = routes.first() {
-        endpoint.insert_relay(route.url.clone(), Arc::new(RelayConfig::from(route.url.clone()))).await;
+        endpoint.insert_relay(route.url.clone(), Arc::new(route.config())).await;
     }
 }
 

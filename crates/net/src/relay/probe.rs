@@ -1,20 +1,23 @@
 //! Tests a relay as far as possible without a login, to find out why a node cannot connect. iroh does not tell: it never
 //! dials a relay whose latency probe has failed.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
 use data_encoding::BASE64;
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::failure::{FailureKind, RelayFailure};
-use super::http::{self, Response};
+use super::http::{self, Response, Stream};
 use super::login::ProtocolVersion;
-use super::route::Route;
-use super::tunnel::HttpProxy;
+use super::route::{Route, Way};
 
 /// Covers the TLS handshake and one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// A balancer that picks one of two relays at random goes unnoticed once in 2,048 times.
+const INSTANCE_SAMPLES: usize = 12;
 
 /// A relay that has responded.
 #[derive(Debug)]
@@ -27,11 +30,11 @@ pub struct Reached {
 
 impl Route {
     pub async fn probe(&self) -> Result<Reached, RelayFailure> {
-        let proxied = match self.probe_via(self.proxy()).await {
-            Err(failure) if self.proxy().is_some_and(|proxy| proxy.is_optional) => failure,
+        let proxied = match self.probe_via(self.way()).await {
+            Err(failure) if self.has_optional_proxy() => failure,
             outcome => return outcome.map(|took| Reached { took, proxy_failure: None }),
         };
-        match self.probe_via(None).await {
+        match self.probe_via(Way::Direct).await {
             Ok(took) => Ok(Reached { took, proxy_failure: Some(proxied) }),
             // The relay is reachable without the proxy, so that is not the problem.
             Err(direct) if direct.kind == FailureKind::Tls => Err(direct),
@@ -41,13 +44,24 @@ impl Route {
         }
     }
 
+    /// How many of rhio's relays respond under this URL. Two nodes meet only at the same one.
+    pub async fn count_instances(&self) -> usize {
+        let responses = join_all((0..INSTANCE_SAMPLES).map(|_| self.get(self.way(), "/ping", ""))).await;
+        let instances = responses.into_iter().filter_map(|response| response.ok()?.instance);
+        instances.map(|instance| instance.id).collect::<BTreeSet<_>>().len()
+    }
+
     /// Sends a node's first two requests. Any web server may answer the latency probe, but only a relay accepts the
     /// upgrade.
-    async fn probe_via(&self, proxy: Option<&HttpProxy>) -> Result<Duration, RelayFailure> {
-        let not_a_relay =
-            |why: String| self.failure_via(proxy, FailureKind::Unreachable, format!("not a relay: {why}"));
+    async fn probe_via(&self, way: Way<'_>) -> Result<Duration, RelayFailure> {
+        let not_a_relay = |why: String| {
+            let path = self.ignored_path.as_ref();
+            let path =
+                path.map(|path| format!("; the URL's path {path} is not used, so give the relay a host of its own"));
+            self.failure_via(way, FailureKind::Unreachable, format!("not a relay: {why}{}", path.unwrap_or_default()))
+        };
         let begun = Instant::now();
-        let status = self.get(proxy, "/ping", "").await?.status;
+        let status = self.get(way, "/ping", "").await?.status;
         let took = begun.elapsed();
         if status != 200 {
             return Err(not_a_relay(format!("GET /ping returned HTTP {status} (an ingress must forward all paths)")));
@@ -59,45 +73,57 @@ impl Route {
             BASE64.encode(&fastrand::u128(..).to_le_bytes()),
             versions.join(", ")
         );
-        let Response { status, protocol } = self.get(proxy, "/relay", &upgrade).await?;
+        let Response { status, protocol, .. } = self.get(way, "/relay", &upgrade).await?;
         if status == 101 && protocol.is_some_and(|chosen| versions.contains(&chosen.as_str())) {
-            self.pause(proxy).end();
+            self.pause(way).end();
             return Ok(took);
         }
         Err(not_a_relay(format!(
-            "the WebSocket upgrade at /relay returned HTTP {status} without a relay protocol (an ingress must forward \
-             WebSockets)"
+            "the WebSocket upgrade at /relay returned HTTP {status} without a relay protocol (an ingress, and a proxy \
+             that inspects TLS, must forward WebSockets)"
         )))
     }
 
-    async fn get(&self, proxy: Option<&HttpProxy>, path: &str, headers: &str) -> Result<Response, RelayFailure> {
+    async fn get(&self, way: Way<'_>, path: &str, headers: &str) -> Result<Response, RelayFailure> {
         let failed = |error: io::Error| match http::tls_failure(&error) {
-            Some(error) => self.failure_via(proxy, FailureKind::Tls, format!("TLS handshake failed: {error}")),
-            None => self.failure_via(proxy, FailureKind::Unreachable, error.to_string()),
+            Some(error) => self.failure_via(way, FailureKind::Tls, format!("TLS handshake failed: {error}")),
+            None => self.failure_via(way, FailureKind::Unreachable, error.to_string()),
         };
-        let mut stream = match proxy {
-            Some(proxy) => {
-                let opened = proxy.tunnel(&self.authority, &self.tls).await;
+        let stream = match way {
+            Way::Proxy(login) => {
+                let opened = login.tunnel(&self.authority, &self.tls).await;
                 opened.map_err(|error| self.failure(FailureKind::Proxy, error.to_string()))?
             }
-            None => http::connect(&self.authority).await.map_err(failed)?,
+            Way::Direct => http::connect(&self.authority).await.map_err(failed)?,
         };
+        self.request(stream, &format!("GET {path}"), headers, &[]).await.map_err(failed)
+    }
+
+    /// Sends one request over a new connection to the relay. `target` is the method and the path.
+    pub(super) async fn request(
+        &self,
+        stream: Stream,
+        target: &str,
+        headers: &str,
+        body: &[u8],
+    ) -> io::Result<Response> {
         let host = self.url.port().and(Some(self.authority.as_str())).or(self.url.host_str()).unwrap_or_default();
-        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n");
+        let head = format!("{target} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n");
         let exchange = async move {
-            if self.url.scheme() != "http" {
-                stream = http::start_tls(stream, &self.authority, &self.tls).await?;
-            }
-            http::exchange(&mut stream, &request).await
+            let mut stream = match self.url.scheme() {
+                "http" => stream,
+                _ => http::start_tls(stream, &self.authority, &self.tls).await?,
+            };
+            http::exchange(&mut stream, [head.as_bytes(), body].concat()).await
         };
-        http::within(REQUEST_TIMEOUT, exchange).await.map_err(failed)
+        http::within(REQUEST_TIMEOUT, exchange).await
     }
 
     /// Names the proxy too, since it may have responded in the relay's place.
-    fn failure_via(&self, proxy: Option<&HttpProxy>, kind: FailureKind, reason: String) -> RelayFailure {
-        match proxy {
-            Some(proxy) => self.failure(kind, format!("{reason}, through {}", proxy.name())),
-            None => self.failure(kind, reason),
+    fn failure_via(&self, way: Way<'_>, kind: FailureKind, reason: String) -> RelayFailure {
+        match way {
+            Way::Proxy(login) => self.failure(kind, format!("{reason}, through {}", login.proxy().name())),
+            Way::Direct => self.failure(kind, reason),
         }
     }
 }

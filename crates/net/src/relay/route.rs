@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use iroh::RelayUrl;
+use iroh::{RelayConfig, RelayUrl};
 use parking_lot::Mutex;
 use rhio_core::backoff::Backoff;
 use rustls::ClientConfig;
@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::failure::{FailureKind, RelayFailure};
 use super::http::{self, Stream};
+use super::proxy_login::ProxyLogin;
 use super::tunnel::HttpProxy;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -27,7 +28,9 @@ pub struct Route {
     pub(super) url: RelayUrl,
     /// The relay's `host:port`.
     pub(super) authority: String,
-    pub(super) proxy: Option<HttpProxy>,
+    /// The path of the configured URL, which is not used.
+    pub(super) ignored_path: Option<String>,
+    pub(super) login: Option<Arc<ProxyLogin>>,
     /// Verifies the relay and the proxy, with the roots that iroh uses.
     pub(super) tls: Arc<ClientConfig>,
     /// Whether to try a direct connection before an optional proxy. A proxy may open tunnels that do not work, as one
@@ -35,8 +38,17 @@ pub struct Route {
     pub(super) prefers_direct: AtomicBool,
     has_logged_fallback: AtomicBool,
     pub(super) is_metered: bool,
+    /// Whether iroh asks the relay for this node's public address.
+    pub(super) discovers_address: AtomicBool,
     direct_pause: Pause,
     proxy_pause: Pause,
+}
+
+/// How a connection reaches the relay.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Way<'a> {
+    Direct,
+    Proxy(&'a ProxyLogin),
 }
 
 /// `host:port`, as in a CONNECT request.
@@ -48,7 +60,7 @@ impl Route {
     /// `None` if the URL has no host.
     pub(super) fn new(
         url: RelayUrl,
-        proxy: Option<HttpProxy>,
+        login: Option<Arc<ProxyLogin>>,
         tls: Arc<ClientConfig>,
         is_metered: bool,
     ) -> Option<Self> {
@@ -56,11 +68,13 @@ impl Route {
         Some(Self {
             url,
             authority,
-            proxy,
+            ignored_path: None,
+            login,
             tls,
             prefers_direct: false.into(),
             has_logged_fallback: false.into(),
             is_metered,
+            discovers_address: (!is_metered).into(),
             direct_pause: Pause::default(),
             proxy_pause: Pause::default(),
         })
@@ -70,8 +84,30 @@ impl Route {
         &self.url
     }
 
-    pub fn proxy(&self) -> Option<&HttpProxy> {
-        self.proxy.as_ref()
+    pub fn proxy(&self) -> Option<HttpProxy> {
+        self.login.as_ref().map(|login| login.proxy())
+    }
+
+    pub(super) fn has_optional_proxy(&self) -> bool {
+        self.proxy().is_some_and(|proxy| proxy.is_optional)
+    }
+
+    /// The way that is configured.
+    pub(super) fn way(&self) -> Way<'_> {
+        self.login.as_deref().map_or(Way::Direct, Way::Proxy)
+    }
+
+    /// The relay's entry in iroh's list.
+    pub(crate) fn config(&self) -> RelayConfig {
+        let discovery = self.discovers_address.load(Ordering::Relaxed).then(Default::default);
+        RelayConfig::new(self.url.clone(), discovery)
+    }
+
+    /// Resolves the name of the first hop, so that a slow name server does not count against a later timeout.
+    pub async fn resolve(&self) {
+        let proxy = self.proxy().and_then(|proxy| proxy.server.ok());
+        // A probe reports the failure.
+        let _ = http::resolve(proxy.as_ref().map_or(&self.authority, |proxy| &proxy.authority)).await;
     }
 
     pub(super) fn failure(&self, kind: FailureKind, reason: String) -> RelayFailure {
@@ -80,11 +116,11 @@ impl Route {
 
     /// Connects to the relay, and retries until `deadline`.
     pub(super) async fn connect(&self, deadline: Instant) -> Option<Stream> {
-        let Some(proxy) = self.proxy.as_ref().filter(|proxy| proxy.is_optional) else {
-            return self.retry(self.proxy.as_ref(), deadline, &Notify::new()).await;
+        let Some(proxy) = self.proxy().filter(|proxy| proxy.is_optional) else {
+            return self.retry(self.way(), deadline, &Notify::new()).await;
         };
-        let (first, second) =
-            if self.prefers_direct.load(Ordering::Relaxed) { (None, Some(proxy)) } else { (Some(proxy), None) };
+        let prefers_direct = self.prefers_direct.load(Ordering::Relaxed);
+        let (first, second) = if prefers_direct { (Way::Direct, self.way()) } else { (self.way(), Way::Direct) };
         let failed = Notify::new();
         let fallback = async {
             let _ = timeout(HEAD_START, failed.notified()).await;
@@ -96,7 +132,7 @@ impl Route {
             Some(stream) = fallback => (stream, second),
             else => return None,
         };
-        if used.is_none() && !self.has_logged_fallback.swap(true, Ordering::Relaxed) {
+        if matches!(used, Way::Direct) && !self.has_logged_fallback.swap(true, Ordering::Relaxed) {
             tracing::info!(
                 code = "relay_proxy_bypassed",
                 relay = self.authority,
@@ -108,14 +144,14 @@ impl Route {
     }
 
     /// Tries one way until `deadline`, or until it is paused. Notifies `failed` of each failure.
-    async fn retry(&self, proxy: Option<&HttpProxy>, deadline: Instant, failed: &Notify) -> Option<Stream> {
-        let pause = self.pause(proxy);
-        let interval = if proxy.is_some() { PROXY_RETRY_INTERVAL } else { RETRY_INTERVAL };
+    async fn retry(&self, way: Way<'_>, deadline: Instant, failed: &Notify) -> Option<Stream> {
+        let pause = self.pause(way);
+        let interval = if matches!(way, Way::Direct) { RETRY_INTERVAL } else { PROXY_RETRY_INTERVAL };
         while !pause.is_active() {
-            let attempt = match proxy {
-                None => http::connect(&self.authority).await.map_err(|error| (error.to_string(), true)),
-                Some(proxy) => {
-                    let opened = proxy.tunnel(&self.authority, &self.tls).await;
+            let attempt = match way {
+                Way::Direct => http::connect(&self.authority).await.map_err(|error| (error.to_string(), true)),
+                Way::Proxy(login) => {
+                    let opened = login.tunnel(&self.authority, &self.tls).await;
                     opened.map_err(|error| (error.to_string(), error.is_transient))
                 }
             };
@@ -140,8 +176,11 @@ impl Route {
         None
     }
 
-    pub(super) fn pause(&self, proxy: Option<&HttpProxy>) -> &Pause {
-        if proxy.is_some() { &self.proxy_pause } else { &self.direct_pause }
+    pub(super) fn pause(&self, way: Way<'_>) -> &Pause {
+        match way {
+            Way::Direct => &self.direct_pause,
+            Way::Proxy(_) => &self.proxy_pause,
+        }
     }
 }
 

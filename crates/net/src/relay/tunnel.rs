@@ -39,6 +39,14 @@ pub(super) struct TunnelError {
     reason: String,
     /// False if the proxy has refused. It would refuse again, so retries back off.
     pub(super) is_transient: bool,
+    /// The proxy's HTTP status, if it has responded.
+    pub(super) status: Option<u16>,
+}
+
+impl TunnelError {
+    pub(super) fn is_unauthorized(&self) -> bool {
+        matches!(self.status, Some(401 | 407))
+    }
 }
 
 impl HttpProxy {
@@ -52,8 +60,11 @@ impl HttpProxy {
 
     /// Opens a tunnel to `host:port`.
     pub(super) async fn tunnel(&self, target: &str, tls: &Arc<ClientConfig>) -> Result<Stream, TunnelError> {
-        let error =
-            |what: String, is_transient| TunnelError { reason: format!("{} {what}", self.name()), is_transient };
+        let error = |what: String, is_transient| TunnelError {
+            reason: format!("{} {what}", self.name()),
+            is_transient,
+            status: None,
+        };
         let server = self.server.as_ref().map_err(|why| error(format!("is invalid: it {why}"), false))?;
         let stream = http::connect(&server.authority).await.map_err(|e| error(format!("is unreachable: {e}"), true))?;
         let requested = http::within(TUNNEL_TIMEOUT, server.request(stream, target, tls)).await;
@@ -69,7 +80,7 @@ impl HttpProxy {
             500.. => "cannot reach the relay",
             _ => "refused CONNECT",
         };
-        Err(error(format!("{meaning} (HTTP {status})"), status >= 500))
+        Err(TunnelError { status: Some(status), ..error(format!("{meaning} (HTTP {status})"), status >= 500) })
     }
 }
 

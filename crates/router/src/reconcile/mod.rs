@@ -11,6 +11,7 @@ use rhio_api::model::Pattern;
 use rhio_core::id::PublicKey;
 use rhio_core::patterns::{self, Expansion, Facts, Input, Listing};
 use rhio_core::settings::router::{DesiredEntries, Node, Settings};
+use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::status::diagnostic::Diagnostic;
 use tokio::sync::watch;
 use tracing::warn;
@@ -208,6 +209,9 @@ impl Reconciler {
         self.nodes.send_if_modified(|current| std::mem::replace(current, nodes) != *current);
         site_role::publish(&self.contexts, &expansion);
         workers::apply(self, &desired, &expansion);
+        if *load == RosterLoad::Done {
+            self.contexts.replication.links.set_invited(state.roster.invited(&state.configured.nodes, now_millis()));
+        }
         self.gate.set(load.clone());
         conditions.extend(expansion.reports.iter().flat_map(|report| reports::conditions(report, &state.failures)));
 

@@ -18,7 +18,8 @@ use crate::cli::client::reply::{StatusError, StatusReply};
 use crate::node_key::{self, KeyError, NodeKey};
 use crate::relay;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(6);
+/// Covers a silent name server, and then a dead address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(12);
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -170,6 +170,16 @@ fn import_folder(path: &Path) -> CheckResult {
     }
 }
 
+/// A warning if any lookup of the other checks was slow.
+pub(super) fn slow_dns() -> Option<(Item, CheckResult)> {
+    let (host, took) = rhio_dial::slow_lookups().into_iter().max_by_key(|(_, took)| *took)?;
+    let result = CheckResult::warn(
+        format!("took {:.1} s to resolve '{host}'", took.as_secs_f64()),
+        "check that each name server in /etc/resolv.conf responds",
+    );
+    Some((Item::single("dns", "DNS", host), result))
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::Outcome;

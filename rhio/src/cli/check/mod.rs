@@ -120,7 +120,7 @@ pub async fn run(loaded: Loaded, verbose: bool, json: bool) -> ExitCode {
         let result = CheckResult::fail("failed to get the running daemon's status", "try again");
         vec![(Item::single("daemon", "daemon", ""), result)]
     };
-    for (item, result) in reported.unwrap_or_else(unknown) {
+    for (item, result) in reported.unwrap_or_else(unknown).into_iter().chain(local::slow_dns()) {
         report(item, result);
     }
     if is_stdout_open {

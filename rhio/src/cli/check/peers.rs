@@ -21,7 +21,7 @@ use crate::cli::render::numbers::round_trip;
 use crate::status::health::is_reached_via_replica;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
-const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(11);
 /// A peer that refuses this node closes the connection at once. If it stays open for this long, or for three round
 /// trips, the peer has accepted it.
 const REFUSAL_WINDOW: Duration = Duration::from_millis(700);
@@ -178,7 +178,8 @@ async fn check(env: &Environment, known: &Known) -> CheckResult {
     if known.endpoints.is_empty() && !(known.author && has_relays) {
         return not_dialled(env, known.author, known.endpoints.is_empty());
     }
-    let (mut addresses, unresolved) = resolve(&known.endpoints).await;
+    let ((mut addresses, unresolved), _) =
+        tokio::join!(resolve(&known.endpoints), timeout(RESOLVE_TIMEOUT, relays::resolve(env)));
     if has_relays {
         addresses.push("a relay".to_owned());
     }
@@ -200,13 +201,15 @@ async fn check(env: &Environment, known: &Known) -> CheckResult {
     let begun = Instant::now();
     let checked = match timeout(DIAL_TIMEOUT, network.dial(known.key, &known.endpoints)).await {
         Ok(Ok(connection)) => connected(env, &connection, &addresses, begun.elapsed()).await,
-        Ok(Err(NetworkError::Timeout | NetworkError::NoRelay(_))) | Err(_) => match relays::outage(env).await {
-            Some(failure) => CheckResult::fail(
-                format!("connection to {addresses} timed out, and no relay responds: {failure}"),
-                failure.kind.remedy(),
-            ),
-            None => timed_out(&addresses),
-        },
+        Ok(Err(NetworkError::Timeout | NetworkError::NoRelay(_) | NetworkError::NotAtRelay)) | Err(_) => {
+            match relays::outage(env).await {
+                Some(failure) => CheckResult::fail(
+                    format!("connection to {addresses} timed out, and no relay responds: {failure}"),
+                    failure.kind.remedy(),
+                ),
+                None => timed_out(&addresses),
+            }
+        }
         Ok(Err(error)) => failed(env, &addresses, &error),
     };
     match checked.outcome {
@@ -325,11 +328,8 @@ fn not_dialled(env: &Environment, author: bool, lacks_address: bool) -> CheckRes
 /// The resolved addresses, and the host names that did not resolve.
 async fn resolve(endpoints: &[NodeEndpoint]) -> (Vec<String>, Vec<String>) {
     let lookups = endpoints.iter().map(|endpoint| async move {
-        match timeout(RESOLVE_TIMEOUT, tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port))).await {
-            Ok(Ok(found)) => {
-                let found: Vec<_> = found.map(|address| address.to_string()).collect();
-                if found.is_empty() { Err(format!("{endpoint}: no address")) } else { Ok(found) }
-            }
+        match timeout(RESOLVE_TIMEOUT, rhio_dial::lookup(&endpoint.host, endpoint.port)).await {
+            Ok(Ok(found)) => Ok(found.iter().map(ToString::to_string).collect::<Vec<_>>()),
             Ok(Err(error)) => Err(format!("{endpoint}: {error}")),
             Err(_) => Err(format!("{endpoint}: DNS lookup timed out")),
         }

@@ -36,6 +36,13 @@ async fn check(route: &Route) -> CheckResult {
         Ok(reached) => reached,
         Err(failure) => return CheckResult::fail(failure.reason, failure.kind.remedy()),
     };
+    let instances = if proxy_failure.is_none() { route.count_instances().await } else { 1 };
+    if instances > 1 {
+        return CheckResult::fail(
+            format!("leads to {instances} relay processes, and nodes meet only at the same one"),
+            "run one relay for each URL, and list all URLs in network.relays",
+        );
+    }
     let took = round_trip(took.as_secs_f64());
     if let Some(failure) = proxy_failure {
         return CheckResult::warn(
@@ -52,4 +59,11 @@ pub(super) async fn outage(env: &Environment) -> Option<RelayFailure> {
     let routes = routes(env).ok()?;
     let probed = join_all(routes.iter().map(Route::probe)).await;
     probed.into_iter().map(Result::err).collect::<Option<Vec<_>>>()?.into_iter().next()
+}
+
+/// Resolves the relays' names, so that a slow name server does not count against a dial's timeout.
+pub(super) async fn resolve(env: &Environment) {
+    if let Ok(routes) = routes(env) {
+        join_all(routes.iter().map(Route::resolve)).await;
+    }
 }

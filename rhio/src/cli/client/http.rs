@@ -1,6 +1,7 @@
 //! Requests over HTTP: the status, and commands.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::redirect::Policy;
@@ -10,12 +11,15 @@ use rhio_api::operations::HttpOp;
 use rhio_client::datasets::{Trust, explain_tls_error};
 use rhio_config::{Config, Secret};
 use rhio_key::redact::{self, REDACTED};
+use tokio::time::timeout;
 
 use super::reply::{COMMAND_TIMEOUT, MAX_RESPONSE_LEN, STATUS_TIMEOUT, StatusError, StatusReply, decode_outcome};
 use crate::error_chain::root_cause;
 use crate::server::request::Request;
 
 const PATH: &str = HttpOp::Status.path();
+/// Covers two silent name servers.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(11);
 
 /// A reusable client of one node.
 #[derive(Clone, Debug)]
@@ -67,10 +71,16 @@ impl Http {
 
     /// Requests the status. The token is sent only if the node asks for it, because it displaces a proxy's credentials.
     pub async fn status(&self) -> Result<StatusReply, StatusError> {
+        self.resolve().await;
         match (self.status_with(HeaderMap::new()).await, self.token.as_ref().and_then(bearer)) {
             (Err(StatusError::Unauthorized(_)), Some(headers)) => self.status_with(headers).await,
             (outcome, _) => outcome,
         }
+    }
+
+    /// Keeps a slow name server from using up a request's timeout. The request reports a failure.
+    async fn resolve(&self) {
+        let _ = timeout(LOOKUP_TIMEOUT, rhio_dial::lookup(self.url.host_str().unwrap_or_default(), 0)).await;
     }
 
     /// The response headers of `HEAD /` on another port of this host. Sends no token, and follows no redirect.
@@ -137,6 +147,7 @@ impl Http {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let method = route.method.as_str().parse::<Method>().map_err(|error| error.to_string())?;
         let no_response = |error: reqwest::Error| format!("no response from {}: {}", self.name, root_cause(&error));
+        self.resolve().await;
         let sending = client(&url, self.trust.as_ref(), Policy::none()).map_err(no_response)?.request(method, url);
         let response =
             sending.headers(headers).body(body).timeout(COMMAND_TIMEOUT).send().await.map_err(no_response)?;
@@ -166,6 +177,7 @@ fn client(url: &Url, trust: Option<&Trust>, redirects: Policy) -> reqwest::Resul
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = reqwest::Client::builder()
         .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
+        .dns_resolver(rhio_dial::HttpResolver)
         .timeout(STATUS_TIMEOUT)
         .connect_timeout(STATUS_TIMEOUT)
         .redirect(redirects)

@@ -151,6 +151,7 @@ polls them every two seconds and waits until they have been stable for half a se
 | Change | Effect |
 | --- | --- |
 | `nodes`, `publish`, `subscribe`, `collections`, `validation`, `access`, `name`, `api`, `config_revision`, `health_format`, `log_level`, `network.max_rate`, `network.rate_schedule`, `s3_gateway.credentials`, `s3_gateway.buckets` | Applied in place. Unchanged entries are not disturbed. |
+| The credentials in `network.proxy` | Applied in place. |
 | `nats.credentials`, `s3.credentials`, the content of `creds_file` and the `nats.tls` files | Tested, then applied in place. |
 | The rest of `nats`, `s3` and `network`; `import`, `forwarding`, `tracing` | Replication restarts inside the process. HTTP stays up and peers reconnect. |
 | `bind_port`, `bind_address`, `http_bind_port`, `http_bind_address`, `api.tls`, `network_id`, `private_key_path`, `blobs_dir`, `blobs_max_size`, `index_max_size`, `log_format`, `network.relays`, `network.relay_ca`, `network.compression`, `network.proxy`, `network.metered`, `s3_gateway.bind_port`, adding or removing `s3_gateway` | Needs a restart (`config-restart-required`). |

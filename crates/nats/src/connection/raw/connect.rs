@@ -13,7 +13,7 @@ use rhio_core::settings::nats::{Endpoint, Transport};
 use rustls::pki_types::ServerName;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpSocket, lookup_host};
+use tokio::net::TcpSocket;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -29,8 +29,10 @@ use crate::connection::servers::Servers;
 use crate::connection::tls::{self, is_plain_text};
 use crate::fault::{is_auth_error, is_connection_limit};
 
-/// The timeout for resolving a name, and for the TCP connection to each of its addresses.
+/// The timeout for the TCP connection to each address of a name.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Covers two silent name servers. A slower lookup serves the next attempt.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
 /// The most addresses of one name that are tried.
 const MAX_ADDRESSES: usize = 8;
 /// The timeout for each of `INFO`, the TLS handshake, the WebSocket upgrade and the response to `CONNECT`.
@@ -345,12 +347,8 @@ async fn start_tls(servers: &Servers, endpoint: &Endpoint, socket: Socket) -> Re
 
 /// Resolves a name. The order is random, so that an unresponsive address is not always tried first.
 async fn addresses(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, EndpointFailure> {
-    let found = within(DIAL_TIMEOUT, "DNS resolution", lookup_host((endpoint.host.as_str(), endpoint.port))).await?;
-    let found = found.map_err(|error| EndpointFailure::Unreachable(error.to_string()))?;
-    let mut found: Vec<SocketAddr> = found.collect();
-    if found.is_empty() {
-        return Err(EndpointFailure::Unreachable("the host name resolves to no address".into()));
-    }
+    let mut found =
+        within(LOOKUP_TIMEOUT, "DNS resolution", rhio_dial::lookup(&endpoint.host, endpoint.port)).await??;
     fastrand::shuffle(&mut found);
     found.truncate(MAX_ADDRESSES);
     Ok(found)

@@ -46,6 +46,7 @@ fn http_client(endpoint: &Url, ca_pem: Option<&[u8]>) -> Result<Client, String> 
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = Client::builder()
         .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
+        .dns_resolver(rhio_dial::HttpResolver)
         .connect_timeout(CONNECT_TIMEOUT)
         // Each metadata entry is a header, and 2 KiB of metadata can hold many.
         .http1_max_headers(MAX_HEADERS)

@@ -180,7 +180,10 @@ impl HttpSender {
         if let Some(client) = cell.get() {
             return Ok(client);
         }
-        let mut builder = Client::builder().timeout(REQUEST_TIMEOUT).redirect(redirect::Policy::none());
+        let mut builder = Client::builder()
+            .dns_resolver(rhio_dial::HttpResolver)
+            .timeout(REQUEST_TIMEOUT)
+            .redirect(redirect::Policy::none());
         if is_local {
             // Without TLS the system's certificates need not exist.
             builder = builder.connect_timeout(LOCAL_CONNECT_TIMEOUT).no_proxy().tls_certs_only([]);
