@@ -46,6 +46,14 @@ enum Link {
     Silent,
     /// Idle, and both nodes are behind symmetric NATs.
     Relayed,
+    /// The same, and the edge's firewall drops UDP.
+    RelayedWithoutUdp,
+}
+
+impl Link {
+    fn is_relayed(self) -> bool {
+        matches!(self, Self::Relayed | Self::RelayedWithoutUdp)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +72,10 @@ const SILENT: Case = Case { name: "silent peer", link: Link::Silent, ..IDLE };
 const SILENT_METERED: Case = Case { name: "silent peer, metered", is_metered: true, ..SILENT };
 const RELAYED: Case = Case { name: "idle relayed link", link: Link::Relayed, ..IDLE };
 const RELAYED_METERED: Case = Case { name: "idle relayed link, metered", is_metered: true, ..RELAYED };
-const CASES: [Case; 7] = [IDLE, IDLE_METERED, IDLE_NATS, SILENT, SILENT_METERED, RELAYED, RELAYED_METERED];
+const NO_UDP: Case = Case { name: "idle relayed link without UDP", link: Link::RelayedWithoutUdp, ..IDLE };
+const NO_UDP_METERED: Case = Case { name: "idle relayed link without UDP, metered", is_metered: true, ..NO_UDP };
+const CASES: [Case; 9] =
+    [IDLE, IDLE_METERED, IDLE_NATS, SILENT, SILENT_METERED, RELAYED, RELAYED_METERED, NO_UDP, NO_UDP_METERED];
 
 /// The running sites of one case.
 struct Sites {
@@ -115,6 +126,8 @@ fn add_ratios(report: &mut Report) {
         (SILENT, IDLE.name, month(IDLE)),
         (IDLE_METERED, "50 MB a month", 50.0),
         (SILENT_METERED, "20 MB a month", 20.0),
+        (RELAYED_METERED, "250 MB a month", 250.0),
+        (NO_UDP_METERED, "250 MB a month", 250.0),
     ] {
         report.ratio(format!("wire bytes, {}", case.name), baseline, month(case) / megabytes, Target::AtMost(1.0));
     }
@@ -125,7 +138,8 @@ impl Sites {
     async fn start(case: Case) -> anyhow::Result<Self> {
         let wan = Wan::try_new(3)?;
         wan.set_all(Line::new(25, 100_000_000));
-        let is_relayed = case.link == Link::Relayed;
+        let is_relayed = case.link.is_relayed();
+        wan.site(EDGE).set_udp(case.link != Link::RelayedWithoutUdp);
         wan.site(EDGE).set_nat(Some(if is_relayed { Nat::Symmetric } else { Nat::Steady }));
         wan.site(EDGE).set_nat_timeout(NAT_TIMEOUT);
         if is_relayed {
@@ -224,7 +238,7 @@ impl Nodes {
 
         let mut network = Vec::new();
         let mut relay = None;
-        if case.link == Link::Relayed {
+        if case.link.is_relayed() {
             let address = wan.site(RELAY).address();
             let certificates = Certificates::of(&[&address.to_string()]);
             network.push(format!("relays: [\"https://{address}:{RELAY_PORT}\"]"));

@@ -137,8 +137,26 @@ impl Rhio {
         self.debug_binary.as_ref().filter(|_| needs_debug_build).unwrap_or(&self.binary)
     }
 
+    /// The program, in a mount namespace if it has [files of its own](Self::set_etc_file).
+    fn launcher(&self) -> Command {
+        if !self.folder.path().join("etc").exists() {
+            return Command::new(self.program());
+        }
+        let script = r#"for file in etc/*; do mount --bind "$file" "/$file" || exit; done; exec "$0" "$@""#;
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", script]).arg(self.program());
+        command
+    }
+
+    /// Replaces a file in `/etc`, such as `hosts`, for this rhio alone and from its next start on. Needs root.
+    pub fn set_etc_file(&self, name: &str, text: &str) {
+        let folder = self.folder.path().join("etc");
+        let written = fs::create_dir_all(&folder).and_then(|()| fs::write(folder.join(name), text));
+        written.unwrap_or_else(|e| panic!("cannot write {name}: {e}"));
+    }
+
     fn command(&self) -> Command {
-        let mut command = Command::new(self.program());
+        let mut command = self.launcher();
         command.arg("--config").arg(self.config_path()).current_dir(self.folder.path());
         // These variables are configuration or S3 credentials, and must not be inherited from the test run.
         let is_ours = |name: &str| name.starts_with("RHIO_") || name.starts_with("AWS_");
@@ -301,11 +319,16 @@ impl Rhio {
         answer.unwrap_or_else(|| panic!("rhio {} does not answer {method} {path}", self.name))
     }
 
-    /// Runs a `rhio` command with this node's configuration.
+    /// Runs a `rhio` command with this node's configuration, at its site.
     pub async fn cli(&self, arguments: &[&str]) -> Output {
         let mut command = self.command();
         command.args(arguments);
-        let output = tokio::task::spawn_blocking(move || command.output()).await;
+        let site = self.site.clone();
+        let run = move || match site {
+            Some(site) => site.inside(|| command.output()),
+            None => command.output(),
+        };
+        let output = tokio::task::spawn_blocking(run).await;
         output.expect("no panic").unwrap_or_else(|e| panic!("cannot run {}: {e}", self.program().display()))
     }
 

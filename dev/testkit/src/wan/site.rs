@@ -90,12 +90,14 @@ impl Site {
 
     /// From now on it has an IPv6 address, which this returns, and no other.
     pub fn take_v6(&self) -> Ipv6Addr {
+        self.place.space.ip("-4 addr flush dev wan0").unwrap_or_else(|e| panic!("{e:#}"));
+        self.add_v6()
+    }
+
+    /// Gives it an IPv6 address too, and returns that.
+    pub fn add_v6(&self) -> Ipv6Addr {
         let address = self.place.address_v6();
-        let steps = [
-            "-4 addr flush dev wan0",
-            &format!("addr add {address}/128 dev wan0 nodad"),
-            "-6 route replace default dev wan0",
-        ];
+        let steps = [&format!("addr add {address}/128 dev wan0 nodad"), "-6 route replace default dev wan0"];
         steps.iter().for_each(|step| self.place.space.ip(step).unwrap_or_else(|e| panic!("{e:#}")));
         address
     }

@@ -14,7 +14,7 @@ fn thin() -> Line {
 }
 
 /// Another publication. Stream and subjects have this name.
-async fn add(a: &mut Cluster, b: &mut Cluster, name: &str) {
+pub async fn add(a: &mut Cluster, b: &mut Cluster, name: &str) {
     let filter = format!("{name}.>");
     for cluster in [&*a, &*b] {
         cluster.create_stream(name, &[&filter]).await;
@@ -23,15 +23,16 @@ async fn add(a: &mut Cluster, b: &mut Cluster, name: &str) {
     b.subscribe(&filter, name, a);
 }
 
-fn assert_connected_once(cluster: &Cluster) {
+pub fn assert_connected_once(cluster: &Cluster) {
     let connected = cluster.rhio.logs().iter().filter(|line| line.code() == "peer_connected").count();
     assert_eq!(connected, 1, "nothing takes the link for dead");
 }
 
 /// Publishes some messages one by one, and asserts that each arrives promptly.
-async fn assert_few_are_fast(a: &Cluster, b: &Cluster) {
+pub async fn assert_few_are_fast(a: &Cluster, b: &Cluster) {
     let mut slowest = Duration::ZERO;
-    for count in 1..=10 {
+    let stored = b.stream_len("few").await;
+    for count in stored + 1..=stored + 10 {
         common::publish(a, "few.x", &[], "now").await;
         let begun = Instant::now();
         eventually!(SOON, "a live message", b.stream_len("few").await == count);
@@ -40,6 +41,7 @@ async fn assert_few_are_fast(a: &Cluster, b: &Cluster) {
             slowest = slowest.max(begun.elapsed());
         }
     }
+    println!("the slowest message took {slowest:?}");
     assert!(slowest < Duration::from_secs(3), "a message took {slowest:?}");
 }
 

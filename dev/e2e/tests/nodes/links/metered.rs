@@ -41,7 +41,11 @@ async fn exchange(hub: &Cluster, edge: &Cluster, text: &'static str, within: Dur
 
 /// The IP bytes per second in both directions, whether or not they arrive.
 async fn measure(wan: &Wan, period: Duration) -> f64 {
-    let sent = || wan.carried(0, 1).sent_bytes + wan.carried(1, 0).sent_bytes;
+    rate_of(|| wan.carried(0, 1).sent_bytes + wan.carried(1, 0).sent_bytes, period).await
+}
+
+/// How fast a count of bytes grows, per second.
+pub async fn rate_of(sent: impl Fn() -> u64, period: Duration) -> f64 {
     let before = sent();
     let started = Instant::now();
     let mut last = before;

@@ -1,6 +1,7 @@
 //! Nodes of this version and of released ones, with no direct path, at iroh's own relay and at `rhio relay` of both.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use tempfile::TempDir;
 use testkit::login::Certificates;
@@ -8,10 +9,11 @@ use testkit::wan::Wan;
 use testkit::{Cluster, IrohRelay, LogEvent, Rhio, RhioBuilder, Tinyproxy, eventually};
 
 use super::SOON;
-use super::relays::{PORT, apart_with, peer_path};
+use super::relays::{PORT, apart_with, peer_path, set_network};
 
 const V0_2: &str = "1b73891";
 const V0_4: &str = "dbe26184";
+const V0_5: &str = "1057764b";
 
 fn released(rhio: RhioBuilder, commit: &str) -> RhioBuilder {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("../../.servers/released/{commit}/rhio"));
@@ -99,9 +101,27 @@ async fn nodes_replicate_over_irohs_relay() {
 #[tokio::test]
 #[ignore = "needs root and the released daemon: make test-release"]
 async fn current_nodes_replicate_over_a_released_relay() {
-    let mut sites = Sites::new("https", None).await;
-    let _relay = sites.start_relay(released(Rhio::builder("relay"), V0_2), &sites.tls_setting()).await;
+    for commit in [V0_2, V0_5] {
+        let mut sites = Sites::new("https", None).await;
+        let _relay = sites.start_relay(released(Rhio::builder("relay"), commit), &sites.tls_setting()).await;
+        sites.replicate().await;
+        common::finish(sites.a, sites.b).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root and the released daemon: make test-release"]
+async fn a_metered_node_keeps_an_idle_relayed_link_to_0_5() {
+    let mut sites = Sites::new("https", Some(V0_5)).await;
+    set_network(&mut sites.b, "metered: true");
+    let _relay = sites.start_relay(Rhio::builder("relay"), &sites.tls_setting()).await;
     sites.replicate().await;
+    let connects = common::counted(&sites.b, "rhio_peer_connects_total").await;
+    // Elapsed time is the subject: the idle timeout is 45 s.
+    tokio::time::sleep(Duration::from_secs(70)).await;
+    common::publish(&sites.a, "s.x", &[], "later").await;
+    sites.a.check("S", "s.>", &sites.b, "S").await.until_clean(SOON).await.assert_clean();
+    assert_eq!(common::counted(&sites.b, "rhio_peer_connects_total").await, connects);
     common::finish(sites.a, sites.b).await;
 }
 

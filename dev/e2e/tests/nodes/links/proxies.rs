@@ -24,13 +24,13 @@ const CREDENTIALS: &str = "ann:s3cr%2Et";
 /// Part of the password, and of the header that carries it.
 const SECRETS: [&str; 2] = ["s3cr", "YW5uOnMz"];
 
-struct Relay {
+pub struct Relay {
     rhio: Rhio,
     port: PortLease,
 }
 
 impl Relay {
-    async fn start(site: Option<&Site>, certificates: Option<&Certificates>, nodes: &[&Cluster]) -> Self {
+    pub async fn start(site: Option<&Site>, certificates: Option<&Certificates>, nodes: &[&Cluster]) -> Self {
         let builder = Rhio::builder("relay").argument("relay").ready_log("relay_running");
         let mut rhio = site.into_iter().fold(builder, |builder, site| builder.at(site)).build();
         let port = PortLease::take();
@@ -55,7 +55,15 @@ impl Relay {
         format!("{origin}:{}", self.port.port())
     }
 
-    async fn metric(&self, name: &str) -> Option<f64> {
+    pub fn address(&self) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.port.port()))
+    }
+
+    pub fn http_address(&self) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.rhio.port()))
+    }
+
+    pub async fn metric(&self, name: &str) -> Option<f64> {
         let page = self.rhio.get("/metrics").await.body;
         page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
     }
@@ -76,7 +84,7 @@ fn assert_no_secret(text: &str) {
 }
 
 /// Asserts what `rhio check` finds for a kind of item.
-async fn expect_finding(rhio: &Rhio, check: &str, result: &str, text: &str) {
+pub async fn expect_finding(rhio: &Rhio, check: &str, result: &str, text: &str) {
     let output = rhio.cli(&["check", "--json"]).await;
     assert_no_secret(&String::from_utf8_lossy(&[output.stdout.as_slice(), &output.stderr].concat()));
     let found: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
@@ -85,7 +93,7 @@ async fn expect_finding(rhio: &Rhio, check: &str, result: &str, text: &str) {
 }
 
 /// The node's problems with this code, as text.
-async fn problems(rhio: &Rhio, code: &str) -> String {
+pub async fn problems(rhio: &Rhio, code: &str) -> String {
     let status = rhio.get("/api/v1/status").await;
     assert_no_secret(&status.body);
     let status = status.json();
@@ -114,7 +122,7 @@ async fn intercepting() -> SocketAddr {
 }
 
 /// Terminates TLS in front of a server.
-async fn with_tls(server: SocketAddr, certificates: &Certificates) -> SocketAddr {
+pub async fn with_tls(server: SocketAddr, certificates: &Certificates) -> SocketAddr {
     let chain = vec![CertificateDer::from_pem_file(certificates.file("server.pem")).unwrap()];
     let key = PrivateKeyDer::from_pem_file(certificates.file("server-key.pem")).unwrap();
     let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
@@ -324,7 +332,7 @@ mod release {
         );
         let opened = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&opened);
-        let server = SocketAddr::from(([127, 0, 0, 1], relay.port.port()));
+        let server = relay.address();
         tokio::spawn(async move {
             while let Ok((mut client, _)) = listener.accept().await {
                 counter.fetch_add(1, Ordering::Relaxed);

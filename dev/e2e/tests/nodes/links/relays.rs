@@ -10,34 +10,37 @@ use testkit::login::Certificates;
 use testkit::wan::{Line, Nat, Site, Wan};
 use testkit::{Cluster, LogEvent, NatsOptions, Rhio, RhioBuilder, S3Section, eventually};
 
-use super::SOON;
+use super::{SOON, bandwidth};
 
 /// Without a network change, iroh tries for a direct path once a minute.
-const DIRECT: Duration = Duration::from_secs(75);
+pub const DIRECT: Duration = Duration::from_secs(75);
 pub const PORT: u16 = 9443;
 
 /// A relay with a certificate of its own.
-struct Relay {
-    rhio: Rhio,
-    certificates: Certificates,
-    url: String,
-    /// The rate limit per node.
-    max_rate: Option<&'static str>,
+pub struct Relay {
+    pub rhio: Rhio,
+    pub certificates: Certificates,
+    pub url: String,
+    /// Further keys of `relay`, as `key: value`.
+    pub settings: Vec<&'static str>,
 }
 
 impl Relay {
     /// A relay for these clusters, at a site. It does not run yet.
-    fn new(site: &Site, nodes: &[&Cluster]) -> Self {
-        let address = site.address().to_string();
-        let certificates = Certificates::of(&[&address]);
+    pub fn new(site: &Site, nodes: &[&Cluster]) -> Self {
+        Self::named(&site.address().to_string(), site, nodes)
+    }
+
+    pub fn named(host: &str, site: &Site, nodes: &[&Cluster]) -> Self {
+        let certificates = Certificates::of(&[host]);
         let rhio = Rhio::builder("relay").at(site).argument("relay").ready_log("relay_running").build();
-        let mut relay = Self { rhio, certificates, url: format!("https://{address}:{PORT}"), max_rate: None };
+        let mut relay = Self { rhio, certificates, url: format!("https://{host}:{PORT}"), settings: Vec::new() };
         relay.list(nodes);
         relay
     }
 
     /// Lists these nodes and no others.
-    fn list(&mut self, nodes: &[&Cluster]) {
+    pub fn list(&mut self, nodes: &[&Cluster]) {
         let file = |name: &str| self.certificates.file(name).display().to_string();
         let nodes: Vec<_> =
             nodes.iter().map(|node| format!("{{ public_key: \"{}\" }}", node.rhio.public_key())).collect();
@@ -48,12 +51,12 @@ impl Relay {
             nodes.join(", "),
             file("server.pem"),
             file("server-key.pem"),
-            self.max_rate.map(|rate| format!("  max_rate: \"{rate}\"\n")).unwrap_or_default(),
+            self.settings.iter().flat_map(|setting| ["  ", setting, "\n"]).collect::<String>(),
         );
         self.rhio.write_config_text(&text);
     }
 
-    async fn metric(&self, name: &str) -> f64 {
+    pub async fn metric(&self, name: &str) -> f64 {
         let page = self.rhio.get("/metrics").await.body;
         let line = page.lines().find(|line| line.starts_with(name));
         line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or_else(|| panic!("no {name} in\n{page}"))
@@ -61,7 +64,7 @@ impl Relay {
 }
 
 /// Two clusters with folders as buckets. What `a` publishes under `s.>` goes to `b`, which knows no address of `a`.
-async fn apart(wan: &Wan, folders: &Path) -> (Cluster, Cluster) {
+pub async fn apart(wan: &Wan, folders: &Path) -> (Cluster, Cluster) {
     apart_with(wan, folders, |_, rhio| rhio).await
 }
 
@@ -100,7 +103,7 @@ pub async fn apart_with(
 }
 
 /// Configures the nodes with these relays. Their CA certificates go into one file.
-fn meet_at(clusters: [&mut Cluster; 2], relays: &[&Relay], folder: &Path) {
+pub fn meet_at<const N: usize>(clusters: [&mut Cluster; N], relays: &[&Relay], folder: &Path) {
     let authorities: Vec<_> = relays
         .iter()
         .map(|relay| std::fs::read_to_string(relay.certificates.file("ca.pem")).expect("a file"))
@@ -112,6 +115,11 @@ fn meet_at(clusters: [&mut Cluster; 2], relays: &[&Relay], folder: &Path) {
     for cluster in clusters {
         cluster.rhio.rewrite_config(|config| config.extra.clone_from(&extra));
     }
+}
+
+/// Adds `key: value` to the section that [`meet_at`] has written.
+pub fn set_network(cluster: &mut Cluster, setting: &str) {
+    cluster.rhio.rewrite_config(|config| config.extra = config.extra.replacen("{ ", &format!("{{ {setting}, "), 1));
 }
 
 /// Whether the path from a cluster to its peer is `direct` or `relayed`, and its address.
@@ -231,39 +239,6 @@ async fn nodes_fail_over_between_relays_and_wait_for_one_to_return() {
     common::finish(a, b).await;
 }
 
-mod manual {
-    use super::*;
-
-    /// `make test-one T=relay_throughput`
-    #[tokio::test]
-    #[ignore = "measures"]
-    async fn relay_throughput() {
-        for (delay, loss, max_rate) in [(5, 0.0, None), (25, 0.0, None), (25, 0.005, None), (25, 0.0, Some("20Mbit/s"))]
-        {
-            let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
-            wan.site(0).set_nat(Some(Nat::Symmetric));
-            wan.site(1).set_nat(Some(Nat::Symmetric));
-            let (mut a, mut b) = apart(&wan, folder.path()).await;
-            let mut relay = Relay::new(wan.site(2), &[&a, &b]);
-            meet_at([&mut a, &mut b], &[&relay], folder.path());
-            relay.max_rate = max_rate;
-            relay.list(&[&a, &b]);
-            wan.set_all(Line::new(delay, 100_000_000).losing(loss));
-            relay.rhio.start().await;
-            common::start(&mut a, &mut b).await;
-            common::publish(&a, "s.x", &[], "first").await;
-            eventually!(SOON, "the first", b.stream_len("S").await == 1);
-            a.publisher(&["s.x"]).await.size(50_000).publish(1200).await;
-            let (begun, before) = (std::time::Instant::now(), b.stream_len("S").await);
-            eventually!(4 * SOON, "the rest", b.stream_len("S").await == 1201);
-            let rate = (1201 - before) as f64 * 0.4 / begun.elapsed().as_secs_f64();
-            println!("{delay} ms to the relay, {loss} lost, at most {max_rate:?}: {rate:.1} Mbit/s of 100");
-            common::finish(a, b).await;
-            relay.rhio.finish().await;
-        }
-    }
-}
-
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
 async fn a_metered_node_replicates_over_a_relay() {
@@ -274,7 +249,7 @@ async fn a_metered_node_replicates_over_a_relay() {
     let (mut a, mut b) = apart(&wan, folder.path()).await;
     let mut relay = Relay::new(wan.site(2), &[&a, &b]);
     meet_at([&mut a, &mut b], &[&relay], folder.path());
-    b.rhio.rewrite_config(|config| config.extra = config.extra.replace("{ relays", "{ metered: true, relays"));
+    set_network(&mut b, "metered: true");
     relay.rhio.start().await;
     common::start(&mut a, &mut b).await;
     common::publish(&a, "s.x", &[], "reading").await;
@@ -282,4 +257,75 @@ async fn a_metered_node_replicates_over_a_relay() {
     eventually!(SOON, "a metered connection", a.rhio.get("/api/v1/peers").await.json()[0]["metered"] == true);
     assert_eq!(peer_path(&b).await.0, "relayed");
     common::finish(a, b).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root: make test-all"]
+async fn a_large_object_does_not_delay_live_messages_on_a_thin_relayed_link() {
+    let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
+    wan.site(0).set_udp(false);
+    let (mut a, mut b) = apart(&wan, folder.path()).await;
+    bandwidth::add(&mut a, &mut b, "few").await;
+    let mut relay = Relay::new(wan.site(2), &[&a, &b]);
+    meet_at([&mut a, &mut b], &[&relay], folder.path());
+    wan.set(0, 2, Line { queue: Duration::from_secs(1), ..Line::new(100, 256_000) });
+    relay.rhio.start().await;
+    common::start(&mut a, &mut b).await;
+    common::publish(&a, "s.x", &[], "first").await;
+    eventually!(SOON, "the link", b.stream_len("S").await == 1);
+    // Five minutes' worth.
+    let content = common::buckets::content(1, 10_000_000);
+    let before = wan.carried(0, 2).bytes;
+    std::fs::write(folder.path().join("a/large"), &content).expect("it can be written");
+    std::fs::rename(folder.path().join("a/large"), folder.path().join("a/files/large")).expect("it can be moved");
+    eventually!(SOON, "the object to move", wan.carried(0, 2).bytes > before + 30_000);
+    bandwidth::assert_few_are_fast(&a, &b).await;
+    eventually!(SOON, "more of it", wan.carried(0, 2).bytes > before + 600_000);
+    bandwidth::assert_few_are_fast(&a, &b).await;
+    bandwidth::assert_connected_once(&b);
+    wan.set_all(Line::new(10, 100_000_000));
+    let stored = folder.path().join("b/files/large");
+    eventually!(2 * SOON, "the object", std::fs::read(&stored).is_ok_and(|found| found == content));
+    common::finish(a, b).await;
+}
+
+mod manual {
+    use testkit::Tinyproxy;
+
+    use super::*;
+
+    /// `make test-one T=relay_throughput`
+    #[tokio::test]
+    #[ignore = "measures"]
+    async fn relay_throughput() {
+        let cases =
+            [(5, 0.0, "relay"), (25, 0.0, "relay"), (25, 0.0, "proxy"), (25, 0.005, "relay"), (25, 0.0, "limit")];
+        for (delay, loss, way) in cases {
+            let (wan, folder) = (Wan::new(4), TempDir::new().expect("a folder"));
+            wan.site(0).set_nat(Some(Nat::Symmetric));
+            wan.site(1).set_nat(Some(Nat::Symmetric));
+            let (mut a, mut b) = apart(&wan, folder.path()).await;
+            let mut relay = Relay::new(wan.site(2), &[&a, &b]);
+            meet_at([&mut a, &mut b], &[&relay], folder.path());
+            relay.settings.extend((way == "limit").then_some("max_rate: 20Mbit/s"));
+            relay.list(&[&a, &b]);
+            let proxy = Tinyproxy::start_at(wan.site(3), "", "").await;
+            if way == "proxy" {
+                set_network(&mut a, &format!("proxy: 'http://{}'", proxy.address()));
+            }
+            wan.set_all(Line::new(delay, 100_000_000).losing(loss));
+            wan.set(0, 3, Line::new(1, 1_000_000_000));
+            relay.rhio.start().await;
+            common::start(&mut a, &mut b).await;
+            common::publish(&a, "s.x", &[], "first").await;
+            eventually!(SOON, "the first", b.stream_len("S").await == 1);
+            a.publisher(&["s.x"]).await.size(50_000).publish(1200).await;
+            let (begun, before) = (std::time::Instant::now(), b.stream_len("S").await);
+            eventually!(8 * SOON, "the rest", b.stream_len("S").await == 1201);
+            let rate = (1201 - before) as f64 * 0.4 / begun.elapsed().as_secs_f64();
+            println!("{way}, {delay} ms to the relay, {loss} lost: {rate:.1} Mbit/s of 100");
+            common::finish(a, b).await;
+            relay.rhio.finish().await;
+        }
+    }
 }
