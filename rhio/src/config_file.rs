@@ -2,6 +2,7 @@
 //! swapped, which causes no file system event.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,7 +14,9 @@ const SETTLE: Duration = Duration::from_millis(500);
 /// The reason for a reload that no signal asked for.
 pub const FILE_CHANGED: &str = "the file changed";
 
-/// The hash of each file; `None` for one that has never been readable.
+const FORBIDDEN: Hash = Hash::from_bytes([0; 32]);
+
+/// The hash of each file; `None` for one that has never existed.
 type Hashes = BTreeMap<PathBuf, Option<Hash>>;
 
 pub struct FileWatcher {
@@ -95,10 +98,14 @@ impl FileWatcher {
     }
 }
 
+/// A file that this process may not read has a hash of its own. Loading it then fails, as the next start would.
 fn read(path: &Path) -> Option<Hash> {
     // Reading a pipe would block, or take its content away.
-    let bytes = path.is_file().then(|| rhio_config::read_file(path).ok())??;
-    Some(blake3::hash(&bytes))
+    let content = path.metadata().and_then(|file| file.is_file().then(|| rhio_config::read_file(path)).transpose());
+    match content {
+        Ok(bytes) => Some(blake3::hash(&bytes?)),
+        Err(error) => (error.kind() == ErrorKind::PermissionDenied).then_some(FORBIDDEN),
+    }
 }
 
 #[cfg(test)]
