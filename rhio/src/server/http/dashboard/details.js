@@ -37,7 +37,7 @@ function showNotes(view, notes) {
     text(slots.lead, note.lead + (dated ? ", " : ":"));
     text(slots.after, dated ? ":" : "");
     text(slots.text, note.text);
-    text(slots.remedy, note.remedy ?? "");
+    prose(slots.remedy, note.remedy ?? "");
     show(slots["to-do"], Boolean(note.remedy));
   });
   show(view.slots["note-row"], notes.length > 0);

@@ -8,6 +8,14 @@ function text(node, value) {
   value = visible(value);
   if (node.textContent !== value) node.textContent = value;
 }
+/** Like `text`, and shows the commands in backticks as code. One with a quoted name stays as it is. */
+function prose(node, value) {
+  value = visible(value);
+  if (node.dataset.prose === value) return;
+  node.dataset.prose = value;
+  const parts = value.includes("'`") ? [value] : value.split(/(?<=^| )`((?:rhio|nats) [^`']*)`/);
+  node.replaceChildren(...parts.map((part, index) => (index % 2 ? Object.assign(document.createElement("code"), { textContent: part }) : part)));
+}
 function attribute(node, name, value) {
   if (value === null) node.removeAttribute(name);
   else if (node.getAttribute(name) !== value) node.setAttribute(name, value);

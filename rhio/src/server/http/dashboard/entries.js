@@ -126,6 +126,14 @@ function entryFacts(entry) {
   return facts;
 }
 
+/** The counters start at zero with the daemon, whatever the destination holds. */
+function totalWords(entry, unit) {
+  const number = done(entry).messages;
+  if (!entry.applied) return many(number, ...unit);
+  if (entry.kind === "bucket" && entry.bucket === null) return "no local copies";
+  return number ? `${many(number, ...unit)} stored since start` : "nothing new since start";
+}
+
 class Entries {
   constructor(id) {
     this.section = byId(id);
@@ -154,6 +162,7 @@ class Entries {
     show(this.section, entries.length > 0);
     text(slots.count, count(entries.length));
     show(slots.tools, entries.length > LONG_LIST);
+    this.section.classList.toggle("long", entries.length > LONG_LIST);
     this.filter();
   }
 
@@ -163,6 +172,7 @@ class Entries {
     const unit = bucket ? ["object", "objects"] : ["message", "messages"];
     view.entry = entry;
     attribute(view.root, "data-id", entry.id);
+    view.root.classList.toggle("quiet", entry.state === "active" && !troubled(entry));
     attribute(slots.state, "data-state", entry.state);
     text(slots.word, STATES[entry.state] ?? entry.state);
     show(slots.why, Boolean(entry.waits_for) && isExplained(entry, entry.waits_for, entry.code));
@@ -190,7 +200,7 @@ class Entries {
     this.measure(view, entry);
     if (entry.applied) this.lag(view, entry, bucket ? ["change", "changes"] : unit);
     else this.delivery(view, entry);
-    text(slots.total, bucket && entry.bucket === null ? "no local copies" : many(done(entry).messages, ...unit) + (entry.applied ? " stored" : ""));
+    text(slots.total, totalWords(entry, unit));
     attribute(slots.total, "title", `since the node started: ${bytes(done(entry).bytes)}`);
     if (entry.last_progress) when(slots.progress, entry.last_progress);
     else { when(slots.progress, null); text(slots.progress, "none since start"); }

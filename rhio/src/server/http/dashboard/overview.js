@@ -93,7 +93,7 @@ function showVerdict(status) {
     text(slots.what, problem.what);
     text(slots.problem, withNames(problem.problem));
     for (const line of ["affects", "remedy"]) {
-      text(slots[line], problem[line]);
+      (line === "remedy" ? prose : text)(slots[line], problem[line]);
       show(slots[line].parentNode, problem[line] !== "");
     }
     show(slots.blocks, problem.blocks_readiness);

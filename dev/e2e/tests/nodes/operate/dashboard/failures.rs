@@ -121,7 +121,7 @@ async fn a_node_outage_is_shown_and_clears() {
     dashboard.wait_for("#verdict", "Everything works").await;
     dashboard.wait_for("#live", "live").await;
     // A new process counts from 0.
-    dashboard.wait_for(SUBSCRIPTION, "0 messages").await;
+    dashboard.wait_for(SUBSCRIPTION, "nothing new since start").await;
     a.publisher(&["s.x"]).await.publish(5).await;
     dashboard.wait_for(SUBSCRIPTION, "5 messages").await;
     dashboard.assert_clean_but_for_silence();

@@ -92,7 +92,7 @@ async fn live_updates_keep_the_dom_nodes() {
     let (mut a, mut b) = replicating_pair().await;
     start(&mut a, &mut b).await;
     let dashboard = Dashboard::open(&b, Look::DESK).await;
-    dashboard.wait_for(SUBSCRIPTION, "0 messages").await;
+    dashboard.wait_for(SUBSCRIPTION, "nothing new since start").await;
     // A refresh must not reset a text selection or a tooltip.
     dashboard.page().evaluate(&format!("document.querySelector('{SUBSCRIPTION}').kept = true")).await;
 

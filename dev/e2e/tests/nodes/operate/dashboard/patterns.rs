@@ -36,6 +36,13 @@ async fn a_large_pattern_lists_only_what_needs_attention() {
     for rows in [15, 1] {
         dashboard.page().click("#subscriptions [data-slot=all]").await;
         wait_for_rows(&dashboard, rows).await;
+        for look in [Look::PHONE, Look::DESK] {
+            dashboard.page().look(look).await;
+            let short =
+                "[...document.querySelectorAll('#subscriptions .quiet')].every((row) => row.offsetHeight <= 50)";
+            dashboard.wait_until("one line for each healthy entry", short).await;
+            dashboard.picture(&format!("patterns-{rows}-{}", look.width)).await;
+        }
     }
     dashboard.page().click("#subscriptions [data-slot=filter]").await;
     dashboard.page().type_text("all:S1").await;
