@@ -67,6 +67,7 @@ impl Context {
 
     pub fn refused_by(&self, peer: &PublicKey) -> Diagnostic {
         let me = self.me;
+        let peer = self.title(peer);
         let message =
             format!("peer {peer} refused the connection: its 'nodes' does not list this node's public key {me}");
         Diagnostic::new(ErrorCode::PeerRefusesConnection, message)
@@ -74,12 +75,18 @@ impl Context {
 
     /// Like [`Self::unreachable`], but never reports a refusal.
     pub fn not_connected(&self, peer: &PublicKey) -> Diagnostic {
+        let message = format!("not connected to peer {}", self.title(peer));
         if let Some(failure) = self.relay_fault() {
-            Diagnostic::new(failure.kind.into(), format!("not connected to peer {peer}: {failure}"))
+            Diagnostic::new(failure.kind.into(), format!("{message}: {failure}"))
         } else if self.links.can_dial(peer) {
-            Diagnostic::new(ErrorCode::NotConnected, format!("not connected to peer {peer}"))
+            Diagnostic::new(ErrorCode::NotConnected, message)
         } else {
-            Diagnostic::new(ErrorCode::NoAddress, format!("not connected to peer {peer}: no address is known for it"))
+            Diagnostic::new(ErrorCode::NoAddress, format!("{message}: no address is known for it"))
         }
+    }
+
+    /// A peer's name, or else its key.
+    fn title(&self, peer: &PublicKey) -> String {
+        self.links.name(peer).unwrap_or_else(|| peer.to_string())
     }
 }

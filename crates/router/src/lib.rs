@@ -71,7 +71,7 @@ pub use rhio_objects::validation::{Candidate, Verdict, Verdicts};
 pub use rhio_replication::runtime::supervisor::backoff;
 pub use rhio_replication::services::{PeerHandler, PeerRequestError};
 pub use rhio_replication::status::metrics::Metrics;
-pub use rhio_replication::status::{Diagnostic, ErrorCode, LastError, Rejection, Report, State, traces};
+pub use rhio_replication::status::{Diagnostic, ErrorCode, LastError, Rejection, Report, State, text, traces};
 pub use serve::peer_requests::PeerRequests;
 use tasks::Tasks;
 

@@ -7,6 +7,7 @@ use rhio_api::model::{
     Blocker, Check, CheckState, EntryState, Health, Peer, Problem, Publication, Readiness, Subscription, Verdict, title,
 };
 use rhio_core::log::fork::{Contradiction, Fork};
+use rhio_router::text::NEAR_MATCH;
 use rhio_router::{Diagnostic, ErrorCode};
 
 use super::checks::Subject;
@@ -84,7 +85,12 @@ pub fn evaluate(inputs: &Inputs) -> Health {
         }
         problems.extend(merge_by_pattern(blocked));
     }
-    problems.extend(inputs.conditions.iter().map(|(what, diagnostic)| of_diagnostic(what, diagnostic)));
+    let is_repeated = |diagnostic: &Diagnostic| {
+        use ErrorCode::{ConnectionLost, NoAddress, NotConnected};
+        matches!(diagnostic.error_code(), NotConnected | ConnectionLost | NoAddress) && !offline.is_empty()
+    };
+    let conditions = inputs.conditions.iter().filter(|(_, diagnostic)| !is_repeated(diagnostic));
+    problems.extend(conditions.map(|(what, diagnostic)| of_diagnostic(what, diagnostic)));
     let status = match (is_down, problems.is_empty() && ready) {
         (true, _) => Verdict::Error,
         (false, true) => Verdict::Running,
@@ -240,6 +246,13 @@ fn waiting(what: String, state: EntryState, blocker: &Blocker) -> Option<Problem
     let cause = parse_code(blocker.code.as_ref());
     let remedy = blocker.remedy.clone().unwrap_or_else(|| cause.remedy().to_owned());
     Some(Problem { what, problem, code: cause.code().to_owned(), remedy, blocks_readiness: false })
+}
+
+/// Whether the configuration has nearly the name of a peer, stream or bucket.
+pub fn is_mistyped(problem: &Problem) -> bool {
+    use ErrorCode::{NotPublished, PatternRefused, PeerNotJoined};
+    matches!(ErrorCode::find(&problem.code), Some(PeerNotJoined | PatternRefused | NotPublished))
+        && problem.problem.contains(NEAR_MATCH)
 }
 
 /// The `what` of a problem with a peer.

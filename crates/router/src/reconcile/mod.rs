@@ -213,7 +213,8 @@ impl Reconciler {
             self.contexts.replication.links.set_invited(state.roster.invited(&state.configured.nodes, now_millis()));
         }
         self.gate.set(load.clone());
-        conditions.extend(expansion.reports.iter().flat_map(|report| reports::conditions(report, &state.failures)));
+        let known = reports::Known { failures: &state.failures, facts: &state.facts, nodes: &desired.nodes };
+        conditions.extend(expansion.reports.iter().flat_map(|report| reports::conditions(report, known)));
 
         // Until the roster is loaded, an unknown name may belong to a joined peer, so it is not reported as an error.
         if *load != RosterLoad::Done {
@@ -235,7 +236,7 @@ impl Reconciler {
         };
         let placeholders = blocked.into_iter().map(placeholder).collect();
         let joined = desired.nodes.iter().skip(state.configured.nodes.len()).map(|node| node.public_key).collect();
-        let patterns = expansion.reports.iter().map(|report| reports::describe(report, &state.failures)).collect();
+        let patterns = expansion.reports.iter().map(|report| reports::describe(report, known)).collect();
         state.reconciled = Reconciled { joined, placeholders, conditions, patterns, expansion: Arc::clone(&expansion) };
         self.expansion.send_replace(expansion);
     }

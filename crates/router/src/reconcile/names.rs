@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 
 use rhio_core::id::PublicKey;
-use rhio_core::settings::router::{DesiredEntries, Fetch, PeerRef, SubscribeBucket, SubscribeSubject};
+use rhio_core::settings::router::{DesiredEntries, Fetch, Node, PeerRef, SubscribeBucket, SubscribeSubject};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
+use rhio_replication::status::text::near_match;
 
 use crate::roster::Roster;
 
@@ -25,8 +26,9 @@ pub enum BlockedSubscription {
     Bucket(SubscribeBucket),
 }
 
-pub fn not_joined(peer: &PeerRef) -> Diagnostic {
-    Diagnostic::new(ErrorCode::PeerNotJoined, format!("peer '{peer}' has not joined and is not named in 'nodes'"))
+pub fn not_joined(peer: &PeerRef, nodes: &[Node]) -> Diagnostic {
+    let hint = near_match(&peer.to_string(), nodes.iter().filter_map(|node| node.name.as_ref()));
+    Diagnostic::new(ErrorCode::PeerNotJoined, format!("peer '{peer}' has not joined and is not named in 'nodes'{hint}"))
 }
 
 /// Whether a name refers to this node. A peer with that name takes precedence.
@@ -59,7 +61,7 @@ pub fn resolve(configured: &DesiredEntries, roster: &Roster, me: PublicKey) -> R
                     entry.subject, other.subject, entry.stream
                 ),
             ),
-            None => not_joined(&entry.author),
+            None => not_joined(&entry.author, nodes),
         };
         let reason = reason.of_collection(configured.repaired_streams.contains(&entry.stream));
         blocked.push((BlockedSubscription::Subject(entry.clone()), reason));
@@ -75,7 +77,7 @@ pub fn resolve(configured: &DesiredEntries, roster: &Roster, me: PublicKey) -> R
         // The members of a sharded bucket divide its keys among them, so each must know all of the others.
         let unknown =
             [&entry.author].into_iter().chain(entry.fetch.members()).find(|peer| peer.resolve(nodes).is_none());
-        blocked.extend(unknown.map(|peer| (BlockedSubscription::Bucket(entry.clone()), not_joined(peer))));
+        blocked.extend(unknown.map(|peer| (BlockedSubscription::Bucket(entry.clone()), not_joined(peer, nodes))));
         unknown.is_none()
     });
 
@@ -93,7 +95,8 @@ pub fn resolve(configured: &DesiredEntries, roster: &Roster, me: PublicKey) -> R
     // The publications of one pattern are reported together.
     for (source, allow) in subjects.chain(buckets).collect::<BTreeSet<_>>() {
         let unknown = allow.iter().flatten().filter(|peer| peer.resolve(nodes).is_none());
-        conditions.extend(unknown.map(|peer| (format!("'allow' of the publication of '{source}'"), not_joined(peer))));
+        conditions
+            .extend(unknown.map(|peer| (format!("'allow' of the publication of '{source}'"), not_joined(peer, nodes))));
     }
     for (name, key) in roster.shadowed(&configured.nodes) {
         let message = format!("joined peer {key} is ignored because 'nodes' gives its name '{name}' to another key");

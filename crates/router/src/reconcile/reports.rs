@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use rhio_api::model::{MatchState, Pattern, PatternMatch};
-use rhio_core::patterns::{Gap, GapCause, Input, Match, Outcome, Purpose, Report};
-use rhio_core::settings::router::PeerRef;
+use rhio_core::patterns::{Facts, Gap, GapCause, Input, Match, Outcome, Purpose, Reason, Report, SourceKind};
+use rhio_core::settings::router::{Node, PeerRef};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use rhio_replication::status::summarize;
+use rhio_replication::status::text::near_match;
 
 use super::names;
 
@@ -16,8 +17,30 @@ const MAX_WARNINGS: usize = 10;
 /// Why inputs are missing. One without an entry is still expected.
 pub type Failures = BTreeMap<Input, Diagnostic>;
 
-pub fn describe(report: &Report, failures: &Failures) -> Pattern {
-    let failure = summarize(failures_of(report, failures).iter()).into_iter().next();
+/// What the node knows beside a report.
+#[derive(Clone, Copy)]
+pub struct Known<'a> {
+    pub failures: &'a Failures,
+    pub facts: &'a Facts,
+    pub nodes: &'a [Node],
+}
+
+impl Known<'_> {
+    /// A hint if the entry's sources have a stream or bucket whose name is nearly this one.
+    fn near_source(&self, report: &Report, name: &str) -> String {
+        let listings =
+            report.listings.iter().filter_map(|(author, kind)| Some((self.facts.listings.get(author)?, *kind)));
+        let listed = listings.flat_map(|(listing, kind)| {
+            let sources = if kind == SourceKind::Stream { &listing.streams } else { &listing.buckets };
+            sources.iter().map(|source| &source.name).chain(listing.mirrors.iter().flat_map(|it| &it.streams))
+        });
+        let local = self.facts.streams.iter().flat_map(BTreeMap::keys).filter(|_| report.node.is_none());
+        near_match(name, listed.chain(local))
+    }
+}
+
+pub fn describe(report: &Report, known: Known<'_>) -> Pattern {
+    let failure = summarize(failures_of(report, known).iter()).into_iter().next();
     let waiting = report.missing.first().map(|input| match input {
         Input::Streams => "listing the local streams",
         Input::Buckets => "listing the local buckets",
@@ -59,12 +82,14 @@ fn describe_match(Match { source, node, outcome, .. }: &Match) -> PatternMatch {
 }
 
 /// At most one for each error code.
-pub fn conditions(report: &Report, failures: &Failures) -> Vec<(String, Diagnostic)> {
-    let mut all = failures_of(report, failures);
+pub fn conditions(report: &Report, known: Known<'_>) -> Vec<(String, Diagnostic)> {
+    let mut all = failures_of(report, known);
     for Match { source, node, outcome, .. } in &report.matches {
         if let Outcome::Refused(reason) = outcome {
             let from = node.as_ref().map(|node| format!(" from {node}")).unwrap_or_default();
-            all.push(Diagnostic::new(ErrorCode::PatternRefused, format!("refused '{source}'{from}: {reason}")));
+            let is_absent = matches!(reason, Reason::Missing | Reason::NotPublished);
+            let hint = if is_absent { known.near_source(report, source) } else { String::new() };
+            all.push(Diagnostic::new(ErrorCode::PatternRefused, format!("refused '{source}'{from}: {reason}{hint}")));
         }
     }
     all.extend(
@@ -74,12 +99,15 @@ pub fn conditions(report: &Report, failures: &Failures) -> Vec<(String, Diagnost
     summarize(all.iter()).into_iter().map(|condition| (what.clone(), condition)).collect()
 }
 
-fn failures_of(report: &Report, failures: &Failures) -> Vec<Diagnostic> {
+fn failures_of(report: &Report, known: Known<'_>) -> Vec<Diagnostic> {
+    let Known { failures, nodes, .. } = known;
     let explain = |input: &Input| match input {
-        Input::Node(name) => Some(names::not_joined(&PeerRef::Name(name.clone()))),
+        Input::Node(name) => Some(names::not_joined(&PeerRef::Name(name.clone()), nodes)),
         Input::Access(name) => {
             let section = report.section.replace("subscribe", "publish");
-            let message = format!("no entry in {section} of peer {name} lets this node read '{}'", report.selects);
+            let hint = known.near_source(report, &report.selects);
+            let message =
+                format!("no entry in {section} of peer {name} lets this node read '{}'{hint}", report.selects);
             Some(Diagnostic::new(ErrorCode::NotPublished, message))
         }
         Input::Listing(_) => failures.get(input).map(|failure| {

@@ -232,11 +232,11 @@ error_codes! {
          see docs/operations/site-failover.md";
     ConsumersBothActive: "consumers-both-active" =>
         "A consumer is active at both sites, so messages can be processed twice.",
-        "run 'rhio demote NAME' at the site whose application should stop; with one-way replication, pause or delete the \
+        "demote the subscription at the site whose application should stop; with one-way replication, pause or delete the \
          consumer at the source instead";
     ConsumersDiverged: "consumers-diverged" =>
         "Neither site's consumer follows the other's, because rhio cannot tell whose position is right.",
-        "run 'rhio demote NAME' at the site whose position is wrong, then 'rhio promote NAME --force' at the other";
+        "demote the subscription at the site whose position is wrong, then promote it with --force at the other";
     ConsumersNotActive: "consumers-not-active" =>
         "A consumer has been paused at both sites for more than 30 seconds.",
         "run 'rhio promote' at the site where its application should run";
@@ -340,7 +340,7 @@ error_codes! {
          that its 'nodes' lists this node's public key";
     PatternRefused: "pattern-refused" =>
         "A pattern selects a stream, bucket or node that it cannot replicate.",
-        "`rhio status` gives the reason for each; remove the cause, or leave it out with 'exclude' or a narrower pattern";
+        "correct the entry or remove the cause, or leave it out with 'exclude' or a narrower pattern";
     StandbyIncomplete: "standby-incomplete" =>
         "A pattern with `consumers` selects a stream that this site lacks, or whose copy has other settings.",
         "`rhio status` names each stream with its remedy; if a move does not need one, add it to 'exclude'";

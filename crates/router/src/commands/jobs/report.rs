@@ -8,7 +8,7 @@ use rhio_api::model::{
     Verification,
 };
 use rhio_core::text::visible;
-use rhio_replication::status::text::counted;
+use rhio_replication::status::text::{counted, with_stream};
 
 use super::{JobKind, JobPart};
 use crate::commands::replies::MAX_LISTED;
@@ -20,6 +20,7 @@ const MAX_DETAIL_LINES: usize = 5;
 
 /// Sets `state` and `message` from the results. The message ends with the errors, one on each line.
 pub fn conclude(kind: &JobKind, job: Job, parts: &[JobPart], notes: &[String]) -> Job {
+    let job = with_streams(job, parts);
     let has_succeeded = job.errors.is_empty()
         && job.verifications.iter().all(|one| one.result == Comparison::Equal)
         && job.restored.iter().all(|one| one.missing == 0)
@@ -36,6 +37,21 @@ pub fn conclude(kind: &JobKind, job: Job, parts: &[JobPart], notes: &[String]) -
     // A key with a line break must not forge a line.
     let message = lines.iter().map(|line| visible(line.as_bytes())).collect::<Vec<_>>().join("\n");
     Job { state: if has_succeeded { JobState::Succeeded } else { JobState::Failed }, message, ..job }
+}
+
+/// Completes the commands in remedies. An error starts with its part's title, which ends with the stream of a pattern.
+fn with_streams(mut job: Job, parts: &[JobPart]) -> Job {
+    for Move { stream, notes, consumers, .. } in &mut job.moves {
+        let reasons = consumers.iter_mut().filter_map(|consumer| consumer.reason.as_mut());
+        notes.iter_mut().chain(reasons).for_each(|text| *text = with_stream(text, stream));
+    }
+    for error in &mut job.errors {
+        let part = parts.iter().find(|part| error.strip_prefix(&part.title).is_some_and(|rest| rest.starts_with(": ")));
+        if let Some(name) = part.and_then(|part| part.title.rsplit(':').next()) {
+            *error = with_stream(error, name);
+        }
+    }
+    job
 }
 
 /// Replaces the ids of unnamed subscriptions with their titles.

@@ -15,6 +15,7 @@ use rhio_messages::subscription::Subscription;
 use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::subscription::handover::HandoverStatus;
 use rhio_replication::selection::Selection;
+use rhio_replication::status::text::with_stream;
 use rhio_replication::status::{Lag, Report, State, api};
 
 use super::{BucketStats, Builder, Detail, MAX_FAILURES, add_failures, expiry, non_empty, obstacles};
@@ -27,7 +28,8 @@ pub(super) fn add_stream(builder: &mut Builder, subscription: &Subscription) {
     let contexts = builder.contexts;
     let consumers = &contexts.messages.consumers;
     builder.degrade(status, status.conditions());
-    builder.degrade(status, consumers.condition(status.id()));
+    let named = |text: &str| with_stream(text, &subscription.stream);
+    builder.degrade(status, consumers.condition(status.id()).map(|it| it.clone().with_message(named(&it.to_string()))));
     let discards = subscription.discards().filter(|discards| discards.degrades_health);
     builder.degrade(status, discards.map(|discards| discards.diagnostic));
 
@@ -50,6 +52,7 @@ pub(super) fn add_stream(builder: &mut Builder, subscription: &Subscription) {
         notices,
         ..api::subscription(status, &report, Kind::Subject, subscription.filter.to_string())
     };
+    described.consumers.iter_mut().for_each(|consumer| consumer.reason = consumer.reason.as_deref().map(named));
     set_peers(builder, &mut described, subscription.author, subscription.provider());
     builder.status.subscriptions.push(described);
 }

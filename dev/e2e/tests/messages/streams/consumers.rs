@@ -221,7 +221,7 @@ async fn a_consumer_that_is_ahead_of_its_source_goes_back() {
     let ahead = declare(&b, "billing", "").await;
     start(&mut a, &mut b).await;
     consume(&ahead, 5).await;
-    shows(&b, json!({ "reason": "it is active at both sites; run 'rhio demote NAME' at the standby" })).await;
+    shows(&b, json!({ "reason": "it is active at both sites; run 'rhio demote S' at the standby" })).await;
     refuses_promotion(&b, "nothing to promote").await;
 
     b.rhio.cli_ok(&["demote", "S"]).await;

@@ -93,7 +93,7 @@ async fn a_consumer_declared_at_both_sites_keeps_the_used_position() {
 
     job(&a.rhio, "demote orders").await;
     reports(&a, "consumers-diverged").await;
-    fails(&b, "promote orders", "run 'rhio demote NAME' here and promote again").await;
+    fails(&b, "promote orders", "run 'rhio demote orders' here and promote again").await;
     assert_eq!(info(&a, "billing").await["num_pending"], 2);
     job(&b.rhio, "demote orders").await;
     job(&b.rhio, "promote orders").await;

@@ -49,7 +49,7 @@ async fn a_copy_passes_the_messages_that_have_expired_at_the_source() {
 #[tokio::test]
 async fn a_primary_that_is_not_demoted_stops_a_planned_move() {
     let (a, b) = following_sites().await;
-    refuses_promotion(&b, "is still active at the source; run 'rhio demote NAME' there").await;
+    refuses_promotion(&b, "is still active at the source; run 'rhio demote orders' there").await;
     assert_eq!(info(&b, "billing").await["paused"], true);
     finish(a, b).await;
 }
