@@ -28,6 +28,7 @@ pub mod connect;
 mod domain_server;
 mod ephemerals;
 pub mod inspector;
+pub mod permissions;
 mod polls;
 
 use domain_server::DomainServer;

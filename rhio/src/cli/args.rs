@@ -33,13 +33,28 @@ impl SubscriptionArgs {
         (self.target, Request::named(verb, &self.name))
     }
 
-    pub fn verify(self, deep: bool) -> (Target, Request) {
-        (self.target, jobs::request(Verb::Verify, json!({ "name": self.name, "deep": deep })))
-    }
-
     pub fn prune(self) -> (Target, Request) {
         (self.target, jobs::request(Verb::Resync, json!({ "name": self.name, "prune": true })))
     }
+}
+
+/// What `rhio verify` takes.
+#[derive(Clone, Debug, Args)]
+pub struct VerifyArgs {
+    /// A NAME from `rhio status`, a subscription's id or BUCKET/PREFIX, or a destination stream or bucket for all subscriptions into it
+    #[arg(required_unless_present = "all")]
+    pub name: Option<String>,
+
+    /// Every subscription
+    #[arg(long, conflicts_with = "name")]
+    all: bool,
+
+    /// Also read and rehash the content
+    #[arg(long)]
+    pub deep: bool,
+
+    #[command(flatten)]
+    pub target: Target,
 }
 
 /// What `rhio restore` takes.
@@ -172,7 +187,7 @@ pub struct InviteArgs {
     ttl: Option<Duration>,
 
     /// Where the other node reaches this one; repeatable [default: network.addresses, else this host's addresses]
-    #[arg(long, value_name = "HOST:PORT", value_parser = parse_endpoint)]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = parse_endpoint)]
     endpoint: Vec<NodeEndpoint>,
 
     #[command(flatten)]
@@ -191,6 +206,9 @@ impl InviteArgs {
 /// What `rhio status` takes.
 #[derive(Clone, Debug, PartialEq, Args)]
 pub struct StatusArgs {
+    /// Show only this entry, pattern, stream, bucket or peer
+    pub name: Option<String>,
+
     /// The node's HTTP address [default: http://127.0.0.1 with the configured http_bind_port]
     #[arg(long, value_name = "URL", conflicts_with = "nats")]
     pub url: Option<String>,

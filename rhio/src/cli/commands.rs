@@ -10,7 +10,8 @@ use rhio_api::operations::Verb;
 use rhio_client::commands::{Collection, Get, Ls, POSITIVE_DURATION, Put, Vote, Votes, duration, path};
 
 use super::args::{
-    InviteArgs, MoveArgs, PinArgs, RestoreArgs, StatusArgs, SubscriptionArgs, WaitArgs, kubernetes_name, name,
+    InviteArgs, MoveArgs, PinArgs, RestoreArgs, StatusArgs, SubscriptionArgs, VerifyArgs, WaitArgs, kubernetes_name,
+    name,
 };
 use super::client::Target;
 use super::invocation::Invocation;
@@ -155,14 +156,7 @@ pub enum Command {
     },
     /// Compare a subscription's destination with its source
     #[command(after_help = help::VERIFY_HELP)]
-    Verify {
-        /// The subscription.
-        #[command(flatten)]
-        args: SubscriptionArgs,
-        /// Also read and rehash the content
-        #[arg(long)]
-        deep: bool,
-    },
+    Verify(VerifyArgs),
     /// Write a bucket's objects as they were at a time, from the backups
     #[command(after_help = help::RESTORE_HELP)]
     Restore(RestoreArgs),
@@ -325,7 +319,10 @@ impl Command {
             Self::Resume(args) => send(args.request(Verb::Resume)),
             Self::Resync { args, prune: false } => send(args.request(Verb::Resync)),
             Self::Resync { args, prune: true } => job(args.prune()),
-            Self::Verify { args, deep } => job(args.verify(deep)),
+            Self::Verify(VerifyArgs { name, deep, target, .. }) => match name {
+                Some(name) => job((target, jobs::verify_request(&name, deep))),
+                None => cli.with_node(target, |node| jobs::verify_all(node, deep, json)),
+            },
             Self::Promote { args, dry_run, force, timeout } => job(args.promote(dry_run, force, timeout)),
             Self::Restore(args) => job(args.request()),
             Self::Demote(args) => job(args.demote()),

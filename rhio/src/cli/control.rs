@@ -13,6 +13,7 @@ use super::client::NodeClient;
 use super::output::{self, CommandResult, print, print_json, print_result};
 use super::render::{self, View};
 use crate::server::request::{MAX_REQUEST_LEN, Request};
+use crate::status::health::is_mistyped;
 use crate::terminal;
 
 pub async fn run(node: NodeClient, request: Request, json: bool) -> CommandResult {
@@ -24,12 +25,20 @@ pub async fn run(node: NodeClient, request: Request, json: bool) -> CommandResul
     print_lines(&outcome);
     if let Outcome::Invite(invite) = &outcome {
         let config = node.node_config();
-        let name = config.and_then(|config| config.name.as_deref()).unwrap_or("NAME");
+        let own_name = config.and_then(|config| config.name.as_ref());
+        let name = own_name.map_or("NAME", String::as_str);
         let expires = &invite.expires;
         let note = format_args!(
             "the token works once, until {expires}; on the other node, run `rhio join TOKEN --name {name}`"
         );
         terminal::report("note", note);
+        if matches!(request.decode(), Ok(Command::Invite { name: invited, .. }) if Some(&invited) == own_name) {
+            let warning = format_args!(
+                "'{name}' is this node's own name, but --name names the node that will join; to revoke the invite, run \
+                 `rhio peers remove {name}`"
+            );
+            terminal::report("warning", warning);
+        }
         let has_endpoints = !matches!(request.decode(), Ok(Command::Invite { endpoints, .. }) if endpoints.is_empty());
         if config.is_some_and(|config| config.ha_enabled && config.network.addresses.is_empty()) && !has_endpoints {
             terminal::report(
@@ -64,6 +73,9 @@ pub async fn join(node: NodeClient, mut token: String, name: String, json: bool)
     let publications = node.command(&show).await.inspect_err(|reason| {
         terminal::report("note", format_args!("joined, but failed to list what the peer publishes: {reason}"));
     });
+    for problem in node.status().await.iter().flat_map(|status| &status.health.problems).filter(|it| is_mistyped(it)) {
+        terminal::report("warning", format_args!("{}: {}", problem.what, problem.problem));
+    }
     if json {
         print_json(&JoinResult { joined, publications: publications.ok() });
     } else if let Ok(publications) = &publications {

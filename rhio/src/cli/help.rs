@@ -14,6 +14,16 @@ pub const GROUPS: Groups = &[
 
 pub const ABOUT: &str = "Replicate NATS JetStream subjects and S3 buckets between sites, peer to peer and verified";
 
+/// The template for `rhio -h`, which fits on one screen.
+pub fn overview() -> String {
+    let groups: String = GROUPS.iter().map(|(title, names)| format!("{title}:\n  {}\n", names.join(", "))).collect();
+    format!(
+        "Replicate NATS JetStream streams and S3 buckets between sites\n\n{{usage-heading}} {{usage}}\n\
+         Without a command, rhio runs as a daemon.\n\n{groups}\n\
+         `rhio help COMMAND` explains a command; `rhio --help` lists all options.\n"
+    )
+}
+
 pub const AFTER_HELP: &str = "\
 Without a command, rhio runs as a daemon.
 
@@ -72,6 +82,7 @@ Checks, by their name in --json:
   s3_gateway_bucket      a name in s3_gateway.buckets
   udp_buffers            the socket buffer limits
   nats, jetstream        connection, login, server version and account limits
+  nats_permissions       what every node needs, and what a subscription to all streams needs
   nats_leaf              the leaf node port, and its user's account and permissions
   state_stream           it exists or can be created, and retains what is written
   publish_stream,
@@ -89,7 +100,9 @@ Checks, by their name in --json:
   bucket_size            estimates an entry's memory, disk, state stream and S3 requests
                          ('estimate' in --json), and checks the limit on its objects
   bucket_space           all entries fit into blobs_dir, the state stream and the account
-  relay                  it accepts a WebSocket and is trusted; admission is not tested
+  relay                  it is one process, accepts a WebSocket and is trusted; admission is not
+                         tested
+  dns                    listed only if a name took over 2 s to resolve
   node                   the peer is connected to the daemon, or accepts a connection from this key
   publication,
   subscription           listed only while the running daemon reports it as waiting
@@ -185,6 +198,7 @@ pub const VERIFY_HELP: &str = "\
 Run it against the subscriber. It names what is missing, extra, altered or out of order, and allows
 for retention, filters and writes in progress. It changes nothing, and only digests cross the link.
 A pattern also fails if it is not current, leaves out data of the author or matches nothing.
+With --all and --json, it prints an array with a result for each pattern and each other entry.
 To check a proof file, use `rhio proof verify`.
 
 Exit status:
@@ -285,6 +299,7 @@ several nodes share a NATS account, it retries until the one with the configured
 shows another with a note. Colour is used only on a terminal, and not when NO_COLOR is set.
 
 Of a pattern with more than 10 entries, it lists at most 10 that need attention; --all lists all.
+With a NAME, it lists only what has that name or belongs to it, and leaves nothing of that out.
 
 With --url, a required API token comes from --token-file, RHIO_API__TOKEN or --config, and a
 private CA from SSL_CERT_FILE.
@@ -296,9 +311,10 @@ With --json it prints the daemon's JSON, one object per line with --watch.
 
 Examples:
   rhio status
+  rhio status billing
   rhio status --watch --interval 5s
   rhio status --json | jq .subscriptions
 
 Exit status:
-  0 the node is ready, or --watch ended with Ctrl-C; 1 the node is not ready, does not respond, or
-  another node responded; 2 invalid configuration";
+  0 the node is ready, or --watch ended with Ctrl-C; 1 the node is not ready, does not respond, has
+  nothing of that NAME, or another node responded; 2 invalid configuration";

@@ -1,18 +1,20 @@
 //! The commands that run as jobs: `promote`, `demote`, `verify`, `restore` and `resync --prune`.
 
-use std::io::{self, IsTerminal};
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use rhio_api::model::{Job, JobProgress, JobState, Outcome};
 use rhio_api::operations::Verb;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::client::NodeClient;
 use super::output::{CommandResult, print, print_json};
+use super::progress::Progress;
 use super::render::numbers::count;
 use crate::server::request::Request;
+use crate::status::collection_status::is_delta_stream;
 use crate::terminal;
 
 /// How long each request waits for the job's end.
@@ -20,10 +22,6 @@ const WAIT_SECONDS: u64 = 1;
 /// Polls that may fail in a row.
 const MAX_RETRIES: usize = 3;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The least time between two lines of progress.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
-/// Without a terminal, a job shows no progress for this long.
-const QUIET_PERIOD: Duration = Duration::from_secs(5);
 /// How releases without jobs refuse a new subject, a new route, and JSON in place of a name.
 const OLD_REFUSALS: [&str; 3] = ["unknown command; expected", "not found; /api/v1/openapi.json", "matches '{\""];
 /// How 0.4 refuses `consumer`, the only option that it lacks.
@@ -37,31 +35,73 @@ pub fn request(verb: Verb, mut options: Value) -> Request {
     Request::json(verb, &options)
 }
 
+pub fn verify_request(name: &str, deep: bool) -> Request {
+    request(Verb::Verify, json!({ "name": name, "deep": deep }))
+}
+
 /// Starts a job, shows its progress on standard error, and prints its result.
 pub async fn run(node: NodeClient, request: Request, json: bool) -> CommandResult {
     let job = complete(&node, &request).await?;
+    if json {
+        print_json(&job);
+    }
+    report(&job, json);
+    Ok(exit_code(&[job]))
+}
+
+/// `rhio verify --all`: one job for each pattern, which covers what it leaves out, and for each other subscription.
+pub async fn verify_all(node: NodeClient, deep: bool, json: bool) -> CommandResult {
+    let status = node.status().await?;
+    if status.is_truncated {
+        return Err("the list of subscriptions is too long for NATS; use --url".to_owned());
+    }
+    let patterns = status.patterns.iter().filter(|pattern| pattern.node.is_some()).map(|pattern| &pattern.name);
+    let entries = status.subscriptions.iter().filter(|entry| entry.pattern.is_none());
+    let entries = entries.filter(|entry| !entry.stream.as_deref().is_some_and(is_delta_stream));
+    let names: BTreeSet<&String> = patterns.chain(entries.map(|entry| &entry.id)).collect();
+    if names.is_empty() {
+        return Err("this node has no subscription; run the command at the subscriber".to_owned());
+    }
+    let mut jobs = Vec::new();
+    for name in names {
+        let job = complete(&node, &verify_request(name, deep)).await;
+        let job = job.unwrap_or_else(|reason| refused(name, &reason));
+        report(&job, json);
+        jobs.push(job);
+    }
+    if json {
+        print_json(&jobs);
+    }
+    Ok(exit_code(&jobs))
+}
+
+fn refused(name: &str, reason: &str) -> Job {
+    let error = terminal::line(&format!("{name}: {reason}"));
+    Job { state: JobState::Failed, message: format!("error: {error}"), errors: vec![error], ..Job::default() }
+}
+
+fn exit_code(jobs: &[Job]) -> ExitCode {
+    if jobs.iter().all(|job| job.state == JobState::Succeeded) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Prints a job's errors, and without `json` its results.
+fn report(job: &Job, json: bool) {
     // The last lines are the errors, which go to standard error.
     let last = job.message.lines().rev().take(job.errors.len());
     let errors: Vec<_> = last.map_while(|line| line.strip_prefix("error: ")).collect();
-    if json {
-        print_json(&job);
-    } else {
+    if !json {
         let results = job.message.lines().count() - errors.len();
         job.message.lines().take(results).for_each(|line| print(&terminal::line(line)));
     }
     errors.iter().rev().for_each(|error| terminal::report("error", error));
-    Ok(if job.state == JobState::Succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 async fn complete(node: &NodeClient, request: &Request) -> Result<Job, String> {
     let mut job = send(node, request).await?;
-    let quiet = if io::stderr().is_terminal() { Duration::ZERO } else { QUIET_PERIOD };
-    let mut shown = JobProgress::default();
-    let mut next_line = Instant::now() + quiet;
+    let mut progress = Progress::new();
     while job.state == JobState::Running {
-        if job.progress != shown && !job.progress.phase.is_empty() && Instant::now() >= next_line {
-            terminal::report("progress", describe(&job.progress));
-            (shown, next_line) = (job.progress.clone(), Instant::now() + PROGRESS_INTERVAL);
+        if !job.progress.phase.is_empty() {
+            progress.show(describe(&job.progress));
         }
         job = poll(node, &job.id).await?;
     }

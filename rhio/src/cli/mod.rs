@@ -18,18 +18,20 @@ mod jobs;
 mod key;
 mod kubernetes;
 mod output;
+mod progress;
 mod proof;
 mod receipts;
 pub mod render;
 mod service;
 mod status;
 mod status_fallback;
+mod status_filter;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use rhio_client::commands::{grouped, path, redact_error};
 use rhio_config::Overrides;
@@ -109,7 +111,11 @@ pub fn definition() -> clap::Command {
 /// Reads the command line, or exits with an error that quotes neither a secret nor a control character.
 pub fn parse() -> Cli {
     let arguments = without_program(std::env::args_os().collect());
-    let matches = arguments.and_then(|arguments| definition().try_get_matches_from(arguments));
+    let matches = arguments.and_then(|arguments| {
+        let wants_overview = matches!(&arguments[..], [_, only] if only == "-h");
+        let definition = if wants_overview { definition().help_template(help::overview()) } else { definition() };
+        definition.try_get_matches_from(arguments).map_err(explain_command)
+    });
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {
         signals::unblock();
         let error = redact_error(error);
@@ -120,6 +126,17 @@ pub fn parse() -> Cli {
         }
         error.exit()
     })
+}
+
+/// Explains the commands that other programs have. clap would suggest `demote` for `daemon`.
+fn explain_command(error: clap::Error) -> clap::Error {
+    let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return error };
+    let hint = match typed.as_str() {
+        "daemon" | "run" | "serve" | "server" | "start" => "to start the daemon, run `rhio` without a command",
+        "version" => "run `rhio --version`",
+        _ => return error,
+    };
+    clap::Error::raw(ErrorKind::InvalidSubcommand, format!("unrecognized subcommand '{typed}'; {hint}\n"))
 }
 
 /// The original rhio's image has no entry point, so its pods pass the program as their first argument.
@@ -203,6 +220,7 @@ mod tests {
             _ => None,
         };
         let plain = StatusArgs {
+            name: None,
             url: None,
             nats: false,
             all: false,

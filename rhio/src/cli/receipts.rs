@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::args::WaitArgs;
 use super::client::NodeClient;
 use super::output::{self, CommandResult, print, print_json};
+use super::progress::Progress;
 use super::render::numbers::{counted, duration};
 use super::render::table::{Cell, Column, Row, table};
 use super::render::text::Tone;
@@ -204,6 +205,7 @@ async fn poll(
     let copies = options.copies.map(|copies| format!("&copies={copies}")).unwrap_or_default();
     let query = format!("target={}&nodes={}{copies}", encoded(&options.name), encoded(&options.node.join(",")));
     let mut client = None;
+    let mut progress = Progress::new();
     loop {
         let token = last.as_ref().map(|wait| format!("&token={}", encoded(&wait.token))).unwrap_or_default();
         // The first poll runs in full even with a shorter timeout, so that there is something to report.
@@ -229,6 +231,8 @@ async fn poll(
                 if wait.state != WaitState::Waiting || is_enough(wait) || Instant::now() >= deadline {
                     return Ok(());
                 }
+                let missing = wait.missing.first().map(describe);
+                progress.show(missing.unwrap_or_else(|| format!("listing and checking '{}'", wait.target)));
             }
             Err((_, true)) if Instant::now() + RETRY_DELAY < deadline => sleep(RETRY_DELAY).await,
             Err((reason, _)) => return Err(reason),

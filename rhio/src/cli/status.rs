@@ -16,6 +16,7 @@ use super::client::{NodeClient, StatusPoller, Target};
 use super::output::{colour, failed, print_error, size};
 use super::render::text::plain;
 use super::render::{View, render};
+use super::status_filter::narrow;
 use crate::node_key;
 use crate::terminal;
 
@@ -47,12 +48,18 @@ pub async fn run(config: Config, file: Option<PathBuf>, options: StatusArgs, jso
         Ok(poller) => poller,
         Err(reason) => return failed(&reason, json),
     };
-    let view = View { width: size().0, colour: colour(), before: None, all: options.all, verbose: options.verbose };
+    let name = options.name.as_deref();
+    let all = options.all || name.is_some();
+    let view = View { width: size().0, colour: colour(), before: None, all, verbose: options.verbose };
     if options.watch {
-        return watch(&mut poller, expected, options.interval, view, json).await;
+        return watch(&mut poller, expected, name, options.interval, view, json).await;
     }
     match poller.poll(expected.key()).await {
         Ok(reply) => {
+            let reply = match narrowed(reply, name) {
+                Ok(reply) => reply,
+                Err(reason) => return failed(&reason, json),
+            };
             let shown = show(&reply, expected, view, json);
             let meant = other_node_note(&reply, expected).is_none();
             if shown.is_ok() && meant && reply.status.health.ready { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -66,6 +73,12 @@ pub async fn run(config: Config, file: Option<PathBuf>, options: StatusArgs, jso
             ExitCode::FAILURE
         }
     }
+}
+
+fn narrowed(reply: StatusReply, name: Option<&str>) -> Result<StatusReply, String> {
+    let Some(name) = name else { return Ok(reply) };
+    let status = narrow(&reply.status, name)?;
+    Ok(StatusReply { text: serde_json::to_string(&status).map_err(|error| error.to_string())?, status })
 }
 
 /// The note for a status that comes from another node than the configured one.
@@ -99,6 +112,7 @@ fn show(reply: &StatusReply, expected: ExpectedNode<'_>, view: View<'_>, json: b
 async fn watch(
     poller: &mut StatusPoller<'_>,
     expected: ExpectedNode<'_>,
+    name: Option<&str>,
     interval: Duration,
     view: View<'_>,
     json: bool,
@@ -118,6 +132,11 @@ async fn watch(
         let polled = tokio::select! {
             _ = signals.next() => return ExitCode::SUCCESS,
             polled = async { ticks.tick().await; poller.poll(expected.key()).await } => polled,
+        };
+        let polled = match polled.map(|reply| narrowed(reply, name)) {
+            Ok(Ok(reply)) => Ok(reply),
+            Ok(Err(reason)) => return failed(&reason, json),
+            Err(problem) => Err(problem),
         };
         let shown = match &polled {
             Ok(reply) if json => show(reply, expected, view, json),

@@ -8,6 +8,7 @@ use super::environment::Environment;
 use super::nats::NO_NATS;
 use super::{CheckResult, Item, Plan};
 use crate::status::collection_status::is_delta_stream;
+use crate::status::health::is_mistyped;
 
 /// With `ha.enabled`: the role of the running instance, and which one leads.
 pub(super) fn plan_role(plan: &mut Plan, env: &Environment) {
@@ -73,10 +74,12 @@ fn blocked(kind: &'static str, name: &str, blocker: &Blocker) -> Option<(Item, C
 pub(super) fn problems(status: &NodeStatus) -> Vec<(Item, CheckResult)> {
     let finding = |problem: &Problem| {
         let detail = format!("{}: {}", problem.what, problem.problem);
-        let report = if stops_replication(status, problem) { CheckResult::fail } else { CheckResult::warn };
+        let is_failure = is_mistyped(problem) || stops_replication(status, problem);
+        let report = if is_failure { CheckResult::fail } else { CheckResult::warn };
         (Item::single("daemon", "daemon", &problem.what), report(detail, &problem.remedy))
     };
-    status.health.problems.iter().filter(|problem| !has_own_check(status, problem)).map(finding).collect()
+    let problems = status.health.problems.iter();
+    problems.filter(|problem| is_mistyped(problem) || !has_own_check(status, problem)).map(finding).collect()
 }
 
 fn has_own_check(status: &NodeStatus, problem: &Problem) -> bool {

@@ -15,6 +15,7 @@ mod local;
 mod nats;
 mod patterns;
 mod peers;
+mod permissions;
 mod ports;
 mod queue_storage;
 mod relays;
@@ -76,6 +77,7 @@ pub async fn run(loaded: Loaded, verbose: bool, json: bool) -> ExitCode {
     s3_gateway::plan(&mut plan, env);
     daemon::plan_role(&mut plan, env);
     nats::plan(&mut plan, env);
+    permissions::plan(&mut plan);
     leaf::plan(&mut plan, env);
     streams::plan(&mut plan, env);
     patterns::plan(&mut plan, env);

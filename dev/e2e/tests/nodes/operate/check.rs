@@ -106,6 +106,7 @@ async fn a_healthy_setup_passes_without_side_effects() {
             "nats",
             "jetstream",
             "state_stream",
+            "nats_permissions",
             "publish_stream",
             "subscribe_stream",
             "subscribe_bucket",

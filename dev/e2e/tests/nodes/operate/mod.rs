@@ -7,6 +7,7 @@ mod commands;
 mod config;
 mod config_limits;
 mod credentials;
+mod daily_use;
 mod dashboard;
 mod effective_config;
 mod escaping;
