@@ -33,8 +33,10 @@ pub(crate) async fn keep_connected(endpoint: &Endpoint, routes: &[Route], failur
         let mut wait = BACKOFF.min;
         let mut deadline = Instant::now() + wait;
         let mut has_warned = false;
+        let mut was_online = false;
         loop {
             if timeout_at(deadline, endpoint.online()).await.is_ok() {
+                was_online = true;
                 failures.lock().clear();
                 if std::mem::take(&mut has_warned) {
                     tracing::info!(code = "relay_reconnected", "reconnected to a relay");
@@ -43,6 +45,10 @@ pub(crate) async fn keep_connected(endpoint: &Endpoint, routes: &[Route], failur
                 sleep(BACKOFF.min).await;
                 deadline = Instant::now() + wait;
                 continue;
+            }
+            // The proxy may have restarted, and now accept credentials that this node got too early.
+            if std::mem::take(&mut was_online) {
+                routes.iter().for_each(Route::retry_login);
             }
             // A relay that merely restarts is back before this.
             let is_late = wait >= 4 * BACKOFF.min;

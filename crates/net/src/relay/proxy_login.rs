@@ -55,6 +55,14 @@ impl ProxyLogin {
         is_new
     }
 
+    /// Ends the backoff.
+    pub(super) fn retry_now(&self) {
+        let mut state = self.state.lock();
+        if matches!(state.verdict, Verdict::Rejected { .. }) {
+            state.verdict = Verdict::Unknown;
+        }
+    }
+
     /// Opens a tunnel to `host:port`. During the backoff, it repeats the last rejection.
     pub(super) async fn tunnel(&self, target: &str, tls: &Arc<ClientConfig>) -> Result<Stream, TunnelError> {
         let proxy = self.proxy();

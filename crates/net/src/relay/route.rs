@@ -92,6 +92,13 @@ impl Route {
         self.proxy().is_some_and(|proxy| proxy.is_optional)
     }
 
+    pub(super) fn retry_login(&self) {
+        if let Some(login) = &self.login {
+            login.retry_now();
+            self.proxy_pause.end();
+        }
+    }
+
     /// The way that is configured.
     pub(super) fn way(&self) -> Way<'_> {
         self.login.as_deref().map_or(Way::Direct, Way::Proxy)
