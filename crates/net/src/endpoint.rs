@@ -39,6 +39,7 @@ use resolver::SystemResolver;
 use settings::Transport;
 
 pub use error::NetworkError;
+pub(crate) use relays::JoinEndpoint;
 
 /// Accepted connections that are queued for the receiver.
 const BACKLOG: usize = 64;

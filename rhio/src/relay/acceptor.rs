@@ -158,7 +158,12 @@ impl Acceptor {
                     "refused an unknown node; to allow it, add its public key to the relay's 'nodes'"
                 );
             }
-            return Err((Refusal::Unlisted, "the node's public key is not in the relay's 'nodes'"));
+            let reason = if self.state.admits_invited {
+                "the node is not in the relay's 'nodes', and no running node in them has invited it"
+            } else {
+                "the node's public key is not in the relay's 'nodes'"
+            };
+            return Err((Refusal::Unlisted, reason));
         }
         if binding == Binding::Unbound && self.require_bound_login {
             if self.unbound_log.lock().allow(Instant::now()) {

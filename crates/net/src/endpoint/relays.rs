@@ -9,8 +9,9 @@ use iroh::tls::CaTlsConfig;
 use iroh::{EndpointAddr, RelayMode, RelayUrl, TransportAddr};
 use p2panda_core::SigningKey;
 use rhio_core::id::PublicKey;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, OwnedRwLockWriteGuard, RwLock, watch};
 use tokio::time::timeout;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::error::NetworkError;
 use super::registry::ConnectionRegistry;
@@ -29,6 +30,8 @@ pub(super) struct Relays {
     routes: Arc<[Route]>,
     /// iroh connects through this local HTTP proxy. Without it, a relay that is down would block the others.
     proxy: Option<RelayUrl>,
+    /// That proxy's [`RelayProxy::logins`].
+    logins: Arc<RwLock<()>>,
     roots: CaTlsConfig,
     is_metered: bool,
     failures: monitor::Failures,
@@ -46,6 +49,7 @@ impl Relays {
         let relays = Self {
             routes,
             proxy: proxy.as_ref().map(|proxy| proxy.address.clone()),
+            logins: proxy.as_ref().map(|proxy| Arc::clone(&proxy.logins)).unwrap_or_default(),
             roots: CaTlsConfig::default().with_extra_roots(transport.relay_roots.iter().cloned()),
             is_metered: transport.metered,
             failures: monitor::Failures::default(),
@@ -93,6 +97,13 @@ impl Relays {
     }
 }
 
+/// The endpoint of a join. While it lives, the node's own endpoint does not log in to a relay and displace it there.
+pub(crate) struct JoinEndpoint {
+    _endpoint: iroh::Endpoint,
+    _proxy: DropGuard,
+    _logins: OwnedRwLockWriteGuard<()>,
+}
+
 fn signing_key(endpoint: &iroh::Endpoint) -> SigningKey {
     SigningKey::from_bytes(&endpoint.secret_key().to_bytes())
 }
@@ -135,22 +146,27 @@ impl Network {
     /// is connected already.
     ///
     /// It uses an endpoint of its own, which must outlive the connection. A refused one waits up to 32 s before it retries.
-    pub(crate) async fn dial_invited(&self, inviter: PublicKey, pass: Pass) -> Option<(Connection, iroh::Endpoint)> {
+    pub(crate) async fn dial_invited(&self, inviter: PublicKey, pass: Pass) -> Option<(Connection, JoinEndpoint)> {
         let relays = &self.shared.relays;
+        // Locked before the claim, which would let a login succeed.
+        let logins = OptionFuture::from((!self.is_at_relay()).then(|| Arc::clone(&relays.logins).write_owned())).await;
         let key = signing_key(&self.inner);
         let claim = async |route: &Route| route.claim(&key, pass).await.then_some(()).ok_or(());
         let claims: Vec<_> = relays.routes.iter().map(|route| Box::pin(claim(route))).collect();
         let (_, other_claims) = OptionFuture::from((!claims.is_empty()).then(|| select_ok(claims))).await?.ok()?;
         let dialling = async {
-            if self.is_at_relay() {
-                return None;
-            }
+            let logins = logins.filter(|_| !self.is_at_relay())?;
+            let proxy = RelayProxy::bind(Arc::clone(&relays.routes)).await.ok()?;
             let builder = builder(self.inner.secret_key().clone(), &self.alpns, &self.windows);
-            let endpoint = relays.configure(builder).clear_ip_transports().bind().await.ok()?;
+            let builder = relays.configure(builder).proxy_url(proxy.address.clone().into());
+            let stop = CancellationToken::new();
+            tokio::spawn(proxy.run(|| false, stop.clone()));
+            let proxy = stop.drop_guard();
+            let endpoint = builder.clear_ip_transports().bind().await.ok()?;
             let id = iroh::PublicKey::from_bytes(inviter.as_bytes()).ok()?;
             let target = EndpointAddr::from_parts(id, relays.addresses());
             let connection = timeout(dial::DIAL_TIMEOUT, self.handshake(&endpoint, None, target, false)).await;
-            Some((connection.ok()?.ok()?, endpoint))
+            Some((connection.ok()?.ok()?, JoinEndpoint { _endpoint: endpoint, _proxy: proxy, _logins: logins }))
         };
         // The inviter may be at another relay than the first that responds.
         let mut dialling = Box::pin(dialling);

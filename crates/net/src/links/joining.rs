@@ -21,7 +21,7 @@ use tracing::debug;
 
 use super::{Incoming, Links};
 use crate::connection::{CloseReason, Connection};
-use crate::endpoint::NetworkError;
+use crate::endpoint::{JoinEndpoint, NetworkError};
 use crate::protocol::Version;
 use crate::protocol::join::{MAX_FRAME_LEN, Proof, Verdict};
 use crate::protocol::sponsorship::{Invited, Pass};
@@ -120,7 +120,7 @@ impl Links {
         &self,
         token: &Token,
         endpoints: &[NodeEndpoint],
-    ) -> Result<(Connection, Option<iroh::Endpoint>), NetworkError> {
+    ) -> Result<(Connection, Option<JoinEndpoint>), NetworkError> {
         let network = &self.inner.network;
         let invited = network.dial_invited(token.inviter, Pass::of(&token.proof().digest()));
         let mut invited = pin!(timeout(INVITED_DIAL_TIMEOUT, Box::pin(invited)).map(|it| it.ok().flatten()).fuse());

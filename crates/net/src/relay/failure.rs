@@ -35,8 +35,8 @@ impl FailureKind {
                  the relay is running"
             }
             Self::Refused => {
-                "add this node's public key (rhio id) to the relay's 'nodes', or set relay.admit_invited there and run \
-                 `rhio join`; see also the relay's log"
+                "add this node's public key (rhio id) to the relay's 'nodes', or, if the relay has \
+                 relay.admit_invited, run `rhio join` with an unused token; see also the relay's log"
             }
             Self::Unreachable => {
                 "check that the relay is running, its TCP port is open, and its URL in network.relays is right; set \

@@ -17,7 +17,7 @@ use std::time::Duration;
 use iroh::{Endpoint, RelayUrl, Watcher as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{RwLock, Semaphore};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -43,18 +43,20 @@ pub(crate) struct RelayProxy {
     pub(crate) address: RelayUrl,
     /// Other targets than these relays are refused.
     routes: Arc<[Route]>,
+    /// Logins wait while this is locked. A relay sends a key's packets to its newest connection only.
+    pub(crate) logins: Arc<RwLock<()>>,
 }
 
 impl RelayProxy {
     pub(crate) async fn bind(routes: Arc<[Route]>) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = format!("http://{}", listener.local_addr()?).parse().map_err(io::Error::other)?;
-        Ok(Self { listener, address, routes })
+        Ok(Self { listener, address, routes, logins: Arc::default() })
     }
 
     /// `is_online` tells whether the node is connected to its home relay.
     pub(crate) async fn run(self, is_online: impl Fn() -> bool, stop: CancellationToken) {
-        let Self { listener, routes, .. } = self;
+        let Self { listener, routes, logins, .. } = self;
         let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
             let Some(accepted) = stop.run_until_cancelled(listener.accept()).await else { return };
@@ -64,10 +66,11 @@ impl RelayProxy {
                 continue;
             };
             let routes = Arc::clone(&routes);
+            let logins = Arc::clone(&logins);
             let stop = stop.clone();
             let is_online = is_online();
             tokio::spawn(async move {
-                let forwarded = stop.run_until_cancelled(forward(client, &routes, is_online)).await;
+                let forwarded = stop.run_until_cancelled(forward(client, &routes, &logins, is_online)).await;
                 if let Some(Err(error)) = forwarded {
                     tracing::debug!(%error, "relay connection ended");
                 }
@@ -83,14 +86,16 @@ pub(crate) fn is_online(endpoint: &Endpoint) -> impl Fn() -> bool + use<> {
     move || homes.clone().get().iter().any(|home| home.is_connected())
 }
 
-async fn forward(mut client: TcpStream, routes: &[Route], is_online: bool) -> io::Result<()> {
+async fn forward(mut client: TcpStream, routes: &[Route], logins: &RwLock<()>, is_online: bool) -> io::Result<()> {
     client.set_nodelay(true)?;
     let (target, head) = timeout(REQUEST_TIMEOUT, read_request(&mut client)).await??;
     let Some(route) = routes.iter().find(|route| route.authority == target) else {
         return client.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await;
     };
     let is_get = head.starts_with(b"GET ");
-    if route.is_metered && is_online && (is_get || is_tunnel_of_probe(&head)) {
+    let is_probe = is_get || is_tunnel_of_probe(&head);
+    let is_held = !is_probe && timeout(RELAY_TIMEOUT, logins.read()).await.is_err();
+    if is_held || route.is_metered && is_online && is_probe {
         return client.write_all(b"HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\n\r\n").await;
     }
     let get_request = is_get.then_some(head);

@@ -310,7 +310,7 @@ error_codes! {
          peer has removed this node";
     PeerNotJoined: "peer-not-joined" =>
         "An entry names a peer that has not joined and is not named in 'nodes'.",
-        "run 'rhio invite --name NAME' here and 'rhio join' at the peer, or add it to 'nodes' with that name \
+        "run 'rhio invite --name NAME' here and 'rhio join' at the peer, or the reverse, or add it to 'nodes' with that name \
          (docs/guides/linking.md); no restart is needed";
     PeerNameConflict: "peer-name-conflict" =>
         "A joined peer is ignored because 'nodes' gives its name to another key.",

@@ -96,6 +96,22 @@ async fn an_invited_edge_uses_the_relay_until_it_is_removed() {
 
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
+async fn a_join_is_not_displaced_by_the_nodes_own_login() {
+    let mut sites = Sites::start(&["admit_invited: true"]).await;
+    for _ in 0..8 {
+        let token = sites.hub.rhio.cli_ok(&["invite", "--name", "edge"]).await;
+        // A node that has just started retries its login most often.
+        sites.edge.rhio.restart().await;
+        eventually!(SOON, "readiness", sites.edge.rhio.get("/readyz").await.status == 200);
+        sites.edge.rhio.cli_ok(&["join", &token, "--name", "hub"]).await;
+        sites.hub.rhio.cli_ok(&["peers", "remove", "edge"]).await;
+        sites.edge.rhio.cli_ok(&["peers", "remove", "hub"]).await;
+        sites.wait_for_nodes(1).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root: make test-all"]
 async fn by_default_an_invite_admits_nobody_to_a_relay() {
     let sites = Sites::start(&[]).await;
     let token = sites.hub.rhio.cli_ok(&["invite", "--name", "edge"]).await;
