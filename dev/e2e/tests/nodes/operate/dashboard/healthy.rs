@@ -98,6 +98,7 @@ async fn live_updates_keep_the_dom_nodes() {
 
     let running = a.publisher(&["s.x", "s.y"]).await.run(100);
     let total = format!("{SUBSCRIPTION} [data-slot=total]");
+    dashboard.wait_for(&total, "stored since start").await;
     let line = format!("document.querySelector('{SUBSCRIPTION} .plot.rate .line').getAttribute('d')");
     let mut seen = Vec::new();
     for _ in 0..3 {
