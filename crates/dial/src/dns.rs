@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// How long a lookup may take before its previous result is used.
-const PATIENCE: Duration = Duration::from_millis(250);
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// A lookup that takes longer is worth a warning.
 const SLOW: Duration = Duration::from_secs(2);
@@ -66,7 +66,7 @@ fn ask_system(host: &str) -> Outcome {
 impl Names {
     async fn lookup(&'static self, host: &str, ask: impl FnOnce(&str) -> Outcome + Send + 'static) -> Outcome {
         let (mut in_flight, known) = self.start(host, ask)?;
-        let limit = if known.is_some() { PATIENCE } else { TIMEOUT };
+        let limit = if known.is_some() { REFRESH_TIMEOUT } else { TIMEOUT };
         let outcome = timeout(limit, in_flight.wait_for(Option::is_some)).await;
         let outcome = outcome.ok().and_then(|outcome| outcome.ok()?.clone());
         outcome.or(known.map(Ok)).unwrap_or_else(|| Err(format!("no response within {} s", TIMEOUT.as_secs())))
@@ -109,7 +109,7 @@ impl Names {
         let mut names = self.0.lock();
         match outcome {
             Ok(addresses) => drop(names.insert(host, Name { known: Some(addresses.clone()), in_flight: None, took })),
-            Err(_) if took < PATIENCE => drop(names.remove(&host)),
+            Err(_) if took < REFRESH_TIMEOUT => drop(names.remove(&host)),
             Err(_) => names.entry(host).or_default().in_flight = None,
         }
     }
