@@ -19,7 +19,8 @@ struct Sites {
 
 impl Sites {
     async fn start(settings: &[&'static str]) -> Self {
-        let (wan, folder) = (Wan::new(4), TempDir::new().unwrap());
+        let wan = Wan::new(4);
+        let folder = TempDir::new().unwrap();
         let cluster = async |name, site| {
             wan.site(site).set_udp(false);
             let mut cluster = Cluster::at(name, wan.site(site)).await;

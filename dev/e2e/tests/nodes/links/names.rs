@@ -29,7 +29,8 @@ fn resolve_to_dead_addresses_first(rhio: &Rhio, hosts: &str) {
 
 /// Replicates with a name for everything: NATS, S3, the relay, and the proxy of `b`. Then runs `then` with `a`.
 async fn replicate_by_name(resolve: fn(&Rhio, &str), then: impl AsyncFnOnce(&Cluster)) {
-    let (wan, folder) = (Wan::new(4), TempDir::new().unwrap());
+    let wan = Wan::new(4);
+    let folder = TempDir::new().unwrap();
     let ((mut a, mut b), s3) = tokio::join!(apart(&wan, folder.path()), WeedServer::start());
     wan.cut(0, 1, true);
     wan.cut(1, 2, true);

@@ -132,7 +132,8 @@ pub async fn peer_path(cluster: &Cluster) -> (String, String) {
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
 async fn nodes_behind_symmetric_nats_replicate_over_a_relay() {
-    let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
+    let wan = Wan::new(3);
+    let folder = TempDir::new().expect("a folder");
     // Symmetric NAT maps each destination to another port, so hole punching fails.
     wan.site(0).set_nat(Some(Nat::Symmetric));
     wan.site(1).set_nat(Some(Nat::Symmetric));
@@ -164,7 +165,8 @@ async fn nodes_behind_symmetric_nats_replicate_over_a_relay() {
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
 async fn a_node_without_udp_uses_a_relay_until_a_direct_path_exists() {
-    let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
+    let wan = Wan::new(3);
+    let folder = TempDir::new().expect("a folder");
     wan.site(1).set_udp(false);
     let (mut a, mut b) = apart(&wan, folder.path()).await;
     let mut relay = Relay::new(wan.site(2), &[&a, &b]);
@@ -192,7 +194,8 @@ async fn a_node_without_udp_uses_a_relay_until_a_direct_path_exists() {
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
 async fn nodes_behind_ordinary_nats_find_a_direct_path() {
-    let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
+    let wan = Wan::new(3);
+    let folder = TempDir::new().expect("a folder");
     wan.site(0).set_nat(Some(Nat::Steady));
     wan.site(1).set_nat(Some(Nat::Steady));
     let (mut a, mut b) = apart(&wan, folder.path()).await;
@@ -211,7 +214,8 @@ async fn nodes_behind_ordinary_nats_find_a_direct_path() {
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
 async fn nodes_fail_over_between_relays_and_wait_for_one_to_return() {
-    let (wan, folder) = (Wan::new(4), TempDir::new().expect("a folder"));
+    let wan = Wan::new(4);
+    let folder = TempDir::new().expect("a folder");
     wan.site(0).set_udp(false);
     wan.site(1).set_udp(false);
     let (mut a, mut b) = apart(&wan, folder.path()).await;
@@ -262,7 +266,8 @@ async fn a_metered_node_replicates_over_a_relay() {
 #[tokio::test]
 #[ignore = "needs root: make test-all"]
 async fn a_large_object_does_not_delay_live_messages_on_a_thin_relayed_link() {
-    let (wan, folder) = (Wan::new(3), TempDir::new().expect("a folder"));
+    let wan = Wan::new(3);
+    let folder = TempDir::new().expect("a folder");
     wan.site(0).set_udp(false);
     let (mut a, mut b) = apart(&wan, folder.path()).await;
     bandwidth::add(&mut a, &mut b, "few").await;
@@ -301,7 +306,8 @@ mod manual {
         let cases =
             [(5, 0.0, "relay"), (25, 0.0, "relay"), (25, 0.0, "proxy"), (25, 0.005, "relay"), (25, 0.0, "limit")];
         for (delay, loss, way) in cases {
-            let (wan, folder) = (Wan::new(4), TempDir::new().expect("a folder"));
+            let wan = Wan::new(4);
+            let folder = TempDir::new().expect("a folder");
             wan.site(0).set_nat(Some(Nat::Symmetric));
             wan.site(1).set_nat(Some(Nat::Symmetric));
             let (mut a, mut b) = apart(&wan, folder.path()).await;
