@@ -1,7 +1,5 @@
 //! Tests the NATS user's publish permissions, with requests that change nothing.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rhio_core::id::PublicKey;
@@ -10,9 +8,8 @@ use rhio_core::settings::nats::Nats;
 use super::Client;
 use crate::connection::protocol::encode::Publish;
 use crate::connection::raw::exchange::AskError;
+use crate::jetstream::wire::Api;
 
-/// A server reports a denial at once, so silence counts as a permission.
-const TIMEOUT: Duration = Duration::from_secs(1);
 /// Selects no message. A server also rejects `seq` together with `keep`.
 const INVALID_REQUEST: &[u8] = br#"{"filter":"rhio.check","seq":1,"keep":1}"#;
 /// No stream has a dot in its name, so none stores the message.
@@ -30,9 +27,9 @@ pub struct Permission {
 impl Permission {
     /// Each wildcard is tested with `stream`, and then with an absent name.
     fn of_api(settings: &Nats, request: &str, stream: &str) -> Self {
-        let prefix = settings.domain.as_ref().map_or_else(|| "$JS.API".to_owned(), |it| format!("$JS.{it}.API"));
+        let api = Api::new(settings);
         let tested = request.replace('>', "*.*").replacen('*', stream, 1).replace('*', ABSENT);
-        Self { name: format!("{prefix}.{request}"), subject: format!("{prefix}.{tested}") }
+        Self { name: api.subject(request), subject: api.subject(&tested) }
     }
 
     /// What every node needs, except for creating the state stream.
@@ -69,11 +66,7 @@ impl Permission {
         let payload = Bytes::from_static(INVALID_REQUEST);
         let headers: &[&[u8]] = if self.subject.starts_with("$JS.") { &[] } else { &[NEVER_STORED] };
         let request = Publish { headers, ..Publish::new(&self.subject, &payload) };
-        match client.pool.checkout().await?.request_each(std::iter::once(request), TIMEOUT).await {
-            Ok(_) | Err(AskError::TimedOut(_)) => Ok(false),
-            Err(AskError::Denied(denied)) if denied.subject == self.subject.as_bytes() => Ok(true),
-            Err(error) => Err(error),
-        }
+        client.pool.checkout().await?.is_denied(&request).await
     }
 }
 

@@ -13,6 +13,7 @@ mod confirmed;
 mod faults;
 mod login;
 mod mock;
+mod permissions;
 mod speed;
 
 use std::time::Duration;

@@ -197,6 +197,29 @@ impl Exchange {
         Ok(true)
     }
 
+    /// Publishes a message, and returns whether the server has denied that. Other messages are dropped meanwhile.
+    pub(crate) async fn is_denied(&mut self, message: &Publish<'_>) -> Result<bool, AskError> {
+        let reply_id = self.next_reply_id();
+        let marker = self.reply_subject(reply_id);
+        let verdict = async {
+            self.writer.publish(message).await?;
+            // The server handles both in order, so the marker's echo or denial follows a denial of the message.
+            self.writer.publish(&Publish::new(&marker, &Bytes::new())).await?;
+            loop {
+                match self.next_message().await {
+                    Ok(echo) if Self::reply_id(&echo) == Some(reply_id) => return Ok(false),
+                    Ok(_) => {}
+                    Err(AskError::Denied(denied)) if denied.subject == marker.as_bytes() => return Ok(false),
+                    Err(AskError::Denied(denied)) if denied.subject == message.subject => return Ok(true),
+                    Err(error) => return Err(error),
+                }
+            }
+        };
+        let verdict = timeout_at(Instant::now() + ROUND_TRIP_TIMEOUT, verdict).await;
+        self.has_timed_out |= verdict.is_err();
+        verdict.map_err(|_| AskError::TimedOut(ROUND_TRIP_TIMEOUT))?
+    }
+
     /// Ends the latest subscription.
     pub(crate) fn unsubscribe_last(&mut self) {
         if let Some(sid) = self.subscriptions.pop() {
