@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rhio_api::model::{
     Blocker, Check, CheckState, EntryState, Health, Peer, Problem, Publication, Readiness, Subscription, Verdict, title,
 };
+use rhio_core::id::PublicKey;
 use rhio_core::log::fork::{Contradiction, Fork};
 use rhio_router::text::NEAR_MATCH;
 use rhio_router::{Diagnostic, ErrorCode};
@@ -18,7 +19,7 @@ const UNKNOWN_CODE: &str = "not-known-yet";
 /// Addresses that are listed for an unreachable peer.
 const MAX_ADDRESSES: usize = 4;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Inputs<'a> {
     pub checks: &'a [(Subject, Check)],
     pub publications: &'a [Publication],
@@ -27,6 +28,8 @@ pub struct Inputs<'a> {
     pub forks: &'a [Arc<Fork>],
     /// Further errors that need an operator or report lost data, each with the name of what it affects.
     pub conditions: &'a [(String, Diagnostic)],
+    /// The authors whose lists each pattern has failed to get, with its name in `conditions`.
+    pub unlisted_authors: &'a [(String, Vec<PublicKey>)],
 }
 
 /// Computes the health. An entry's error is omitted if a failing check or an offline author explains it.
@@ -59,9 +62,9 @@ pub fn evaluate(inputs: &Inputs) -> Health {
 
     let unconnected = inputs.peers.iter().filter(|peer| peer.wanted && !peer.connected);
     let offline: Vec<&Peer> = unconnected.filter(|peer| !is_reached_via_replica(peer, inputs.subscriptions)).collect();
+    let is_offline = |author: &str| offline.iter().any(|peer| peer.public_key == author);
     if nats.state == CheckState::Ok {
         problems.extend(offline.iter().map(|peer| not_connected(peer)));
-        let is_offline = |author: &str| offline.iter().any(|peer| peer.public_key == author);
         let is_failing = |local: Option<&String>, checks: &[Check]| {
             local.is_some_and(|local| checks.iter().any(|check| check.name == *local && !is_ok(check)))
         };
@@ -85,11 +88,13 @@ pub fn evaluate(inputs: &Inputs) -> Health {
         }
         problems.extend(merge_by_pattern(blocked));
     }
-    let is_repeated = |diagnostic: &Diagnostic| {
+    let is_repeated = |what: &String, diagnostic: &Diagnostic| {
         use ErrorCode::{ConnectionLost, NoAddress, NotConnected};
-        matches!(diagnostic.error_code(), NotConnected | ConnectionLost | NoAddress) && !offline.is_empty()
+        let unlisted = inputs.unlisted_authors.iter().find(|(pattern, _)| pattern == what);
+        matches!(diagnostic.error_code(), NotConnected | ConnectionLost | NoAddress)
+            && unlisted.is_some_and(|(_, authors)| authors.iter().all(|author| is_offline(&author.to_string())))
     };
-    let conditions = inputs.conditions.iter().filter(|(_, diagnostic)| !is_repeated(diagnostic));
+    let conditions = inputs.conditions.iter().filter(|(what, diagnostic)| !is_repeated(what, diagnostic));
     problems.extend(conditions.map(|(what, diagnostic)| of_diagnostic(what, diagnostic)));
     let status = match (is_down, problems.is_empty() && ready) {
         (true, _) => Verdict::Error,
@@ -262,6 +267,8 @@ pub fn about_node(title: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use p2panda_core::SigningKey;
+
     use super::*;
 
     fn check(name: &str, state: CheckState, error: Option<(&str, ErrorCode)>) -> Check {
@@ -314,7 +321,7 @@ mod tests {
     }
 
     fn health_with(checks: &[(Subject, Check)], peers: &[Peer]) -> Health {
-        evaluate(&Inputs { checks, publications: &[], subscriptions: &[], peers, forks: &[], conditions: &[] })
+        evaluate(&Inputs { checks, peers, ..Inputs::default() })
     }
 
     #[test]
@@ -351,6 +358,22 @@ mod tests {
         );
         let Problem { what, problem, .. } = &named.problems[0];
         assert_eq!((what.as_str(), problem.as_str()), ("node hamburg", "not connected (dialled b:9102)"));
+    }
+
+    #[test]
+    fn an_offline_peer_explains_only_the_patterns_that_wait_for_it() {
+        let [offline, other] = [1, 2].map(|byte| PublicKey::from(SigningKey::from_bytes(&[byte; 32]).verifying_key()));
+        let unlisted_authors = [("own".to_owned(), vec![offline]), ("both".to_owned(), vec![offline, other])];
+        let lost = Diagnostic::new(ErrorCode::ConnectionLost, "lost");
+        let health = evaluate(&Inputs {
+            checks: &checks(CheckState::Ok, CheckState::Ok),
+            peers: &[Peer { public_key: offline.to_string(), name: Some("a".into()), ..peer(false) }],
+            conditions: &["own", "both", "unrelated"].map(|what| (what.to_owned(), lost.clone())),
+            unlisted_authors: &unlisted_authors,
+            ..Inputs::default()
+        });
+        let shown: Vec<_> = health.problems.iter().map(|problem| problem.what.as_str()).collect();
+        assert_eq!(shown, ["node a", "both", "unrelated"]);
     }
 
     #[test]

@@ -277,6 +277,7 @@ impl Overview {
             peers: &status.peers,
             forks: &status.recent_forks,
             conditions: &conditions,
+            unlisted_authors: &status.unlisted_authors,
         });
         if self.indexes.delays_readiness(Instant::now()) {
             health::add_building_indexes(&mut health);

@@ -56,9 +56,7 @@ mod tests {
     use crate::status::health::{Inputs, evaluate};
 
     fn with(status: Verdict, failing: &[&str]) -> Health {
-        let none =
-            Inputs { checks: &[], publications: &[], subscriptions: &[], peers: &[], forks: &[], conditions: &[] };
-        let base = evaluate(&none);
+        let base = evaluate(&Inputs::default());
         let problem = |what: &&str| Problem { what: (*what).to_owned(), ..base.problems[0].clone() };
         Health { status, ready: failing.is_empty(), problems: failing.iter().map(problem).collect(), ..base.clone() }
     }

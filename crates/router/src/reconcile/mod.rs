@@ -67,6 +67,7 @@ pub struct Reconciled {
     pub placeholders: Vec<Placeholder>,
     /// Errors that degrade health, each with the name of what it affects.
     pub conditions: Vec<(String, Diagnostic)>,
+    pub unlisted_authors: Vec<(String, Vec<PublicKey>)>,
     /// One for each of the expansion's reports, in their order.
     pub patterns: Vec<Pattern>,
     pub expansion: Arc<Expansion>,
@@ -237,7 +238,16 @@ impl Reconciler {
         let placeholders = blocked.into_iter().map(placeholder).collect();
         let joined = desired.nodes.iter().skip(state.configured.nodes.len()).map(|node| node.public_key).collect();
         let patterns = expansion.reports.iter().map(|report| reports::describe(report, known)).collect();
-        state.reconciled = Reconciled { joined, placeholders, conditions, patterns, expansion: Arc::clone(&expansion) };
+        let unlisted_authors =
+            expansion.reports.iter().map(|it| reports::unlisted_authors(it, &state.failures)).collect();
+        state.reconciled = Reconciled {
+            joined,
+            placeholders,
+            conditions,
+            unlisted_authors,
+            patterns,
+            expansion: Arc::clone(&expansion),
+        };
         self.expansion.send_replace(expansion);
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use rhio_api::model::{MatchState, Pattern, PatternMatch};
+use rhio_core::id::PublicKey;
 use rhio_core::patterns::{Facts, Gap, GapCause, Input, Match, Outcome, Purpose, Reason, Report, SourceKind};
 use rhio_core::settings::router::{Node, PeerRef};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
@@ -95,8 +96,18 @@ pub fn conditions(report: &Report, known: Known<'_>) -> Vec<(String, Diagnostic)
     all.extend(
         report.gaps_for(Purpose::Health).map(|gap| Diagnostic::new(ErrorCode::StandbyIncomplete, gap.to_string())),
     );
-    let what = format!("pattern '{}' in {}", report.name, report.section);
-    summarize(all.iter()).into_iter().map(|condition| (what.clone(), condition)).collect()
+    summarize(all.iter()).into_iter().map(|condition| (title(report), condition)).collect()
+}
+
+/// The authors whose lists the pattern has failed to get, under the name of its [`conditions`].
+pub fn unlisted_authors(report: &Report, failures: &Failures) -> (String, Vec<PublicKey>) {
+    let failed = report.missing.iter().filter(|input| failures.contains_key(input));
+    let authors = failed.filter_map(|input| if let Input::Listing(author) = input { Some(*author) } else { None });
+    (title(report), authors.collect())
+}
+
+fn title(report: &Report) -> String {
+    format!("pattern '{}' in {}", report.name, report.section)
 }
 
 fn failures_of(report: &Report, known: Known<'_>) -> Vec<Diagnostic> {

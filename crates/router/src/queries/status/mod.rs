@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rhio_api::model::{self, Obstacle, OpenInvite, Totals};
 use rhio_api::times::rfc3339;
+use rhio_core::id::PublicKey;
 use rhio_core::log::fork::Fork;
 use rhio_messages::future_monitor;
 use rhio_objects::failures::{ObjectFailure, ObjectFailures};
@@ -56,6 +57,8 @@ pub struct Status {
     pub recent_forks: Vec<Arc<Fork>>,
     /// Errors that degrade health, other than those of waiting entries. Each comes with the name of what it affects.
     pub conditions: Vec<(String, Diagnostic)>,
+    /// The authors whose lists each pattern has failed to get, with its name in `conditions`.
+    pub unlisted_authors: Vec<(String, Vec<PublicKey>)>,
 }
 
 /// The counters of a bucket's publication or subscription that its JSON lacks.
@@ -105,6 +108,7 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
         peers: if detail == Detail::Full { peers::list(replication, &reconciled.joined) } else { Vec::new() },
         patterns: if detail == Detail::Full { patterns::list(messages, reconciled) } else { Vec::new() },
         conditions: reconciled.conditions.clone(),
+        unlisted_authors: reconciled.unlisted_authors.clone(),
         transfers: objects.store.transfers.list().into_iter().map(|one| transfer(contexts, one)).collect(),
         forks: replication.forks.list(),
         recent_forks: replication.forks.recent(&replication.links.configured_peers()),
