@@ -10,6 +10,7 @@ use testkit::login::Certificates;
 use testkit::wan::{Site, Wan};
 use testkit::{Cluster, Tinyproxy, eventually};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 
 use super::SOON;
 use super::proxies::{Relay, expect_finding, problems, with_tls};
@@ -18,6 +19,7 @@ use super::proxies::{Relay, expect_finding, problems, with_tls};
 struct Balancer {
     address: SocketAddr,
     accepted: Arc<AtomicUsize>,
+    servers: watch::Sender<Vec<SocketAddr>>,
 }
 
 impl Balancer {
@@ -28,15 +30,17 @@ impl Balancer {
         let address = SocketAddr::from((site.address(), listener.local_addr().unwrap().port()));
         let accepted = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&accepted);
+        let (servers, current) = watch::channel(servers);
         tokio::spawn(async move {
             while let Ok((mut client, _)) = listener.accept().await {
+                let servers = current.borrow().clone();
                 let server = servers[counter.fetch_add(1, Ordering::Relaxed) % servers.len()];
                 tokio::spawn(async move {
                     tokio::io::copy_bidirectional(&mut client, &mut TcpStream::connect(server).await?).await
                 });
             }
         });
-        Self { address, accepted }
+        Self { address, accepted, servers }
     }
 }
 
@@ -99,6 +103,31 @@ async fn a_rejected_proxy_login_is_not_repeated_and_a_new_one_needs_no_restart()
     set_password("rotated").unwrap();
     wait_for_login(&relay).await;
     eventually!(SOON, "health", a.rhio.get("/api/v1/status").await.json()["health"]["problems"][0].is_null());
+    a.rhio.finish().await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and tinyproxy: make test-all"]
+async fn a_node_that_got_a_new_password_before_its_proxy_logs_in_when_the_proxy_restarts() {
+    let wan = Wan::new(2);
+    let mut a = node(&wan).await;
+    let relay = Relay::start(None, None, &[&a]).await;
+    let (old, new) = tokio::join!(Tinyproxy::start("BasicAuth ann old"), Tinyproxy::start("BasicAuth ann new"));
+    let front = Balancer::start(wan.site(1), vec![old.address()]);
+    let file = a.rhio.folder().join("proxy");
+    let set_password = |password: &str| std::fs::write(&file, format!("http://ann:{password}@{}", front.address));
+    set_password("old").unwrap();
+    set_network(&mut a, &format!("relays: ['http://{}'], proxy_file: {file:?}", relay.address()));
+    a.start().await;
+    wait_for_login(&relay).await;
+
+    let before = front.accepted.load(Ordering::Relaxed);
+    set_password("new").unwrap();
+    a.rhio.wait_for_event("config_reloaded", SOON).await;
+    eventually!(SOON, "a login that the old proxy rejects", front.accepted.load(Ordering::Relaxed) > before);
+    front.servers.send_replace(vec![new.address()]);
+    drop(old);
+    eventually!(SOON, "another login", relay.metric("rhio_relay_connections_total").await == Some(2.0));
     a.rhio.finish().await;
 }
 
