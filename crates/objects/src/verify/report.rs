@@ -111,7 +111,11 @@ impl Report {
             self.inconclusive(format!("the copy is still catching up; objects to transfer or delete: {behind}"));
         }
         if self.verification.compared == 0 && !is_empty {
-            self.inconclusive("no object was compared; check the bucket, prefixes and pins at both ends".to_owned());
+            let hint = match kept {
+                0 => "check the bucket, prefixes and pins at both ends",
+                _ => "the source has moved or deleted the originals of the copies here",
+            };
+            self.inconclusive(format!("no object was compared; {hint}"));
         }
         if kept > 0 {
             self.verification

@@ -98,6 +98,13 @@ pub fn resolve(configured: &DesiredEntries, roster: &Roster, me: PublicKey) -> R
         conditions
             .extend(unknown.map(|peer| (format!("'allow' of the publication of '{source}'"), not_joined(peer, nodes))));
     }
+    let moved = desired.publish.s3_buckets.iter().flat_map(|entry| {
+        let source = entry.pattern.as_deref().unwrap_or(&entry.bucket);
+        entry.moves.iter().flat_map(|rule| &rule.nodes).map(move |peer| (source, peer))
+    });
+    for (source, peer) in moved.filter(|(_, peer)| peer.resolve(nodes).is_none()).collect::<BTreeSet<_>>() {
+        conditions.push((format!("'move.nodes' of the publication of '{source}'"), not_joined(peer, nodes)));
+    }
     for (name, key) in roster.shadowed(&configured.nodes) {
         let message = format!("joined peer {key} is ignored because 'nodes' gives its name '{name}' to another key");
         conditions.push((format!("peer '{name}'"), Diagnostic::new(ErrorCode::PeerNameConflict, message)));

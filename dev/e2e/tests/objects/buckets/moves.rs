@@ -87,6 +87,27 @@ async fn originals_wait_for_the_hub_and_are_then_freed() {
 }
 
 #[tokio::test]
+async fn an_unknown_node_is_a_problem_until_its_name_is_corrected() {
+    let (mut a, mut b) = sites(Kind::Folder, json!({"move": {"nodes": ["hub"]}})).await;
+    a.rhio.allow_event("peer-not-joined");
+    put(&a, "out", "scan", "scan").await;
+    start(&mut a, &mut b).await;
+    wait_for_keys(&b, "inbox", &["scan"]).await;
+    let problems = a.rhio.get("/health").await.json()["problems"].to_string();
+    assert!(problems.contains("'move.nodes'") && problems.contains("peer 'hub' has not joined"), "{problems}");
+    assert_eq!(keys(&a, "out").await, ["scan"]);
+
+    publish(&mut a, &[&b], to_b("0s"));
+    wait_until_gone(&a, "out", "scan").await;
+    assert_eq!(a.rhio.get("/health").await.json()["problems"], json!([]));
+    eventually!(SOON, "verify to name the move", {
+        let job = String::from_utf8(b.rhio.cli(&["verify", "inbox", "--json"]).await.stdout).unwrap();
+        if job.contains("the source has moved or deleted") { Ok(()) } else { Err(job) }
+    });
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_young_object_stays_and_its_delete_is_followed() {
     let (mut a, mut b) = sites(Kind::Folder, to_b("1s")).await;
     put(&a, "out", "old", "old").await;
