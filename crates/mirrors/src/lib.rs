@@ -21,4 +21,4 @@ mod wire;
 
 pub use context::Context;
 pub use mirror::Mirror;
-pub use publication::Publication;
+pub use publication::{Backlog, Publication};

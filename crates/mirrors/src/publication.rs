@@ -40,6 +40,16 @@ impl Confirmation {
     }
 }
 
+/// What a subscriber had not confirmed when its session last described the stream.
+#[derive(Clone, Copy, Debug)]
+pub struct Backlog {
+    pub messages: u64,
+    /// Whether `messages` may count removed ones.
+    pub is_upper_bound: bool,
+    /// When it fell behind or last confirmed a part, whichever is later. `None` if it has confirmed everything.
+    pub since: Option<SystemTime>,
+}
+
 #[derive(Debug)]
 pub struct Publication {
     pub stream: String,
@@ -51,6 +61,7 @@ pub struct Publication {
     /// Held while the stream is handed over to a peer.
     pub(crate) handover: tokio::sync::Mutex<()>,
     confirmations: Mutex<BTreeMap<PublicKey, Confirmation>>,
+    backlogs: Mutex<BTreeMap<PublicKey, Backlog>>,
 }
 
 impl Publication {
@@ -67,6 +78,7 @@ impl Publication {
             round: watch::Sender::default(),
             handover: Default::default(),
             confirmations: Mutex::default(),
+            backlogs: Mutex::default(),
         };
         publication.update(entry);
         publication.status.set_active();
@@ -103,10 +115,33 @@ impl Publication {
     /// Forgets a subscriber's receipt, because a new session may be for another mirror.
     pub(crate) fn withdraw(&self, peer: &PublicKey) {
         self.confirmations.lock().remove(peer);
+        if let Some(backlog) = self.backlogs.lock().get_mut(peer) {
+            backlog.since.get_or_insert_with(SystemTime::now);
+        }
     }
 
     pub fn confirmations(&self) -> BTreeMap<PublicKey, Confirmation> {
         self.confirmations.lock().clone()
+    }
+
+    /// Compares a subscriber's receipt with the stream.
+    pub(crate) fn measure_backlog(&self, peer: PublicKey, source: &StreamState) {
+        let confirmation = self.confirmations.lock().get(&peer).copied();
+        let messages = confirmation.map_or(source.messages, |it| it.missing(source));
+        let mut all = self.backlogs.lock();
+        let fell_behind = all.get(&peer).and_then(|earlier| earlier.since).unwrap_or_else(SystemTime::now);
+        let since = match confirmation {
+            Some(confirmation) => (messages > 0).then(|| fell_behind.max(confirmation.at)),
+            None => Some(fell_behind),
+        };
+        if all.len() < MAX_RECEIPTS || all.contains_key(&peer) {
+            all.insert(peer, Backlog { messages, is_upper_bound: source.holes() > 0, since });
+        }
+    }
+
+    /// Those of the subscribers that have had a session with this process.
+    pub fn backlogs(&self) -> BTreeMap<PublicKey, Backlog> {
+        self.backlogs.lock().clone()
     }
 }
 

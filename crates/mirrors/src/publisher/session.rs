@@ -147,6 +147,7 @@ impl Session<'_> {
                 let raw = hex::decode(signed).map_err(|_| StreamError::Unexpected)?;
                 let receipt = wire::verify(raw.into(), self.peer, self.encoder.session);
                 self.publication.confirm(self.peer, receipt.map_err(|_| StreamError::Unexpected)?);
+                self.publication.measure_backlog(self.peer, &self.source.state);
             }
             Request::Open { .. } | Request::Read { .. } => return Err(StreamError::Unexpected.into()),
         }
@@ -182,6 +183,7 @@ impl Session<'_> {
         if let Some(reader) = &self.reader {
             reader.check(&source.state).map_err(of_source)?;
         }
+        self.publication.measure_backlog(self.peer, &source.state);
         self.source = source;
         self.role = role;
         Ok(())

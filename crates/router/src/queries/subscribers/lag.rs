@@ -3,10 +3,13 @@
 //! The evidence is the subscriber's receipts, which name the last operation that it has of a log. Without evidence, a
 //! subscriber is never up to date. Times are in milliseconds since the Unix epoch.
 
+use std::time::{Duration, SystemTime};
+
 use rhio_api::model::{Bound, SubscriberLag, SubscriberState};
 use rhio_core::id::{LogId, OpSeq};
 use rhio_core::log::operation::Head;
 use rhio_core::receipts::format::{NumberSet, Receipt};
+use rhio_mirrors::Backlog as MirrorBacklog;
 
 /// The lag that is normal for a connected subscriber, which delays its receipts on a slow link.
 const CONNECTED_GRACE: u64 = 30_000;
@@ -215,6 +218,23 @@ impl Source {
     }
 }
 
+/// Assesses the subscriber of a stream for mirrors. Only its session describes the stream, so a backlog is current only
+/// while it reads.
+pub fn assess_mirror(backlog: Option<MirrorBacklog>, is_reading: bool, link: Link, now: SystemTime) -> Assessment {
+    let Some(backlog) = backlog.filter(|_| is_reading) else {
+        return if backlog.is_some() || link == Link::Offline { UNKNOWN } else { NOT_READING };
+    };
+    let waited = backlog.since.map(|since| now.duration_since(since).unwrap_or_default());
+    let state = match waited {
+        None => SubscriberState::UpToDate,
+        Some(waited) if waited < Duration::from_millis(CONNECTED_GRACE) => SubscriberState::Replicating,
+        Some(_) => SubscriberState::Behind,
+    };
+    let bound = if backlog.is_upper_bound && backlog.messages > 0 { Bound::AtMost } else { Bound::Exact };
+    let seconds = waited.map(|waited| waited.as_secs_f64());
+    Assessment { state, lag: Some(SubscriberLag { messages: backlog.messages, objects: 0, bound, seconds }) }
+}
+
 #[cfg(test)]
 mod tests {
     use SubscriberState::{Behind, NotReading, Replicating, Unknown, UpToDate};
@@ -250,6 +270,20 @@ mod tests {
         };
         let Assessment { state, lag } = source.assess(&evidence, &mut locate, NOW);
         (state, lag.map(|lag| lag.messages + lag.objects))
+    }
+
+    #[test]
+    fn a_mirror_is_up_to_date_only_while_it_reads() {
+        let now = SystemTime::now();
+        let state = |waited: Option<u64>, is_reading| {
+            let since = waited.map(|seconds| now - Duration::from_secs(seconds));
+            let backlog = MirrorBacklog { messages: waited.unwrap_or(0), is_upper_bound: false, since };
+            assess_mirror(Some(backlog), is_reading, Link::Connected, now).state
+        };
+        assert_eq!([None, Some(29), Some(30)].map(|waited| state(waited, true)), [UpToDate, Replicating, Behind]);
+        assert_eq!(state(None, false), Unknown);
+        let without_session = [Link::Connected, Link::Offline].map(|link| assess_mirror(None, false, link, now).state);
+        assert_eq!(without_session, [NotReading, Unknown]);
     }
 
     #[test]

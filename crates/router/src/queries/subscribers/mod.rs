@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lag::{Evidence, Link, Log, Source, Target};
 pub use offsets::Offsets;
@@ -137,7 +137,10 @@ impl<'a> Snapshot<'a> {
     fn report(&self, offsets: &mut Offsets) -> SubscriberReport {
         let mut nodes = BTreeMap::new();
         let deliveries = self.publications.iter().map(|entry| (entry.id.clone(), self.add(entry, &mut nodes, offsets)));
-        let deliveries = deliveries.collect();
+        let mut deliveries: BTreeMap<_, _> = deliveries.collect();
+        for publication in self.cx.mirrors.registry.publications() {
+            deliveries.insert(publication.status.id().to_owned(), self.add_mirrored(&publication, &mut nodes));
+        }
         let mut subscribers: Vec<_> = nodes.into_values().map(|node| node.summary).collect();
         subscribers.sort_by_cached_key(|one| (one.state, one.name.clone()));
         SubscriberReport { subscribers, deliveries }
@@ -178,6 +181,28 @@ impl<'a> Snapshot<'a> {
             node.summary.publications += u64::from(evidence.is_subscribed());
             delivery.subscribers += u64::from(evidence.is_subscribed());
             totals::add_to_subscriber(&mut node.summary, name, assessment);
+            totals::add_to_publication(&mut delivery, assessment);
+        }
+        delivery
+    }
+
+    /// Like [`add`](Self::add), for a stream that peers mirror.
+    fn add_mirrored(&self, publication: &rhio_mirrors::Publication, nodes: &mut BTreeMap<PublicKey, Node>) -> Delivery {
+        let name = publication.status.label().unwrap_or_else(|| publication.stream.clone());
+        let backlogs = publication.backlogs();
+        let reading: BTreeSet<_> = publication.readership.list().iter().map(|reader| reader.peer).collect();
+        let peers = match publication.readership.allowed() {
+            Readers::Listed(listed) => listed,
+            Readers::Anyone => backlogs.keys().copied().collect(),
+        };
+        let mut delivery = Delivery { subscribers: 0, state: SubscriberState::NotReading, lag: None };
+        for peer in peers.iter().filter(|peer| **peer != self.cx.replication.me) {
+            let node = nodes.entry(*peer).or_insert_with(|| self.node(peer));
+            let backlog = backlogs.get(peer).copied();
+            let assessment = lag::assess_mirror(backlog, reading.contains(peer), node.link, SystemTime::now());
+            node.summary.publications += u64::from(backlog.is_some());
+            delivery.subscribers += u64::from(backlog.is_some());
+            totals::add_to_subscriber(&mut node.summary, &name, assessment);
             totals::add_to_publication(&mut delivery, assessment);
         }
         delivery

@@ -44,6 +44,37 @@ async fn wait_and_verify_succeed_only_when_the_mirror_has_everything() {
 }
 
 #[tokio::test]
+async fn the_author_shows_how_far_a_mirror_is() {
+    let (mut a, mut b) = sites().await;
+    common::expect_departures(&mut a);
+    common::expect_nats_outage(&mut b);
+    let client = a.client().await;
+    a.create_stream("S", &["s"]).await;
+    send(&client, "s", 0..50).await;
+    start(&mut a, &mut b).await;
+    let subscriber_is = async |state: &str, messages: Option<u64>| {
+        eventually!(SOON, format!("a subscriber that is {state}"), {
+            let found = a.rhio.get("/api/v1/status").await.json()["subscribers"][0].take();
+            let has_lag = found["lag"]["messages"].as_u64() == messages && found["publications"] == 1;
+            if found["state"] == state && has_lag { Ok(()) } else { Err(found) }
+        });
+    };
+    subscriber_is("up_to_date", Some(0)).await;
+    assert_eq!(b.stream_len("S").await, 50);
+
+    b.nats.pause();
+    send(&client, "s", 0..7).await;
+    subscriber_is("replicating", Some(7)).await;
+    b.nats.resume();
+    subscriber_is("up_to_date", Some(0)).await;
+    assert_eq!(b.stream_len("S").await, 57);
+
+    b.rhio.kill();
+    subscriber_is("unknown", None).await;
+    a.rhio.finish().await;
+}
+
+#[tokio::test]
 async fn a_mirror_that_has_lost_messages_is_filled_again() {
     let (mut a, mut b) = sites().await;
     b.rhio.allow_events(["mirror-replacing", "mirror-incomplete"]);
