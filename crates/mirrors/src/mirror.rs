@@ -163,7 +163,7 @@ impl Mirror {
     /// A notice for each stream that keeps earlier messages, and since when it is known.
     pub fn kept_notices(&self) -> Vec<(Diagnostic, SystemTime)> {
         let notice = |(kept, since): &(String, SystemTime)| {
-            let message = format!("stream '{kept}' has what '{}' held before it was replaced", self.stream);
+            let message = format!("stream '{kept}' keeps data of '{}' that the source may lack", self.stream);
             (Diagnostic::new(ErrorCode::MirrorKept, message), *since)
         };
         self.shared.lock().kept.iter().map(notice).collect()

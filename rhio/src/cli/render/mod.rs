@@ -10,6 +10,7 @@ pub mod table;
 pub mod text;
 
 use rhio_api::model::{Check, CheckState, Health, NodeStatus, Problem, RateLimit, Verdict};
+use rhio_router::ErrorCode;
 
 use numbers::{bytes, counted, duration};
 use text::{Tone, paint, plain, wrapped};
@@ -71,7 +72,8 @@ fn verdict(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
         && status.collections.is_empty()
         && !status.is_truncated;
     let problems = (!health.problems.is_empty()).then(|| counted(health.problems.len() as u64, "problem"));
-    let findings: Vec<_> = problems.into_iter().chain(subscribers::summary(status)).collect();
+    let findings: Vec<_> =
+        problems.into_iter().chain(subscribers::summary(status)).chain(kept_streams(status)).collect();
     let (word, tone) = match (health.status, health.ready) {
         (Verdict::Running, true) if findings.is_empty() => ("Running", Tone::Good),
         (Verdict::Running, _) => ("Running", Tone::Warning),
@@ -91,6 +93,13 @@ fn verdict(status: &NodeStatus, view: &View<'_>) -> Vec<String> {
     }
     lines.extend(health.problems.iter().flat_map(|problem| problem_lines(problem, view)));
     lines
+}
+
+/// One may have the only copy of a message, so the first line counts them.
+fn kept_streams(status: &NodeStatus) -> Option<String> {
+    let notices = status.subscriptions.iter().flat_map(|entry| &entry.notices);
+    let kept = notices.filter(|notice| notice.code == ErrorCode::MirrorKept.code()).count();
+    (kept > 0).then(|| format!("{} to review", counted(kept as u64, "RHIO_KEPT_ stream")))
 }
 
 fn problem_lines(problem: &Problem, view: &View<'_>) -> Vec<String> {

@@ -216,7 +216,7 @@ error_codes! {
         "wait for the new mirror; if the source has lost data, that other stream has it (docs/guides/mirrors.md)";
     MirrorKept: "mirror-kept" =>
         "A stream has messages or consumers that the source lacks, from before a mirror replaced their stream.",
-        "run `rhio verify` on the new mirror, save what the source lacks, and then delete the stream named in the notice";
+        "read the stream named in the notice, which `rhio verify` does not cover; save what you need, and then delete it";
     SitesBothActive: "sites-both-active" =>
         "A stream with 'mirror' accepts producers at both sites.",
         "run 'rhio demote --all' at the site that should be the standby (docs/operations/site-failover.md)";

@@ -230,6 +230,8 @@ async fn a_primary_that_returns_after_a_forced_move_keeps_what_it_alone_has() {
     is_standby_of(&a, &b).await;
     assert_eq!(kept_payloads(&a, 3).await, ["100", "101", "102"]);
     eventually!(SOON, "a notice", a.rhio.get("/api/v1/status").await.body.contains("mirror-kept"));
+    let status = String::from_utf8(a.rhio.cli(&["status"]).await.stdout).unwrap();
+    assert!(status.lines().next().unwrap().ends_with(" to review"), "{status}");
     finish(a, b).await;
 }
 
