@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use iroh::endpoint::RelayStatus;
 use iroh::{Endpoint, Watcher as _};
 use parking_lot::Mutex;
 use rhio_core::backoff::Backoff;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::failure::{FailureKind, RelayFailure};
 use super::probe::Reached;
@@ -18,6 +19,8 @@ use super::route::Route;
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(60));
 /// A round of probes costs several TLS handshakes.
 const METERED_BACKOFF: Backoff = Backoff::new(BACKOFF.min, Duration::from_secs(15 * 60));
+/// How long a diagnosis waits for the outcome of a login that is in flight.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How often a relay with an optional proxy is probed while the node has a home relay. `max` follows a success.
 const PROXY_CHECKS: Backoff = Backoff::new(Duration::from_secs(60), Duration::from_secs(6 * 3600));
@@ -116,21 +119,48 @@ pub(crate) async fn choose_again(endpoint: &Endpoint, routes: &[Route]) {
 
 /// Why the node is not connected to this relay, or `None` if it should be soon.
 async fn diagnose(endpoint: &Endpoint, route: &Route, is_late: bool) -> Option<RelayFailure> {
-    let home = endpoint.home_relay_status().get().into_iter().find(|home| *home.url() == route.url);
-    if let Some(reason) = home.as_ref().and_then(|home| home.auth_denied_reason()) {
-        // The login is not bound to the relay if a proxy has terminated TLS, so alternate between the two ways.
-        route.prefers_direct.fetch_not(Ordering::Relaxed);
-        let reason: String = reason.chars().filter(|character| !character.is_control()).take(200).collect();
-        return Some(route.failure(FailureKind::Refused, format!("login denied: {reason}")));
+    if let Some(denial) = denial(route, status_of(route, endpoint.home_relay_status().get()).as_ref()) {
+        return Some(denial);
     }
     let reached = match probe(endpoint, route).await {
         Ok(reached) => reached,
         Err(failure) => return Some(failure),
     };
+    let home = status_after_login(endpoint, route).await;
+    if let Some(denial) = denial(route, home.as_ref()) {
+        return Some(denial);
+    }
     is_late.then(|| {
         let error = home.as_ref().and_then(|home| home.last_error());
         let error = error.map_or_else(|| "a node waits at most 3 s".to_owned(), |error| format!("{error:#}"));
         let reason = format!("responds in {:.1} s, but is not connected: {error}", reached.took.as_secs_f64());
         route.failure(FailureKind::Unreachable, reason)
     })
+}
+
+/// `None` unless it is the home relay.
+fn status_of(route: &Route, homes: Vec<RelayStatus>) -> Option<RelayStatus> {
+    homes.into_iter().find(|home| *home.url() == route.url)
+}
+
+/// iroh forgets a denial while it retries the login.
+async fn status_after_login(endpoint: &Endpoint, route: &Route) -> Option<RelayStatus> {
+    let mut homes = endpoint.home_relay_status();
+    let mut home = status_of(route, homes.get());
+    let finishing = async {
+        while home.as_ref().is_some_and(|home| !home.is_connected() && home.last_error().is_none()) {
+            let Ok(updated) = homes.updated().await else { return };
+            home = status_of(route, updated);
+        }
+    };
+    let _ = timeout(LOGIN_TIMEOUT, finishing).await;
+    home
+}
+
+fn denial(route: &Route, home: Option<&RelayStatus>) -> Option<RelayFailure> {
+    let reason = home?.auth_denied_reason()?;
+    // The login is not bound to the relay if a proxy has terminated TLS, so alternate between the two ways.
+    route.prefers_direct.fetch_not(Ordering::Relaxed);
+    let reason: String = reason.chars().filter(|character| !character.is_control()).take(200).collect();
+    Some(route.failure(FailureKind::Refused, format!("login denied: {reason}")))
 }
