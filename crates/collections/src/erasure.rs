@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rhio_crdt::Write;
+use rhio_crdt::{EntityState, Write};
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 
 use crate::collection::Collection;
 use crate::error::Error;
@@ -32,19 +32,26 @@ impl Collection {
     pub async fn erase(&self, write: Write) -> Result<Erasure, Error> {
         let id = write.id.clone();
         self.write(write).await?;
+        let mut state = self.state(&id).await.map_err(Error::unknown_outcome)?;
         let confirming = async {
-            let deadline = Instant::now() + CONFIRM_TIMEOUT;
-            while !self.state(&id).await?.is_confirmed_by(&self.node()) && Instant::now() < deadline {
+            while !state.is_confirmed_by(&self.node()) {
                 sleep(POLL_INTERVAL).await;
+                let Ok(newer) = self.state(&id).await else { return };
+                state = newer;
             }
-            self.erasure(&id).await
         };
-        confirming.await.map_err(Error::unknown_outcome)
+        // Reads wait while the worker purges a long history. The last state then shows this site as pending.
+        let _ = timeout(CONFIRM_TIMEOUT, confirming).await;
+        self.describe_erasure(&id, &state).map_err(Error::unknown_outcome)
     }
 
     /// An entity's last erasure, or 404.
     pub async fn erasure(&self, id: &str) -> Result<Erasure, Error> {
         let state = self.state(id).await?;
+        self.describe_erasure(id, &state)
+    }
+
+    fn describe_erasure(&self, id: &str, state: &EntityState) -> Result<Erasure, Error> {
         if state.epoch() == 0 {
             return Err(Error::not_found(format!("this site knows no erasure of entity '{id}'")));
         }

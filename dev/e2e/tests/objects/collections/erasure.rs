@@ -211,6 +211,7 @@ async fn a_long_history_and_rejected_deltas_are_purged_and_a_retry_spares_later_
 
     let erase = async || a.send_with("DELETE", ERASE, &[("Idempotency-Key", "once")], Value::Null).await.json();
     let first = erase().await;
+    assert!(first["erased"].is_string(), "{first}");
     wait_for_confirmations(&a).await;
     assert_eq!(streams_with_secret(&a).await, [""; 0]);
     a.ok("PUT", ADA, json!({"properties": {"name": "new"}})).await;
