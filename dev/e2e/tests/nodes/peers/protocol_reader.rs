@@ -259,7 +259,8 @@ async fn new_connections_of_a_node_replace_old_ones() {
     assert_unharmed(a, b).await;
 }
 
-#[tokio::test]
+// On one thread, checking the messages could keep the reader's connection from sending keep-alives.
+#[tokio::test(flavor = "multi_thread")]
 async fn a_reader_that_never_reads_costs_the_author_and_the_others_nothing() {
     let (a, b, bad) = scene().await;
     let connection = bad.dial(&a).await;
