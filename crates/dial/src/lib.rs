@@ -6,4 +6,4 @@ mod tcp;
 #[cfg(feature = "reqwest")]
 pub use dns::HttpResolver;
 pub use dns::{lookup, slow_lookups};
-pub use tcp::connect;
+pub use tcp::{connect, race};

@@ -15,11 +15,20 @@ const MAX_ADDRESSES: usize = 8;
 
 /// Connects to the first address that accepts. The caller sets the timeout.
 pub async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    race(addresses, TcpStream::connect).await
+}
+
+/// Like [`connect`], for a caller that opens its own sockets. Fails with the last error.
+pub async fn race<T, E, F>(addresses: &[SocketAddr], connect: impl Fn(SocketAddr) -> F) -> Result<T, E>
+where
+    E: From<io::Error>,
+    F: Future<Output = Result<T, E>>,
+{
     let mut waiting = interleave(addresses).into_iter().take(MAX_ADDRESSES);
     let mut attempts = FuturesUnordered::new();
-    let mut failure = io::Error::other("there is no address");
+    let mut failure = E::from(io::Error::other("there is no address"));
     loop {
-        attempts.extend(waiting.next().map(TcpStream::connect));
+        attempts.extend(waiting.next().map(&connect));
         match timeout(STAGGER, attempts.next()).await {
             Ok(Some(Ok(stream))) => return Ok(stream),
             Ok(Some(Err(error))) => failure = error,

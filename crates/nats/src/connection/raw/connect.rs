@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use parking_lot::Mutex;
 use rhio_core::settings::nats::{Endpoint, Transport};
 use rustls::pki_types::ServerName;
 use thiserror::Error;
@@ -155,11 +156,20 @@ impl<'a> Search<'a> {
     async fn try_addresses(
         &mut self,
         endpoint: &'a Endpoint,
-        found: Vec<SocketAddr>,
+        mut found: Vec<SocketAddr>,
     ) -> Result<Option<(WriteHalf, ReadHalf)>, ConnectError> {
-        for address in found {
+        let needs = self.needs;
+        while !found.is_empty() {
+            let dialer = match Box::pin(rhio_dial::race(&found, move |address| Dialer::connect(address, needs))).await {
+                Ok(dialer) => dialer,
+                Err(failure) => {
+                    self.failures.push((endpoint, failure));
+                    break;
+                }
+            };
+            found.retain(|address| *address != dialer.address);
             // Boxed: the handshakes' state is large, and would be part of every future that may connect.
-            match Box::pin(connect_to(self.servers, endpoint, address, self.purpose, self.needs)).await {
+            match Box::pin(connect_to(self.servers, endpoint, &dialer, self.purpose)).await {
                 Ok(connected) => {
                     // The field is absent if there is no limit.
                     let max = Some(connected.0.info().max_payload).filter(|max| *max > 0).unwrap_or(u64::MAX);
@@ -274,12 +284,11 @@ fn summarize(failures: &[(&Endpoint, EndpointFailure)]) -> ConnectError {
 async fn connect_to(
     servers: &Arc<Servers>,
     endpoint: &Endpoint,
-    address: SocketAddr,
+    dialer: &Dialer,
     purpose: &str,
-    needs: Requirements,
 ) -> Result<(WriteHalf, ReadHalf), EndpointFailure> {
     let is_required = servers.tls.is_some() || endpoint.tls;
-    let (mut session, info) = open(servers, endpoint, address, is_required, needs).await?;
+    let (mut session, info) = open(servers, endpoint, dialer, is_required).await?;
     if servers.dialect == Dialect::Leaf && info.leafnode_urls.is_none() {
         return Err(EndpointFailure::Unreachable("it is a port for clients, not for leaf nodes".into()));
     }
@@ -303,14 +312,12 @@ async fn connect_to(
 async fn open(
     servers: &Servers,
     endpoint: &Endpoint,
-    address: SocketAddr,
+    dialer: &Dialer,
     is_required: bool,
-    needs: Requirements,
 ) -> Result<(Handshake, ServerInfo), EndpointFailure> {
-    let info_first = || async { Handshake::new(dial(address, needs).await?, false).info().await };
-    let tls_first = || async {
-        Handshake::new(start_tls(servers, endpoint, dial(address, needs).await?).await?, true).info().await
-    };
+    let info_first = || async { Handshake::new(dialer.socket().await?, false).info().await };
+    let tls_first =
+        || async { Handshake::new(start_tls(servers, endpoint, dialer.socket().await?).await?, true).info().await };
     match endpoint.transport {
         Transport::TlsFirst => tls_first().await,
         Transport::Tcp => {
@@ -326,7 +333,7 @@ async fn open(
             Ok((session, info))
         }
         Transport::WebSocket { .. } => {
-            let mut socket = dial(address, needs).await?;
+            let mut socket = dialer.socket().await?;
             if is_required {
                 socket = start_tls(servers, endpoint, socket).await?;
             }
@@ -345,13 +352,35 @@ async fn start_tls(servers: &Servers, endpoint: &Endpoint, socket: Socket) -> Re
     Ok(Box::new(handshake.map_err(|_| EndpointFailure::Tls(SLOW_HANDSHAKE.into()))??))
 }
 
-/// Resolves a name. The order is random, so that an unresponsive address is not always tried first.
+/// Resolves a name. The order is random, so that connections spread over its servers.
 async fn addresses(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, EndpointFailure> {
     let mut found =
         within(LOOKUP_TIMEOUT, "DNS resolution", rhio_dial::lookup(&endpoint.host, endpoint.port)).await??;
     fastrand::shuffle(&mut found);
     found.truncate(MAX_ADDRESSES);
     Ok(found)
+}
+
+/// Opens sockets to an address that has accepted one. A handshake may need a second.
+struct Dialer {
+    address: SocketAddr,
+    needs: Requirements,
+    first: Mutex<Option<Socket>>,
+}
+
+impl Dialer {
+    async fn connect(address: SocketAddr, needs: Requirements) -> Result<Self, EndpointFailure> {
+        let first = dial(address, needs).await?;
+        Ok(Self { address, needs, first: Mutex::new(Some(first)) })
+    }
+
+    async fn socket(&self) -> Result<Socket, EndpointFailure> {
+        let first = self.first.lock().take();
+        match first {
+            Some(socket) => Ok(socket),
+            None => dial(self.address, self.needs).await,
+        }
+    }
 }
 
 async fn dial(address: SocketAddr, needs: Requirements) -> Result<Socket, EndpointFailure> {
