@@ -22,6 +22,7 @@ async fn a_metered_node_keeps_an_ordinary_connection(old: Version) {
     // Only relays use the proxy, and there are none.
     let network = "network: { metered: true, rate_schedule: [{ max_rate: 1MB/s }], proxy: 'http://127.0.0.1:9' }";
     edge.rhio.rewrite_config(|config| config.extra = network.to_owned());
+    edge.rhio.allow_event("config_warning");
     // The hub cannot dial, so the edge has to fall back.
     hub.rhio.rewrite_config(|config| config.nodes[0].endpoints.clear());
     for (cluster, subject) in [(&mut hub, "s.hub"), (&mut edge, "s.edge")] {
