@@ -45,7 +45,7 @@ pub async fn move_site(from: &Cluster, to: &Cluster) {
 
 async fn wait_for_term(site: &Cluster, term: u64) {
     eventually!(SOON, format!("term {term} at {}", site.rhio.name()), {
-        let consumer = site.rhio.get("/api/v1/status").await.json()["subscriptions"][0]["consumers"][0].take();
+        let consumer = site.rhio.get("/api/v1/status").await.json()["subscriptions"][0]["consumers"][0].clone();
         if consumer["term"] == term { Ok(()) } else { Err(consumer.to_string()) }
     });
 }

@@ -39,7 +39,7 @@ fn to_b(min_age: &str) -> Value {
 
 async fn progress_is(edge: &Cluster, holds: impl Fn(&Value) -> bool) {
     eventually!(SOON, "the move's progress", {
-        let progress = edge.rhio.get("/api/v1/status").await.json()["publications"][0]["move"].take();
+        let progress = edge.rhio.get("/api/v1/status").await.json()["publications"][0]["move"].clone();
         if holds(&progress) { Ok(()) } else { Err(progress) }
     });
 }
