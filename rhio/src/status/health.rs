@@ -90,7 +90,7 @@ pub fn evaluate(inputs: &Inputs) -> Health {
     }
     let is_repeated = |what: &String, diagnostic: &Diagnostic| {
         use ErrorCode::{ConnectionLost, NoAddress, NotConnected};
-        let unlisted = inputs.unlisted_authors.iter().find(|(pattern, _)| pattern == what);
+        let unlisted = inputs.unlisted_authors.iter().find(|(pattern, authors)| pattern == what && !authors.is_empty());
         matches!(diagnostic.error_code(), NotConnected | ConnectionLost | NoAddress)
             && unlisted.is_some_and(|(_, authors)| authors.iter().all(|author| is_offline(&author.to_string())))
     };
@@ -363,7 +363,11 @@ mod tests {
     #[test]
     fn an_offline_peer_explains_only_the_patterns_that_wait_for_it() {
         let [offline, other] = [1, 2].map(|byte| PublicKey::from(SigningKey::from_bytes(&[byte; 32]).verifying_key()));
-        let unlisted_authors = [("own".to_owned(), vec![offline]), ("both".to_owned(), vec![offline, other])];
+        let unlisted_authors = [
+            ("own".to_owned(), vec![offline]),
+            ("both".to_owned(), vec![offline, other]),
+            ("unrelated".to_owned(), vec![]),
+        ];
         let lost = Diagnostic::new(ErrorCode::ConnectionLost, "lost");
         let health = evaluate(&Inputs {
             checks: &checks(CheckState::Ok, CheckState::Ok),
