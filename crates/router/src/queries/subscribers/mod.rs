@@ -178,10 +178,7 @@ impl<'a> Snapshot<'a> {
                 is_partial: bucket.as_deref().is_some_and(is_partial),
             };
             let assessment = source.assess(&evidence, &mut locate, self.now);
-            node.summary.publications += u64::from(evidence.is_subscribed());
-            delivery.subscribers += u64::from(evidence.is_subscribed());
-            totals::add_to_subscriber(&mut node.summary, name, assessment);
-            totals::add_to_publication(&mut delivery, assessment);
+            totals::add(&mut node.summary, &mut delivery, name, assessment, evidence.is_subscribed());
         }
         delivery
     }
@@ -200,10 +197,7 @@ impl<'a> Snapshot<'a> {
             let node = nodes.entry(*peer).or_insert_with(|| self.node(peer));
             let backlog = backlogs.get(peer).copied();
             let assessment = lag::assess_mirror(backlog, reading.contains(peer), node.link, SystemTime::now());
-            node.summary.publications += u64::from(backlog.is_some());
-            delivery.subscribers += u64::from(backlog.is_some());
-            totals::add_to_subscriber(&mut node.summary, &name, assessment);
-            totals::add_to_publication(&mut delivery, assessment);
+            totals::add(&mut node.summary, &mut delivery, &name, assessment, backlog.is_some());
         }
         delivery
     }

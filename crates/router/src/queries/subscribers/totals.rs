@@ -14,14 +14,28 @@ fn rank(state: SubscriberState, lag: Option<SubscriberLag>) -> impl Ord + use<> 
     (state, Reverse(lag.map(|lag| lag.messages + lag.objects)))
 }
 
-pub fn add_to_publication(delivery: &mut Delivery, assessment: Assessment) {
+/// Adds the assessment of one subscriber of one publication to the totals of both.
+pub fn add(
+    subscriber: &mut Subscriber,
+    delivery: &mut Delivery,
+    publication: &str,
+    assessment: Assessment,
+    is_subscribed: bool,
+) {
+    subscriber.publications += u64::from(is_subscribed);
+    delivery.subscribers += u64::from(is_subscribed);
+    add_to_subscriber(subscriber, publication, assessment);
+    add_to_publication(delivery, assessment);
+}
+
+fn add_to_publication(delivery: &mut Delivery, assessment: Assessment) {
     if rank(assessment.state, assessment.lag) < rank(delivery.state, delivery.lag) {
         delivery.state = assessment.state;
         delivery.lag = assessment.lag;
     }
 }
 
-pub fn add_to_subscriber(subscriber: &mut Subscriber, publication: &str, assessment: Assessment) {
+fn add_to_subscriber(subscriber: &mut Subscriber, publication: &str, assessment: Assessment) {
     let Assessment { state, lag } = assessment;
     subscriber.lag = match (subscriber.state, state) {
         (_, SubscriberState::NotReading) => return,
