@@ -48,6 +48,7 @@ pub struct Backlog {
     pub is_upper_bound: bool,
     /// When it fell behind or last confirmed a part, whichever is later. `None` if it has confirmed everything.
     pub since: Option<SystemTime>,
+    pub described_at: SystemTime,
 }
 
 #[derive(Debug)]
@@ -125,7 +126,7 @@ impl Publication {
     }
 
     /// Compares a subscriber's receipt with the stream.
-    pub(crate) fn measure_backlog(&self, peer: PublicKey, source: &StreamState) {
+    pub(crate) fn measure_backlog(&self, peer: PublicKey, source: &StreamState, described_at: SystemTime) {
         let confirmation = self.confirmations.lock().get(&peer).copied();
         let messages = confirmation.map_or(source.messages, |it| it.missing(source));
         let mut all = self.backlogs.lock();
@@ -135,7 +136,7 @@ impl Publication {
             None => Some(fell_behind),
         };
         if all.len() < MAX_RECEIPTS || all.contains_key(&peer) {
-            all.insert(peer, Backlog { messages, is_upper_bound: source.holes() > 0, since });
+            all.insert(peer, Backlog { messages, is_upper_bound: source.holes() > 0, since, described_at });
         }
     }
 

@@ -128,6 +128,13 @@ pub struct Receipt {
     pub last: u64,
 }
 
+impl Receipt {
+    /// Replaces this receipt by one that confirms no message and no round.
+    pub fn withdrawn(self) -> Self {
+        Self { round: 0, last: 0, ..self }
+    }
+}
+
 /// A kind of JSON that is signed.
 pub trait Signable: Serialize + DeserializeOwned {
     const CONTEXT: &'static str;

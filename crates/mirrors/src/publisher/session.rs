@@ -1,6 +1,7 @@
 //! Serves one subscriber's session: reports the stream whenever it changes, and sends its messages as signed spans.
 
 use std::convert::Infallible;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -70,6 +71,7 @@ async fn serve_open(cx: &Context, incoming: &mut Incoming) -> Result<(), Session
         writer,
         with_consumers,
         source: Description::default(),
+        described_at: SystemTime::UNIX_EPOCH,
         role: Role::default(),
         reported: None,
         reader: None,
@@ -102,6 +104,7 @@ struct Session<'a> {
     with_consumers: bool,
     /// As it was last described.
     source: Description,
+    described_at: SystemTime,
     role: Role,
     reported: Option<Report>,
     /// `None` until the subscriber asks for messages.
@@ -147,7 +150,7 @@ impl Session<'_> {
                 let raw = hex::decode(signed).map_err(|_| StreamError::Unexpected)?;
                 let receipt = wire::verify(raw.into(), self.peer, self.encoder.session);
                 self.publication.confirm(self.peer, receipt.map_err(|_| StreamError::Unexpected)?);
-                self.publication.measure_backlog(self.peer, &self.source.state);
+                self.publication.measure_backlog(self.peer, &self.source.state, self.described_at);
             }
             Request::Open { .. } | Request::Read { .. } => return Err(StreamError::Unexpected.into()),
         }
@@ -183,7 +186,8 @@ impl Session<'_> {
         if let Some(reader) = &self.reader {
             reader.check(&source.state).map_err(of_source)?;
         }
-        self.publication.measure_backlog(self.peer, &source.state);
+        self.described_at = SystemTime::now();
+        self.publication.measure_backlog(self.peer, &source.state, self.described_at);
         self.source = source;
         self.role = role;
         Ok(())

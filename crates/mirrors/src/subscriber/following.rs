@@ -107,6 +107,10 @@ impl<'a> Following<'a> {
         if has_arrived && verdict.is_complete && self.confirmed.replace(receipt) != Some(receipt) {
             session.requests.lock().await.confirm(cx, receipt).await?;
         }
+        let has_lost_messages = self.missing.as_ref().is_some_and(|(_, since)| since.elapsed() >= MISSING_GRACE);
+        if let Some(outdated) = self.confirmed.take_if(|_| has_lost_messages) {
+            session.requests.lock().await.confirm(cx, outdated.withdrawn()).await?;
+        }
         let is_pruned = verdict.is_pruned || mirror.held().is_some();
         Ok(has_arrived && verdict.is_complete && is_pruned && has_settings && has_consumers)
     }

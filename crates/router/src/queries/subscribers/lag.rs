@@ -15,6 +15,8 @@ use rhio_mirrors::Backlog as MirrorBacklog;
 const CONNECTED_GRACE: u64 = 30_000;
 /// The same behind a replica, where only lag reveals that a subscriber is down.
 const FORWARDED_GRACE: u64 = 10_000;
+/// A mirror's session describes the stream every few seconds, unless it is blocked.
+const MAX_DESCRIPTION_AGE: Duration = Duration::from_secs(30);
 
 /// How a subscriber's receipts can reach this node now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -221,10 +223,11 @@ impl Source {
 /// Assesses the subscriber of a stream for mirrors. Only its session describes the stream, so a backlog is current only
 /// while it reads.
 pub fn assess_mirror(backlog: Option<MirrorBacklog>, is_reading: bool, link: Link, now: SystemTime) -> Assessment {
-    let Some(backlog) = backlog.filter(|_| is_reading) else {
+    let age = |time: SystemTime| now.duration_since(time).unwrap_or_default();
+    let Some(backlog) = backlog.filter(|it| is_reading && age(it.described_at) < MAX_DESCRIPTION_AGE) else {
         return if backlog.is_some() || link == Link::Offline { UNKNOWN } else { NOT_READING };
     };
-    let waited = backlog.since.map(|since| now.duration_since(since).unwrap_or_default());
+    let waited = backlog.since.map(age);
     let state = match waited {
         None => SubscriberState::UpToDate,
         Some(waited) if waited < Duration::from_millis(CONNECTED_GRACE) => SubscriberState::Replicating,
@@ -277,13 +280,24 @@ mod tests {
         let now = SystemTime::now();
         let state = |waited: Option<u64>, is_reading| {
             let since = waited.map(|seconds| now - Duration::from_secs(seconds));
-            let backlog = MirrorBacklog { messages: waited.unwrap_or(0), is_upper_bound: false, since };
+            let backlog =
+                MirrorBacklog { messages: waited.unwrap_or(0), is_upper_bound: false, since, described_at: now };
             assess_mirror(Some(backlog), is_reading, Link::Connected, now).state
         };
         assert_eq!([None, Some(29), Some(30)].map(|waited| state(waited, true)), [UpToDate, Replicating, Behind]);
         assert_eq!(state(None, false), Unknown);
         let without_session = [Link::Connected, Link::Offline].map(|link| assess_mirror(None, false, link, now).state);
         assert_eq!(without_session, [NotReading, Unknown]);
+    }
+
+    #[test]
+    fn an_old_description_of_the_stream_is_no_evidence() {
+        let described_at = SystemTime::now();
+        let backlog = MirrorBacklog { messages: 0, is_upper_bound: false, since: None, described_at };
+        let state_after = |seconds| {
+            assess_mirror(Some(backlog), true, Link::Connected, described_at + Duration::from_secs(seconds)).state
+        };
+        assert_eq!([29, 30].map(state_after), [UpToDate, Unknown]);
     }
 
     #[test]

@@ -15,6 +15,14 @@ async fn subscription_is(b: &Cluster, state: &str, lag: u64) {
     });
 }
 
+async fn subscriber_is(a: &Cluster, state: &str, messages: Option<u64>) {
+    eventually!(SOON, format!("a subscriber that is {state}"), {
+        let found = a.rhio.get("/api/v1/status").await.json()["subscribers"][0].clone();
+        let has_lag = found["lag"]["messages"].as_u64() == messages && found["publications"] == 1;
+        if found["state"] == state && has_lag { Ok(()) } else { Err(found) }
+    });
+}
+
 #[tokio::test]
 async fn wait_and_verify_succeed_only_when_the_mirror_has_everything() {
     let (mut a, mut b) = sites().await;
@@ -52,25 +60,18 @@ async fn the_author_shows_how_far_a_mirror_is() {
     a.create_stream("S", &["s"]).await;
     send(&client, "s", 0..50).await;
     start(&mut a, &mut b).await;
-    let subscriber_is = async |state: &str, messages: Option<u64>| {
-        eventually!(SOON, format!("a subscriber that is {state}"), {
-            let found = a.rhio.get("/api/v1/status").await.json()["subscribers"][0].take();
-            let has_lag = found["lag"]["messages"].as_u64() == messages && found["publications"] == 1;
-            if found["state"] == state && has_lag { Ok(()) } else { Err(found) }
-        });
-    };
-    subscriber_is("up_to_date", Some(0)).await;
+    subscriber_is(&a, "up_to_date", Some(0)).await;
     assert_eq!(b.stream_len("S").await, 50);
 
     b.nats.pause();
     send(&client, "s", 0..7).await;
-    subscriber_is("replicating", Some(7)).await;
+    subscriber_is(&a, "replicating", Some(7)).await;
     b.nats.resume();
-    subscriber_is("up_to_date", Some(0)).await;
+    subscriber_is(&a, "up_to_date", Some(0)).await;
     assert_eq!(b.stream_len("S").await, 57);
 
     b.rhio.kill();
-    subscriber_is("unknown", None).await;
+    subscriber_is(&a, "unknown", None).await;
     a.rhio.finish().await;
 }
 
@@ -93,9 +94,11 @@ async fn a_mirror_that_has_lost_messages_is_filled_again() {
     // Within the hour, only an operator starts a further repair.
     api(&standby, "STREAM.PURGE.S", json!({"seq": 6})).await;
     has_problem(&b, "lacks 5 messages").await;
+    subscriber_is(&a, "replicating", Some(50)).await;
     assert_eq!(b.rhio.cli(&["verify", "all"]).await.status.code(), Some(1));
     b.rhio.cli_ok(&["resync", "all:S"]).await;
     identical(&a, &b, "S").await;
+    subscriber_is(&a, "up_to_date", Some(0)).await;
 
     api(&standby, "STREAM.DELETE.S", Value::Null).await;
     identical(&a, &b, "S").await;
