@@ -20,6 +20,9 @@ const TARGET: &str = "rhio";
 /// The maximum number of worker threads. A pod without a limit sees all cores of its host, and the allocator keeps
 /// memory for each thread.
 const MAX_WORKERS: usize = 8;
+/// How long an idle blocking thread stays. Idle threads take work in turn, so with Tokio's 10 s a steady load keeps every
+/// thread that a burst has started, and its stack.
+const BLOCKING_KEEP_ALIVE: Duration = Duration::from_millis(50);
 
 pub fn run(cli: &Invocation) -> ExitCode {
     let prepare = || {
@@ -96,7 +99,7 @@ fn daemon_runtime() -> std::io::Result<tokio::runtime::Runtime> {
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(default_workers());
     }
-    builder.enable_all().build()
+    builder.thread_keep_alive(BLOCKING_KEEP_ALIVE).enable_all().build()
 }
 
 /// Runs the process until it stops. `prepare` does the blocking part of the startup, and returns the rest.
@@ -133,4 +136,38 @@ async fn exit_on_stop(mut signals: Signals, prepared: CancellationToken) -> Sign
         std::process::exit(0);
     }
     signals
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::sync::{Arc, Barrier};
+
+    use super::*;
+
+    #[test]
+    fn the_threads_of_a_burst_end_under_a_steady_load() {
+        const BURST: usize = 200;
+        // Each thread holds the barrier until it ends.
+        thread_local!(static HELD: Cell<Option<Arc<Barrier>>> = const { Cell::new(None) });
+        let runtime = daemon_runtime().unwrap();
+        let barrier = Arc::new(Barrier::new(BURST + 1));
+        for _ in 0..BURST {
+            let held = Arc::clone(&barrier);
+            runtime.spawn_blocking(move || {
+                held.wait();
+                HELD.set(Some(held));
+            });
+        }
+        barrier.wait();
+        let steady_load = async {
+            let mut pace = tokio::time::interval(Duration::from_millis(5));
+            while Arc::strong_count(&barrier) > BURST / 4 {
+                pace.tick().await;
+                tokio::task::spawn_blocking(|| {}).await.unwrap();
+            }
+        };
+        let ended = runtime.block_on(async { tokio::time::timeout(Duration::from_secs(30), steady_load).await });
+        assert!(ended.is_ok(), "{} threads are left", Arc::strong_count(&barrier) - 1);
+    }
 }
