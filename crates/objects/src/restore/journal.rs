@@ -4,6 +4,7 @@
 //! A segment is one object with consecutive operations of one epoch, in the state stream's commit format. Segments may
 //! overlap. Its key is `<backup_prefix>.journal/<author>/<bucket>/<epoch>/<first>-<end>-<state>`, with numbers of 20 digits.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -21,6 +22,8 @@ use crate::writer::backup::JOURNAL;
 /// A segment takes no further operation once it has this many bytes.
 pub const TARGET_LEN: usize = 1 << 20;
 const MAX_LEN: u64 = 4 << 20;
+/// The segments that one walk of a folder sorts in memory.
+const MAX_SORTED: usize = 50_000;
 
 #[derive(Clone, Debug)]
 pub struct Segment {
@@ -44,11 +47,37 @@ pub struct Listing {
     folder: String,
     /// `None` after the last page.
     token: Option<Option<String>>,
+    /// `None` for S3, which lists in key order. A folder lists in any order.
+    batch_len: Option<usize>,
+    /// The last key of the previous batch.
+    after: Option<ObjectKey>,
 }
 
 impl Listing {
-    /// The next page's segments; `None` at the end.
+    /// The next segments; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Vec<Segment>>> {
+        match self.batch_len {
+            Some(len) => self.next_batch(len).await,
+            None => self.next_page().await,
+        }
+    }
+
+    /// Walks the whole listing for the lowest keys that remain.
+    async fn next_batch(&mut self, len: usize) -> Result<Option<Vec<Segment>>> {
+        let mut lowest = BTreeMap::new();
+        while let Some(page) = self.next_page().await? {
+            let remaining = page.into_iter().filter(|it| Some(&it.object.key) > self.after.as_ref());
+            lowest.extend(remaining.map(|it| (it.object.key.clone(), it)));
+            while lowest.len() > len {
+                lowest.pop_last();
+            }
+        }
+        self.token = (lowest.len() == len).then_some(None);
+        self.after = lowest.keys().next_back().cloned();
+        Ok(self.after.is_some().then(|| lowest.into_values().collect()))
+    }
+
+    async fn next_page(&mut self) -> Result<Option<Vec<Segment>>> {
         let Some(token) = self.token.take() else { return Ok(None) };
         let page = self.bucket.list(token.as_deref()).await.context("failed to list the journal")?;
         self.token = page.next.map(Some);
@@ -77,7 +106,8 @@ impl<'a> Journal<'a> {
         let prefix = epoch.map_or_else(|| self.folder.clone(), |epoch| format!("{}{epoch:020}/", self.folder));
         let bucket =
             self.cx.store.buckets().find_in(self.bucket.name(), &prefix).map_err(|error| anyhow!("{error}"))?;
-        Ok(Listing { bucket, folder: self.folder.clone(), token: Some(None) })
+        let batch_len = self.cx.store.buckets().folder(self.bucket.name()).map(|_| MAX_SORTED);
+        Ok(Listing { bucket, folder: self.folder.clone(), token: Some(None), batch_len, after: None })
     }
 
     /// Its origin metadata keeps every release from publishing it.
@@ -102,5 +132,35 @@ impl<'a> Journal<'a> {
         let content = reading.await.with_context(|| format!("failed to read '{key}'"))?;
         let commit = content.and_then(|content| Commit::decode(content).ok());
         Ok(commit.and_then(|commit| commit.operations.into_iter().map(|raw| Operation::verify(raw).ok()).collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rhio_blobs::bucket::folder::FolderRoot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_folder_of_several_pages_lists_its_segments_in_order() {
+        const COUNT: u64 = 2_100;
+        let root = tempfile::tempdir().unwrap();
+        let epoch = root.path().join("copies/journal/1");
+        std::fs::create_dir_all(&epoch).unwrap();
+        // Some file systems list in the order of creation.
+        for first in (0..COUNT).map(|index| index * 11 % COUNT) {
+            std::fs::write(epoch.join(format!("{first:020}-{:020}-0", first + 1)), "").unwrap();
+        }
+        for len in [700, 1_500, MAX_SORTED] {
+            let bucket = Arc::new(FolderRoot::open(root.path()).bucket("copies").unwrap());
+            let folder = "journal/".to_owned();
+            let mut listing = Listing { bucket, folder, token: Some(None), batch_len: Some(len), after: None };
+            let mut firsts = Vec::new();
+            while let Some(segments) = listing.next().await.unwrap() {
+                assert!(segments.len() <= len);
+                firsts.extend(segments.iter().map(|segment| segment.operations.start));
+            }
+            assert_eq!(firsts, (0..COUNT).collect::<Vec<_>>());
+        }
     }
 }
