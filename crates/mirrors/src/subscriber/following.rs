@@ -1,5 +1,5 @@
-//! The half of a session that makes everything but new messages follow: removals, settings and consumers. It also signs
-//! receipts, and notices a mirror that lacks messages.
+//! The half of a session that makes everything but new messages follow: removals, settings and consumers. It also notices
+//! a mirror that lacks messages.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -11,12 +11,13 @@ use rhio_replication::status::text::counted;
 use rhio_replication::status::{Diagnostic, ErrorCode};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::receipts::Receipts;
 use super::session::Session;
 use super::{consumers, local, removals, source_config};
 use crate::error::Error;
 use crate::mirror::Topic;
 use crate::settings::{self, Stage};
-use crate::wire::{Receipt, Report};
+use crate::wire::Report;
 
 /// How long a round waits for the messages in a report.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,7 +43,6 @@ pub struct Following<'a> {
     has_compared: bool,
     /// What has been missing since that time.
     missing: Option<(Ranges, Instant)>,
-    confirmed: Option<Receipt>,
     /// The source's and the mirror's state at the last comparison that found only held removals.
     held_at: Option<[StreamState; 2]>,
 }
@@ -58,17 +58,18 @@ struct Verdict {
 
 impl<'a> Following<'a> {
     pub fn new(session: &'a Session<'a>, repair: Repair) -> Self {
-        Self { session, repair, has_compared: false, missing: None, confirmed: None, held_at: None }
+        Self { session, repair, has_compared: false, missing: None, held_at: None }
     }
 
     pub async fn run(&mut self) -> Result<Infallible, Error> {
         let Session { cx, mirror, report, .. } = self.session;
         let mut reports = report.subscribe();
+        let mut receipts = Receipts::new(self.session);
         loop {
             let report = reports.borrow_and_update().clone();
             let has_arrived = self.session.reaches(ARRIVAL_TIMEOUT, |it| it.through >= report.state.last).await;
             let started = Instant::now();
-            let is_settled = self.round(&report, has_arrived).await?;
+            let is_settled = self.round(&report, has_arrived, &mut receipts).await?;
             sleep(started.elapsed().clamp(MIN_PAUSE, MAX_PAUSE)).await;
             let checks = if is_settled && !mirror.has_new_finding() { IDLE_CHECKS } else { 1 };
             let changed = async {
@@ -82,14 +83,15 @@ impl<'a> Following<'a> {
     }
 
     /// Returns whether nothing is left to do until the source changes.
-    async fn round(&mut self, report: &Report, has_arrived: bool) -> Result<bool, Error> {
+    async fn round(&mut self, report: &Report, has_arrived: bool, receipts: &mut Receipts<'_>) -> Result<bool, Error> {
         let session = self.session;
         let Session { cx, mirror, .. } = session;
         let source = report.description();
         let local = local::describe(cx, &mirror.stream).await?;
         // During a backlog, the mirror's own limits have yet to remove what the source's have.
         let verdict = if has_arrived || source.is_queue() {
-            session.attempted(Topic::Removals, self.compare(&source, &local).await)?.unwrap_or_default()
+            let compared = receipts.during(report, Box::pin(self.compare(&source, &local))).await?;
+            session.attempted(Topic::Removals, compared)?.unwrap_or_default()
         } else {
             Verdict::default()
         };
@@ -103,13 +105,11 @@ impl<'a> Following<'a> {
         let has_settings = session.attempted(Topic::Settings, updating)?.is_some();
         let following = consumers::follow(cx, mirror, &session.report().consumers, &local).await;
         let has_consumers = session.attempted(Topic::Consumers, following)?.is_some();
-        let receipt = Receipt { round: report.round, created: report.state.created, last: report.state.last };
-        if has_arrived && verdict.is_complete && self.confirmed.replace(receipt) != Some(receipt) {
-            session.requests.lock().await.confirm(cx, receipt).await?;
+        if has_arrived && verdict.is_complete {
+            receipts.confirm(report).await?;
         }
-        let has_lost_messages = self.missing.as_ref().is_some_and(|(_, since)| since.elapsed() >= MISSING_GRACE);
-        if let Some(outdated) = self.confirmed.take_if(|_| has_lost_messages) {
-            session.requests.lock().await.confirm(cx, outdated.withdrawn()).await?;
+        if self.lost().is_some() {
+            receipts.withdraw().await?;
         }
         let is_pruned = verdict.is_pruned || mirror.held().is_some();
         Ok(has_arrived && verdict.is_complete && is_pruned && has_settings && has_consumers)
@@ -137,21 +137,25 @@ impl<'a> Following<'a> {
         Ok(Verdict { is_complete, is_pruned })
     }
 
+    /// The messages that have been missing for longer than an expiry explains.
+    fn lost(&self) -> Option<&Ranges> {
+        self.missing.as_ref().filter(|(_, since)| since.elapsed() >= MISSING_GRACE).map(|(missing, _)| missing)
+    }
+
     /// A mirror cannot store a message before its last one, so one that lacks a message has to be replaced.
     fn track_missing(&mut self, missing: Ranges, source: &Description, local: &Description) -> Result<(), Error> {
         let mirror = self.session.mirror;
         let before = self.missing.take().map(|(before, since)| (before.intersection(&missing), since));
         self.missing = before.filter(|(still, _)| !still.is_empty());
-        let Some((still, since)) = &self.missing else {
+        if self.missing.is_none() {
             self.missing = (!missing.is_empty()).then(|| (missing, Instant::now()));
             mirror.find(Topic::Incomplete, None);
             return Ok(());
-        };
-        let Some((first, last)) = still.bounds().filter(|_| since.elapsed() >= MISSING_GRACE) else { return Ok(()) };
-        let reason = format!(
-            "the mirror lacks {} that the source has, from sequence {first}",
-            counted(still.count(), "message")
-        );
+        }
+        let Some(lost) = self.lost() else { return Ok(()) };
+        let Some((first, last)) = lost.bounds() else { return Ok(()) };
+        let reason =
+            format!("the mirror lacks {} that the source has, from sequence {first}", counted(lost.count(), "message"));
         // After a raised `max_age`, they are too few and too old to copy a large stream for.
         let are_oldest = source.limit("max_age").is_some() && local.state.messages > 0 && last < local.state.first;
         if self.repair == Repair::Automatic && !are_oldest {

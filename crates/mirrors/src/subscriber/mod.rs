@@ -6,6 +6,7 @@
 //! | `author` | talks to the author |
 //! | `feeding`, `feeder` | push the author's messages, and confirm that they are stored |
 //! | `following` | runs beside them, and applies `removals`, the `local` settings and `consumers` |
+//! | `receipts` | tells the author how far the mirror is complete |
 //! | `comparison` | compares all messages by digest |
 //! | `replace` | keeps a mirror's messages in another stream, so that it can be created again |
 //! | `succession`, `standdown` | decide whether a demoted stream gives way to a mirror, and replace it |
@@ -19,6 +20,7 @@ mod feeding;
 mod following;
 pub(crate) mod local;
 mod local_reader;
+mod receipts;
 mod refill;
 pub(crate) mod removals;
 mod replace;

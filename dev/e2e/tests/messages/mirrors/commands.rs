@@ -3,7 +3,7 @@
 use common::admin::api;
 use common::{SOON, finish, start};
 use serde_json::{Value, json};
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, NatsProxy, PublishFault, eventually};
 
 use super::sites::{delete, has_problem, identical, kept_streams, send, sites, stored};
 
@@ -73,6 +73,33 @@ async fn the_author_shows_how_far_a_mirror_is() {
     b.rhio.kill();
     subscriber_is(&a, "unknown", None).await;
     a.rhio.finish().await;
+}
+
+#[tokio::test]
+async fn a_mirror_that_cannot_be_compared_is_not_up_to_date() {
+    let (mut a, mut b) = sites().await;
+    common::expect_nats_outage(&mut b);
+    b.rhio.allow_events(["mirror-not-following", "mirror-replacing", "mirror-incomplete"]);
+    let proxy = NatsProxy::to(b.nats.port()).await;
+    b.rhio.rewrite_config(|config| config.nats_endpoint = proxy.address());
+    a.create_stream("S", &["s"]).await;
+    send(&a.client().await, "s", 0..50).await;
+    start(&mut a, &mut b).await;
+    subscriber_is(&a, "up_to_date", Some(0)).await;
+
+    let drop_next_listing = || proxy.on_publish(r#"{"deleted_details":true}"#.into(), PublishFault::Drop);
+    drop_next_listing();
+    delete(&b.client().await, "S", 20).await;
+    eventually!(3 * SOON, "the receipt to be withdrawn", {
+        drop_next_listing();
+        a.rhio.get("/api/v1/status").await.json()["subscribers"][0]["lag"]["messages"] == 50
+    });
+    assert_eq!(b.stream_len("S").await, 49);
+
+    eventually!(3 * SOON, "the repair", kept_streams(&b).await.len() == 1);
+    identical(&a, &b, "S").await;
+    subscriber_is(&a, "up_to_date", Some(0)).await;
+    finish(a, b).await;
 }
 
 #[tokio::test]
