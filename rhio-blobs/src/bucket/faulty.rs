@@ -199,6 +199,10 @@ impl Bucket for Faulty {
         self.bucket.obstructs(key).await
     }
 
+    fn lists_in_key_order(&self) -> bool {
+        self.bucket.lists_in_key_order()
+    }
+
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
         self.call(Operation::List, self.bucket.list(from)).await
     }

@@ -467,6 +467,11 @@ pub trait Bucket: Send + Sync + fmt::Debug {
         ServerBehavior::default()
     }
 
+    /// Whether each page of a listing has higher keys than the pages before it.
+    fn lists_in_key_order(&self) -> bool {
+        false
+    }
+
     /// Lists one page of at most 1,000 objects. `from` is the previous page's `next`.
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError>;
 

@@ -88,6 +88,10 @@ impl Bucket for FencedBucket {
         self.inner.behavior()
     }
 
+    fn lists_in_key_order(&self) -> bool {
+        self.inner.lists_in_key_order()
+    }
+
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
         self.inner.list(from).await
     }

@@ -22,7 +22,7 @@ use crate::writer::backup::JOURNAL;
 /// A segment takes no further operation once it has this many bytes.
 pub const TARGET_LEN: usize = 1 << 20;
 const MAX_LEN: u64 = 4 << 20;
-/// The segments that one walk of a folder sorts in memory.
+/// The segments that one walk of an unordered listing sorts in memory.
 const MAX_SORTED: usize = 50_000;
 
 #[derive(Clone, Debug)]
@@ -47,8 +47,8 @@ pub struct Listing {
     folder: String,
     /// `None` after the last page.
     token: Option<Option<String>>,
-    /// `None` for S3, which lists in key order. A folder lists in any order.
-    batch_len: Option<usize>,
+    /// How many segments to sort at once, if the bucket lists in another order.
+    batch_len: usize,
     /// The last key of the previous batch.
     after: Option<ObjectKey>,
 }
@@ -56,23 +56,20 @@ pub struct Listing {
 impl Listing {
     /// The next segments; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Vec<Segment>>> {
-        match self.batch_len {
-            Some(len) => self.next_batch(len).await,
-            None => self.next_page().await,
-        }
+        if self.bucket.lists_in_key_order() { self.next_page().await } else { self.next_batch().await }
     }
 
     /// Walks the whole listing for the lowest keys that remain.
-    async fn next_batch(&mut self, len: usize) -> Result<Option<Vec<Segment>>> {
+    async fn next_batch(&mut self) -> Result<Option<Vec<Segment>>> {
         let mut lowest = BTreeMap::new();
         while let Some(page) = self.next_page().await? {
             let remaining = page.into_iter().filter(|it| Some(&it.object.key) > self.after.as_ref());
             lowest.extend(remaining.map(|it| (it.object.key.clone(), it)));
-            while lowest.len() > len {
+            while lowest.len() > self.batch_len {
                 lowest.pop_last();
             }
         }
-        self.token = (lowest.len() == len).then_some(None);
+        self.token = (lowest.len() == self.batch_len).then_some(None);
         self.after = lowest.keys().next_back().cloned();
         Ok(self.after.is_some().then(|| lowest.into_values().collect()))
     }
@@ -106,8 +103,7 @@ impl<'a> Journal<'a> {
         let prefix = epoch.map_or_else(|| self.folder.clone(), |epoch| format!("{}{epoch:020}/", self.folder));
         let bucket =
             self.cx.store.buckets().find_in(self.bucket.name(), &prefix).map_err(|error| anyhow!("{error}"))?;
-        let batch_len = self.cx.store.buckets().folder(self.bucket.name()).map(|_| MAX_SORTED);
-        Ok(Listing { bucket, folder: self.folder.clone(), token: Some(None), batch_len, after: None })
+        Ok(Listing { bucket, folder: self.folder.clone(), token: Some(None), batch_len: MAX_SORTED, after: None })
     }
 
     /// Its origin metadata keeps every release from publishing it.
@@ -154,7 +150,7 @@ mod tests {
         for len in [700, 1_500, MAX_SORTED] {
             let bucket = Arc::new(FolderRoot::open(root.path()).bucket("copies").unwrap());
             let folder = "journal/".to_owned();
-            let mut listing = Listing { bucket, folder, token: Some(None), batch_len: Some(len), after: None };
+            let mut listing = Listing { bucket, folder, token: Some(None), batch_len: len, after: None };
             let mut firsts = Vec::new();
             while let Some(segments) = listing.next().await.unwrap() {
                 assert!(segments.len() <= len);

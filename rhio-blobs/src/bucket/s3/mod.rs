@@ -159,6 +159,10 @@ impl Bucket for S3Bucket {
     }
 
     /// Lists one page. `from` is the cursor that the previous page returned.
+    fn lists_in_key_order(&self) -> bool {
+        true
+    }
+
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
         let lister = Lister { client: &self.client, caches: &self.list_caches };
         lister.list(from).await
