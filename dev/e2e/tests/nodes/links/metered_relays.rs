@@ -9,6 +9,9 @@ use testkit::{Cluster, eventually};
 use super::SOON;
 use super::relays::{DIRECT, Relay, apart, meet_at, peer_path, set_network};
 
+/// Covers the first address discovery, and delayed receipts.
+const SETTLE: Duration = Duration::from_secs(60);
+
 /// The hub at site 0 has a stream for the edge at site 1.
 struct Sites {
     hub: Cluster,
@@ -19,11 +22,16 @@ struct Sites {
 
 impl Sites {
     async fn start(wan: &Wan) -> Self {
+        Self::with_hub(wan, "metered: false").await
+    }
+
+    async fn with_hub(wan: &Wan, hub_setting: &str) -> Self {
         let folder = TempDir::new().unwrap();
         let (mut hub, mut edge) = apart(wan, folder.path()).await;
         wan.set_all(Line::new(25, 100_000_000));
         let mut relay = Relay::new(wan.site(2), &[&hub, &edge]);
         meet_at([&mut hub, &mut edge], &[&relay], folder.path());
+        set_network(&mut hub, hub_setting);
         set_network(&mut edge, "metered: true");
         relay.rhio.start().await;
         common::start(&mut hub, &mut edge).await;
@@ -37,8 +45,16 @@ impl Sites {
         self.hub.check("S", "s.>", &self.edge, "S").await.until_clean(within).await.assert_clean();
     }
 
-    async fn wait_for_direct_path(self) {
-        eventually!(DIRECT, "a direct path", peer_path(&self.edge).await.0 == "direct");
+    /// Allows the edge's UDP once its first address discovery has failed.
+    async fn allow_udp_later(&self, wan: &Wan) {
+        // Elapsed time is the subject.
+        tokio::time::sleep(SETTLE).await;
+        assert_eq!(peer_path(&self.edge).await.0, "relayed");
+        wan.site(1).set_udp(true);
+    }
+
+    async fn wait_for_direct_path(self, within: Duration) {
+        eventually!(within, "a direct path", peer_path(&self.edge).await.0 == "direct");
         self.replicate(SOON).await;
         common::finish(self.hub, self.edge).await;
     }
@@ -50,15 +66,12 @@ async fn a_metered_node_finds_a_direct_path_between_ordinary_nats() {
     let wan = Wan::new(3);
     wan.site(0).set_nat(Some(Nat::Steady));
     wan.site(1).set_nat(Some(Nat::Steady));
-    Sites::start(&wan).await.wait_for_direct_path().await;
+    Sites::start(&wan).await.wait_for_direct_path(DIRECT).await;
 }
 
 mod release {
     use super::super::metered::rate_of;
     use super::*;
-
-    /// Covers the first address discovery, and delayed receipts.
-    const SETTLE: Duration = Duration::from_secs(60);
 
     #[tokio::test]
     #[ignore = "takes minutes: make test-release"]
@@ -67,11 +80,8 @@ mod release {
         wan.site(1).set_nat(Some(Nat::Steady));
         wan.site(1).set_udp(false);
         let sites = Sites::start(&wan).await;
-        // Elapsed time is the subject.
-        tokio::time::sleep(SETTLE).await;
-        assert_eq!(peer_path(&sites.edge).await.0, "relayed");
-        wan.site(1).set_udp(true);
-        sites.wait_for_direct_path().await;
+        sites.allow_udp_later(&wan).await;
+        sites.wait_for_direct_path(DIRECT).await;
     }
 
     async fn idle_link(wan: &Wan) {
@@ -104,5 +114,34 @@ mod release {
         let wan = Wan::new(3);
         wan.site(1).set_udp(false);
         idle_link(&wan).await;
+    }
+}
+
+/// Between two NATs, a direct path needs the next address discovery: `make test-one T=within_an_hour`
+mod manual {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    async fn rediscover(hub_setting: &str) {
+        let wan = Wan::new(3);
+        wan.site(0).set_nat(Some(Nat::Steady));
+        wan.site(1).set_nat(Some(Nat::Steady));
+        wan.site(1).set_udp(false);
+        let sites = Sites::with_hub(&wan, hub_setting).await;
+        sites.allow_udp_later(&wan).await;
+        sites.wait_for_direct_path(HOUR).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "takes up to an hour"]
+    async fn a_metered_edge_finds_a_direct_path_within_an_hour() {
+        rediscover("metered: false").await;
+    }
+
+    #[tokio::test]
+    #[ignore = "takes up to an hour"]
+    async fn two_metered_nodes_find_a_direct_path_within_an_hour() {
+        rediscover("metered: true").await;
     }
 }
