@@ -263,7 +263,7 @@ pub enum Part {
     WireBytes,
     /// A stream and a bucket over a link of 2 Mbit/s that is down for 20 s of every 30, which needs root
     Outages,
-    /// IP bytes per month of an idle link and a silent peer, which needs root and 15 minutes: only when it is named
+    /// IP bytes per month of an idle link and a silent peer, which needs root and 52 minutes: only when it is named
     Monthly,
     /// A data set to five sites on four continents, and to a new site, which needs root
     Regions,

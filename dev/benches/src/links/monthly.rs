@@ -36,6 +36,11 @@ const BUCKET: &str = "files";
 const IDLE_AFTER: Duration = Duration::from_secs(60);
 /// Until then, a node dials as it does in a short outage.
 const SILENT_AFTER: Duration = Duration::from_secs(300);
+const COUNTED: Duration = Duration::from_secs(600);
+const COUNTED_QUICKLY: Duration = Duration::from_secs(60);
+/// A metered node with a relayed link discovers its address once in this time. A shorter count would extrapolate either no
+/// discovery, or too many.
+const DISCOVERY_PERIOD: Duration = Duration::from_secs(50 * 60);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(900);
 const POLL: Duration = Duration::from_millis(50);
 
@@ -63,6 +68,18 @@ struct Case {
     link: Link,
     /// Whether the edge has `network.metered`. The hub never has.
     is_metered: bool,
+}
+
+impl Case {
+    fn counted(self, options: &Options) -> Duration {
+        if options.quick {
+            COUNTED_QUICKLY
+        } else if self.is_metered && self.link.is_relayed() {
+            DISCOVERY_PERIOD
+        } else {
+            COUNTED
+        }
+    }
 }
 
 const IDLE: Case = Case { name: "idle link", side: Side::Rhio, link: Link::Idle, is_metered: false };
@@ -103,13 +120,13 @@ pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String
     if !options.wants(Part::Monthly) {
         return;
     }
-    let counted = Duration::from_secs(if options.quick { 60 } else { 600 });
     let mut all = Vec::new();
     for case in CASES.into_iter().filter(|case| options.wants_side(case.side)) {
         crate::keep(failed, case.name, Sites::start(case).await.map(|sites| all.push(sites)));
     }
-    eprintln!("monthly traffic, which takes {} minutes or more", (SILENT_AFTER + counted).as_secs() / 60);
-    let results = join_all(all.iter().map(|sites| sites.measure(counted))).await;
+    let longest = all.iter().map(|sites| sites.case.counted(options)).max().unwrap_or_default();
+    eprintln!("monthly traffic, which takes {} minutes or more", longest.max(SILENT_AFTER).as_secs() / 60);
+    let results = join_all(all.iter().map(|sites| sites.measure(sites.case.counted(options)))).await;
     for (sites, result) in all.into_iter().zip(results) {
         let name = sites.case.name;
         crate::keep(failed, name, result.map(|row| report.monthly.push(row)));
