@@ -158,11 +158,11 @@ impl Bucket for S3Bucket {
         *self.client.detected.behavior()
     }
 
-    /// Lists one page. `from` is the cursor that the previous page returned.
     fn lists_in_key_order(&self) -> bool {
         true
     }
 
+    /// Lists one page. `from` is the cursor that the previous page returned.
     async fn list(&self, from: Option<&str>) -> Result<Page, BucketError> {
         let lister = Lister { client: &self.client, caches: &self.list_caches };
         lister.list(from).await
