@@ -183,7 +183,7 @@ const SYMLINK: &str = "a symbolic link";
 /// A change notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// An object may have been written.
+    /// An object may have been written, or removed by [`Bucket::delete_version`].
     Object(ObjectKey),
     /// Anything may have changed; only a listing shows what.
     Any,

@@ -130,8 +130,24 @@ fn below(prefix: &Prefix, name: &OsStr) -> Option<Prefix> {
     })
 }
 
-/// An inotify event: the watch descriptor, the flags and the file name.
-type Event = (i32, ReadFlags, Vec<u8>);
+/// An inotify event.
+struct Event {
+    /// The watch descriptor.
+    folder: i32,
+    flags: ReadFlags,
+    /// Both events of one rename have the same.
+    cookie: u32,
+    name: Vec<u8>,
+}
+
+/// What the events since the last debounce have reported.
+#[derive(Default)]
+struct Batch {
+    keys: BTreeSet<ObjectKey>,
+    new_folders: Vec<Folder>,
+    /// The files that have left their names and were not [set aside](super::aside), by cookie.
+    renamed: HashMap<u32, ObjectKey>,
+}
 
 fn read(fd: &OwnedFd) -> io::Result<Vec<Event>> {
     let mut buffer = vec![MaybeUninit::uninit(); BUFFER_LEN];
@@ -141,7 +157,7 @@ fn read(fd: &OwnedFd) -> io::Result<Vec<Event>> {
         match reader.next() {
             Ok(event) => {
                 let name = event.file_name().map(|name| name.to_bytes().to_vec()).unwrap_or_default();
-                events.push((event.wd(), event.events(), name));
+                events.push(Event { folder: event.wd(), flags: event.events(), cookie: event.cookie(), name });
             }
             Err(error) if events.is_empty() => return Err(error.into()),
             Err(_) => return Ok(events),
@@ -179,22 +195,23 @@ impl Watch {
             }
         }
         tokio::time::sleep(DEBOUNCE).await;
-        let mut keys = BTreeSet::new();
-        let mut new = Vec::new();
+        let mut batch = Batch::default();
         let mut needs_listing = false;
         loop {
             let mut ready = fd.readable().await?;
             let Ok(events) = ready.try_io(|fd| read(fd.get_ref())) else { break };
-            for (folder, flags, name) in events? {
-                needs_listing |= self.handle_event(folder, flags, &name, &mut keys, &mut new);
+            for event in events? {
+                needs_listing |= self.handle_event(event, &mut batch);
             }
-            if keys.len() > MAX_BATCH_KEYS {
+            if batch.keys.len() + batch.renamed.len() > MAX_BATCH_KEYS {
                 needs_listing = true;
                 break;
             }
         }
-        if !new.is_empty() {
-            let added = add(self.dir.clone(), Arc::clone(&self.fd), new).await?;
+        let Batch { keys, new_folders, renamed } = batch;
+        needs_listing |= !renamed.is_empty();
+        if !new_folders.is_empty() {
+            let added = add(self.dir.clone(), Arc::clone(&self.fd), new_folders).await?;
             self.folders.extend(added);
             // A new folder may have got files before it was watched.
             needs_listing = true;
@@ -206,16 +223,9 @@ impl Watch {
         Ok(())
     }
 
-    /// Adds an event's key to `keys`, or its new folder to `new`. Returns whether to request a listing (`Change::Any`),
-    /// as for a removed file: `keys` reports only objects that may have been written.
-    fn handle_event(
-        &mut self,
-        folder: i32,
-        flags: ReadFlags,
-        name: &[u8],
-        keys: &mut BTreeSet<ObjectKey>,
-        new: &mut Vec<Folder>,
-    ) -> bool {
+    /// Returns whether to request a listing (`Change::Any`), as for a file that an application has removed.
+    fn handle_event(&mut self, event: Event, batch: &mut Batch) -> bool {
+        let Event { folder, flags, cookie, name } = event;
         // An unmount removes the drive's watches, even if it is back before the volumes are compared.
         self.needs_restart |= flags.intersects(ReadFlags::UNMOUNT);
         if flags.intersects(ReadFlags::IGNORED) {
@@ -231,18 +241,21 @@ impl Watch {
             }
             return true;
         }
-        let name = Path::new(OsStr::from_bytes(name));
+        let name = Path::new(OsStr::from_bytes(&name));
+        if flags.intersects(ReadFlags::MOVED_TO) && is_set_aside(name.as_os_str()) {
+            batch.keys.extend(batch.renamed.remove(&cookie).filter(|key| key.as_str().starts_with(&self.dir.prefix)));
+        }
         if !name.as_os_str().is_empty() && !is_within_prefix(&self.dir, path, prefix, name.as_os_str()) {
             return false;
         }
         let appeared = flags.intersects(ReadFlags::CREATE | ReadFlags::MOVED_TO);
         if flags.intersects(ReadFlags::ISDIR) {
             if appeared {
-                new.extend(below(prefix, name.as_os_str()).map(|below| (path.join(name), below)));
+                batch.new_folders.extend(below(prefix, name.as_os_str()).map(|below| (path.join(name), below)));
             }
             return !flags.intersects(ReadFlags::ATTRIB);
         }
-        if !appeared && !flags.intersects(ReadFlags::CLOSE_WRITE | ReadFlags::ATTRIB) {
+        if !appeared && !flags.intersects(ReadFlags::CLOSE_WRITE | ReadFlags::ATTRIB | ReadFlags::MOVED_FROM) {
             return true;
         }
         let key = match prefix.name(name.as_os_str()) {
@@ -250,9 +263,10 @@ impl Watch {
             _ => None,
         };
         match key.filter(|key| self.dir.object(key) == path.join(name)) {
+            Some(key) if flags.intersects(ReadFlags::MOVED_FROM) => batch.renamed.insert(cookie, key).is_some(),
             Some(key) => {
                 if key.as_str().starts_with(&self.dir.prefix) {
-                    keys.insert(key);
+                    batch.keys.insert(key);
                 }
                 false
             }

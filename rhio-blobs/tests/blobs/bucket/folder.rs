@@ -64,6 +64,24 @@ async fn the_file_of_an_interrupted_delete_is_put_back() {
     assert_eq!(fs::read_dir(path(&fixture, "bucket")).unwrap().count(), 2);
 }
 
+#[tokio::test]
+async fn an_interrupted_delete_of_an_unchanged_file_is_finished() {
+    let fixture = on_folder().await;
+    let file = |prefix: &str, name: &str| path(&fixture, &format!("bucket/{prefix}{name}"));
+    for name in ["requested", "listed", "unlinked"] {
+        fs::write(file("", name), name).unwrap();
+        let version = fixture.bucket.head(&key(name)).await.unwrap().unwrap().etag;
+        let (fingerprint, _ctime) = version.0.rsplit_once('-').unwrap();
+        symlink(fingerprint, file(".rhio~checked~", name)).unwrap();
+        fs::rename(file("", name), file(".rhio~deleting~", name)).unwrap();
+    }
+    fs::remove_file(file(".rhio~deleting~", "unlinked")).unwrap();
+    assert_eq!(get(&*fixture.bucket, "requested").await, None);
+    let page = fixture.bucket.list(None).await.unwrap();
+    assert!(page.objects.is_empty() && page.skipped.is_empty(), "{page:?}");
+    assert_eq!(fs::read_dir(path(&fixture, "bucket")).unwrap().count(), 0);
+}
+
 fn set_time(path: &Path, time: SystemTime) {
     let file = fs::File::options().write(true).open(path).unwrap();
     file.set_times(FileTimes::new().set_modified(time)).unwrap();
@@ -145,6 +163,13 @@ async fn a_watch_reports_changes() {
     assert_eq!(next().await, Change::Object(key("new/file")));
     fs::remove_file(path(&fixture, "bucket/put")).unwrap();
     assert_eq!(next().await, Change::Any);
+    let version = fixture.bucket.head(&key("deep/er/file")).await.unwrap().unwrap().etag;
+    fs::write(path(&fixture, "bucket/deep/er/stays"), "4").unwrap();
+    assert_eq!(next().await, Change::Object(key("deep/er/stays")));
+    fixture.bucket.delete_version(&key("deep/er/file"), &version).await.unwrap();
+    assert_eq!(next().await, Change::Object(key("deep/er/file")));
+    fs::rename(path(&fixture, "bucket/new/file"), path(&fixture, "bucket/new/renamed")).unwrap();
+    assert_eq!([next().await, next().await], [Change::Object(key("new/renamed")), Change::Any]);
     // The bucket is moved away.
     fs::rename(path(&fixture, "bucket"), path(&fixture, "away")).unwrap();
     assert_eq!(next().await, Change::Any);
