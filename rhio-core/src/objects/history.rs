@@ -1,13 +1,19 @@
 //! Replays an author's catalogs up to a time, for `rhio restore`.
 //!
-//! A replay keeps a bounded number of keys, the lowest of its range. Another one continues with the rest.
+//! A replay keeps as many keys as fit into its memory, the lowest of its range. Another one continues with the rest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::BytesMut;
+
 use super::moves;
+use crate::codec::Decoder;
 use crate::log::catalog::scope::ScopeMark;
-use crate::log::catalog::{CatalogEntry, Put};
+use crate::log::catalog::{CatalogEntry, Put, put_entry, read_entry};
 use crate::object::ObjectKey;
+
+/// What the map and the allocator add to each key and its entry, in bytes.
+const KEY_OVERHEAD: usize = 112;
 
 /// What the author had published under a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,19 +32,55 @@ pub enum Incomplete {
     Gap,
 }
 
+/// A key's last entry. Encoded, it takes a fraction of the memory.
+struct Latest {
+    encoded: Box<[u8]>,
+    /// The index of the last epoch that had it.
+    epoch: usize,
+}
+
+impl Latest {
+    fn new(entry: &CatalogEntry, epoch: usize) -> Self {
+        let mut encoded = BytesMut::new();
+        put_entry(&mut encoded, entry);
+        Self { encoded: encoded[..].into(), epoch }
+    }
+
+    fn footprint(&self, key: &ObjectKey) -> usize {
+        KEY_OVERHEAD + key.as_str().len() + self.encoded.len()
+    }
+
+    fn into_version(self) -> Version {
+        match read_entry(&mut Decoder::new(self.encoded.into())) {
+            Ok(CatalogEntry::Put(put)) => Version::Known(put),
+            Ok(CatalogEntry::Unread(unread)) => Version::Unreadable(unread.reason),
+            Ok(CatalogEntry::Delete(_) | CatalogEntry::Complete) | Err(_) => {
+                Version::Unreadable("its catalog entry is invalid".to_owned())
+            }
+        }
+    }
+}
+
 pub struct Page {
-    pub versions: Vec<(ObjectKey, Version)>,
+    versions: BTreeMap<ObjectKey, Latest>,
     /// The first key of the next replay.
     pub next: Option<ObjectKey>,
+}
+
+impl Page {
+    pub fn into_versions(self) -> impl ExactSizeIterator<Item = (ObjectKey, Version)> {
+        self.versions.into_iter().map(|(key, latest)| (key, latest.into_version()))
+    }
 }
 
 pub struct Replay {
     from: Option<ObjectKey>,
     /// Keys from this one on did not fit.
     ceiling: Option<ObjectKey>,
-    max_keys: usize,
-    /// Each with the index of the last epoch that had it.
-    versions: BTreeMap<ObjectKey, (Version, usize)>,
+    max_bytes: usize,
+    versions: BTreeMap<ObjectKey, Latest>,
+    /// The footprint of `versions`.
+    bytes: usize,
     scopes: Vec<Option<String>>,
     /// The paths that the author could not inspect in this epoch.
     hidden: BTreeSet<String>,
@@ -47,12 +89,14 @@ pub struct Replay {
 }
 
 impl Replay {
-    pub fn new(from: Option<ObjectKey>, max_keys: usize) -> Self {
+    /// It keeps one key even if that exceeds `max_bytes`.
+    pub fn new(from: Option<ObjectKey>, max_bytes: usize) -> Self {
         Self {
             from,
             ceiling: None,
-            max_keys: max_keys.max(1),
+            max_bytes,
             versions: BTreeMap::new(),
+            bytes: 0,
             scopes: Vec::new(),
             hidden: BTreeSet::new(),
             has_ended: false,
@@ -82,24 +126,32 @@ impl Replay {
             (CatalogEntry::Unread(unread), _) if unread.place().is_some() => {
                 self.hidden.extend(unread.place().map(str::to_owned));
             }
-            (CatalogEntry::Delete(key), _) => drop(self.versions.remove(key)),
+            (CatalogEntry::Delete(key), _) => self.remove(key),
             // A moved object still exists, at the subscribers.
             _ if moves::marked(entry).is_some() || !entry.key().is_some_and(is_wanted) => {}
-            (CatalogEntry::Put(put), _) => self.insert(&put.key, || Version::Known(put.clone())),
-            (CatalogEntry::Unread(unread), _) => {
-                self.insert(&unread.key, || Version::Unreadable(unread.reason.clone()))
-            }
+            (CatalogEntry::Put(put), _) => self.insert(&put.key, entry),
+            (CatalogEntry::Unread(unread), _) => self.insert(&unread.key, entry),
         }
     }
 
-    fn insert(&mut self, key: &ObjectKey, version: impl FnOnce() -> Version) {
+    fn insert(&mut self, key: &ObjectKey, entry: &CatalogEntry) {
         if self.from.as_ref().is_some_and(|from| key < from) || self.ceiling.as_ref().is_some_and(|it| key >= it) {
             return;
         }
-        self.versions.insert(key.clone(), (version(), self.scopes.len().saturating_sub(1)));
-        if self.versions.len() > self.max_keys {
-            self.ceiling = self.versions.pop_last().map(|(key, _)| key);
+        let latest = Latest::new(entry, self.scopes.len().saturating_sub(1));
+        self.bytes += latest.footprint(key);
+        self.bytes -= self.versions.insert(key.clone(), latest).map_or(0, |replaced| replaced.footprint(key));
+        while self.bytes > self.max_bytes
+            && self.versions.len() > 1
+            && let Some((last, latest)) = self.versions.pop_last()
+        {
+            self.bytes -= latest.footprint(&last);
+            self.ceiling = Some(last);
         }
+    }
+
+    fn remove(&mut self, key: &ObjectKey) {
+        self.bytes -= self.versions.remove(key).map_or(0, |latest| latest.footprint(key));
     }
 
     /// Drops the keys that the epoch deletes by leaving them out. Only its first end has that effect.
@@ -112,16 +164,16 @@ impl Replay {
             hidden.contains(key)
                 || key.match_indices('/').any(|(end, _)| key.get(..end).is_some_and(|it| hidden.contains(it)))
         };
-        versions.retain(|key, (_, epoch)| {
+        versions.retain(|key, Latest { epoch, .. }| {
             let last = scopes.get(*epoch).and_then(Option::as_deref);
             *epoch + 1 == scopes.len() || !moves::is_deleted_by_omission(last, scope) || is_hidden(key.as_str())
         });
+        self.bytes = self.versions.iter().map(|(key, latest)| latest.footprint(key)).sum();
         self.incomplete = None;
     }
 
     pub fn finish(self) -> Result<Page, Incomplete> {
-        let versions = self.versions.into_iter().map(|(key, (version, _))| (key, version)).collect();
-        self.incomplete.map_or(Ok(Page { versions, next: self.ceiling }), Err)
+        self.incomplete.map_or(Ok(Page { versions: self.versions, next: self.ceiling }), Err)
     }
 }
 
@@ -138,11 +190,11 @@ mod tests {
     }
 
     /// The size under each key, from as many replays as it takes. `None` begins an epoch.
-    fn restored(log: &[Option<CatalogEntry>], max_keys: usize) -> Result<BTreeMap<ObjectKey, u64>, Incomplete> {
+    fn restored(log: &[Option<CatalogEntry>], max_bytes: usize) -> Result<BTreeMap<ObjectKey, u64>, Incomplete> {
         let mut sizes = BTreeMap::new();
         let mut from = None;
         loop {
-            let mut replay = Replay::new(from, max_keys);
+            let mut replay = Replay::new(from, max_bytes);
             for entry in log {
                 match entry {
                     Some(entry) => replay.apply(entry, |_| true),
@@ -150,12 +202,11 @@ mod tests {
                 }
             }
             let page = replay.finish()?;
-            assert!(page.versions.len() <= max_keys);
-            for (key, version) in page.versions {
+            from = page.next.clone();
+            for (key, version) in page.into_versions() {
                 let Version::Known(put) = version else { panic!("{version:?}") };
                 assert_eq!(sizes.insert(key, put.size), None);
             }
-            from = page.next;
             if from.is_none() {
                 return Ok(sizes);
             }
@@ -186,9 +237,23 @@ mod tests {
                         model.insert(key, step);
                     }
                 }
-                assert_eq!(restored(&log, rng.usize(1..14)), Ok(model.clone()), "seed {seed}, step {step}");
+                assert_eq!(restored(&log, rng.usize(..2_000)), Ok(model.clone()), "seed {seed}, step {step}");
             }
         }
+    }
+
+    #[test]
+    fn long_keys_make_short_pages() {
+        let page_len = |key_len: usize| {
+            let mut replay = Replay::new(None, 20_000);
+            replay.begin_epoch();
+            for number in 0..100 {
+                replay.apply(&put(&ObjectKey::new(format!("{number:0key_len$}")).unwrap(), 1), |_| true);
+            }
+            replay.apply(&CatalogEntry::Complete, |_| true);
+            replay.finish().unwrap().into_versions().len()
+        };
+        assert_eq!([page_len(2), page_len(1_000)], [100, 9]);
     }
 
     #[test]
@@ -197,7 +262,7 @@ mod tests {
         let moving = [ScopeMark::Begin("move:x").entry(), put(&key, 1), moves::mark(key.clone())];
         let log: Vec<_> =
             [None].into_iter().chain(moving.map(Some)).chain([None, Some(CatalogEntry::Complete)]).collect();
-        assert_eq!(restored(&log, 5), Ok(BTreeMap::from([(key, 1)])));
+        assert_eq!(restored(&log, 1_000), Ok(BTreeMap::from([(key, 1)])));
     }
 
     #[test]

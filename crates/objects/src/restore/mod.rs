@@ -26,8 +26,8 @@ mod object;
 mod replay;
 pub mod writer;
 
-/// The versions in memory. The journal is read once for each such page.
-const MAX_KEYS: usize = 100_000;
+/// The memory for versions. The journal is read once for each such page.
+const MAX_PAGE_BYTES: usize = 32 << 20;
 const MAX_CONCURRENT: usize = 8;
 const MAX_NAMED: usize = 100;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,21 +62,21 @@ pub fn run<'a>(
             dry_run: request.is_dry_run,
             ..Restored::default()
         };
-        let max_keys = failpoint::setting("RHIO_TEST_RESTORE_KEYS").map_or(MAX_KEYS, |keys| keys as usize);
+        let max_bytes = failpoint::setting("RHIO_TEST_RESTORE_BYTES").map_or(MAX_PAGE_BYTES, |bytes| bytes as usize);
         let mut from = None;
         loop {
             progress.phase("reading the journal", None);
-            let mut reader = Reader::new(subscription, &request.prefix, request.at, Replay::new(from, max_keys));
+            let mut reader = Reader::new(subscription, &request.prefix, request.at, Replay::new(from, max_bytes));
             reader.read(&journal, progress).await.map_err(unavailable)?;
             report.last_change = describe_time(reader.signed_at);
             let is_lagging = reader.end().is_some_and(|end| end < known_end);
-            let Page { versions, next } = match reader.replay.finish() {
+            let page = match reader.replay.finish() {
                 Ok(_) if is_lagging => return Err(lagging(subscription, Some(&report.last_change))),
                 Err(Incomplete::TooEarly) if is_lagging => return Err(lagging(subscription, None)),
                 page => page.map_err(refusal)?,
             };
-            restore_all(&restorer, &versions, &mut report, progress).await;
-            from = next;
+            from = page.next.clone();
+            restore_all(&restorer, page, &mut report, progress).await;
             if from.is_none() {
                 break;
             }
@@ -126,17 +126,12 @@ fn lagging(subscription: &BucketSubscription, last_change: Option<&String>) -> C
     CommandError::unavailable(format!("the journal lacks the author's latest changes ({cause}); retry{earlier}"))
 }
 
-async fn restore_all(
-    restorer: &Restorer<'_>,
-    versions: &[(ObjectKey, Version)],
-    report: &mut Restored,
-    progress: &Progress,
-) {
+async fn restore_all(restorer: &Restorer<'_>, page: Page, report: &mut Restored, progress: &Progress) {
+    let is_last = page.next.is_none();
+    let versions = page.into_versions();
     let earlier = report.objects + report.existing + report.missing;
-    progress.phase(
-        if report.dry_run { "checking objects" } else { "restoring objects" },
-        Some(earlier + versions.len() as u64),
-    );
+    let total = is_last.then_some(earlier + versions.len() as u64);
+    progress.phase(if report.dry_run { "checking objects" } else { "restoring objects" }, total);
     progress.add(earlier);
     let mut results =
         stream::iter(versions).map(|version| restore_one(restorer, version)).buffered(MAX_CONCURRENT).boxed();
@@ -157,11 +152,11 @@ async fn restore_all(
     }
 }
 
-async fn restore_one<'a>(
+async fn restore_one(
     restorer: &Restorer<'_>,
-    (key, version): &'a (ObjectKey, Version),
-) -> (&'a ObjectKey, anyhow::Result<(Outcome, u64)>) {
-    let outcome = match version {
+    (key, version): (ObjectKey, Version),
+) -> (ObjectKey, anyhow::Result<(Outcome, u64)>) {
+    let outcome = match &version {
         Version::Known(put) => restorer.restore(put).await.map(|outcome| (outcome, put.size)),
         Version::Unreadable(reason) => Err(anyhow!("the author could not read it: {reason}")),
     };

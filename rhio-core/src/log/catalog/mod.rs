@@ -182,7 +182,7 @@ fn encoded_len(entry: &CatalogEntry) -> usize {
     }
 }
 
-fn put_entry(out: &mut BytesMut, entry: &CatalogEntry) {
+pub(crate) fn put_entry(out: &mut BytesMut, entry: &CatalogEntry) {
     match entry {
         CatalogEntry::Put(put) => {
             out.put_u8(1);
@@ -211,7 +211,7 @@ fn put_entry(out: &mut BytesMut, entry: &CatalogEntry) {
     }
 }
 
-fn read_entry(reader: &mut Decoder) -> Result<CatalogEntry, DecodeError> {
+pub(crate) fn read_entry(reader: &mut Decoder) -> Result<CatalogEntry, DecodeError> {
     match reader.u8("entry tag")? {
         1 => read_put(reader).map(CatalogEntry::Put),
         2 => read_key(reader).map(CatalogEntry::Delete),

@@ -62,7 +62,7 @@ async fn every_instant_is_restored(destination: Kind) {
     let (mut a, mut b) = sites(destination, with_backups()).await;
     a.rhio.set_env("RHIO_TEST_COMPACTION_SLACK", "2");
     a.rhio.set_env("RHIO_TEST_COMPACTION_SECONDS", "0");
-    b.rhio.set_env("RHIO_TEST_RESTORE_KEYS", "2");
+    b.rhio.set_env("RHIO_TEST_RESTORE_BYTES", "600");
     start(&mut a, &mut b).await;
     replicate(&a, &b, "stays", b"").await;
     let mut model = Model::from([("stays".to_owned(), Vec::new())]);
