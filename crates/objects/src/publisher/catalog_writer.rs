@@ -22,6 +22,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::log::writer::Writer;
 use rhio_core::objects::index::StoreError;
+use rhio_core::objects::moves::marked;
 use rhio_core::objects::publisher::inventory::Snapshot;
 use rhio_core::objects::publisher::resume::{Resumed, WantedCatalog};
 use rhio_core::objects::publisher::scan::ScanScheduler;
@@ -302,7 +303,7 @@ impl CatalogWriter {
         self.view.total = self.log.total();
         self.view.head = self.log.head();
         let bytes = operation.body().content.amount().bytes;
-        let messages = changes.iter().filter(|entry| entry.key().is_some()).count() as u64;
+        let messages = changes.iter().filter(|entry| entry.key().is_some() && marked(entry).is_none()).count() as u64;
         publication.status.count_done(Count { messages, bytes });
         while let Some((_, done)) = self.waiters.pop_front_if(|(after, _)| *after <= self.taken) {
             let _ = done.send(());

@@ -78,6 +78,8 @@ pub struct Scanner {
     table: Option<TableListing>,
     /// Requests that wait for a slot.
     lanes: Lanes,
+    /// The keys that got a hint while they were being imported or moved.
+    deferred_hints: BTreeSet<ObjectKey>,
     /// The scheduler may have further requests.
     is_interrupted: bool,
     /// Requests in flight, each with its start time.
@@ -107,6 +109,7 @@ impl Scanner {
             gap: Some(Gap::now()),
             table: None,
             lanes: Default::default(),
+            deferred_hints: BTreeSet::new(),
             is_interrupted: false,
             requests: Default::default(),
             rescan: Default::default(),
@@ -135,19 +138,26 @@ impl Scanner {
     }
 
     /// Schedules a `Glance` at keys that may have changed, or a listing if too many keys are waiting. It skips rhio's
-    /// probe objects and backups, and running imports.
+    /// probe objects and backups. A key that is being imported or moved waits for the end of that.
     pub fn hint(&mut self, keys: impl IntoIterator<Item = ObjectKey>) {
         for key in keys.into_iter().filter(|key| !is_probe(key)) {
             let is_published = self.publication.filter.admits(key.as_str());
-            if !is_published || self.publication.is_importing(&key) || self.is_backup(&key) {
+            if !is_published || self.is_backup(&key) {
                 continue;
             }
-            if self.scheduler.accepts_hints() {
+            if self.publication.is_importing(&key) {
+                self.deferred_hints.insert(key);
+            } else if self.scheduler.accepts_hints() {
                 self.scheduler.hint(key);
             } else {
                 self.listings.expedite();
             }
         }
+    }
+
+    /// In this epoch or an older one. A moved object has left the catalog before it is deleted.
+    fn is_in_catalog(&self, key: &ObjectKey) -> bool {
+        self.publication.inventory().holds(key) || self.scheduler.remembered().holds(key)
     }
 
     fn is_backup(&self, key: &ObjectKey) -> bool {
@@ -184,6 +194,8 @@ impl Scanner {
     }
 
     pub fn start_reads(&mut self) {
+        let released: Vec<_> = self.deferred_hints.extract_if(.., |key| !self.publication.is_importing(key)).collect();
+        self.hint(released);
         self.take_notifications();
         self.schedule();
         while let Some((request, slot)) = self.lanes.next() {
@@ -194,8 +206,8 @@ impl Scanner {
             let is_tagged =
                 publication.inventory().get(key).is_some_and(|known| known.attributes().get(TAGS_ATTRIBUTE).is_some());
             // A `Glance` can lead to a published delete too: that of a commit marker which it finds gone.
-            let may_delete = matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_))
-                && (publication.inventory().holds(key) || self.scheduler.remembered().holds(key));
+            let may_delete =
+                matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_)) && self.is_in_catalog(key);
             self.requests.spawn(async move {
                 let _slot = slot;
                 // Every change of the catalog needs a result, so a drill holds all of them back here.
@@ -475,7 +487,7 @@ impl Scanner {
 
     fn on_result(&mut self, request: ScanRequest, result: Result<ScanResult, HashError>, started: u64) {
         let key = request.key();
-        if matches!((&request, &result), (ScanRequest::Glance(_), Ok(ScanResult::Gone))) {
+        if matches!((&request, &result), (ScanRequest::Glance(_), Ok(ScanResult::Gone))) && self.is_in_catalog(key) {
             self.listings.on_deleted();
         }
         if self.publication.folder.holds_deletes() && !self.publication.status.is_waiting() {

@@ -89,7 +89,7 @@ pub struct ScanScheduler {
     busy: BTreeSet<ObjectKey>,
     /// Busy keys that got a hint, and need a HEAD afterwards.
     hinted: BTreeSet<ObjectKey>,
-    /// Busy keys that are only being rechecked. They are already logged, so they do not count as pending.
+    /// Busy keys that are only being rechecked or moved. They are already logged, so they do not count as pending.
     rechecking: BTreeSet<ObjectKey>,
     failing: Failures,
     /// When failures are retried next, if no listing does that.

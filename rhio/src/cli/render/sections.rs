@@ -318,7 +318,7 @@ fn moves(progress: &MoveProgress) -> (Tone, String) {
     let waiting = amount(progress.waiting_objects, progress.waiting_bytes);
     match (progress.waiting_objects, &progress.waiting_for[..]) {
         (0, _) => (Tone::Dim, freed),
-        (_, []) => (Tone::Dim, format!("{freed}; {waiting} not due yet")),
+        (_, []) => (Tone::Dim, format!("{freed}; {waiting} left")),
         (_, nodes) => (Tone::Dim, format!("{freed}; {waiting} waiting for {}", nodes.join(", "))),
     }
 }

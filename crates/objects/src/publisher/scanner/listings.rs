@@ -246,7 +246,7 @@ impl Listings {
         self.next = self.next.min(self.ended + self.delay(EXPEDITED_DELAY));
     }
 
-    /// A HEAD after a file system event has found an object deleted. Only a listing confirms that, and a watched bucket is
+    /// A HEAD after a file system event has found a published object deleted. Only a listing confirms that, and a watched bucket is
     /// listed rarely.
     pub fn on_deleted(&mut self) {
         if self.is_watched() {

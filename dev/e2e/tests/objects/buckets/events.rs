@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use common::buckets::{Kind, cluster, delete, get, keys, put, wait_for_object, wait_until_gone};
 use common::s3_proxy::{Asked, Fate, S3Proxy};
-use common::{SOON, expect_nats_outage, expect_restarts, finish, start, stream};
+use common::{SOON, entries, expect_nats_outage, expect_restarts, finish, start, stream};
 use futures_util::TryStreamExt;
 use parking_lot::Mutex;
+use serde_json::json;
 use testkit::{Cluster, Gate, LogEvent, NatsOptions, ObjectServer, eventually};
 
 const SUBJECT: &str = "minio.events";
@@ -110,6 +111,45 @@ async fn changes_arrive_without_a_listing() {
     let methods: Vec<_> = requests.map(|asked| asked.method).collect();
     assert!(methods == ["HEAD", "GET", "HEAD"] || methods == ["HEAD", "GET"], "{methods:?}");
     assert_eq!(proxy.count(|asked| asked.path.contains("many%252F")), 0, "only the decoded key is requested");
+    finish(a, b).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO: make test-all"]
+async fn a_key_that_is_written_during_its_move_arrives_without_a_listing() {
+    let (mut a, proxy, mut b) = sites(Cluster::new("a").await, "1h").await;
+    let move_after = |a: &mut Cluster, b: &Cluster, min_age: &str| {
+        let entry = json!({"bucket": "out", "move": {"nodes": ["b"], "min_age": min_age}});
+        entries::configure(a, &[b], &json!({"publish": {"s3_buckets": [entry]}}));
+    };
+    a.rhio.rewrite_config(|config| {
+        config.nodes.clear();
+        config.publish_buckets.clear();
+    });
+    a.rhio.allow_event("move_unconditional");
+    move_after(&mut a, &b, "1h");
+    start_until_listed_again(&mut a, &proxy, &mut b).await;
+    // The first batch has one object, so the other two share the next.
+    for key in ["alone", "rewritten", "slow"] {
+        replicate(&a, &b, key).await;
+    }
+    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+
+    let is_slow_delete = |asked: &Asked| asked.method == "DELETE" && asked.path == "/out/slow";
+    proxy.set(move |asked| if is_scan(asked) || is_slow_delete(asked) { Fate::Hold } else { Fate::Pass });
+    move_after(&mut a, &b, "0s");
+    a.rhio.reload();
+    eventually!(SOON, "the HEAD that confirms the delete", {
+        let requests = proxy.requests().into_iter().filter(|asked| asked.path == "/out/rewritten");
+        requests.skip_while(|asked| asked.method != "DELETE").any(|asked| asked.method == "HEAD")
+    });
+    eventually!(SOON, "its response", proxy.while_idle(async {}).await.is_some());
+    put(&a, "out", "rewritten", "again").await;
+    replicate(&a, &b, "notified-later").await;
+
+    proxy.set(|asked| if is_scan(asked) { Fate::Hold } else { Fate::Pass });
+    wait_for_object(&b, "inbox", "rewritten", b"again").await;
+    proxy.heal();
     finish(a, b).await;
 }
 

@@ -7,6 +7,7 @@ use std::io::Write;
 use common::buckets::{self, Kind, content, delete, get, keys, put, wait_for_keys, wait_for_object, wait_until_gone};
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, delete_stream, entries, finish, start};
+use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
 
@@ -80,6 +81,8 @@ async fn originals_wait_for_the_hub_and_are_then_freed() {
 
         b.start().await;
         progress_is(&a, |it| it["freed_objects"] == 30 && it["freed_bytes"] == 30_000).await;
+        let status = a.rhio.cli_ok(&["status"]).await;
+        assert!(status.contains("30 objects") && !status.contains("60 objects"), "{status}");
         assert!(source != Kind::Folder || a.folder().join("out/day").is_dir(), "the writer's directory is gone");
         assert_hub_has(&a, &b, &model).await;
         finish(a, b).await;
@@ -316,5 +319,50 @@ async fn a_file_stays_until_its_writer_closes_it() {
     recording.write_all(b", second").unwrap();
     drop(recording);
     assert_hub_has(&a, &b, &BTreeMap::from([("recording".to_owned(), b"first, second".to_vec())])).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_move_does_not_list_the_folder() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
+    a.rhio.rewrite_config(|config| config.s3.as_mut().unwrap().poll_interval = "1h".into());
+    let elsewhere = a.folder().join("out/elsewhere");
+    fs::create_dir(&elsewhere).unwrap();
+    put(&a, "out", "0", "first").await;
+    start(&mut a, &mut b).await;
+    progress_is(&a, |it| it["freed_objects"] == 1).await;
+    let opens = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).unwrap();
+    inotify::add_watch(&opens, &elsewhere, WatchFlags::OPEN).unwrap();
+    let is_listed = || rustix::io::ioctl_fionread(&opens).unwrap() > 0;
+
+    for number in 1..4 {
+        put(&a, "out", &number.to_string(), "later").await;
+        progress_is(&a, |it| it["freed_objects"] == number + 1).await;
+    }
+    assert!(!is_listed());
+    fs::create_dir(a.folder().join("out/new")).unwrap();
+    eventually!(SOON, "the listing for a new directory", is_listed());
+    finish(a, b).await;
+}
+
+/// A full batch takes long enough that the watch reports these writes while their keys are still being moved.
+#[tokio::test]
+async fn a_file_that_takes_a_moved_name_at_once_is_moved_too() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("1h")).await;
+    a.rhio.rewrite_config(|config| config.s3.as_mut().unwrap().poll_interval = "1h".into());
+    let mut model = BTreeMap::new();
+    write(&a, &mut model, "k", 400).await;
+    start(&mut a, &mut b).await;
+    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+
+    publish(&mut a, &[&b], to_b("0s"));
+    a.rhio.reload();
+    let mut unmoved: Vec<_> = model.keys().map(|key| a.folder().join("out").join(key)).collect();
+    eventually!(SOON, "the first moves", {
+        unmoved.extract_if(.., |path| !path.exists()).for_each(|path| fs::write(path, "again").unwrap());
+        unmoved.is_empty()
+    });
+    model.values_mut().for_each(|content| *content = b"again".to_vec());
+    assert_hub_has(&a, &b, &model).await;
     finish(a, b).await;
 }

@@ -64,6 +64,7 @@ impl ScanScheduler {
             return None;
         }
         self.mark_busy(put.key.clone());
+        self.rechecking.insert(put.key.clone());
         self.waiting.push_back(crate::objects::moves::mark(put.key.clone()));
         Some(self.waiting.len())
     }

@@ -575,3 +575,16 @@ fn foreign_object_rewritten_with_same_content_is_published() {
     let logged = author.list(std::slice::from_ref(&rewritten), |_| ScanResult::Put(put(&rewritten)));
     assert_eq!(logged, [CatalogEntry::Put(put(&rewritten))]);
 }
+
+/// A pending change would reset the backoff of the bucket's listings.
+#[cfg(feature = "unstable")]
+#[test]
+fn a_move_is_no_pending_change() {
+    let objects = [seen("a", 1)];
+    let mut author = Author::new(&[], 0);
+    author.list(&objects, healthy(&objects));
+    assert_eq!(author.scheduler.release(&author.inventory, &put(&objects[0])), Some(1));
+    assert_eq!(author.scheduler.pending(), Some(0));
+    assert_eq!(author.work(healthy(&[])), [crate::objects::moves::mark(key("a"))]);
+    assert_eq!((author.scheduler.pending(), author.inventory.holds(&key("a"))), (Some(0), false));
+}

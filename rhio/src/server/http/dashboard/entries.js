@@ -51,7 +51,7 @@ function entryNotes(entry) {
   }
   if (entry.move) {
     const { freed_objects, freed_bytes, waiting_objects, waiting_for } = entry.move;
-    const waiting = waiting_objects ? `; ${count(waiting_objects)} ${waiting_for.length ? `waiting for ${waiting_for.join(", ")}` : "not due yet"}` : "";
+    const waiting = waiting_objects ? `; ${count(waiting_objects)} ${waiting_for.length ? `waiting for ${waiting_for.join(", ")}` : "left"}` : "";
     notes.push({ id: "move", level: "past", lead: "Moved", text: `${count(freed_objects)} (${bytes(freed_bytes)}) since the start${waiting}` });
   }
   if (entry.held_back?.undecided || entry.held_back?.invalid) {
