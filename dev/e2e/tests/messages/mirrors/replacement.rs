@@ -3,6 +3,7 @@
 use common::admin::{backup, restore};
 use common::{SOON, delete_stream, entries, expect_nats_outage, finish, start, waits_with};
 use serde_json::json;
+use testkit::{Chromium, Look, eventually};
 
 use super::sites::{identical, kept_streams, send, sites, stored, subscribe};
 
@@ -52,6 +53,30 @@ async fn a_recreated_source_replaces_the_mirror() {
     send(&client, "s", 20..23).await;
     assert_eq!(identical(&a, &b, "S").await.len(), 3);
     assert_eq!(stored(&b.client().await, &kept_streams(&b).await[0]).await.unwrap(), before);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+#[ignore = "needs a browser: make test-all"]
+async fn the_dashboard_leads_with_a_kept_stream() {
+    let (mut a, mut b) = sites().await;
+    expect_nats_outage(&mut b);
+    b.rhio.allow_event("mirror-replacing");
+    a.create_stream("S", &["s"]).await;
+    send(&a.client().await, "s", 0..20).await;
+    start(&mut a, &mut b).await;
+    identical(&a, &b, "S").await;
+    delete_stream(&a, "S").await;
+    a.create_stream_with("S", &["s"], json!({"storage": "memory"})).await;
+    send(&a.client().await, "s", 20..23).await;
+    identical(&a, &b, "S").await;
+
+    let chromium = Chromium::start().await;
+    let page = chromium.open_with(&b.rhio.http_url(), Look::DESK, "").await;
+    eventually!(SOON, "the kept stream in the verdict", {
+        let verdict = page.text("#verdict-text").await.unwrap_or_default();
+        if verdict == "Running, with 1 RHIO_KEPT_ stream to review" { Ok(()) } else { Err(verdict) }
+    });
     finish(a, b).await;
 }
 

@@ -33,12 +33,21 @@ const isIdle = ({ publications, subscriptions, collections = [] }) => publicatio
 /** An entry that is paused or starting is no problem, but it does not work either. */
 const isReplicating = ({ publications, subscriptions }) => [...publications, ...subscriptions].every(({ state }) => state === "active");
 
+/** One may have the only copy of a message. */
+function keptSummary({ subscriptions }) {
+  const kept = subscriptions.flatMap(({ notices = [] }) => notices).filter(({ code }) => code === "mirror-kept").length;
+  return kept ? `${many(kept, "RHIO_KEPT_ stream", "RHIO_KEPT_ streams")} to review` : "";
+}
+
+/** What needs attention without degrading this node's health; empty if nothing does. */
+const findings = (status) => [subscriberSummary(status), keptSummary(status)].filter(Boolean).join(", ");
+
 function verdictWords(status, found) {
   const { health } = status;
   switch (health.status) {
     case "Running":
       if (isIdle(status)) return "Running, with nothing to replicate";
-      if (subscriberSummary(status)) return `Running, with ${subscriberSummary(status)}`;
+      if (findings(status)) return `Running, with ${findings(status)}`;
       return isReplicating(status) ? "Everything works" : "Running, but not everything replicates";
     case "Degraded":
       return found > 1 ? `${count(found)} problems need attention` : "One problem needs attention";
@@ -63,7 +72,7 @@ function verdictMore(status) {
     if (status.publications.length) parts.push(`${active(status.publications)} of ${many(status.publications.length, "publication", "publications")} active`);
     const { collections = [] } = status, ready = collections.filter(({ state }) => state === "ready").length;
     if (collections.length) parts.push(`${ready} of ${many(collections.length, "collection", "collections")} ready`);
-    if (status.health.status !== "Running" && subscriberSummary(status)) parts.push(subscriberSummary(status));
+    if (status.health.status !== "Running" && findings(status)) parts.push(findings(status));
     if (!status.health.ready) parts.push("readiness check fails");
   }
   return parts.join(" · ");
@@ -79,9 +88,8 @@ function siteWords({ role, ready, seconds_at_risk: seconds, reason }) {
 function showVerdict(status) {
   const { health } = status;
   const box = byId("verdict"), found = faults();
-  // A lagging subscriber does not degrade this node's health, but the page must not look green.
-  const hasLag = health.status === "Running" && subscriberSummary(status) !== "";
-  attribute(box, "data-verdict", hasLag ? "Degraded" : health.status);
+  const hasOnlyFindings = health.status === "Running" && findings(status) !== "";
+  attribute(box, "data-verdict", hasOnlyFindings ? "Degraded" : health.status);
   text(byId("verdict-text"), verdictWords(status, found.length));
   text(byId("site"), status.site ? siteWords(status.site) : "");
   show(byId("site"), Boolean(status.site));
@@ -101,7 +109,7 @@ function showVerdict(status) {
   show(byId("problems"), found.length > 0);
   show(byId("problems-more"), found.length > MOST_PROBLEMS);
   text(byId("problems-more"), allProblems ? "Show fewer" : `Show all ${count(found.length)}`);
-  if (hasLag) mark("Degraded", subscriberSummary(status));
+  if (hasOnlyFindings) mark("Degraded", findings(status));
   else mark(health.status, { Running: "works", Degraded: "degraded", Error: "error" }[health.status] ?? health.status);
 }
 
