@@ -37,13 +37,22 @@ pub struct Report {
     /// The first reason why the copy cannot be called equal.
     unknown: Option<String>,
     behind: u64,
+    originals: u64,
     errors: u64,
 }
 
 impl Report {
     pub fn new(verification: Verification, local_prefix: String) -> Self {
-        let gaps = BucketGaps::default();
-        Self { verification, is_catalog_current: false, gaps, local_prefix, unknown: None, behind: 0, errors: 0 }
+        Self {
+            verification,
+            is_catalog_current: false,
+            gaps: BucketGaps::default(),
+            local_prefix,
+            unknown: None,
+            behind: 0,
+            originals: 0,
+            errors: 0,
+        }
     }
 
     /// Whether nothing so far keeps the copy from being equal.
@@ -66,7 +75,8 @@ impl Report {
             }
             Ok(Finding::InFlight) => self.verification.in_flight += 1,
             Ok(Finding::Behind) => self.behind += 1,
-            Ok(Finding::OutOfScope | Finding::Original) => self.verification.excused += 1,
+            Ok(Finding::OutOfScope) => self.verification.excused += 1,
+            Ok(Finding::Original) => self.originals += 1,
             Ok(Finding::Kept) => self.gaps.kept.add(format!("{}{key}", self.local_prefix)),
             Ok(Finding::Unreadable) => self.inconclusive(format!("the author cannot read '{key}'")),
             Ok(Finding::AbsentOnBothSides) => {}
@@ -103,8 +113,9 @@ impl Report {
         };
         let behind = self.behind;
         let kept = self.gaps.kept.count;
+        let originals = self.originals;
         self.verification.in_flight += behind;
-        self.verification.excused += kept;
+        self.verification.excused += kept + originals;
         if is_paused && self.verification.in_flight > 0 {
             self.inconclusive("the subscription is paused and has changes to apply".to_owned());
         } else if behind > 0 {
@@ -112,6 +123,7 @@ impl Report {
         }
         if self.verification.compared == 0 && !is_empty {
             let hint = match kept {
+                0 if originals > 0 => "the objects here were written here",
                 0 => "check the bucket, prefixes and pins at both ends",
                 _ => "the source has moved or deleted the originals of the copies here",
             };
@@ -121,6 +133,9 @@ impl Report {
             self.verification
                 .notes
                 .push(format!("copies that the source no longer has ('deletes: keep' or 'move'): {kept}"));
+        }
+        if originals > 0 {
+            self.verification.notes.push(format!("objects written here, to verify at their subscriber: {originals}"));
         }
         self.verification.finish(self.unknown)
     }

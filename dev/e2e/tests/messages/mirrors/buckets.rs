@@ -7,7 +7,7 @@ use common::{SOON, entries, finish, start};
 use serde_json::json;
 use testkit::{Cluster, NatsOptions, eventually};
 
-use super::sites::{has_problem, health_is, identical, refusal, role_is, use_leaf_ports};
+use super::sites::{has_problem, health_is, identical, refusal, role_is, send, use_leaf_ports};
 
 const FILES: &str = "files";
 const KEPT: &str = ".rhio-kept/";
@@ -134,6 +134,28 @@ async fn edits_and_deletes_of_the_other_sites_objects_move_there_and_back() {
     for site in [&a, &b] {
         health_is(site, "Running").await;
     }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn each_site_verifies_the_objects_that_the_other_one_wrote() {
+    let (a, b, model) = running().await;
+    send(&a.client().await, "s", 0..3).await;
+    refusal(&a, &["verify", "--all"], "nothing was compared").await;
+    move_site(&a, &b, &model).await;
+    is_ready(&a, &b, &model).await;
+    a.rhio.cli_ok(&["verify", "--all"]).await;
+    b.create_bucket("later").await;
+    put(&b, "later", "only", "from b").await;
+    eventually!(SOON, "the new bucket", get(&a, "later", "only").await.is_some());
+    is_ready(&a, &b, &model).await;
+
+    let report = a.rhio.cli_ok(&["verify", "--all"]).await;
+    assert!(report.contains("b:later: equal (1 compared)"), "{report}");
+    assert!(report.contains("objects written here, to verify at their subscriber: 15"), "{report}");
+    let report = b.rhio.cli_ok(&["verify", FILES]).await;
+    assert!(report.contains("equal (15 compared)"), "{report}");
+    refusal(&b, &["verify", "--all"], "if this site is active, verify at the standby").await;
     finish(a, b).await;
 }
 
