@@ -1,6 +1,6 @@
 //! The notice of a publication whose `allow` admits nobody. That may be intended, so it does not degrade health.
 
-use rhio_api::model::Publication;
+use rhio_api::model::{Obstacle, Publication};
 use rhio_core::settings::router::{PeerRef, Publish};
 use rhio_replication::server::readership::Readership;
 use rhio_replication::status::{Diagnostic, EntryStatus, ErrorCode, api};
@@ -26,6 +26,7 @@ pub(super) fn add_notices(contexts: &Contexts, configured: &Publish, described: 
 fn add_notice(status: &EntryStatus, readership: &Readership, described: &mut [Publication]) {
     if let Some(publication) = described.iter_mut().find(|it| it.id == status.id()) {
         let diagnostic = Diagnostic::new(ErrorCode::NotPublished, "no peer may read it, because its 'allow' is empty");
-        publication.notices.push(api::obstacle("allow", &diagnostic, readership.changed()));
+        let remedy = "to share it, add a peer's name to 'allow'".to_owned();
+        publication.notices.push(Obstacle { remedy, ..api::obstacle("allow", &diagnostic, readership.changed()) });
     }
 }

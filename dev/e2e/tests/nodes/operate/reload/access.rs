@@ -51,7 +51,11 @@ async fn deleting_the_last_line_of_allow_revokes_the_last_subscriber() {
     a.rhio.wait_for_event("subject_subscription_denied", SOON).await;
     eventually!(SOON, "a notice at each publication", {
         let all = status(&a).await["publications"].take();
-        if (0..3).all(|at| all[at]["notices"][0]["name"] == "allow") { Ok(()) } else { Err(all.to_string()) }
+        let has_notice = |at: usize| {
+            let notice = &all[at]["notices"][0];
+            notice["name"] == "allow" && notice["remedy"] == "to share it, add a peer's name to 'allow'"
+        };
+        if (0..3).all(has_notice) { Ok(()) } else { Err(all.to_string()) }
     });
     let check = a.rhio.cli(&["check", "--offline"]).await;
     assert!(String::from_utf8_lossy(&check.stdout).contains("publish.streams[0].allow: has no value"), "{check:?}");
