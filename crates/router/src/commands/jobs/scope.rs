@@ -35,8 +35,6 @@ pub struct Scope {
     pub is_compared: bool,
     pub has_whole_pattern: bool,
     pub is_of_one_consumer: bool,
-    /// The targets are buckets with `mirror`, at their author's standby.
-    is_of_standby_buckets: bool,
 }
 
 impl Scope {
@@ -97,9 +95,6 @@ impl Scope {
             |it: &Target| !kind.is_scan() && kind.consumer().is_none() && is_selected(it) && is_bucket_mirror(it);
         let moved = targets.iter().chain(companions.iter().filter(|it| is_moving_bucket(it)));
         let authors: BTreeSet<PublicKey> = moved.map(Target::author).chain(mirrors.map(|it| it.author)).collect();
-        let has_mirror_of =
-            |author| companions.iter().any(|it| matches!(it, Target::Mirror(_)) && it.author() == author);
-        let is_of_standby_buckets = targets.iter().all(|it| is_bucket_mirror(it) && has_mirror_of(it.author()));
         let is_site_move = moves_site(name, kind, reports);
         let is_of_site = |it: &Target| {
             let status = it.status();
@@ -116,7 +111,6 @@ impl Scope {
             is_compared: false,
             has_whole_pattern: false,
             is_of_one_consumer: kind.consumer().is_some(),
-            is_of_standby_buckets,
         };
         let purpose = if kind.is_scan() { Purpose::Verify } else { Purpose::Move };
         for (pattern, report) in reconciled.patterns.iter().zip(reports) {
@@ -205,12 +199,9 @@ impl Scope {
         self.gaps.extend(added.map(|title| format!("{title} appeared meanwhile; repeat the command")));
     }
 
-    /// The error of a verification that has found all of a pattern's sources empty. That is no mistake after a move,
-    /// if the standby has written every object while it was active.
+    /// The error of a verification that has found all of a pattern's sources empty.
     pub fn nothing_compared(&self, job: &Job) -> Option<String> {
-        let is_written_here = |one: &Verification| self.is_of_standby_buckets && one.excused > 0;
-        let is_empty =
-            |one: &Verification| one.result == Comparison::Equal && one.compared == 0 && !is_written_here(one);
+        let is_empty = |one: &Verification| one.result == Comparison::Equal && one.compared == 0;
         (self.has_whole_pattern && !job.verifications.is_empty() && job.verifications.iter().all(is_empty))
             .then(|| "nothing was compared: the author has no data of its own that the pattern matches".to_owned())
     }

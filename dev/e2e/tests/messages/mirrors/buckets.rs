@@ -144,7 +144,7 @@ async fn each_site_verifies_the_objects_that_the_other_one_wrote() {
     refusal(&a, &["verify", "--all"], "nothing was compared").await;
     move_site(&a, &b, &model).await;
     is_ready(&a, &b, &model).await;
-    a.rhio.cli_ok(&["verify", "--all"]).await;
+    refusal(&a, &["verify", "--all"], "nothing was compared").await;
     b.create_bucket("later").await;
     put(&b, "later", "only", "from b").await;
     eventually!(SOON, "the new bucket", get(&a, "later", "only").await.is_some());
