@@ -21,7 +21,7 @@ const MAX_SKIPPED: u32 = 7;
 pub enum Priority {
     /// A backlog of objects or messages.
     History,
-    /// An object that was just published.
+    /// An object that was just published, or a tiny one that overtakes larger ones.
     Live,
     /// A read that a user waits for.
     User,

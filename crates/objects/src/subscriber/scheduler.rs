@@ -17,7 +17,7 @@ use rhio_core::objects::subscriber::churn::{ReplacementTracker, VersionAttempt};
 use rhio_core::objects::subscriber::concurrency::ConcurrencyLimit;
 use rhio_core::objects::subscriber::replica::CatalogCopy;
 use rhio_core::objects::subscriber::transfer_plan::{
-    Backlog, MAX_SMALL_OBJECT_SIZE, Outcome, Refusal, Task, TransferPlan,
+    Backlog, MAX_SMALL_OBJECT_SIZE, MAX_TINY_OBJECT_SIZE, Outcome, Refusal, Task, TransferPlan,
 };
 use rhio_core::settings::router::Deletes;
 use rhio_core::sources::balancer::WantedContent;
@@ -47,6 +47,8 @@ mod transfer;
 
 /// Live objects that may be in flight beyond the concurrency limit.
 const MAX_EXPEDITED: usize = 4;
+/// The same with tiny objects, which wait for no larger one, live or not.
+const MAX_EXPEDITED_WITH_TINY: usize = 2 * MAX_EXPEDITED;
 
 /// Whether the subscription writes. It follows the catalog in every state.
 enum State {
@@ -68,6 +70,8 @@ pub enum Event {
 
 struct InFlight {
     entry: u64,
+    /// 0 for a delete.
+    size: u64,
     /// `None` for a delete.
     attempt: Option<VersionAttempt>,
     superseded: CancellationToken,
@@ -83,7 +87,7 @@ pub struct Scheduler<'a> {
     /// The commit markers among them that wait for their data. They do not count against the limit.
     gated: HashMap<ObjectKey, oneshot::Sender<()>>,
     pub live: LiveQueue,
-    /// The live objects in flight that have overtaken the queue. They do not count against the limit either.
+    /// The live and tiny objects in flight that have overtaken the queue. They do not count against the limit either.
     expedited: HashSet<ObjectKey>,
     /// How many catalog entries must arrive before the first transfer, once the provider has announced its catalog.
     history: Option<u64>,
@@ -145,6 +149,7 @@ impl<'a> Scheduler<'a> {
         let plan = &mut catalog.plan;
         self.release_markers(plan);
         self.expedited.retain(|key| self.in_flight.contains_key(key));
+        let mut due = Vec::new();
         while let Some((task, priority)) = self.next_task(plan) {
             let key = task.key();
             let entry = task.entry();
@@ -167,8 +172,9 @@ impl<'a> Scheduler<'a> {
             let superseded = CancellationToken::new();
             let stop = CancellationToken::new();
             let attempt = put.map(|put| self.churn.begin(key, entry, put.size));
-            self.in_flight
-                .insert(key.clone(), InFlight { entry, attempt, superseded: superseded.clone(), stop: stop.clone() });
+            let size = put.map_or(0, |put| put.size);
+            let in_flight = InFlight { entry, size, attempt, superseded: superseded.clone(), stop: stop.clone() };
+            self.in_flight.insert(key.clone(), in_flight);
             let release = (plan.is_released(key) == Some(false)).then(|| {
                 let (sender, receiver) = oneshot::channel();
                 self.gated.insert(key.clone(), sender);
@@ -198,8 +204,26 @@ impl<'a> Scheduler<'a> {
             if plan.failure().is_some() {
                 return;
             }
+            due.push(transfer);
+        }
+        self.spawn(due);
+    }
+
+    /// A provider serves the requests of one priority in turn. So a tiny object needs a higher one to overtake the
+    /// larger objects that are in flight.
+    fn spawn(&mut self, due: Vec<Transfer>) {
+        let is_tiny = |it: &Transfer| matches!(&it.task, Task::Land { put, .. } if put.size <= MAX_TINY_OBJECT_SIZE);
+        let overtakes = due.iter().any(is_tiny) && self.has_larger_than_tiny();
+        for mut transfer in due {
+            if overtakes && is_tiny(&transfer) {
+                transfer.priority = Priority::Live;
+            }
             self.transfers.spawn(transfer.run());
         }
+    }
+
+    fn has_larger_than_tiny(&self) -> bool {
+        self.in_flight.values().any(|transfer| transfer.size > MAX_TINY_OBJECT_SIZE)
     }
 
     /// Whether transfers must wait until the announced catalog has arrived. They do if the plan knows no stored object:
@@ -213,7 +237,7 @@ impl<'a> Scheduler<'a> {
         catalog.plan.received() < listed.total.items.min(*history)
     }
 
-    /// The plan's next task within the limit, or else a live object that would wait behind history.
+    /// The plan's next task within the limit, or else one that may exceed it.
     fn next_task(&mut self, plan: &mut TransferPlan) -> Option<(Task, Priority)> {
         if self.in_flight.len() < self.concurrency.limit() + self.gated.len() + self.expedited.len()
             && let Some(task) = plan.next(now_millis())
@@ -221,12 +245,25 @@ impl<'a> Scheduler<'a> {
             let priority = if self.live.take(task.entry()) { Priority::Live } else { Priority::History };
             return Some((task, priority));
         }
+        let task = self.next_live(plan).or_else(|| self.next_tiny(plan))?;
+        self.expedited.insert(task.key().clone());
+        Some((task, Priority::Live))
+    }
+
+    /// A live object that would wait behind history.
+    fn next_live(&mut self, plan: &mut TransferPlan) -> Option<Task> {
         if self.expedited.len() >= MAX_EXPEDITED {
             return None;
         }
-        let task = std::iter::from_fn(|| self.live.pop()).find_map(|key| plan.expedite(&key))?;
-        self.expedited.insert(task.key().clone());
-        Some((task, Priority::Live))
+        std::iter::from_fn(|| self.live.pop()).find_map(|key| plan.expedite(&key))
+    }
+
+    /// A tiny object that would wait for a larger one to finish. On a slow link, those in flight finish together.
+    fn next_tiny(&self, plan: &mut TransferPlan) -> Option<Task> {
+        if self.expedited.len() >= MAX_EXPEDITED_WITH_TINY || !self.has_larger_than_tiny() {
+            return None;
+        }
+        plan.next_tiny(now_millis())
     }
 
     /// Starts the due rechecks of the keys on which a former leader's request may have taken effect after a failover.

@@ -44,6 +44,8 @@ use order::Order;
 #[cfg(feature = "unstable")]
 pub use overwrite_guard::HeldOverwrites;
 use overwrite_guard::OverwriteGuard;
+#[cfg(feature = "unstable")]
+pub use queue::MAX_TINY_OBJECT_SIZE;
 use queue::Queues;
 use recent_deletes::RecentDeletes;
 pub use refused::Refusal;

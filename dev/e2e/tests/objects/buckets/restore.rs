@@ -218,11 +218,11 @@ async fn a_mass_overwrite_is_held_through_restarts_until_it_is_confirmed() {
 
 #[tokio::test]
 async fn an_alarm_does_not_wait_behind_the_video_of_an_outage() {
-    let (mut a, mut b) = sites(Kind::Folder, json!({})).await;
+    let (mut a, mut b) = sites(Kind::Folder, json!({"prefix": "camera/"})).await;
     a.rhio.rewrite_config(|config| config.extra += "\nnetwork: { max_rate: 2Mbit/s }");
     for number in 0..150 {
-        put(&a, "out", &format!("video/{number}"), content(number, if number % 10 == 0 { 2_000_000 } else { 200_000 }))
-            .await;
+        let size = if number % 10 == 0 { 2_000_000 } else { 200_000 };
+        put(&a, "out", &format!("camera/video/{number}"), content(number, size)).await;
     }
     a.start().await;
     let published = async |count: u64| {
@@ -232,11 +232,18 @@ async fn an_alarm_does_not_wait_behind_the_video_of_an_outage() {
         });
     };
     published(150).await;
-    put(&a, "out", "z-alarm", "fire").await;
-    published(151).await;
+    // These entries delay the alarm's, so that videos are in flight when it arrives.
+    for number in 0..500 {
+        let name: String = std::iter::repeat_with(fastrand::alphanumeric).take(200).collect();
+        put(&a, "out", &format!("logs/{name}"), content(number, 8)).await;
+    }
+    published(650).await;
+    put(&a, "out", "camera/z-alarm", "fire").await;
+    published(651).await;
     b.start().await;
-    wait_for_object(&b, "inbox", "z-alarm", b"fire").await;
-    // In the log's order, more than half of the videos would arrive first.
-    assert!(keys(&b, "inbox").await.len() < 40);
+    wait_for_object(&b, "inbox", "camera/z-alarm", b"fire").await;
+    // Behind the requests in flight, about 30 videos would arrive first, and in the log's order more than half.
+    let arrived = keys(&b, "inbox").await.len();
+    assert!(arrived < 15, "{arrived}");
     finish(a, b).await;
 }

@@ -5,7 +5,7 @@ use super::state::ChangeKind;
 use crate::objects::index::{Index, Set};
 
 /// Puts of up to this many bytes, such as an alarm or an index, start before any larger one.
-const MAX_TINY_OBJECT_SIZE: u64 = 64 << 10;
+pub const MAX_TINY_OBJECT_SIZE: u64 = 64 << 10;
 
 /// A change's entry index and slot. The slot distinguishes the deletes that one entry implies.
 pub type Item = (u64, usize);

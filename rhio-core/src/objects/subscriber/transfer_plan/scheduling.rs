@@ -23,10 +23,15 @@ impl TransferPlan {
         }
         loop {
             let slot = self.next_queued(now_ms)?;
-            if !self.hold(slot) && !self.hold_overwrite(slot, now_ms) && !self.block(slot) && !self.await_commit(slot) {
+            if !self.park_if_waiting(slot, now_ms) {
                 return self.issue(slot);
             }
         }
+    }
+
+    /// Takes a change out of its queue if it has to wait for something else. Returns whether it does.
+    fn park_if_waiting(&mut self, slot: usize, now_ms: u64) -> bool {
+        self.hold(slot) || self.hold_overwrite(slot, now_ms) || self.block(slot) || self.await_commit(slot)
     }
 
     fn next_queued(&mut self, now_ms: u64) -> Option<usize> {
@@ -127,6 +132,19 @@ impl TransferPlan {
 
 #[cfg(feature = "unstable")]
 impl TransferPlan {
+    /// Like [`next`](Self::next), for only the first attempts of tiny objects.
+    pub fn next_tiny(&mut self, now_ms: u64) -> Option<Task> {
+        if self.replaying || self.index.is_failed() {
+            return None;
+        }
+        loop {
+            let (_, slot) = self.queues.tiny.fresh()?;
+            if !self.park_if_waiting(slot, now_ms) {
+                return self.issue(slot);
+            }
+        }
+    }
+
     /// The task of a new put, ahead of the queue. `None` if it has started, has failed before, or has to wait for another.
     pub fn expedite(&mut self, key: &ObjectKey) -> Option<Task> {
         let slot = self.objects.slot(key).filter(|_| !self.replaying)?;
