@@ -5,9 +5,11 @@
 //! up to its current end (the *cut*), and has applied those entries.
 //! The subscription's *plan*, its state of each key, then says what the bucket should hold. One listing finds
 //! extra objects, and accepts the copies that have the source's size and ETag. The rest are checked one by one.
+//! With `mirror`, the other site then confirms its copies of the objects that were written here.
 
 mod check;
 mod listing;
+mod originals;
 mod report;
 mod tags;
 
@@ -58,7 +60,10 @@ pub fn run<'a>(
     progress: &'a Progress,
 ) -> BoxFuture<'a, Verification> {
     Box::pin(async move {
-        let (report, _) = examine(cx, subscription, depth, progress).await;
+        let (mut report, checker) = examine(cx, subscription, depth, progress).await;
+        if checker.is_some() && report.has_originals() && originals::are_mirrored(subscription) {
+            report.add_originals(Box::pin(originals::check(cx, subscription, progress)).await);
+        }
         let is_part = empty == Empty::IsEqualIfWhole && !subscription.keys.prefix.is_empty();
         report.finish(subscription.control.is_paused(), if is_part { Empty::Fails } else { empty })
     })

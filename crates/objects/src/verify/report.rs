@@ -6,6 +6,8 @@ use rhio_core::object::ObjectKey;
 use rhio_core::readiness::buckets::BucketGaps;
 use rhio_replication::verify::Empty;
 
+use super::originals::Originals;
+
 /// After this many failed checks, the bucket is taken to be unavailable.
 const MAX_ERRORS: u64 = 25;
 
@@ -37,6 +39,7 @@ pub struct Report {
     /// The first reason why the copy cannot be called equal.
     unknown: Option<String>,
     behind: u64,
+    /// Those whose copies at the other site were not checked.
     originals: u64,
     errors: u64,
 }
@@ -93,6 +96,30 @@ impl Report {
             }
         }
         Ok(())
+    }
+
+    pub fn has_originals(&self) -> bool {
+        self.originals > 0
+    }
+
+    /// Records what the other site has confirmed of the objects that were written here.
+    pub fn add_originals(&mut self, checked: Result<Originals>) {
+        let Originals { confirmed, in_flight, unconfirmed, first_unconfirmed } = match checked {
+            Ok(originals) => originals,
+            Err(error) => return self.inconclusive(format!("failed to check the objects written here: {error:#}")),
+        };
+        self.originals = 0;
+        self.verification.compared += confirmed;
+        self.verification.in_flight += in_flight;
+        if let Some(key) = first_unconfirmed {
+            self.inconclusive(format!(
+                "objects written here that the other site has not confirmed: {unconfirmed}, such as '{key}'; run 'rhio \
+                 verify' there"
+            ));
+        }
+        if self.verification.deep && confirmed > 0 {
+            self.verification.notes.push(format!("objects written here, whose copies were not rehashed: {confirmed}"));
+        }
     }
 
     /// The comparison has ended before its last key.

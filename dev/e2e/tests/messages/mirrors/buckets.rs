@@ -138,24 +138,50 @@ async fn edits_and_deletes_of_the_other_sites_objects_move_there_and_back() {
 }
 
 #[tokio::test]
-async fn each_site_verifies_the_objects_that_the_other_one_wrote() {
-    let (a, b, model) = running().await;
+async fn a_standby_verifies_the_objects_of_both_sites() {
+    let (a, b, mut model) = running().await;
     send(&a.client().await, "s", 0..3).await;
-    refusal(&a, &["verify", "--all"], "nothing was compared").await;
+    // The catalog then has two entries with the same size and ETag.
+    let bucket = a.bucket(FILES).unwrap();
+    put_in_a_later_second(&bucket, "a14", &model.0["a14"], &[("x-amz-meta-owner", "a")]).await;
+    refusal(&a, &["verify", "--all"], "if this site is active, verify at the standby").await;
     move_site(&a, &b, &model).await;
     is_ready(&a, &b, &model).await;
-    refusal(&a, &["verify", "--all"], "nothing was compared").await;
-    b.create_bucket("later").await;
-    put(&b, "later", "only", "from b").await;
-    eventually!(SOON, "the new bucket", get(&a, "later", "only").await.is_some());
-    is_ready(&a, &b, &model).await;
-
     let report = a.rhio.cli_ok(&["verify", "--all"]).await;
-    assert!(report.contains("b:later: equal (1 compared)"), "{report}");
-    assert!(report.contains("objects written here, to verify at their subscriber: 15"), "{report}");
-    let report = b.rhio.cli_ok(&["verify", FILES]).await;
-    assert!(report.contains("equal (15 compared)"), "{report}");
-    refusal(&b, &["verify", "--all"], "if this site is active, verify at the standby").await;
+    assert!(report.contains("b:files: equal (15 compared)"), "{report}");
+
+    model.put(&b, "a0", "edited").await;
+    model.delete(&b, "a1").await;
+    model.put_many(&b, "b", 2, "first").await;
+    let report = a.rhio.cli_ok(&["verify", "--all"]).await;
+    assert!(report.contains("b:files: equal (16 compared)"), "{report}");
+    assert_eq!(model.compare(&a).await, Ok(()));
+    for site in [&a, &b] {
+        health_is(site, "Running").await;
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn verify_fails_while_the_other_site_lacks_an_object_that_was_written_here() {
+    let (mut a, mut b, mut model) = running().await;
+    eventually!(SOON, "the subscription back", a.rhio.cli(&["verify", FILES]).await.status.success());
+    b.rhio.cli_ok(&["pause", FILES]).await;
+    model.put(&a, "unsent", "first").await;
+    refusal(&a, &["verify", FILES], "the other site has not confirmed: 1, such as 'unsent'").await;
+    b.rhio.cli_ok(&["resume", FILES]).await;
+    let report = a.rhio.cli_ok(&["verify", FILES]).await;
+    assert!(report.contains("equal (16 compared)"), "{report}");
+    assert_eq!(model.compare(&b).await, Ok(()));
+
+    // The standby has signed a receipt for these copies. It fetches a deleted one again, and keeps an edited one.
+    delete(&b, FILES, "a3").await;
+    a.rhio.cli_ok(&["verify", FILES]).await;
+    assert_eq!(model.compare(&b).await, Ok(()));
+    a.rhio.allow_event("object-key-taken");
+    b.rhio.allow_event("object-key-taken");
+    put(&b, FILES, "a4", "altered at the standby").await;
+    refusal(&a, &["verify", FILES], "the other site has not confirmed: 1, such as 'a4'").await;
     finish(a, b).await;
 }
 

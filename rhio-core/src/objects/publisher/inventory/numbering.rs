@@ -74,6 +74,13 @@ impl Inventory {
         (entry < UNNUMBERED).then_some(u64::from(entry))
     }
 
+    /// Like [`entry`](Self::entry), whatever the key's previous entry was.
+    #[cfg(feature = "unstable")]
+    pub fn latest_entry(&self, key: &ObjectKey) -> Option<u64> {
+        let entry = self.objects.view(key)?.value.entry & !REPEATED;
+        (entry < UNNUMBERED).then_some(u64::from(entry))
+    }
+
     /// The numbers of the entries that put the readable objects, as ascending ranges.
     pub fn current_entries(&self) -> Vec<Range<u64>> {
         self.objects.copy_numbers().iter().collect()

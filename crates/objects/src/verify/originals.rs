@@ -1,0 +1,128 @@
+//! Checks the other direction of a bucket with `mirror`: the other site must store the objects that this node has
+//! written, its *originals*. As in `rhio wait`, that site audits its copies and then signs a receipt for them.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use rhio_core::object::ObjectKey;
+use rhio_core::objects::publisher::inventory::Inventory;
+use rhio_core::receipts::format::Receipt;
+use rhio_replication::receipts::audit::{AUDIT_TIMEOUT, AuditProgress, Auditor, Audits, Request};
+use rhio_replication::receipts::chain::{ChainCheck, LogState};
+use rhio_replication::runtime::progress::Progress;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{PAGE_LEN, STALL_TIMEOUT, TRANSFER_TIMEOUT, listing};
+use crate::context::Context;
+use crate::publication::{BucketPublication, CatalogEnd};
+use crate::subscription::BucketSubscription;
+
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+const NEW_CATALOG: &str = "this node is loading or replacing its catalog; repeat the command";
+
+#[derive(Debug, Default)]
+pub struct Originals {
+    pub confirmed: u64,
+    /// Written after the check started.
+    pub in_flight: u64,
+    pub unconfirmed: u64,
+    pub first_unconfirmed: Option<ObjectKey>,
+}
+
+/// Whether the other site's bucket has to have every original. With `deletes: keep`, it may have deleted some.
+pub fn are_mirrored(subscription: &BucketSubscription) -> bool {
+    subscription.mirror.is_some() && subscription.follows_deletes()
+}
+
+/// Waits for the other site to confirm every original, as long as it makes progress.
+pub async fn check(cx: &Context, subscription: &BucketSubscription, progress: &Progress) -> Result<Originals> {
+    let bucket = subscription.bucket.name();
+    ensure!(cx.is_publishing(bucket), "this site publishes nothing while it starts or runs a drill");
+    let publication = cx.registry.publication(bucket).context("the bucket is not published any more")?;
+    progress.phase("publishing the objects written here", None);
+    let cut =
+        publication.await_published().await.context("the bucket's changes are not published; see 'rhio status'")?;
+    progress.phase("waiting for the other site's audit", None);
+    let audits = audit(cx, subscription, progress).await?;
+
+    progress.phase("waiting for the other site's receipt", None);
+    let mut chain = ChainCheck::default();
+    let started = Instant::now();
+    let mut fewest = u64::MAX;
+    let mut last_progress = started;
+    loop {
+        let counting = Instant::now();
+        let end = publication.view().borrow().clone().filter(|end| end.log == cut.log).context(NEW_CATALOG)?;
+        let is_audited = |receipt: &Receipt| receipt.signer() == subscription.author && audits.admits(receipt);
+        let receipts = chain.receipts(&cx.replication, end.log, end.head, LogState::Live, is_audited).await?;
+        let originals = count(subscription, &publication, &cut, &receipts).await?;
+        if originals.unconfirmed < fewest {
+            fewest = originals.unconfirmed;
+            last_progress = Instant::now();
+        }
+        let is_over = last_progress.elapsed() >= STALL_TIMEOUT || started.elapsed() >= TRANSFER_TIMEOUT;
+        if originals.unconfirmed == 0 || is_over {
+            return Ok(originals);
+        }
+        sleep(counting.elapsed().max(MIN_PAUSE)).await;
+    }
+}
+
+/// Has the other site check its copies. Only the receipts that it signs afterwards count.
+async fn audit(cx: &Context, subscription: &BucketSubscription, progress: &Progress) -> Result<Audits> {
+    let site = subscription.author;
+    let bucket = Some(subscription.bucket.name().to_owned());
+    let request = Request { bucket, prefix: subscription.keys.scope(), ..Request::default() };
+    let mut auditor = Auditor::start(&cx.replication, &[site], &request, Instant::now());
+    let has_ended = |audits: &Audits| !matches!(audits.0.get(&site), Some(AuditProgress::Pending));
+    let ended = timeout(AUDIT_TIMEOUT, auditor.audits.wait_for(has_ended)).await;
+    let audits = ended.context("the other site's audit has timed out")??.clone();
+    let lost = match audits.0.get(&site) {
+        Some(AuditProgress::Audited(result, _)) => result.lost,
+        Some(AuditProgress::Failed(reason)) => bail!("the other site cannot check its copies: {reason}"),
+        _ => bail!("the other site is not connected"),
+    };
+    // Its applications may have just edited or deleted those copies. Once it notices, that reaches the originals.
+    if lost > 0 {
+        listing::await_published(cx, subscription, progress).await?;
+    }
+    Ok(audits)
+}
+
+/// Compares each original that the subscription's keys cover with the receipts.
+async fn count(
+    subscription: &BucketSubscription,
+    publication: &BucketPublication,
+    cut: &CatalogEnd,
+    receipts: &[Receipt],
+) -> Result<Originals> {
+    let mut originals = Originals::default();
+    let mut after = None;
+    loop {
+        let read = |inventory: &Inventory| {
+            let keys = inventory.keys_after(after.as_ref()).take(PAGE_LEN);
+            let page: Vec<_> = keys.map(|key| (inventory.latest_entry(&key), key)).collect();
+            // An entry's number means another object in another catalog.
+            inventory.position().filter(|position| position.log == cut.log).map(|_| page)
+        };
+        let page = publication.read_inventory(read).flatten().context(NEW_CATALOG)?;
+        after = page.last().map(|(_, key)| key.clone());
+        if after.is_none() {
+            return Ok(originals);
+        }
+        let is_selected = |key: &ObjectKey| {
+            subscription.keys.remote(key.as_str()).is_some_and(|remote| subscription.selects(remote.as_str()))
+        };
+        for (entry, key) in page.into_iter().filter(|(_, key)| is_selected(key)) {
+            match entry {
+                Some(entry) if receipts.iter().any(|receipt| receipt.covers_entry(entry)) => originals.confirmed += 1,
+                Some(entry) if entry >= cut.total.items => originals.in_flight += 1,
+                _ => {
+                    originals.unconfirmed += 1;
+                    originals.first_unconfirmed.get_or_insert(key);
+                }
+            }
+        }
+        tokio::task::yield_now().await;
+    }
+}
