@@ -414,6 +414,11 @@ impl Resync {
         self.0.subscribe().wait_for(is_pending).await.map_or(after, |counters| counters.requested)
     }
 
+    pub fn is_pending(&self) -> bool {
+        let counters = self.0.borrow();
+        counters.requested > counters.completed
+    }
+
     pub fn complete(&self, id: u64, missing: u64) {
         self.0.send_modify(|counters| *counters = ResyncCounters { completed: id, missing, ..*counters });
     }

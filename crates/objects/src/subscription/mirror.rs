@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use rhio_blobs::bucket::Object;
-use rhio_core::id::{BlobHash, LogId};
+use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::succession::{OriginalsGuard, VersionId};
 use rhio_net::protocol::service::{COPIES_DELETED, PREDECESSOR};
@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::publication::BucketPublication;
+use crate::publication::listing_request::CatalogCut;
 
 /// The most deletes in one request.
 pub const MAX_DELETES: usize = 64;
@@ -120,14 +121,8 @@ pub struct DeletesRequest {
     pub originals: Vec<Original>,
     /// How many of these, and of those that follow, were not renamed.
     pub remaining: usize,
+    /// It has all that was written before the deletes.
     pub after: CatalogCut,
-}
-
-/// The first entries of the sender's catalog. They have all that was written before the deletes.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct CatalogCut {
-    pub log: LogId,
-    pub entries: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

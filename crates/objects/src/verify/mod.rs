@@ -34,6 +34,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::context::Context;
 use super::integrity::{EntrySet, query, query_with_log};
+use super::publication::listing_request::CatalogCut;
 use super::subscriber::missing::author_backlog;
 use super::subscription::BucketSubscription;
 use super::subscription::keys::KeyMap;
@@ -51,6 +52,10 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// How to replace a damaged copy in a bucket with `mirror`.
+pub const REPAIR_IN_MIRROR: &str = "with 'mirror', deleting a copy can delete its original; to fetch it again, pause the \
+                                    subscription, delete the copy, resync, and then resume";
+
 /// Compares a subscription's destination with its source.
 pub fn run<'a>(
     cx: &'a Context,
@@ -60,9 +65,17 @@ pub fn run<'a>(
     progress: &'a Progress,
 ) -> BoxFuture<'a, Verification> {
     Box::pin(async move {
-        let (mut report, checker) = examine(cx, subscription, depth, progress).await;
-        if checker.is_some() && report.has_originals() && originals::are_mirrored(subscription) {
-            report.add_originals(Box::pin(originals::check(cx, subscription, progress)).await);
+        let published = originals::publish(cx, subscription, progress).await;
+        let own_cut = published.as_ref().ok().copied().flatten();
+        let (mut report, checker) = examine(cx, subscription, depth, own_cut, progress).await;
+        if let Err(error) = published {
+            report.inconclusive(format!("{error:#}"));
+        }
+        if let Some(cut) = own_cut.filter(|_| checker.is_some() && report.has_originals()) {
+            report.add_originals(Box::pin(originals::check(cx, subscription, cut, progress)).await);
+        }
+        if report.verification.altered > 0 && subscription.mirror.is_some() {
+            report.verification.notes.push(REPAIR_IN_MIRROR.to_owned());
         }
         let is_part = empty == Empty::IsEqualIfWhole && !subscription.keys.prefix.is_empty();
         report.finish(subscription.control.is_paused(), if is_part { Empty::Fails } else { empty })
@@ -76,7 +89,7 @@ pub fn for_move<'a>(
     progress: &'a Progress,
 ) -> BoxFuture<'a, (Verification, BucketGaps)> {
     Box::pin(async move {
-        let (mut report, checker) = examine(cx, subscription, Depth::Shallow, progress).await;
+        let (mut report, checker) = examine(cx, subscription, Depth::Shallow, None, progress).await;
         if let Some(checker) = checker.filter(|_| report.is_clean() && report.gaps.kept.count == 0)
             && let Err(error) = Box::pin(tags::compare(&checker, &mut report.gaps)).await
         {
@@ -87,16 +100,18 @@ pub fn for_move<'a>(
     })
 }
 
-/// Also returns the checker, if the comparison has reached its end.
+/// Also returns the checker, if the comparison has reached its end. The author must have applied the deletes in this
+/// node's own catalog up to `own_cut`.
 async fn examine<'a>(
     cx: &'a Context,
     subscription: &'a BucketSubscription,
     depth: Depth,
+    own_cut: Option<CatalogCut>,
     progress: &'a Progress,
 ) -> (Report, Option<Checker<'a>>) {
     let name = subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned());
     let mut report = Report::new(Verification::new(name, depth == Depth::Deep), subscription.keys.local_prefix.clone());
-    let compared = Box::pin(compare(cx, subscription, &mut report, progress)).await;
+    let compared = Box::pin(compare(cx, subscription, own_cut, &mut report, progress)).await;
     let checker = compared.inspect_err(|error| report.abort(error)).ok();
     (report, checker)
 }
@@ -104,11 +119,12 @@ async fn examine<'a>(
 async fn compare<'a>(
     cx: &'a Context,
     subscription: &'a BucketSubscription,
+    own_cut: Option<CatalogCut>,
     report: &mut Report,
     progress: &'a Progress,
 ) -> Result<Checker<'a>> {
     ensure!(subscription.has_bucket(), "the subscription has no 'local_bucket'");
-    if let Err(error) = listing::await_published(cx, subscription, progress).await {
+    if let Err(error) = listing::await_published(cx, subscription, own_cut, progress).await {
         report.inconclusive(format!("{error:#}"));
     }
     progress.phase("waiting for the catalog", None);

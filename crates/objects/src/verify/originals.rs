@@ -1,8 +1,6 @@
 //! Checks the other direction of a bucket with `mirror`: the other site must store the objects that this node has
 //! written, its *originals*. As in `rhio wait`, that site audits its copies and then signs a receipt for them.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, Result, bail, ensure};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::publisher::inventory::Inventory;
@@ -12,12 +10,13 @@ use rhio_replication::receipts::chain::{ChainCheck, LogState};
 use rhio_replication::runtime::progress::Progress;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{PAGE_LEN, STALL_TIMEOUT, TRANSFER_TIMEOUT, listing};
+use super::{PAGE_LEN, POLL_INTERVAL, STALL_TIMEOUT, TRANSFER_TIMEOUT, listing};
 use crate::context::Context;
-use crate::publication::{BucketPublication, CatalogEnd};
+use crate::publication::BucketPublication;
+use crate::publication::listing_request::CatalogCut;
 use crate::subscription::BucketSubscription;
 
-const MIN_PAUSE: Duration = Duration::from_millis(250);
+const NOT_PUBLISHED: &str = "this site does not publish its changes, because of a drill or a fault; see 'rhio status'";
 const NEW_CATALOG: &str = "this node is loading or replacing its catalog; repeat the command";
 
 #[derive(Debug, Default)]
@@ -29,19 +28,34 @@ pub struct Originals {
     pub first_unconfirmed: Option<ObjectKey>,
 }
 
-/// Whether the other site's bucket has to have every original. With `deletes: keep`, it may have deleted some.
-pub fn are_mirrored(subscription: &BucketSubscription) -> bool {
-    subscription.mirror.is_some() && subscription.follows_deletes()
+/// Publishes what was written and deleted here, and returns the catalog's end. `None` unless the other site has to
+/// mirror it. With `deletes: keep`, either site may keep what the other one has deleted.
+pub async fn publish(
+    cx: &Context,
+    subscription: &BucketSubscription,
+    progress: &Progress,
+) -> Result<Option<CatalogCut>> {
+    let bucket = subscription.bucket.name();
+    let is_mirrored = subscription.mirror.is_some() && subscription.follows_deletes();
+    let Some(publication) = cx.registry.publication(bucket).filter(|_| is_mirrored) else { return Ok(None) };
+    progress.phase("publishing this site's changes", None);
+    let started = Instant::now();
+    while !cx.is_publishing(bucket) || publication.view().borrow().is_none() {
+        ensure!(started.elapsed() < STALL_TIMEOUT, NOT_PUBLISHED);
+        sleep(POLL_INTERVAL).await;
+    }
+    let end = publication.await_published().await.context(NOT_PUBLISHED)?;
+    Ok(Some(CatalogCut { log: end.log, entries: end.total.items }))
 }
 
-/// Waits for the other site to confirm every original, as long as it makes progress.
-pub async fn check(cx: &Context, subscription: &BucketSubscription, progress: &Progress) -> Result<Originals> {
-    let bucket = subscription.bucket.name();
-    ensure!(cx.is_publishing(bucket), "this site publishes nothing while it starts or runs a drill");
-    let publication = cx.registry.publication(bucket).context("the bucket is not published any more")?;
-    progress.phase("publishing the objects written here", None);
-    let cut =
-        publication.await_published().await.context("the bucket's changes are not published; see 'rhio status'")?;
+/// Waits for the other site to confirm every original before `cut`, as long as it makes progress.
+pub async fn check(
+    cx: &Context,
+    subscription: &BucketSubscription,
+    cut: CatalogCut,
+    progress: &Progress,
+) -> Result<Originals> {
+    let publication = cx.registry.publication(subscription.bucket.name()).context(NOT_PUBLISHED)?;
     progress.phase("waiting for the other site's audit", None);
     let audits = audit(cx, subscription, progress).await?;
 
@@ -55,7 +69,7 @@ pub async fn check(cx: &Context, subscription: &BucketSubscription, progress: &P
         let end = publication.view().borrow().clone().filter(|end| end.log == cut.log).context(NEW_CATALOG)?;
         let is_audited = |receipt: &Receipt| receipt.signer() == subscription.author && audits.admits(receipt);
         let receipts = chain.receipts(&cx.replication, end.log, end.head, LogState::Live, is_audited).await?;
-        let originals = count(subscription, &publication, &cut, &receipts).await?;
+        let originals = count(subscription, &publication, cut, &receipts).await?;
         if originals.unconfirmed < fewest {
             fewest = originals.unconfirmed;
             last_progress = Instant::now();
@@ -64,7 +78,7 @@ pub async fn check(cx: &Context, subscription: &BucketSubscription, progress: &P
         if originals.unconfirmed == 0 || is_over {
             return Ok(originals);
         }
-        sleep(counting.elapsed().max(MIN_PAUSE)).await;
+        sleep(counting.elapsed().max(POLL_INTERVAL)).await;
     }
 }
 
@@ -84,7 +98,7 @@ async fn audit(cx: &Context, subscription: &BucketSubscription, progress: &Progr
     };
     // Its applications may have just edited or deleted those copies. Once it notices, that reaches the originals.
     if lost > 0 {
-        listing::await_published(cx, subscription, progress).await?;
+        listing::await_published(cx, subscription, None, progress).await?;
     }
     Ok(audits)
 }
@@ -93,7 +107,7 @@ async fn audit(cx: &Context, subscription: &BucketSubscription, progress: &Progr
 async fn count(
     subscription: &BucketSubscription,
     publication: &BucketPublication,
-    cut: &CatalogEnd,
+    cut: CatalogCut,
     receipts: &[Receipt],
 ) -> Result<Originals> {
     let mut originals = Originals::default();
@@ -116,7 +130,7 @@ async fn count(
         for (entry, key) in page.into_iter().filter(|(_, key)| is_selected(key)) {
             match entry {
                 Some(entry) if receipts.iter().any(|receipt| receipt.covers_entry(entry)) => originals.confirmed += 1,
-                Some(entry) if entry >= cut.total.items => originals.in_flight += 1,
+                Some(entry) if entry >= cut.entries => originals.in_flight += 1,
                 _ => {
                     originals.unconfirmed += 1;
                     originals.first_unconfirmed.get_or_insert(key);

@@ -114,7 +114,7 @@ impl Report {
         if let Some(key) = first_unconfirmed {
             self.inconclusive(format!(
                 "objects written here that the other site has not confirmed: {unconfirmed}, such as '{key}'; run 'rhio \
-                 verify' there"
+                 status' there"
             ));
         }
         if self.verification.deep && confirmed > 0 {

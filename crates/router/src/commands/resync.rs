@@ -10,6 +10,7 @@ use rhio_mirrors::mirror::{Mirror, Resynced};
 use rhio_nats::client::inspector::AccountInspector;
 use rhio_nats::jetstream::facts::Retention;
 use rhio_objects::subscription::BucketSubscription;
+use rhio_objects::verify::REPAIR_IN_MIRROR;
 use rhio_replication::runtime::clock::now_nanos;
 use rhio_replication::status::text::counted;
 use rhio_replication::status::{Diagnostic, ErrorCode, State};
@@ -241,10 +242,13 @@ async fn audit_bucket(subscription: &BucketSubscription) -> String {
     subscription.losses.changed.notify_one();
     match timeout(AUDIT_REPLY_TIMEOUT, outcome).await {
         Ok(Ok(Ok(0))) => format!("bucket '{bucket}' is up to date; no objects are missing"),
-        Ok(Ok(Ok(changed))) => format!(
-            "bucket '{bucket}' has {}; delete what `rhio verify` names, and resync again",
-            counted(changed, "altered object")
-        ),
+        Ok(Ok(Ok(changed))) => {
+            let repair = match subscription.mirror {
+                Some(_) => REPAIR_IN_MIRROR,
+                None => "delete what `rhio verify` names, and resync again",
+            };
+            format!("bucket '{bucket}' has {}; {repair}", counted(changed, "altered object"))
+        }
         Ok(Ok(Err(error))) => {
             format!("no objects are missing from bucket '{bucket}', but checking them failed: {error}")
         }

@@ -23,8 +23,9 @@ use tracing::debug;
 
 use crate::integrity::{EntrySet, query_with_log};
 use crate::publication::BucketPublication;
+use crate::publication::listing_request::CatalogCut;
 use crate::subscriber::sampler::Sampler;
-use crate::subscription::mirror::{CatalogCut, CopiesDeleted, DeletesRequest, DeletesResponse, MAX_DELETES, Original};
+use crate::subscription::mirror::{CopiesDeleted, DeletesRequest, DeletesResponse, MAX_DELETES, Original};
 use crate::writer::claims;
 use crate::writer::destination::Destination;
 
@@ -115,7 +116,8 @@ fn observe(
     let is_catching_up = std::mem::replace(backlog, pending).zip(pending).is_none_or(|(before, now)| now < before);
     let is_trusted = sampler.is_watched() && !*subscription.awaits_rechecks.borrow() && !is_catching_up;
     let has_work = role == SiteRole::Standby || role.sends_successors();
-    if !is_trusted || !has_work || subscription.control.is_paused() {
+    // A resync fetches the absent copies again.
+    if !is_trusted || !has_work || subscription.control.is_paused() || subscription.resync.is_pending() {
         return None;
     }
     let replicas_removed = publication.read_inventory(|inventory| inventory.replicas_removed())?;

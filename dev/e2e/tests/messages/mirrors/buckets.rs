@@ -185,6 +185,44 @@ async fn verify_fails_while_the_other_site_lacks_an_object_that_was_written_here
     finish(a, b).await;
 }
 
+#[tokio::test]
+async fn a_standby_is_not_equal_while_the_active_site_holds_its_deletes() {
+    let (mut a, b, mut model) = running().await;
+    a.rhio.allow_event("deletes-held");
+    model.put_many(&b, "b", 40, "first").await;
+    model.reaches(&a).await;
+    b.rhio.cli_ok(&["verify", FILES]).await;
+    for number in 0..40 {
+        model.delete(&b, &format!("b{number}")).await;
+    }
+    let reason = "the other site keeps as a mass delete: 40";
+    refusal(&b, &["verify", FILES], reason).await;
+    refusal(&b, &["promote", "--all", "--dry-run"], reason).await;
+
+    a.rhio.cli_ok(&["confirm-deletes", FILES]).await;
+    b.rhio.cli_ok(&["verify", FILES]).await;
+    assert_eq!(model.compare(&a).await, Ok(()));
+    move_site(&a, &b, &model).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn the_active_site_fetches_a_copy_again_that_is_deleted_during_a_pause() {
+    let (a, b, mut model) = running().await;
+    move_site(&a, &b, &model).await;
+    b.rhio.cli_ok(&["pause", FILES]).await;
+    delete(&b, FILES, "a0").await;
+    // This has the site list its bucket, and so notice the delete.
+    refusal(&b, &["verify", FILES], "1 missing").await;
+    b.rhio.cli_ok(&["resync", FILES]).await;
+    b.rhio.cli_ok(&["resume", FILES]).await;
+    model.reaches(&b).await;
+    // A later delete arrives, so the first one would have too.
+    model.delete(&b, "a1").await;
+    is_ready(&a, &b, &model).await;
+    finish(a, b).await;
+}
+
 /// Writes an object with the metadata that a copy had, as a server-side copy from a backup of it does.
 async fn undo(site: &Cluster, key: &str, saved: &[(String, String)], content: &[u8]) {
     let headers: Vec<_> = saved.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
