@@ -46,8 +46,8 @@ pub enum BucketGap {
     )]
     Kept(KeySample),
     #[error(
-        "the source lacks objects that this site wrote ({0}); delete them here too, with `rhio confirm-deletes` if they \
-         are held, or run `rhio resync` there"
+        "the source lacks objects that this site wrote ({0}); to keep them, run `rhio resync` there; if they were \
+         deleted on purpose, delete them here too, with `rhio confirm-deletes` if they are held"
     )]
     NotAtSource(KeySample),
     #[error(

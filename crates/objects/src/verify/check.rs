@@ -16,6 +16,7 @@ use super::report::Finding;
 use crate::bucket::is_replica_of;
 use crate::context::Context;
 use crate::integrity::{Integrity, check_copy, query_with_log};
+use crate::publication::listing_request::CatalogCut;
 use crate::subscription::BucketSubscription;
 use crate::writer::adoption;
 
@@ -34,6 +35,8 @@ pub struct Checker<'a> {
     pub log: Option<LogId>,
     /// The number of catalog entries when the verification started. Keys with later entries count as in flight.
     pub cut: u64,
+    /// With `mirror`, the end of this node's own catalog when the verification started.
+    pub own_cut: Option<CatalogCut>,
     pub deep: bool,
 }
 

@@ -34,7 +34,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::context::Context;
 use super::integrity::{EntrySet, query, query_with_log};
-use super::publication::listing_request::CatalogCut;
 use super::subscriber::missing::author_backlog;
 use super::subscription::BucketSubscription;
 use super::subscription::keys::KeyMap;
@@ -65,13 +64,8 @@ pub fn run<'a>(
     progress: &'a Progress,
 ) -> BoxFuture<'a, Verification> {
     Box::pin(async move {
-        let published = originals::publish(cx, subscription, progress).await;
-        let own_cut = published.as_ref().ok().copied().flatten();
-        let (mut report, checker) = examine(cx, subscription, depth, own_cut, progress).await;
-        if let Err(error) = published {
-            report.inconclusive(format!("{error:#}"));
-        }
-        if let Some(cut) = own_cut.filter(|_| checker.is_some() && report.has_originals()) {
+        let (mut report, checker) = examine(cx, subscription, depth, progress).await;
+        if let Some(cut) = checker.and_then(|checker| checker.own_cut).filter(|_| report.has_originals()) {
             report.add_originals(Box::pin(originals::check(cx, subscription, cut, progress)).await);
         }
         if report.verification.altered > 0 && subscription.mirror.is_some() {
@@ -89,7 +83,7 @@ pub fn for_move<'a>(
     progress: &'a Progress,
 ) -> BoxFuture<'a, (Verification, BucketGaps)> {
     Box::pin(async move {
-        let (mut report, checker) = examine(cx, subscription, Depth::Shallow, None, progress).await;
+        let (mut report, checker) = examine(cx, subscription, Depth::Shallow, progress).await;
         if let Some(checker) = checker.filter(|_| report.is_clean() && report.gaps.kept.count == 0)
             && let Err(error) = Box::pin(tags::compare(&checker, &mut report.gaps)).await
         {
@@ -100,18 +94,16 @@ pub fn for_move<'a>(
     })
 }
 
-/// Also returns the checker, if the comparison has reached its end. The author must have applied the deletes in this
-/// node's own catalog up to `own_cut`.
+/// Also returns the checker, if the comparison has reached its end.
 async fn examine<'a>(
     cx: &'a Context,
     subscription: &'a BucketSubscription,
     depth: Depth,
-    own_cut: Option<CatalogCut>,
     progress: &'a Progress,
 ) -> (Report, Option<Checker<'a>>) {
     let name = subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned());
     let mut report = Report::new(Verification::new(name, depth == Depth::Deep), subscription.keys.local_prefix.clone());
-    let compared = Box::pin(compare(cx, subscription, own_cut, &mut report, progress)).await;
+    let compared = Box::pin(compare(cx, subscription, &mut report, progress)).await;
     let checker = compared.inspect_err(|error| report.abort(error)).ok();
     (report, checker)
 }
@@ -119,11 +111,12 @@ async fn examine<'a>(
 async fn compare<'a>(
     cx: &'a Context,
     subscription: &'a BucketSubscription,
-    own_cut: Option<CatalogCut>,
     report: &mut Report,
     progress: &'a Progress,
 ) -> Result<Checker<'a>> {
     ensure!(subscription.has_bucket(), "the subscription has no 'local_bucket'");
+    let published = Box::pin(originals::publish(cx, subscription, progress)).await;
+    let own_cut = published.inspect_err(|error| report.inconclusive(format!("{error:#}"))).ok().flatten();
     if let Err(error) = listing::await_published(cx, subscription, own_cut, progress).await {
         report.inconclusive(format!("{error:#}"));
     }
@@ -140,7 +133,7 @@ async fn compare<'a>(
     }
     let (log, entries) = query_with_log(subscription, |plan| plan.received()).await?;
     await_transfers(subscription, entries, progress).await?;
-    let checker = Checker { cx, subscription, progress, log, cut: entries, deep: report.verification.deep };
+    let checker = Checker { cx, subscription, progress, log, cut: entries, own_cut, deep: report.verification.deep };
     let matching = scan_bucket(&checker, report).await?;
     scan_catalog(&checker, &matching, report).await?;
     if let Some(held) = checker.query(|plan| plan.deletes_held()).await?.filter(|_| report.verification.extra > 0) {

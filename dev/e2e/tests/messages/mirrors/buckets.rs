@@ -196,8 +196,9 @@ async fn a_standby_is_not_equal_while_the_active_site_holds_its_deletes() {
         model.delete(&b, &format!("b{number}")).await;
     }
     let reason = "the other site keeps as a mass delete: 40";
-    refusal(&b, &["verify", FILES], reason).await;
+    // The standby has not noticed these deletes before the first command.
     refusal(&b, &["promote", "--all", "--dry-run"], reason).await;
+    refusal(&b, &["verify", FILES], reason).await;
 
     a.rhio.cli_ok(&["confirm-deletes", FILES]).await;
     b.rhio.cli_ok(&["verify", FILES]).await;
