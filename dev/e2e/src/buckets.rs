@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use parking_lot::Mutex;
@@ -120,14 +121,27 @@ pub async fn wait_for_object(cluster: &Cluster, bucket: &str, key: &str, content
 
 /// All keys of a bucket, sorted. In folders, keys must be ordinary file names.
 pub async fn keys(cluster: &Cluster, bucket: &str) -> Vec<String> {
-    let Some(objects) = cluster.bucket(bucket) else {
-        let root = cluster.folder().join(bucket);
+    match cluster.bucket(bucket) {
+        Some(objects) => objects.keys().await,
+        None => files(&cluster.folder().join(bucket)).await,
+    }
+}
+
+/// Waits for the deletes in flight, each of which has temporary files. Those that stay are part of the result.
+async fn files(root: &Path) -> Vec<String> {
+    const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
+    const POLL_INTERVAL: Duration = Duration::from_millis(10);
+    let is_temporary = |key: &String| key.contains(".rhio~deleting~") || key.contains(".rhio~checked~");
+    let started = Instant::now();
+    loop {
         let mut keys = Vec::new();
-        walk(&root, &root, &mut keys);
-        keys.sort();
-        return keys;
-    };
-    objects.keys().await
+        walk(root, root, &mut keys);
+        if !keys.iter().any(is_temporary) || started.elapsed() >= DELETE_TIMEOUT {
+            keys.sort();
+            return keys;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 fn walk(root: &Path, folder: &Path, keys: &mut Vec<String>) {
