@@ -43,6 +43,7 @@ pub async fn create(cx: &Context, mirror: &Mirror, source: &Description) -> Resu
             format!("failed to create the mirror '{name}': {error}"),
         ));
     }
+    failpoint::hit("mirror-created");
     cx.streams_changed.notify_one();
     info!(parent: mirror.status.span(), code = "mirror_created", "created the mirror");
     Ok(())

@@ -222,6 +222,8 @@ impl MirrorWorker {
             mirror.clear_findings();
             removals::release(cx, mirror).await?;
             let _starting = cx.starts.acquire(&mirror.status).await;
+            // A forced promotion needs them as soon as the mirror exists, and may find it paused or its author lost.
+            source_config::store(cx, mirror, &source.config).await?;
             local::create(cx, mirror, source).await?;
             return finish_resync(cx, mirror, resync, Resynced::Replaced { kept: None }).await;
         };

@@ -265,6 +265,23 @@ async fn a_forced_move_leaves_out_the_settings_that_would_lose_messages() {
 }
 
 #[tokio::test]
+async fn a_mirror_can_be_forced_as_soon_as_it_exists() {
+    let (mut a, mut b) = sites().await;
+    a.create_stream("S", &["s"]).await;
+    a.start().await;
+    b.rhio.set_env("RHIO_FAILPOINTS", "mirror-created:1");
+    b.rhio.spawn().unwrap();
+    b.rhio.wait_exit(SOON).await.expect("the crash");
+    b.rhio.remove_env("RHIO_FAILPOINTS");
+    a.rhio.terminate().await;
+
+    b.start().await;
+    b.rhio.cli_ok(&["promote", "--all", "--force"]).await;
+    assert_eq!(info(&b, "S").await["config"]["subjects"], json!(["s"]));
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_drill_sends_nothing_to_the_primary_even_if_it_is_forgotten() {
     let (mut a, mut b) = running().await;
     for site in [&mut a, &mut b] {
