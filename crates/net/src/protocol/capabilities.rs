@@ -30,6 +30,7 @@ const LOCAL: &[&str] = &[
     super::service::CLOCK,
     super::service::CONFIRM_DELETE,
     super::service::COPIES_DELETED,
+    super::service::DELETE_STATUS,
     super::service::DESCRIBE,
     super::service::DIGESTS,
     super::service::INSTANCE,

@@ -27,6 +27,8 @@ pub const CLOCK: &str = "clock";
 pub const CONFIRM_DELETE: &str = "object-confirm-delete";
 /// Service and capability: applications have deleted copies in a bucket with `mirror`.
 pub const COPIES_DELETED: &str = "object-copies-deleted";
+/// Service and capability: which of the asking node's deletes a bucket with `mirror` has not applied.
+pub const DELETE_STATUS: &str = "object-delete-status";
 /// Service and capability: fingerprints of the messages in a source stream.
 pub const DIGESTS: &str = "stream-digests";
 /// Service and capability: a random id that distinguishes processes with the same key.

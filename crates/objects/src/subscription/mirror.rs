@@ -3,22 +3,26 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_blobs::bucket::Object;
-use rhio_core::id::BlobHash;
+use rhio_core::id::{BlobHash, LogId};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::succession::{OriginalsGuard, VersionId};
-use rhio_net::protocol::service::{COPIES_DELETED, PREDECESSOR};
+use rhio_net::protocol::service::{COPIES_DELETED, DELETE_STATUS, PREDECESSOR};
 use rhio_replication::services::{Json, Service};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use crate::publication::BucketPublication;
-use crate::publication::listing_request::CatalogCut;
 
 /// The most deletes in one request.
 pub const MAX_DELETES: usize = 64;
+/// How long the other site may report held deletes that it has just confirmed, or found to be echoes.
+const HOLD_GRACE: Duration = Duration::from_secs(3);
+pub const UNAPPLIED: &str = "the other site has not applied this site's changes; run 'rhio status' there";
 
 pub type QueuedDeletes = (DeletesRequest, oneshot::Sender<DeletesResponse>);
 
@@ -125,6 +129,13 @@ pub struct DeletesRequest {
     pub after: CatalogCut,
 }
 
+/// The first entries of the sender's catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CatalogCut {
+    pub log: LogId,
+    pub entries: u64,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
 pub enum DeletesResponse {
@@ -139,4 +150,61 @@ pub enum DeletesResponse {
     /// The same, but some originals may be deleted.
     #[serde(other)]
     Failed,
+}
+
+/// Which deletes in the sender's catalog the receiver has not applied to its copies.
+pub struct DeleteStatus;
+
+impl Service for DeleteStatus {
+    const NAME: &'static str = DELETE_STATUS;
+    type Request = DeleteStatusRequest;
+    type Response = DeleteStatusResponse;
+    type Codec = Json;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DeleteStatusRequest {
+    #[serde(flatten)]
+    pub buckets: BucketPair,
+    /// Without one, only held deletes count.
+    pub cut: Option<CatalogCut>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DeleteStatusResponse {
+    /// `None` while the receiver mirrors the bucket, and runs no subscription to the sender's.
+    pub unapplied: Option<UnappliedDeletes>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct UnappliedDeletes {
+    /// How many await confirmation as a mass delete.
+    pub held: u64,
+    /// Whether any before the request's `cut` is not applied or not received yet.
+    pub are_pending: bool,
+}
+
+impl UnappliedDeletes {
+    pub fn is_empty(self) -> bool {
+        self.held == 0 && !self.are_pending
+    }
+}
+
+/// Tells a hold that needs an operator from one that is about to end.
+#[derive(Debug, Default)]
+pub struct HoldTimer {
+    since: Option<Instant>,
+}
+
+impl HoldTimer {
+    /// Describes the hold once it has lasted.
+    pub fn observe(&mut self, deletes: UnappliedDeletes, now: Instant) -> Option<String> {
+        self.since = (deletes.held > 0).then(|| self.since.unwrap_or(now));
+        self.since.filter(|since| now - *since >= HOLD_GRACE)?;
+        Some(format!(
+            "objects that were deleted here, and that the other site keeps as a mass delete: {}; to delete them, run 'rhio \
+             confirm-deletes' there",
+            deletes.held
+        ))
+    }
 }

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use rhio_api::model::DifferenceKind;
-use rhio_blobs::bucket::BucketError;
+use rhio_blobs::bucket::{BucketError, Object};
 use rhio_core::id::LogId;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::ObjectVersion;
@@ -16,9 +16,10 @@ use super::report::Finding;
 use crate::bucket::is_replica_of;
 use crate::context::Context;
 use crate::integrity::{Integrity, check_copy, query_with_log};
-use crate::publication::listing_request::CatalogCut;
 use crate::subscription::BucketSubscription;
+use crate::subscription::mirror::CatalogCut;
 use crate::writer::adoption;
+use crate::writer::inspect::has_content;
 
 const EXTRA: Finding = Finding::Different(DifferenceKind::Extra);
 
@@ -130,12 +131,33 @@ impl Checker<'_> {
         let is_published =
             cx.registry.publishes(bucket.name(), &local) && (!is_own || object.is_as_written == Some(false));
         if is_published && !cx.registry.subscriptions().iter().any(|other| is_copy_of(other)) {
-            return Ok(Finding::Original);
+            let is_rehashed = self.deep && subscription.mirror.is_some();
+            return if is_rehashed { self.rehash_original(&local, &object).await } else { Ok(Finding::Original) };
         }
         if is_published || cx.registry.subscriptions().iter().any(belongs_to) {
             return Ok(Finding::OutOfScope);
         }
         let is_kept = is_own && (subscription.deletes == Deletes::Keep || self.query(|plan| plan.has_moves()).await?);
         Ok(if is_kept { Finding::Kept } else { EXTRA })
+    }
+
+    /// Compares an object that was written here with the hash in this node's own catalog.
+    async fn rehash_original(&self, key: &ObjectKey, object: &Object) -> Result<Finding> {
+        let bucket = &*self.subscription.bucket;
+        let publication = self.cx.registry.publication(bucket.name());
+        let published = publication.and_then(|it| it.read_inventory(|inventory| inventory.get(key).cloned()));
+        let published = published.context("this node's catalog is not loaded")?;
+        let Some(version) = published.filter(|it| it.is_version_at_any_time(object.size, &object.etag.0)) else {
+            return Ok(Finding::InFlight);
+        };
+        // Not every server lets a folder marker be read.
+        if object.size == 0 {
+            return Ok(Finding::Original);
+        }
+        let is_intact = has_content(bucket, key, object, &version.hash(), version.size()).await;
+        if !matches!(is_intact, Ok(true)) && bucket.head(key).await?.is_none_or(|now| now.etag != object.etag) {
+            return Ok(Finding::InFlight);
+        }
+        Ok(if is_intact? { Finding::Original } else { Finding::DamagedOriginal })
     }
 }

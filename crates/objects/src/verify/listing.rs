@@ -4,15 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use rhio_core::backoff::Backoff;
-use rhio_core::objects::subscriber::transfer_plan::MAX_DELETE_DELAY_MS;
 use rhio_replication::runtime::progress::Progress;
 use rhio_replication::services::{CallError, PeerRequestError, Service};
 use tokio::time::{Instant, sleep};
 
 use crate::context::Context;
-use crate::publication::listing_request::{
-    BucketListing, CatalogCut, ListingRequest, ListingResponse, ListingState, UnappliedDeletes,
-};
+use crate::publication::listing_request::{BucketListing, ListingRequest, ListingResponse, ListingState};
 use crate::subscription::BucketSubscription;
 
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
@@ -22,22 +19,11 @@ const UNAVAILABLE_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest wait for the next page, and for the changes after the last one.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long the author may report held deletes that it has just confirmed, or found to be echoes.
-const HELD_TIMEOUT: Duration = Duration::from_secs(3);
-/// Longer than the author delays deletes to recognise a mass delete.
-const DELETES_TIMEOUT: Duration = Duration::from_millis(MAX_DELETE_DELAY_MS + 10_000);
 const SEE_STATUS: &str = "run 'rhio status' on the author";
 
-/// Succeeds once the author's catalog has every change that was made before the call. With `mirror`, the author must
-/// hold none of this node's deletes, and must have applied those before `cut`, a point in this node's own catalog.
-pub async fn await_published(
-    cx: &Context,
-    subscription: &BucketSubscription,
-    cut: Option<CatalogCut>,
-    progress: &Progress,
-) -> Result<()> {
-    let mut request = ListingRequest { bucket: subscription.remote.clone(), ticket: None, cut };
-    let mut held_since = None;
+/// Succeeds once the author's catalog has every change that was made before the call.
+pub async fn await_published(cx: &Context, subscription: &BucketSubscription, progress: &Progress) -> Result<()> {
+    let mut request = ListingRequest { bucket: subscription.remote.clone(), ticket: None };
     let mut delays = POLL_BACKOFF.start();
     let mut previous = None;
     let mut responded_at = Instant::now();
@@ -63,23 +49,12 @@ pub async fn await_published(
                 continue;
             }
         };
-        let ListingResponse { ticket, deletes, state } = response;
+        let ListingResponse { ticket, state } = response;
         request.ticket = Some(ticket);
         responded_at = Instant::now();
         let has_advanced = previous.replace(state) != Some(state);
-        held_since = (deletes.held > 0).then(|| held_since.unwrap_or(responded_at));
-        ensure!(
-            held_since.is_none_or(|since| since.elapsed() < HELD_TIMEOUT),
-            "objects that were deleted here, and that the other site keeps as a mass delete: {}; to delete them, run 'rhio \
-             confirm-deletes' there",
-            deletes.held
-        );
         match state {
-            ListingState::Published { skipped: 0 } if deletes == UnappliedDeletes::default() => return Ok(()),
-            ListingState::Published { skipped: 0 } => {
-                let is_in_time = page_at.max(active_at).elapsed() < DELETES_TIMEOUT;
-                ensure!(is_in_time, "the other site has not applied this site's changes; run 'rhio status' there");
-            }
+            ListingState::Published { skipped: 0 } => return Ok(()),
             ListingState::Published { skipped } => {
                 bail!("files that the author cannot publish: {skipped}; {SEE_STATUS}")
             }

@@ -10,6 +10,7 @@
 mod check;
 mod listing;
 mod originals;
+mod own_deletes;
 mod report;
 mod tags;
 
@@ -68,7 +69,7 @@ pub fn run<'a>(
         if let Some(cut) = checker.and_then(|checker| checker.own_cut).filter(|_| report.has_originals()) {
             report.add_originals(Box::pin(originals::check(cx, subscription, cut, progress)).await);
         }
-        if report.verification.altered > 0 && subscription.mirror.is_some() {
+        if report.has_altered_copies() && subscription.mirror.is_some() {
             report.verification.notes.push(REPAIR_IN_MIRROR.to_owned());
         }
         let is_part = empty == Empty::IsEqualIfWhole && !subscription.keys.prefix.is_empty();
@@ -117,7 +118,10 @@ async fn compare<'a>(
     ensure!(subscription.has_bucket(), "the subscription has no 'local_bucket'");
     let published = Box::pin(originals::publish(cx, subscription, progress)).await;
     let own_cut = published.inspect_err(|error| report.inconclusive(format!("{error:#}"))).ok().flatten();
-    if let Err(error) = listing::await_published(cx, subscription, own_cut, progress).await {
+    if let Err(error) = Box::pin(own_deletes::await_applied(cx, subscription, own_cut, progress)).await {
+        report.inconclusive(format!("{error:#}"));
+    }
+    if let Err(error) = listing::await_published(cx, subscription, progress).await {
         report.inconclusive(format!("{error:#}"));
     }
     progress.phase("waiting for the catalog", None);

@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{PAGE_LEN, POLL_INTERVAL, STALL_TIMEOUT, TRANSFER_TIMEOUT, listing};
 use crate::context::Context;
 use crate::publication::BucketPublication;
-use crate::publication::listing_request::CatalogCut;
 use crate::subscription::BucketSubscription;
+use crate::subscription::mirror::CatalogCut;
 
 const NOT_PUBLISHED: &str = "this site does not publish its changes, because of a drill or a fault; see 'rhio status'";
 const NEW_CATALOG: &str = "this node is loading or replacing its catalog; repeat the command";
@@ -98,7 +98,7 @@ async fn audit(cx: &Context, subscription: &BucketSubscription, progress: &Progr
     };
     // Its applications may have just edited or deleted those copies. Once it notices, that reaches the originals.
     if lost > 0 {
-        listing::await_published(cx, subscription, None, progress).await?;
+        listing::await_published(cx, subscription, progress).await?;
     }
     Ok(audits)
 }

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use rhio_api::model::{Difference, DifferenceKind, Verification};
 use rhio_core::object::ObjectKey;
-use rhio_core::readiness::buckets::BucketGaps;
+use rhio_core::readiness::buckets::{BucketGaps, KeySample};
 use rhio_replication::verify::Empty;
 
 use super::originals::Originals;
@@ -23,6 +23,8 @@ pub enum Finding {
     OutOfScope,
     /// This node has written the object and publishes it.
     Original,
+    /// An original that no longer has the content that this node has published.
+    DamagedOriginal,
     /// A copy that `deletes: keep` or the author's `move` retains.
     Kept,
     /// The author, the node that publishes the bucket, cannot read the object.
@@ -41,6 +43,7 @@ pub struct Report {
     behind: u64,
     /// Those whose copies at the other site were not checked.
     originals: u64,
+    damaged_originals: KeySample,
     errors: u64,
 }
 
@@ -54,6 +57,7 @@ impl Report {
             unknown: None,
             behind: 0,
             originals: 0,
+            damaged_originals: KeySample::default(),
             errors: 0,
         }
     }
@@ -80,6 +84,13 @@ impl Report {
             Ok(Finding::Behind) => self.behind += 1,
             Ok(Finding::OutOfScope) => self.verification.excused += 1,
             Ok(Finding::Original) => self.originals += 1,
+            Ok(Finding::DamagedOriginal) => {
+                let name = format!("{}{key}", self.local_prefix);
+                self.originals += 1;
+                self.damaged_originals.add(name.clone());
+                let kind = DifferenceKind::Altered;
+                self.verification.record(Difference { kind, name: Some(name), ..Difference::default() });
+            }
             Ok(Finding::Kept) => self.gaps.kept.add(format!("{}{key}", self.local_prefix)),
             Ok(Finding::Unreadable) => self.inconclusive(format!("the author cannot read '{key}'")),
             Ok(Finding::AbsentOnBothSides) => {}
@@ -96,6 +107,10 @@ impl Report {
             }
         }
         Ok(())
+    }
+
+    pub fn has_altered_copies(&self) -> bool {
+        self.verification.altered > self.damaged_originals.count
     }
 
     pub fn has_originals(&self) -> bool {
@@ -116,9 +131,6 @@ impl Report {
                 "objects written here that the other site has not confirmed: {unconfirmed}, such as '{key}'; run 'rhio \
                  status' there"
             ));
-        }
-        if self.verification.deep && confirmed > 0 {
-            self.verification.notes.push(format!("objects written here, whose copies were not rehashed: {confirmed}"));
         }
     }
 
@@ -160,6 +172,13 @@ impl Report {
             self.verification
                 .notes
                 .push(format!("copies that the source no longer has ('deletes: keep' or 'move'): {kept}"));
+        }
+        if self.damaged_originals.count > 0 {
+            self.verification.notes.push(format!(
+                "damaged objects that were written here: {}; do not delete them, but download them at the other site and \
+                 upload them here",
+                self.damaged_originals
+            ));
         }
         if originals > 0 {
             self.verification.notes.push(format!("objects written here, to verify at their subscriber: {originals}"));

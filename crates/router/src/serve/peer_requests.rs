@@ -58,6 +58,7 @@ impl PeerRequests {
             tags_server::route(Arc::clone(objects)),
             mirror::server::predecessor_route(Arc::clone(objects)),
             mirror::server::deletes_route(Arc::clone(objects)),
+            mirror::server::delete_status_route(Arc::clone(objects)),
             omitted::route(Arc::clone(objects)),
             author_queries::route(contexts.clone()),
         ];

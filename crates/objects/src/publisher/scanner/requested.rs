@@ -2,7 +2,7 @@
 //! restarts the procedure, which then serves the earlier requests too.
 
 use super::Scanner;
-use crate::publication::listing_request::{ListingResponse, ListingState, Ticket, UnappliedDeletes};
+use crate::publication::listing_request::{ListingResponse, ListingState, Ticket};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -35,7 +35,7 @@ impl Scanner {
         let latest = self.requested.latest;
         let ticket = ticket.filter(|ticket| ticket.scan == latest.scan && (1..=latest.number).contains(&ticket.number));
         let ticket = ticket.unwrap_or_else(|| self.issue_ticket());
-        ListingResponse { ticket, deletes: UnappliedDeletes::default(), state: self.listing_state(ticket) }
+        ListingResponse { ticket, state: self.listing_state(ticket) }
     }
 
     fn issue_ticket(&mut self) -> Ticket {

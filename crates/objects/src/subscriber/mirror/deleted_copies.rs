@@ -23,9 +23,8 @@ use tracing::debug;
 
 use crate::integrity::{EntrySet, query_with_log};
 use crate::publication::BucketPublication;
-use crate::publication::listing_request::CatalogCut;
 use crate::subscriber::sampler::Sampler;
-use crate::subscription::mirror::{CopiesDeleted, DeletesRequest, DeletesResponse, MAX_DELETES, Original};
+use crate::subscription::mirror::{CatalogCut, CopiesDeleted, DeletesRequest, DeletesResponse, MAX_DELETES, Original};
 use crate::writer::claims;
 use crate::writer::destination::Destination;
 

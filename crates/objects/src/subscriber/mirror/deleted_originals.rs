@@ -14,9 +14,8 @@ use tokio::time::timeout;
 
 use crate::integrity::{query, query_with_log};
 use crate::publication::BucketPublication;
-use crate::publication::listing_request::CatalogCut;
 use crate::subscription::BucketSubscription;
-use crate::subscription::mirror::{DeletesRequest, DeletesResponse, MirrorState, Original};
+use crate::subscription::mirror::{CatalogCut, DeletesRequest, DeletesResponse, MirrorState, Original};
 use crate::transfer::error::TransferError;
 use crate::writer::destination::Destination;
 use crate::writer::originals;

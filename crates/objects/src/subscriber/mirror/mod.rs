@@ -4,6 +4,7 @@
 mod deleted_copies;
 mod deleted_originals;
 mod echoes;
+mod own_deletes;
 mod restored_copies;
 pub mod server;
 
@@ -21,6 +22,7 @@ pub(super) async fn run(destination: &Destination, sampler: &Sampler<'_>) -> Inf
         never = deleted_originals::run(destination, mirror) => never,
         never = restored_copies::run(destination, mirror) => never,
         never = echoes::run(destination, mirror) => never,
+        never = own_deletes::run(destination) => never,
         never = retry_conflicts(destination) => never,
     }
 }

@@ -1,19 +1,28 @@
 //! Serves the requests of the other site's subscription with `mirror`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
+use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use rhio_replication::services::{Route, Service};
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 use crate::context::Context;
+use crate::integrity::query_with_log;
 use crate::subscription::BucketSubscription;
 use crate::subscription::mirror::{
-    BucketPair, CopiesDeleted, DeletesRequest, DeletesResponse, MAX_DELETES, Original, Predecessor, PredecessorRequest,
-    PredecessorResponse, version_id,
+    BucketPair, CatalogCut, CopiesDeleted, DeleteStatus, DeleteStatusRequest, DeleteStatusResponse, DeletesRequest,
+    DeletesResponse, MAX_DELETES, Original, Predecessor, PredecessorRequest, PredecessorResponse, UnappliedDeletes,
+    version_id,
 };
 use crate::writer::claims;
+
+/// Shorter than the timeout of a request.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub fn predecessor_route(cx: Arc<Context>) -> Route {
     Predecessor::route(cx, serve_predecessor)
@@ -21,6 +30,10 @@ pub fn predecessor_route(cx: Arc<Context>) -> Route {
 
 pub fn deletes_route(cx: Arc<Context>) -> Route {
     CopiesDeleted::route(cx, serve_deletes)
+}
+
+pub fn delete_status_route(cx: Arc<Context>) -> Route {
+    DeleteStatus::route(cx, serve_delete_status)
 }
 
 /// The subscription with `mirror` that copies the sender's bucket. The outer `None` is a refusal, or a node that starts.
@@ -66,4 +79,31 @@ async fn serve_deletes(cx: Arc<Context>, peer: PublicKey, request: DeletesReques
         return Some(DeletesResponse::Later);
     }
     response.await.ok()
+}
+
+async fn serve_delete_status(
+    cx: Arc<Context>,
+    peer: PublicKey,
+    request: DeleteStatusRequest,
+) -> Option<DeleteStatusResponse> {
+    cx.registry.publication(&request.buckets.receiver_bucket).filter(|found| found.readership.admits(&peer))?;
+    let unapplied = match counterpart(&cx, peer, &request.buckets) {
+        Some(Some(subscription)) if subscription.follows_deletes() => {
+            Some(unapplied_deletes(&subscription, request.cut).await)
+        }
+        Some(_) => Some(UnappliedDeletes::default()),
+        None => None,
+    };
+    Some(DeleteStatusResponse { unapplied })
+}
+
+async fn unapplied_deletes(subscription: &BucketSubscription, cut: Option<CatalogCut>) -> UnappliedDeletes {
+    let is_held = subscription.mirror.as_ref().is_some_and(|mirror| mirror.holds_real_deletes.load(Ordering::Relaxed));
+    let held = if is_held { subscription.backlog.borrow().removals } else { 0 };
+    let Some(cut) = cut else { return UnappliedDeletes { held, are_pending: false } };
+    let has_applied = move |plan: &TransferPlan| {
+        plan.received() >= cut.entries && (plan.lag().removals == 0 || plan.progress().low() >= cut.entries)
+    };
+    let response = timeout(PLAN_TIMEOUT, query_with_log(subscription, has_applied)).await;
+    UnappliedDeletes { held, are_pending: !matches!(response, Ok(Ok((Some(log), true))) if log == cut.log) }
 }

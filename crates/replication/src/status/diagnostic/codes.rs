@@ -543,8 +543,8 @@ error_codes! {
         "The history that 'rhio restore' needs cannot be written under 'backup_prefix'.",
         "let rhio list and write there; replication continues, and rhio retries (docs/guides/restore.md)";
     DeletesPending: "deletes-pending" =>
-        "Copies in a bucket with 'mirror' were deleted, and the other site has not deleted the originals.",
-        "remove the cause in the error, or restore the copies with 'rhio resync' (docs/guides/buckets.md)";
+        "Objects in a bucket with 'mirror' were deleted here, and the other site still has them.",
+        "remove the cause in the error, or restore deleted copies with 'rhio resync' (docs/guides/buckets.md)";
     BlobsDir: "blobs-dir" =>
         "The directory in 'blobs_dir' cannot be used.",
         "check that 'blobs_dir' exists, is writable and has free space";

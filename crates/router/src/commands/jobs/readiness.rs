@@ -61,7 +61,9 @@ impl Checker<'_> {
             Target::Bucket(entry) => {
                 let _scan = self.scans.lock().await;
                 let (found, gaps) = rhio_objects::verify::for_move(&self.contexts.objects, entry, self.progress).await;
-                require_equal(&found)?;
+                if let Err(error) = require_equal(&found) {
+                    bail!([vec![error.to_string()], found.notes].concat().join("; "));
+                }
                 gaps.check()?;
                 bucket_scope(entry)
             }

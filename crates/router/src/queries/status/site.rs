@@ -78,9 +78,10 @@ fn is_standby(mirror: &Mirror, expansion: &Expansion, records: &[Arc<Record>]) -
 }
 
 fn is_failing(subscription: &Subscription) -> bool {
-    let Subscription { state, standby_ready, held_deletes, errors, .. } = subscription;
+    let Subscription { state, standby_ready, held_deletes, errors, notices, .. } = subscription;
     let has_conflict = errors.obstacles.iter().any(|it| it.code == ErrorCode::ObjectKeyInUse.code());
-    *state == EntryState::Waiting || *standby_ready == Some(false) || *held_deletes || has_conflict
+    let has_unapplied_deletes = *held_deletes || notices.iter().any(|it| it.code == ErrorCode::DeletesPending.code());
+    *state == EntryState::Waiting || *standby_ready == Some(false) || has_unapplied_deletes || has_conflict
 }
 
 /// The first thing that a planned move would refuse, among those that the status knows.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use common::buckets::{self, Kind, content, delete, get, keys, put, put_in_a_later_second};
+use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, entries, finish, start};
 use serde_json::json;
 use testkit::{Cluster, NatsOptions, eventually};
@@ -96,6 +97,10 @@ async fn is_ready(standby: &Cluster, primary: &Cluster, model: &Model) {
     role_is(standby, "standby").await;
     standby.rhio.cli_ok(&["promote", "--all", "--dry-run"]).await;
     assert_eq!(model.compare(primary).await, Ok(()));
+}
+
+async fn claims_readiness(site: &Cluster) -> bool {
+    site.rhio.get("/api/v1/status").await.json()["site"]["ready"] == true
 }
 
 /// The buckets must be equal as soon as the second command returns.
@@ -199,11 +204,55 @@ async fn a_standby_is_not_equal_while_the_active_site_holds_its_deletes() {
     // The standby has not noticed these deletes before the first command.
     refusal(&b, &["promote", "--all", "--dry-run"], reason).await;
     refusal(&b, &["verify", FILES], reason).await;
+    has_problem(&b, reason).await;
+    assert!(!claims_readiness(&b).await);
 
     a.rhio.cli_ok(&["confirm-deletes", FILES]).await;
+    eventually!(SOON, "a ready standby", claims_readiness(&b).await);
     b.rhio.cli_ok(&["verify", FILES]).await;
     assert_eq!(model.compare(&a).await, Ok(()));
     move_site(&a, &b, &model).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_move_names_the_hold_that_keeps_deleted_objects_at_the_standby() {
+    let (a, mut b, mut model) = running().await;
+    b.rhio.allow_event("deletes-held");
+    eventually!(SOON, "a status without warnings", !b.rhio.cli_ok(&["status"]).await.contains("matches nothing"));
+    for number in 1..15 {
+        model.delete(&a, &format!("a{number}")).await;
+    }
+    has_problem(&b, "confirm-deletes").await;
+    refusal(&b, &["promote", "--all", "--dry-run"], "run: rhio confirm-deletes 'files'").await;
+    b.rhio.cli_ok(&["confirm-deletes", FILES]).await;
+    is_ready(&b, &a, &model).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_deep_verify_finds_bit_rot_in_an_object_that_was_written_here() {
+    let (mut a, b, mut model) = running().await;
+    let proxy = S3Proxy::of(&mut a).await;
+    a.rhio.restart().await;
+    let deep = ["verify", FILES, "--deep"];
+    eventually!(SOON, "the subscription back", a.rhio.cli(&deep).await.status.success());
+
+    proxy.set(|request| match request.method == "GET" && request.path.ends_with("/a3") {
+        true => Fate::Damaged,
+        false => Fate::Pass,
+    });
+    a.rhio.cli_ok(&["verify", FILES]).await;
+    let output = a.rhio.cli(&deep).await;
+    let report = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.code() == Some(1) && report.contains("written here: 1, such as 'a3'"), "{report}");
+    assert!(!report.contains("delete the copy"), "that would delete the intact copy too: {report}");
+
+    proxy.heal();
+    model.put(&a, "a3", get(&b, FILES, "a3").await.unwrap()).await;
+    let report = a.rhio.cli_ok(&deep).await;
+    assert!(report.contains("equal (15 compared)"), "{report}");
+    is_ready(&b, &a, &model).await;
     finish(a, b).await;
 }
 
@@ -362,6 +411,7 @@ async fn a_drill_leaves_no_trace_at_the_primary_and_its_objects_are_kept() {
     for key in ["a1", "b1"] {
         delete(&b, FILES, key).await;
     }
+    refusal(&b, &["verify", FILES], "because of a drill").await;
     b.rhio.terminate().await;
     b.rhio.set_env("RHIO_FAILPOINTS", "drill-object-kept:1");
     b.start().await;
