@@ -225,6 +225,12 @@ impl BucketSubscription {
         self.deletes == Deletes::Follow
     }
 
+    /// Whether the other site has to store what is written here, and delete what is deleted here. With `deletes: keep`,
+    /// either site may keep what the other one has deleted.
+    pub fn is_exact_mirror(&self) -> bool {
+        self.mirror.is_some() && self.follows_deletes()
+    }
+
     pub fn takes_pins(&self) -> bool {
         self.fetch == Fetch::OnDemand && self.has_bucket()
     }

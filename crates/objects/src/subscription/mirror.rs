@@ -16,13 +16,16 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use crate::publication::BucketPublication;
+use crate::publication::{BucketPublication, CatalogEnd};
 
 /// The most deletes in one request.
 pub const MAX_DELETES: usize = 64;
 /// How long the other site may report held deletes that it has just confirmed, or found to be echoes.
 const HOLD_GRACE: Duration = Duration::from_secs(3);
-pub const UNAPPLIED: &str = "the other site has not applied this site's changes; run 'rhio status' there";
+const UNAPPLIED: &str = "the other site has not applied this site's changes; run 'rhio status' there";
+const NOT_SUBSCRIBED: &str =
+    "the other site may keep objects that were deleted here, because it does not subscribe to this bucket";
+pub const NO_DELETE_STATUS: &str = "the other site's release does not report this site's deletes; upgrade rhio there";
 
 pub type QueuedDeletes = (DeletesRequest, oneshot::Sender<DeletesResponse>);
 
@@ -136,6 +139,12 @@ pub struct CatalogCut {
     pub entries: u64,
 }
 
+impl From<&CatalogEnd> for CatalogCut {
+    fn from(end: &CatalogEnd) -> Self {
+        Self { log: end.log, entries: end.total.items }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
 pub enum DeletesResponse {
@@ -166,14 +175,24 @@ impl Service for DeleteStatus {
 pub struct DeleteStatusRequest {
     #[serde(flatten)]
     pub buckets: BucketPair,
-    /// Without one, only held deletes count.
+    /// `None` if the sender does not publish the bucket.
     pub cut: Option<CatalogCut>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct DeleteStatusResponse {
-    /// `None` while the receiver mirrors the bucket, and runs no subscription to the sender's.
+    /// `None` if the receiver may have copies that no delete reaches, for lack of a subscription or of a `cut`.
     pub unapplied: Option<UnappliedDeletes>,
+}
+
+impl DeleteStatusResponse {
+    /// Why this does not prove that the deletes are applied.
+    pub fn problem(&self) -> Option<&'static str> {
+        match self.unapplied {
+            Some(deletes) => (deletes.held > 0 || deletes.are_pending).then_some(UNAPPLIED),
+            None => Some(NOT_SUBSCRIBED),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -184,12 +203,6 @@ pub struct UnappliedDeletes {
     pub are_pending: bool,
 }
 
-impl UnappliedDeletes {
-    pub fn is_empty(self) -> bool {
-        self.held == 0 && !self.are_pending
-    }
-}
-
 /// Tells a hold that needs an operator from one that is about to end.
 #[derive(Debug, Default)]
 pub struct HoldTimer {
@@ -198,13 +211,13 @@ pub struct HoldTimer {
 
 impl HoldTimer {
     /// Describes the hold once it has lasted.
-    pub fn observe(&mut self, deletes: UnappliedDeletes, now: Instant) -> Option<String> {
-        self.since = (deletes.held > 0).then(|| self.since.unwrap_or(now));
+    pub fn observe(&mut self, response: &DeleteStatusResponse, now: Instant) -> Option<String> {
+        let held = response.unapplied.map_or(0, |deletes| deletes.held);
+        self.since = (held > 0).then(|| self.since.unwrap_or(now));
         self.since.filter(|since| now - *since >= HOLD_GRACE)?;
         Some(format!(
-            "objects that were deleted here, and that the other site keeps as a mass delete: {}; to delete them, run 'rhio \
-             confirm-deletes' there",
-            deletes.held
+            "objects that were deleted here, and that the other site keeps as a mass delete: {held}; to delete them, run \
+             'rhio confirm-deletes' there"
         ))
     }
 }

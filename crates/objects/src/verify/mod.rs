@@ -66,8 +66,8 @@ pub fn run<'a>(
 ) -> BoxFuture<'a, Verification> {
     Box::pin(async move {
         let (mut report, checker) = examine(cx, subscription, depth, progress).await;
-        if let Some(cut) = checker.and_then(|checker| checker.own_cut).filter(|_| report.has_originals()) {
-            report.add_originals(Box::pin(originals::check(cx, subscription, cut, progress)).await);
+        if let Some(checker) = checker.filter(|_| report.has_originals() && subscription.is_exact_mirror()) {
+            report.add_originals(Box::pin(originals::check(cx, subscription, checker.own_cut, progress)).await);
         }
         if report.has_altered_copies() && subscription.mirror.is_some() {
             report.verification.notes.push(REPAIR_IN_MIRROR.to_owned());
@@ -116,11 +116,8 @@ async fn compare<'a>(
     progress: &'a Progress,
 ) -> Result<Checker<'a>> {
     ensure!(subscription.has_bucket(), "the subscription has no 'local_bucket'");
-    let published = Box::pin(originals::publish(cx, subscription, progress)).await;
-    let own_cut = published.inspect_err(|error| report.inconclusive(format!("{error:#}"))).ok().flatten();
-    if let Err(error) = Box::pin(own_deletes::await_applied(cx, subscription, own_cut, progress)).await {
-        report.inconclusive(format!("{error:#}"));
-    }
+    let applied = Box::pin(own_deletes::await_applied(cx, subscription, progress)).await;
+    let own_cut = applied.inspect_err(|error| report.inconclusive(format!("{error:#}"))).ok().flatten();
     if let Err(error) = listing::await_published(cx, subscription, progress).await {
         report.inconclusive(format!("{error:#}"));
     }

@@ -28,16 +28,14 @@ pub struct Originals {
     pub first_unconfirmed: Option<ObjectKey>,
 }
 
-/// Publishes what was written and deleted here, and returns the catalog's end. `None` unless the other site has to
-/// mirror it. With `deletes: keep`, either site may keep what the other one has deleted.
+/// Publishes what was written and deleted here, and returns the catalog's end. `None` without a publication.
 pub async fn publish(
     cx: &Context,
     subscription: &BucketSubscription,
     progress: &Progress,
 ) -> Result<Option<CatalogCut>> {
     let bucket = subscription.bucket.name();
-    let is_mirrored = subscription.mirror.is_some() && subscription.follows_deletes();
-    let Some(publication) = cx.registry.publication(bucket).filter(|_| is_mirrored) else { return Ok(None) };
+    let Some(publication) = cx.registry.publication(bucket) else { return Ok(None) };
     progress.phase("publishing this site's changes", None);
     let started = Instant::now();
     while !cx.is_publishing(bucket) || publication.view().borrow().is_none() {
@@ -45,16 +43,17 @@ pub async fn publish(
         sleep(POLL_INTERVAL).await;
     }
     let end = publication.await_published().await.context(NOT_PUBLISHED)?;
-    Ok(Some(CatalogCut { log: end.log, entries: end.total.items }))
+    Ok(Some(CatalogCut::from(&end)))
 }
 
 /// Waits for the other site to confirm every original before `cut`, as long as it makes progress.
 pub async fn check(
     cx: &Context,
     subscription: &BucketSubscription,
-    cut: CatalogCut,
+    cut: Option<CatalogCut>,
     progress: &Progress,
 ) -> Result<Originals> {
+    let cut = cut.context(NEW_CATALOG)?;
     let publication = cx.registry.publication(subscription.bucket.name()).context(NOT_PUBLISHED)?;
     progress.phase("waiting for the other site's audit", None);
     let audits = audit(cx, subscription, progress).await?;

@@ -306,8 +306,7 @@ impl Pass<'_> {
         if let Some(cut) = self.vanished.cut.filter(|cut| publication.has_log(cut.log)) {
             return Ok(cut);
         }
-        let published =
-            publication.await_published().await.map(|end| CatalogCut { log: end.log, entries: end.total.items });
+        let published = publication.await_published().await.as_ref().map(CatalogCut::from);
         self.vanished.cut = published;
         published.context("earlier changes of the bucket are not published")
     }

@@ -10,7 +10,7 @@ use rhio_replication::services::{CallError, PeerRequestError, Service};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::time::{Instant, sleep};
 
-use crate::subscription::mirror::{CatalogCut, DeleteStatus, DeleteStatusRequest, HoldTimer, UNAPPLIED};
+use crate::subscription::mirror::{CatalogCut, DeleteStatus, DeleteStatusRequest, HoldTimer, NO_DELETE_STATUS};
 use crate::writer::destination::Destination;
 
 const NOTICE: &str = "own deletes";
@@ -30,12 +30,12 @@ pub async fn run(destination: &Destination) -> Infallible {
     }
 }
 
-/// `None` unless this site is a standby that publishes the bucket.
+/// `None` unless this site is a standby that publishes the bucket, and follows deletes.
 fn catalog_end(destination: &Destination) -> Option<CatalogCut> {
     let Destination { cx, subscription, .. } = destination;
-    let is_standby = cx.registry.role() == SiteRole::Standby;
-    let publication = cx.registry.publication(subscription.bucket.name()).filter(|_| is_standby)?;
-    publication.view().borrow().as_ref().map(|end| CatalogCut { log: end.log, entries: end.total.items })
+    let is_checked = cx.registry.role() == SiteRole::Standby && subscription.is_exact_mirror();
+    let publication = cx.registry.publication(subscription.bucket.name()).filter(|_| is_checked)?;
+    publication.view().borrow().as_ref().map(CatalogCut::from)
 }
 
 /// Returns false if the site's role changes first, or this node starts a new catalog.
@@ -46,19 +46,20 @@ async fn await_applied(destination: &Destination, cut: CatalogCut) -> bool {
     let mut hold = HoldTimer::default();
     let mut delays = BACKOFF.start();
     while catalog_end(destination).is_some_and(|end| end.log == cut.log) {
-        let response = DeleteStatus::call(&cx.replication, &subscription.author, &request).await;
-        match response.map(|response| response.unapplied) {
-            Ok(Some(deletes)) if deletes.is_empty() => return true,
-            Ok(Some(deletes)) => {
-                let now = Instant::now();
-                let is_overdue = now - *pending_since.get_or_insert(now) >= NOTICE_DELAY;
-                if let Some(problem) = hold.observe(deletes, now).or_else(|| is_overdue.then(|| UNAPPLIED.to_owned())) {
-                    subscription.notices.record(NOTICE, &Diagnostic::new(ErrorCode::DeletesPending, problem));
-                }
+        let mut once_overdue = |problem: &str| {
+            (pending_since.get_or_insert_with(Instant::now).elapsed() >= NOTICE_DELAY).then(|| problem.to_owned())
+        };
+        let notice = match DeleteStatus::call(&cx.replication, &subscription.author, &request).await {
+            Ok(response) => {
+                let Some(problem) = response.problem() else { return true };
+                hold.observe(&response, Instant::now()).or(once_overdue(problem))
             }
-            Ok(None) | Err(CallError::NoResponse(PeerRequestError::Unsupported)) => subscription.notices.clear(NOTICE),
+            Err(CallError::NoResponse(PeerRequestError::Unsupported)) => once_overdue(NO_DELETE_STATUS),
             // The subscription itself reports an author that does not respond.
-            Err(_) => {}
+            Err(_) => None,
+        };
+        if let Some(notice) = notice {
+            subscription.notices.record(NOTICE, &Diagnostic::new(ErrorCode::DeletesPending, notice));
         }
         sleep(delays.next_delay()).await;
     }

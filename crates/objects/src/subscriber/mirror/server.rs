@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rhio_core::id::PublicKey;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
@@ -13,6 +14,7 @@ use tokio::time::timeout;
 
 use crate::context::Context;
 use crate::integrity::query_with_log;
+use crate::publication::BucketPublication;
 use crate::subscription::BucketSubscription;
 use crate::subscription::mirror::{
     BucketPair, CatalogCut, CopiesDeleted, DeleteStatus, DeleteStatusRequest, DeleteStatusResponse, DeletesRequest,
@@ -36,13 +38,18 @@ pub fn delete_status_route(cx: Arc<Context>) -> Route {
     DeleteStatus::route(cx, serve_delete_status)
 }
 
+fn subscriptions_to(cx: &Context, peer: PublicKey, buckets: &BucketPair) -> Vec<Arc<BucketSubscription>> {
+    let mut subscriptions = cx.registry.subscriptions();
+    subscriptions.retain(|it| {
+        it.author == peer && it.remote == buckets.sender_bucket && it.bucket.name() == buckets.receiver_bucket
+    });
+    subscriptions
+}
+
 /// The subscription with `mirror` that copies the sender's bucket. The outer `None` is a refusal, or a node that starts.
 fn counterpart(cx: &Context, peer: PublicKey, buckets: &BucketPair) -> Option<Option<Arc<BucketSubscription>>> {
     cx.registry.publication(&buckets.receiver_bucket).filter(|found| found.readership.admits(&peer))?;
-    let found = cx.registry.subscriptions().into_iter().find(|it| {
-        it.author == peer && it.remote == buckets.sender_bucket && it.bucket.name() == buckets.receiver_bucket
-    });
-    match found {
+    match subscriptions_to(cx, peer, buckets).into_iter().next() {
         None if cx.store.is_mirrored(&buckets.receiver_bucket) => None,
         found => Some(found.filter(|it| it.mirror.is_some())),
     }
@@ -86,21 +93,29 @@ async fn serve_delete_status(
     peer: PublicKey,
     request: DeleteStatusRequest,
 ) -> Option<DeleteStatusResponse> {
-    cx.registry.publication(&request.buckets.receiver_bucket).filter(|found| found.readership.admits(&peer))?;
-    let unapplied = match counterpart(&cx, peer, &request.buckets) {
-        Some(Some(subscription)) if subscription.follows_deletes() => {
-            Some(unapplied_deletes(&subscription, request.cut).await)
-        }
-        Some(_) => Some(UnappliedDeletes::default()),
-        None => None,
+    let publication =
+        cx.registry.publication(&request.buckets.receiver_bucket).filter(|found| found.readership.admits(&peer))?;
+    let subscriptions = subscriptions_to(&cx, peer, &request.buckets);
+    let Some(cut) = request.cut.filter(|_| !subscriptions.is_empty()) else {
+        return Some(DeleteStatusResponse { unapplied: has_no_copies(&publication).then(UnappliedDeletes::default) });
     };
-    Some(DeleteStatusResponse { unapplied })
+    let following = subscriptions.iter().filter(|it| it.follows_deletes());
+    let each = join_all(following.map(|it| unapplied_deletes(it, cut))).await;
+    let held = each.iter().map(|deletes| deletes.held).sum();
+    let are_pending = each.iter().any(|deletes| deletes.are_pending);
+    Some(DeleteStatusResponse { unapplied: Some(UnappliedDeletes { held, are_pending }) })
 }
 
-async fn unapplied_deletes(subscription: &BucketSubscription, cut: Option<CatalogCut>) -> UnappliedDeletes {
+/// The inventory does not record the authors of copies, so those of every peer count. A listed object that is not
+/// examined yet may be one too.
+fn has_no_copies(publication: &BucketPublication) -> bool {
+    let is_examined = publication.view().borrow().as_ref().is_some_and(|end| end.pending == Some(0));
+    is_examined && publication.read_inventory(|inventory| inventory.foreign_count()) == Some(0)
+}
+
+async fn unapplied_deletes(subscription: &BucketSubscription, cut: CatalogCut) -> UnappliedDeletes {
     let is_held = subscription.mirror.as_ref().is_some_and(|mirror| mirror.holds_real_deletes.load(Ordering::Relaxed));
     let held = if is_held { subscription.backlog.borrow().removals } else { 0 };
-    let Some(cut) = cut else { return UnappliedDeletes { held, are_pending: false } };
     let has_applied = move |plan: &TransferPlan| {
         plan.received() >= cut.entries && (plan.lag().removals == 0 || plan.progress().low() >= cut.entries)
     };

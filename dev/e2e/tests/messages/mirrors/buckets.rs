@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use common::buckets::{self, Kind, content, delete, get, keys, put, put_in_a_later_second};
 use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, entries, finish, start};
-use serde_json::json;
+use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, eventually};
 
 use super::sites::{has_problem, health_is, identical, refusal, role_is, send, use_leaf_ports};
@@ -53,7 +53,7 @@ impl Model {
     }
 }
 
-fn configure(site: &mut Cluster, peer: &Cluster, has_streams: bool) {
+fn sections(peer: &Cluster, has_streams: bool) -> Value {
     let node = peer.rhio.name();
     let bucket = json!({
         "node": node, "remote_bucket": "*", "local_bucket": "{bucket}", "create": true, "mirror": true, "deletes": "follow",
@@ -63,7 +63,11 @@ fn configure(site: &mut Cluster, peer: &Cluster, has_streams: bool) {
         sections["publish"]["streams"] = json!([{"match": "*", "mirror": true}]);
         sections["subscribe"]["streams"] = json!([{"name": "all", "node": node, "match": "*", "mirror": true}]);
     }
-    entries::configure(site, &[peer], &sections);
+    sections
+}
+
+fn configure(site: &mut Cluster, peer: &Cluster, has_streams: bool) {
+    entries::configure(site, &[peer], &sections(peer, has_streams));
 }
 
 async fn site(name: &str) -> Cluster {
@@ -215,11 +219,76 @@ async fn a_standby_is_not_equal_while_the_active_site_holds_its_deletes() {
     finish(a, b).await;
 }
 
+/// An operator removes the buckets from `section` of the configuration.
+async fn remove_buckets(site: &mut Cluster, peer: &Cluster, section: &str) {
+    let mut sections = sections(peer, true);
+    sections[section]["s3_buckets"] = json!([]);
+    entries::configure(site, &[peer], &sections);
+    site.rhio.restart().await;
+}
+
+/// The active site has a copy of the object `b0`, which the standby has written.
+async fn with_a_copy_at_the_active_site() -> (Cluster, Cluster, Model) {
+    let (a, b, mut model) = running().await;
+    model.put_many(&b, "b", 1, "first").await;
+    model.reaches(&a).await;
+    b.rhio.cli_ok(&["verify", FILES]).await;
+    (a, b, model)
+}
+
+#[tokio::test]
+async fn a_standby_is_not_equal_once_the_active_site_no_longer_subscribes() {
+    let (mut a, b, mut model) = with_a_copy_at_the_active_site().await;
+    remove_buckets(&mut a, &b, "subscribe").await;
+    model.put(&a, "new", "after the restart").await;
+    model.reaches(&b).await;
+    model.delete(&b, "b0").await;
+    let reason = "it does not subscribe to this bucket";
+    refusal(&b, &["verify", FILES], reason).await;
+    refusal(&b, &["promote", "--all", "--dry-run"], reason).await;
+    has_problem(&b, reason).await;
+    assert!(!claims_readiness(&b).await && get(&a, FILES, "b0").await.is_some());
+
+    configure(&mut a, &b, true);
+    a.rhio.restart().await;
+    model.put(&a, "last", "after the restart").await;
+    model.reaches(&a).await;
+    is_ready(&b, &a, &model).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_standby_is_not_equal_once_it_no_longer_publishes() {
+    let (mut a, mut b, mut model) = with_a_copy_at_the_active_site().await;
+    a.rhio.allow_event("not-published-for-us");
+    remove_buckets(&mut b, &a, "publish").await;
+    model.put(&a, "new", "after the restart").await;
+    model.reaches(&b).await;
+    model.delete(&b, "b0").await;
+    refusal(&b, &["verify", FILES], "this site does not publish the bucket").await;
+    assert!(get(&a, FILES, "b0").await.is_some());
+
+    configure(&mut b, &a, true);
+    b.rhio.restart().await;
+    model.put(&a, "last", "after the restart").await;
+    model.reaches(&a).await;
+    is_ready(&b, &a, &model).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn an_active_site_without_copies_needs_no_subscription() {
+    let (mut a, b, model) = running().await;
+    remove_buckets(&mut a, &b, "subscribe").await;
+    eventually!(SOON, "an equal bucket", b.rhio.cli(&["verify", FILES]).await.status.success());
+    assert_eq!((model.compare(&a).await, model.compare(&b).await), (Ok(()), Ok(())));
+    finish(a, b).await;
+}
+
 #[tokio::test]
 async fn a_move_names_the_hold_that_keeps_deleted_objects_at_the_standby() {
     let (a, mut b, mut model) = running().await;
     b.rhio.allow_event("deletes-held");
-    eventually!(SOON, "a status without warnings", !b.rhio.cli_ok(&["status"]).await.contains("matches nothing"));
     for number in 1..15 {
         model.delete(&a, &format!("a{number}")).await;
     }
