@@ -16,6 +16,9 @@ pub struct Pattern {
     pub node: Option<String>,
     /// Whether `matches` reflects current listings. Otherwise some may be missing, and `error` says why.
     pub is_current: bool,
+    /// Whether it has `mirror`, and replicates nothing until the site's role changes.
+    #[serde(default)]
+    pub awaits_move: bool,
     /// Why it is not current.
     pub error: Option<String>,
     /// Stable error code.

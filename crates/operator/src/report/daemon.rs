@@ -78,6 +78,8 @@ pub(super) struct Pattern {
     #[serde(flatten)]
     pub id: PatternId,
     pub is_current: bool,
+    #[serde(default)]
+    pub awaits_move: bool,
     error: Option<String>,
     code: Option<String>,
     matches: Vec<Match>,

@@ -57,6 +57,9 @@ fn of_pattern(entry: &Entry, pattern: &Pattern, running: &[(&EntryId, &Progress)
         if !pattern.is_current || pattern.counts().matched > 0 {
             return Some(starting(name));
         }
+        if pattern.awaits_move {
+            return None;
+        }
         let message = format!("\"{name}\" matches nothing that it can replicate");
         return Some((State::Degraded, Problem::new("NoMatches", message)));
     }

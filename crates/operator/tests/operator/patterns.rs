@@ -152,6 +152,19 @@ fn status(resource: Arc<Resource>, pattern: &Value, subscriptions: &[Value]) -> 
 }
 
 #[test]
+fn a_pattern_that_awaits_a_move_is_not_degraded() {
+    let spec = json!({"node": "berlin", "streams": [{"match": "*"}]});
+    let pattern = json!({
+        "name": "*", "section": "subscribe.streams", "selects": "*", "node": PEER,
+        "is_current": true, "awaits_move": true, "matches": [],
+    });
+    assert_eq!(
+        status(resource(Kind::StreamSubscription, "a", 0, spec), &pattern, &[]).summary.state,
+        Some(State::Active)
+    );
+}
+
+#[test]
 fn the_state_follows_the_matches_and_their_entries() {
     let spec = json!({"node": "berlin", "streams": [{"match": "*"}]});
     for (states, code, state, reason) in [

@@ -138,7 +138,11 @@ impl Reconciler {
 
     /// Derives the site's role again, after the record of a stream has changed.
     pub fn update_role(&self) {
-        site_role::publish(&self.contexts, &self.state.lock().reconciled.expansion);
+        let Reconciled { patterns, expansion, .. } = &mut self.state.lock().reconciled;
+        let role = site_role::publish(&self.contexts, expansion);
+        for (pattern, report) in patterns.iter_mut().zip(&expansion.reports) {
+            pattern.awaits_move = reports::awaits_move(report, role);
+        }
     }
 
     /// What a peer may read. `None` until the joined peers are loaded.
@@ -208,13 +212,13 @@ impl Reconciler {
         let expansion = Arc::new(patterns::expand(&state.configured, &nodes, me, &state.facts));
         let Resolved { desired, blocked, mut conditions } = names::resolve(&expansion.entries, &state.roster, me);
         self.nodes.send_if_modified(|current| std::mem::replace(current, nodes) != *current);
-        site_role::publish(&self.contexts, &expansion);
+        let role = site_role::publish(&self.contexts, &expansion);
         workers::apply(self, &desired, &expansion);
         if *load == RosterLoad::Done {
             self.contexts.replication.links.set_invited(state.roster.invited(&state.configured.nodes, now_millis()));
         }
         self.gate.set(load.clone());
-        let known = reports::Known { failures: &state.failures, facts: &state.facts, nodes: &desired.nodes };
+        let known = reports::Known { failures: &state.failures, facts: &state.facts, nodes: &desired.nodes, role };
         conditions.extend(expansion.reports.iter().flat_map(|report| reports::conditions(report, known)));
 
         // Until the roster is loaded, an unknown name may belong to a joined peer, so it is not reported as an error.

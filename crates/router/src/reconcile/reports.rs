@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use rhio_api::model::{MatchState, Pattern, PatternMatch};
 use rhio_core::id::PublicKey;
+use rhio_core::objects::succession::SiteRole;
 use rhio_core::patterns::{Facts, Gap, GapCause, Input, Match, Outcome, Purpose, Reason, Report, SourceKind};
 use rhio_core::settings::router::{Node, PeerRef};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
@@ -24,6 +25,7 @@ pub struct Known<'a> {
     pub failures: &'a Failures,
     pub facts: &'a Facts,
     pub nodes: &'a [Node],
+    pub role: SiteRole,
 }
 
 impl Known<'_> {
@@ -55,11 +57,22 @@ pub fn describe(report: &Report, known: Known<'_>) -> Pattern {
         selects: report.selects.clone(),
         node: report.node.clone(),
         is_current: report.missing.is_empty(),
+        awaits_move: awaits_move(report, known.role),
         error: failure.as_ref().map(Diagnostic::to_string).or(waiting.map(str::to_owned)),
         code: failure.map(|failure| failure.code().to_owned()),
         matches: report.matches.iter().map(describe_match).collect(),
         warnings: warnings(report),
     }
+}
+
+/// A standby publishes its mirrors once they are promoted. Only then does the other site have streams to mirror.
+pub fn awaits_move(report: &Report, role: SiteRole) -> bool {
+    let outcomes = || report.matches.iter().map(|found| &found.outcome);
+    let is_idle = match report.node {
+        None => outcomes().any(|outcome| matches!(outcome, Outcome::Skipped(Reason::Standby))),
+        Some(_) => report.is_mirror && matches!(role, SiteRole::Active | SiteRole::Demoted),
+    };
+    is_idle && !outcomes().any(|outcome| matches!(outcome, Outcome::Matched))
 }
 
 fn warnings(report: &Report) -> Vec<String> {

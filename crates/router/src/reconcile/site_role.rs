@@ -10,9 +10,11 @@ use rhio_mirrors::roles::{Phase, Record};
 
 use crate::contexts::Contexts;
 
-pub(super) fn publish(contexts: &Contexts, expansion: &Expansion) {
+pub(super) fn publish(contexts: &Contexts, expansion: &Expansion) -> SiteRole {
     let roles = &contexts.mirrors.roles;
-    contexts.objects.registry.set_role(derive(expansion, roles.is_loaded().then(|| roles.all()).as_deref()));
+    let role = derive(expansion, roles.is_loaded().then(|| roles.all()).as_deref());
+    contexts.objects.registry.set_role(role);
+    role
 }
 
 /// A record changes with the command, and the list of streams only later, so the record takes precedence.

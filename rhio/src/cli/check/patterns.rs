@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use p2panda_core::SigningKey;
-use rhio_api::model::{MatchState, Peer, SiteRole};
+use rhio_api::model::{MatchState, Peer};
 use rhio_config::{Node, SubscribeSubject};
 use rhio_core::patterns::{Expansion, Facts, Input, LocalStream, Outcome, Reason, Report, expand};
 use rhio_core::settings::patterns::{is_pattern, matches};
@@ -161,9 +161,8 @@ async fn from_daemon(env: &Environment, report: &Report) -> CheckResult {
         return CheckResult::ok("the author's names are not checked until the daemon runs it");
     };
     let matched = same.matches.iter().filter(|one| one.state == MatchState::Matched);
-    let site = env.daemon().await.and_then(|status| status.site.as_ref());
-    if report.is_mirror && site.is_some_and(|site| site.role == SiteRole::Active) && matched.clone().next().is_none() {
-        return CheckResult::ok("this site is active, so it has nothing to mirror until a move");
+    if same.awaits_move {
+        return CheckResult::ok("this site has the streams, so it has nothing to mirror until a move");
     }
     matching(matched.map(|one| &one.source).collect(), "name", "nothing")
 }

@@ -1,7 +1,7 @@
 //! The table of patterns: what each has matched, and what it leaves out and why.
 
 use rhio_api::model::folding::{Entry, MAX_LISTED, Severity};
-use rhio_api::model::{ConsumerRole, EntryState, Kind, MatchState, NodeStatus, Pattern, Peer, SiteRole};
+use rhio_api::model::{ConsumerRole, EntryState, Kind, MatchState, NodeStatus, Pattern, Peer};
 use rhio_core::settings::patterns::matches;
 
 use super::View;
@@ -40,7 +40,9 @@ fn row(status: &NodeStatus, pattern: &Pattern, view: &View<'_>) -> Row {
     let mut notes = vec![(Tone::Dim, facts.join("; "))];
     if !pattern.is_current {
         notes.push((Tone::Warning, format!("not current: {}", pattern.error.as_deref().unwrap_or("no listing yet"))));
-    } else if !has_matches(status, pattern) && !status.is_truncated {
+    } else if pattern.awaits_move {
+        notes.push((Tone::Dim, "idle until a move".to_owned()));
+    } else if pattern.in_state(MatchState::Matched).next().is_none() && !status.is_truncated {
         notes.push((Tone::Warning, "matches nothing that it can replicate".to_owned()));
     }
     notes.extend(pattern.warnings.iter().map(|warning| (Tone::Warning, warning.clone())));
@@ -60,13 +62,6 @@ fn row(status: &NodeStatus, pattern: &Pattern, view: &View<'_>) -> Row {
         }
     }
     Row { cells, notes }
-}
-
-/// A standby skips its mirrors, and publishes them once they are promoted.
-fn has_matches(status: &NodeStatus, pattern: &Pattern) -> bool {
-    let has = |state| pattern.in_state(state).next().is_some();
-    let is_standby = status.site.as_ref().is_some_and(|site| site.role == SiteRole::Standby);
-    has(MatchState::Matched) || is_standby && pattern.node.is_none() && has(MatchState::Skipped)
 }
 
 /// The pattern's entries by state, and their consumers by role.

@@ -286,6 +286,23 @@ async fn an_active_site_without_copies_needs_no_subscription() {
 }
 
 #[tokio::test]
+async fn neither_site_warns_about_the_pattern_that_awaits_a_move() {
+    let (a, b, model) = running().await;
+    for (from, to) in [(&a, &b), (&b, &a)] {
+        for site in [from, to] {
+            eventually!(SOON, "a status without warnings", {
+                let status = site.rhio.cli_ok(&["status"]).await;
+                let is_quiet = status.matches("idle until a move").count() == 1 && !status.contains("matches nothing");
+                if is_quiet { Ok(()) } else { Err(status) }
+            });
+        }
+        move_site(from, to, &model).await;
+        is_ready(from, to, &model).await;
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_move_names_the_hold_that_keeps_deleted_objects_at_the_standby() {
     let (a, mut b, mut model) = running().await;
     b.rhio.allow_event("deletes-held");

@@ -31,9 +31,10 @@ const patternRows = new List(patternsSlots.table, "t-pattern", (view) => view.sl
   showPatterns(status.patterns);
 }));
 
-function patternState({ is_current: isCurrent, matches }) {
+function patternState({ is_current: isCurrent, awaits_move: awaitsMove, matches }) {
   if (!isCurrent) return ["waiting", "Stale"];
   if (matches.some(({ state }) => state === "refused")) return ["waiting", "Partial"];
+  if (awaitsMove) return ["active", "Idle"];
   return matches.some(({ state }) => state === "matched") ? ["active", "Current"] : ["starting", "No match"];
 }
 
