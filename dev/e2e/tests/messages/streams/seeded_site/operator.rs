@@ -15,6 +15,7 @@ const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 const TIMED_OUT: &str = "not promoted within";
 const HELD: &str = ": removals are held";
+const ONLY_AT_STANDBY: &str = "is not reported by the source";
 
 /// The production guide's entries, without the overrides for a cluster.
 pub fn configure(site: &mut Cluster, peer: &Cluster, plan: &Plan) {
@@ -93,6 +94,7 @@ pub async fn move_what_can_move(
         if !held.is_empty() {
             continue;
         }
+        delete_leftover_copies(plan, &refusal, &servers.standby).await;
         // A timeout says nothing about its item while ordinary ones time out too.
         let is_lagging = refusal.lines().any(|line| names_only_ordinary_items(plan, line));
         let may_pass = |line: &str| match plan.standby {
@@ -148,6 +150,18 @@ async fn give_up_named(plan: &mut Plan, refusal: &str, servers: &Servers) -> boo
         }
     }
     has_acted
+}
+
+/// A round that started before a consumer was deleted at both sites creates its copy again. The refusal then says to
+/// delete that.
+async fn delete_leftover_copies(plan: &Plan, refusal: &str, standby: &Client) {
+    for item in &plan.items {
+        for consumer in item.consumers.iter().filter(|consumer| consumer.fate == Fate::Refused) {
+            if refusal.lines().any(|line| line.contains(ONLY_AT_STANDBY) && names(line, &consumer.name)) {
+                standby.api(&format!("CONSUMER.DELETE.{}.{}", item.stream(), consumer.name), &Value::Null).await;
+            }
+        }
+    }
 }
 
 async fn reload(site: &mut Cluster, peer: &Cluster, plan: &Plan) {
