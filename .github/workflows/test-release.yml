@@ -29,4 +29,5 @@ jobs:
       - uses: ./.github/actions/tools
       # For scripts/loopback.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: make test-release
+      # Ubuntu's chromium package is only a stub for a snap.
+      - run: RHIO_TEST_CHROMIUM=$(command -v google-chrome) make test-release
