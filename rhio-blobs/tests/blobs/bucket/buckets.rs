@@ -48,13 +48,16 @@ async fn a_creation_names_its_region_and_fails_for_another_owners_bucket() {
 async fn creates_and_lists(endpoint: String) {
     let server = S3Server::connect(config_at(endpoint.clone())).unwrap();
     assert!(server.bucket_names().await.unwrap().is_empty());
+    // After two concurrent creations, SeaweedFS can keep "not found" in its cache and refuse every write to that bucket.
+    let raced = server.bucket("raced").unwrap();
+    tokio::try_join!(raced.create(), raced.create()).unwrap();
     let bucket = server.bucket("created").unwrap();
-    tokio::try_join!(bucket.create(), bucket.create()).unwrap();
+    bucket.create().await.unwrap();
     let independent = Bucket::new(&endpoint, "created");
     independent.put("k", "k").await;
     bucket.create().await.unwrap();
     assert_eq!(independent.keys().await, ["k"]);
-    assert_eq!(Vec::from_iter(server.bucket_names().await.unwrap()), ["created"]);
+    assert_eq!(Vec::from_iter(server.bucket_names().await.unwrap()), ["created", "raced"]);
 }
 
 #[tokio::test]
