@@ -47,6 +47,9 @@ const EARLY_ROUNDS: u64 = 20;
 const PACING_GAIN: f64 = 0.95;
 /// Window of the maximum-bandwidth filter, in rounds.
 const RATE_WINDOW_ROUNDS: u64 = 10;
+/// A bandwidth sample is at most this multiple of the send rate. A relay's TCP connection holds everything back behind a
+/// lost segment, and then releases it faster than the link's rate. The margin is for jitter, which would lower samples.
+const MAX_ACK_COMPRESSION: f64 = 1.25;
 /// Window of the minimum-RTT filter.
 const MIN_RTT_WINDOW: Duration = Duration::from_secs(10);
 /// RTT samples closer together than this count as one, which bounds the filter's memory.
@@ -73,13 +76,22 @@ pub(crate) struct WallClock {
     pub since_epoch: Duration,
 }
 
+/// The progress that one ACK frame has shown.
+#[derive(Clone, Copy, Debug)]
+struct Delivery {
+    acked_at: Instant,
+    /// When the last acknowledged packet was sent.
+    sent_at: Instant,
+    total_bytes: u64,
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Estimator {
     mtu: u64,
     /// Total bytes acknowledged.
     delivered: u64,
-    /// Samples of `delivered` over the last round trip.
-    history: VecDeque<(Instant, u64)>,
+    /// Covers the last round trip.
+    history: VecDeque<Delivery>,
     /// Maximum-bandwidth filter, highest first: the round, and bytes per second.
     rates: VecDeque<(u64, f64)>,
     /// Minimum-RTT filter, lowest first.
@@ -185,19 +197,22 @@ impl Estimator {
     /// Updates the model after the last packet of an ACK frame.
     pub(crate) fn on_end_acks(&mut self, now: Instant, in_flight: u64) {
         let Some((sent, app_limited)) = self.last_ack.take() else { return };
-        while self.history.get(1).is_some_and(|(at, _)| *at <= sent) {
+        while self.history.get(1).is_some_and(|delivery| delivery.acked_at <= sent) {
             self.history.pop_front();
         }
-        let (at, before) = self.history.front().copied().unwrap_or((sent, 0));
-        let time = now.saturating_duration_since(at).max(self.min_rtt()).as_secs_f64().max(1e-6);
-        let rate = (self.delivered - before) as f64 / time;
-        self.record_rate(rate, app_limited);
-        self.history.push_back((now, self.delivered));
+        let start = self.history.front().copied().unwrap_or(Delivery { acked_at: sent, sent_at: sent, total_bytes: 0 });
+        let rate_over = |interval: Duration| {
+            (self.delivered - start.total_bytes) as f64 / interval.max(self.min_rtt()).as_secs_f64().max(1e-6)
+        };
+        let ack_rate = rate_over(now.saturating_duration_since(start.acked_at));
+        let send_rate = rate_over(sent.saturating_duration_since(start.sent_at));
+        self.record_rate(ack_rate.min(MAX_ACK_COMPRESSION * send_rate), app_limited);
+        self.history.push_back(Delivery { acked_at: now, sent_at: sent, total_bytes: self.delivered });
         if self.round_end.is_none_or(|end| sent >= end) {
             self.round_end = Some(now);
             self.end_round(app_limited);
             if !app_limited && self.probe.is_none() {
-                self.check_contention(now, rate);
+                self.check_contention(now, ack_rate);
             }
         }
         if let Some(probe) = self.probe.take_if(|probe| probe.is_over()) {
@@ -223,7 +238,9 @@ impl Estimator {
     /// Starts to compete if the queue has grown so long that the window does not yield the target rate.
     fn check_contention(&mut self, now: Instant, latest_rate: f64) {
         self.target = self.target.max(CONTENDED * self.rate());
-        let is_starved = self.target * self.smoothed_rtt.as_secs_f64() > self.bdp() + self.slack();
+        let is_queue_long = self.target * self.smoothed_rtt.as_secs_f64() > self.bdp() + self.slack();
+        // A queue of our own, such as that of startup, is as long, but leaves us the link's full rate.
+        let is_starved = is_queue_long && latest_rate < self.target;
         if (self.stage != Stage::Startup && is_starved) || self.started_behind_queue(latest_rate) {
             // A flow that starts behind a queue has seen only its share of the link.
             let target = if self.round < EARLY_ROUNDS { self.rate() } else { self.target };

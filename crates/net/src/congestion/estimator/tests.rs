@@ -196,3 +196,67 @@ fn our_own_flows_do_not_fill_a_deep_queue() {
         assert!(outcome.shares.iter().sum::<f64>() > 0.95, "{outcome:?}");
     }
 }
+
+/// A relay's TCP connection. It drops nothing, and delivers nothing behind a segment that it has to retransmit.
+struct RelayedPath {
+    rate: f64,
+    rtt: Duration,
+    /// No acknowledgement arrives in this period. Those that were due follow it in a burst.
+    stall: std::ops::Range<Duration>,
+}
+
+/// 256 kbit/s and 100 ms one way.
+fn thin_relayed_path() -> RelayedPath {
+    RelayedPath { rate: 32e3, rtt: Duration::from_millis(200), stall: Duration::ZERO..Duration::ZERO }
+}
+
+/// The maxima after the first ten seconds.
+#[derive(Debug, Default)]
+struct Peaks {
+    queue: Duration,
+    estimated_rate: f64,
+}
+
+/// Runs one flow for a minute, from the wall clock time `start`.
+fn simulate_relayed(path: &RelayedPath, start: Duration) -> Peaks {
+    fastrand::seed(3);
+    let epoch = Instant::now();
+    let mut estimator = Estimator::new(1452, WallClock { at: epoch, since_epoch: start });
+    let mut in_flight = VecDeque::<(Duration, Duration)>::new();
+    let mut free = Duration::ZERO;
+    let mut peaks = Peaks::default();
+    // A step carries one packet each way, so a burst has nine times the rate of the thin path.
+    for now in (0..60_000).step_by(5).map(Duration::from_millis) {
+        if let Some((_, sent)) = in_flight.pop_front_if(|(due, _)| *due <= now && !path.stall.contains(&now)) {
+            estimator.on_ack(epoch + now, epoch + sent, PACKET, false);
+            estimator.on_end_acks(epoch + now, in_flight.len() as u64 * PACKET);
+        }
+        if (in_flight.len() as u64 + 1) * PACKET <= estimator.window_from(RELAYED_INITIAL_WINDOW) {
+            free = free.max(now) + Duration::from_secs_f64(PACKET as f64 / path.rate);
+            in_flight.push_back((free + path.rtt, now));
+        }
+        if now >= Duration::from_secs(10) {
+            peaks.queue = peaks.queue.max(free.saturating_sub(now));
+            peaks.estimated_rate = peaks.estimated_rate.max(estimator.rate());
+        }
+    }
+    peaks
+}
+
+#[test]
+fn a_flow_does_not_compete_with_its_own_queue() {
+    for start in (0..16).map(|step| step * Duration::from_millis(250)) {
+        let peaks = simulate_relayed(&thin_relayed_path(), start);
+        assert!(peaks.queue < Duration::from_millis(250), "from {start:?}: {peaks:?}");
+    }
+}
+
+#[test]
+fn a_burst_of_acks_after_a_stall_does_not_inflate_the_bandwidth() {
+    for begin in (0..16).map(|step| Duration::from_secs(12) + step * Duration::from_millis(130)) {
+        let path = RelayedPath { stall: begin..begin + Duration::from_secs(2), ..thin_relayed_path() };
+        let peaks = simulate_relayed(&path, Duration::ZERO);
+        assert!(peaks.estimated_rate < 1.3 * path.rate, "stalled at {begin:?}: {peaks:?}");
+        assert!(peaks.queue < Duration::from_secs(1), "stalled at {begin:?}: {peaks:?}");
+    }
+}
