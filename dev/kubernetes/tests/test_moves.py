@@ -64,9 +64,17 @@ def rhio(site, *arguments):
     return site.namespace.kubectl("exec", name_of(pod), "--", "rhio", *arguments)
 
 
+def status(site):
+    return json.loads(rhio(site, "status", "--json"))
+
+
 def replace_pods(site):
     site.namespace.kubectl("delete", "pods", *map(name_of, daemons(site)))
-    wait_for("a new leader", lambda: json.loads(rhio(site, "status", "--json"))["site"])
+    wait_for("a new leader", lambda: status(site)["site"])
+
+
+def wait_until_connected(site):
+    wait_for(f"{site.name} to connect", lambda: any(peer["connected"] for peer in status(site)["peers"]))
 
 
 def api(site, subject, **body):
@@ -121,6 +129,8 @@ def move(old, new):
     wait_until_standby(new)
     rhio(old, "demote", "--all")
     concurrently(replace_pods, (old, new))
+    # A planned promotion refuses without a connection to the other site.
+    concurrently(wait_until_connected, (old, new))
     rhio(new, "promote", "--all")
 
 
