@@ -111,7 +111,7 @@ fuzz: ## Fuzzes one TARGET=applier for SECONDS=60; their names are in dev/fuzz/s
 .PHONY: docs
 docs: ## Regenerates the reference pages, the OpenAPI document and the CRDs from the source
 	@RHIO_UPDATE_DOCS=1 scripts/nextest run --workspace \
-		-E 'binary(layout) - test(/^links::/) + test(/^reference::/) + test(/current_crds$$/)'
+		-E 'test(/^layout::/) - test(/^layout::links::/) + test(/^reference::/) + test(/current_crds$$/)'
 
 .PHONY: book
 book: ## Builds the manual as a site with search in target/book, and checks its links

@@ -115,15 +115,3 @@ impl CommandError {
         Self::new(ErrorKind::Unavailable, reason)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn statuses_round_trip() {
-        for status in 0..600 {
-            assert!(ErrorKind::from_status(status).is_none_or(|kind| kind.status() == status), "{status}");
-        }
-    }
-}

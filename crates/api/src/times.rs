@@ -26,16 +26,3 @@ pub fn epoch_seconds(at: SystemTime) -> f64 {
 pub fn epoch_millis(text: &str) -> Option<u64> {
     u64::try_from(OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos() / 1_000_000).ok()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_has_milliseconds_and_is_utc() {
-        let at = SystemTime::UNIX_EPOCH + Duration::from_micros(1_700_000_000_123_456);
-        assert_eq!(rfc3339(at), "2023-11-14T22:13:20.123Z");
-        assert_eq!(rfc3339(SystemTime::UNIX_EPOCH), "1970-01-01T00:00:00.000Z");
-        assert_eq!(rfc3339(SystemTime::UNIX_EPOCH + Duration::from_millis(u64::MAX)), "9999-12-31T23:59:59.999Z");
-    }
-}

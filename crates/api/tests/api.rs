@@ -1,8 +1,11 @@
-//! The operation table is consistent, and the checked-in OpenAPI document is current.
+//! The operation table, error kinds and times are consistent, and the checked-in OpenAPI document is current.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
 
+use rhio_api::ErrorKind;
 use rhio_api::operations::{AccessRule, Method, Operation, Route, Verb};
+use rhio_api::times::rfc3339;
 
 mod reference {
     #[test]
@@ -62,4 +65,19 @@ fn a_static_path_does_not_shadow_a_name() {
     assert_eq!(added, [Route { method: Method::Delete, path: "/api/v1/peers/count" }]);
     assert_eq!(Verb::RemovePeer.name_in("/api/v1/peers/count"), Some("count"));
     assert_eq!(Verb::RemovePeer.name_in("/api/v1/peers/{name}"), None);
+}
+
+#[test]
+fn a_time_has_milliseconds_and_is_utc() {
+    let at = SystemTime::UNIX_EPOCH + Duration::from_micros(1_700_000_000_123_456);
+    assert_eq!(rfc3339(at), "2023-11-14T22:13:20.123Z");
+    assert_eq!(rfc3339(SystemTime::UNIX_EPOCH), "1970-01-01T00:00:00.000Z");
+    assert_eq!(rfc3339(SystemTime::UNIX_EPOCH + Duration::from_millis(u64::MAX)), "9999-12-31T23:59:59.999Z");
+}
+
+#[test]
+fn statuses_round_trip() {
+    for status in 0..600 {
+        assert!(ErrorKind::from_status(status).is_none_or(|kind| kind.status() == status), "{status}");
+    }
 }

@@ -3,7 +3,7 @@
 #[allow(dead_code, reason = "only the parser is tested")]
 #[path = "../../src/bin/rhio-client/args.rs"]
 pub mod args;
-#[path = "../../../rhio/tests/layout/conventions.rs"]
+#[path = "../../../rhio/tests/daemon/layout/conventions.rs"]
 mod conventions;
 #[allow(dead_code, reason = "only the parser is tested")]
 #[path = "../../src/bin/rhio-client/objects.rs"]

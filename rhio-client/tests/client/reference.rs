@@ -1,6 +1,6 @@
 //! The command-line reference is rendered from `--help`.
 
-#[path = "../../../rhio/tests/layout/generated.rs"]
+#[path = "../../../rhio/tests/daemon/layout/generated.rs"]
 mod generated;
 
 use std::process::Command;

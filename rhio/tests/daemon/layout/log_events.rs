@@ -95,7 +95,7 @@ fn calls(source: &str) -> Vec<Call> {
 fn every_event_has_a_code_and_is_in_the_reference() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut files = Vec::new();
-    for (name, _) in crate::ALLOWED {
+    for (name, _) in super::ALLOWED {
         let internal = root.join("crates").join(name.trim_start_matches("rhio-"));
         let folder = if internal.is_dir() { internal } else { root.join(name) };
         sources(&folder.join("src"), &mut files);
@@ -116,7 +116,7 @@ fn every_event_has_a_code_and_is_in_the_reference() {
         }
     }
     assert!(wrong.is_empty(), "these events need a snake-case `code` as their first field, and a message: {wrong:#?}");
-    crate::generated::check("docs/reference/log-events.md", &format!("{INTRODUCTION}{}", String::from_iter(rows)));
+    super::generated::check("docs/reference/log-events.md", &format!("{INTRODUCTION}{}", String::from_iter(rows)));
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn row(cause: ErrorCode) -> String {
 #[test]
 fn the_error_code_reference_is_current() {
     let rows: String = ErrorCode::ALL.iter().copied().map(row).collect();
-    crate::generated::check("docs/reference/error-codes.md", &format!("{HEADER}{rows}"));
+    super::generated::check("docs/reference/error-codes.md", &format!("{HEADER}{rows}"));
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn section(title: &str, command: Command) -> String {
 
 #[test]
 fn every_command_follows_the_conventions() {
-    crate::conventions::check(definition());
+    super::conventions::check(definition());
 }
 
 #[test]
@@ -35,5 +35,5 @@ fn the_reference_matches_the_help() {
             page.push_str(&section(&name, nested.clone().bin_name(&name)));
         }
     }
-    crate::generated::check("docs/reference/cli.md", &page);
+    super::generated::check("docs/reference/cli.md", &page);
 }

@@ -1,4 +1,4 @@
-//! Tests on real servers that need the daemon's own types. All others are in `dev/e2e`.
+//! The tests that link the daemon's library.
 
 #![allow(
     clippy::unwrap_used,
@@ -8,7 +8,5 @@
     reason = "a test fails by a panic"
 )]
 
-mod collections;
-mod fencing;
-mod http_api;
-mod numbers;
+mod layout;
+mod library;

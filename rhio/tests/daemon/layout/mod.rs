@@ -1,13 +1,5 @@
 //! Dependencies between crates point one way, and each third-party library is confined to specific crates.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test fails by a panic"
-)]
-
 mod cli;
 mod conventions;
 mod cycles;
@@ -140,7 +132,7 @@ fn dependencies_between_crates_point_one_way() {
 
 #[test]
 fn an_edit_of_the_data_path_compiles_no_end_to_end_test() {
-    let manifest = include_str!("../../../dev/e2e/Cargo.toml");
+    let manifest = include_str!("../../../../dev/e2e/Cargo.toml");
     let used: Vec<_> = manifest.lines().filter_map(|line| line.split(['.', ' ']).next()).collect();
     assert!(used.contains(&"testkit"));
     for name in ["rhio", "rhio-router", "rhio-messages", "rhio-mirrors", "rhio-objects", "rhio-replication"] {
