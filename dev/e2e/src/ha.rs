@@ -196,7 +196,7 @@ impl Site {
                 replica.recover().await;
             }
         }
-        let finish = async |replica: Replica| {
+        let finish = |replica: Replica| async move {
             let Replica { rhio, gates: _gates, .. } = replica;
             rhio.finish().await;
         };
