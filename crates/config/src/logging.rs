@@ -155,6 +155,13 @@ mod tests {
     }
 
     #[test]
+    fn a_filter_for_the_objects_crate_follows_a_module_that_has_left_it() {
+        let filter = LogFilter::parse("rhio_objects::mover=debug,rhio_router::objects::import::put=off").unwrap();
+        let expected = ",rhio_objects_ops::mover=debug,rhio_objects_ops::import::put=off";
+        assert!(filter.to_string().ends_with(expected), "{filter}");
+    }
+
+    #[test]
     fn silencing_the_replication_layer_keeps_the_status_events() {
         let filter = LogFilter::parse("rhio_router::replication=off").unwrap().to_string();
         assert!(filter.contains(",rhio_replication::server=off"), "{filter}");

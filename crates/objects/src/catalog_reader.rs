@@ -8,9 +8,9 @@ use rhio_nats::state::{LogSubject, StateError, StateReader, StateStore};
 use rhio_replication::logs::format1::Converter;
 
 /// Called with the operations of each commit that is read.
-pub(crate) type Observer<'a> = Box<dyn Fn(&[Operation]) + Send + Sync + 'a>;
+pub type Observer<'a> = Box<dyn Fn(&[Operation]) + Send + Sync + 'a>;
 
-pub(crate) struct CatalogReader<'a> {
+pub struct CatalogReader<'a> {
     reader: StateReader,
     state: &'a StateStore,
     /// Set for a catalog in format 1, which earlier releases wrote.
@@ -20,7 +20,7 @@ pub(crate) struct CatalogReader<'a> {
 
 impl<'a> CatalogReader<'a> {
     /// Starts at the first commit.
-    pub(crate) async fn begin(
+    pub async fn begin(
         state: &'a StateStore,
         log: LogId,
         subject: &LogSubject,
@@ -31,7 +31,7 @@ impl<'a> CatalogReader<'a> {
     }
 
     /// Starts after the state stream's sequence `seq`, for which [`head_at`] has found a commit.
-    pub(crate) async fn after(
+    pub async fn after(
         state: &'a StateStore,
         subject: &LogSubject,
         seq: u64,
@@ -43,7 +43,7 @@ impl<'a> CatalogReader<'a> {
 
 /// The last operation of the log's commit at the state stream's sequence `seq`, if there is one. `None` for a catalog in
 /// format 1, which can be converted only from its start.
-pub(crate) async fn head_at(
+pub async fn head_at(
     state: &StateStore,
     log: LogId,
     subject: &LogSubject,

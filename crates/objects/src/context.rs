@@ -62,7 +62,7 @@ impl Context {
     }
 
     /// Whether the bucket's changes may enter its catalog. Those of a drill may not.
-    pub(crate) fn is_publishing(&self, bucket: &str) -> bool {
+    pub fn is_publishing(&self, bucket: &str) -> bool {
         self.registry.role().publishes() || !self.store.is_mirrored(bucket)
     }
 

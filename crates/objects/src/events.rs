@@ -12,18 +12,13 @@ use super::context::Context;
 
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) fn now() -> String {
+pub fn now() -> String {
     OffsetDateTime::now_utc().format(&Rfc3339).unwrap_or_default()
 }
 
 /// Publishes an event and waits until a NATS server has read it, not for a JetStream ack. Events with one `dedup_key`
 /// get one message id, by which a stream deduplicates them.
-pub(crate) async fn publish(
-    cx: &Context,
-    subject: &str,
-    dedup_key: &str,
-    event: &impl Serialize,
-) -> Result<(), StreamError> {
+pub async fn publish(cx: &Context, subject: &str, dedup_key: &str, event: &impl Serialize) -> Result<(), StreamError> {
     let payload = serde_json::to_vec(event).unwrap_or_default();
     let id = blake3::hash(dedup_key.as_bytes()).to_hex();
     let publishing = Box::pin(cx.client.publish_confirmed(subject, Some(id.as_str()), Bytes::from(payload)));

@@ -45,13 +45,13 @@ use super::failures::ObjectFailures;
 use super::index::blocking;
 use super::validation::Candidate;
 
-pub(crate) mod listing_request;
+pub mod listing_request;
 pub mod moves;
 pub(crate) mod notified;
 pub(crate) mod read_failures;
 pub(crate) mod recent;
 pub(crate) mod source_folder;
-pub(crate) mod tags_request;
+pub mod tags_request;
 
 const QUEUE_LEN: usize = 64;
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(600);
@@ -354,7 +354,7 @@ impl BucketPublication {
     }
 
     /// Takes versions out of the catalog as moved. Returns those whose marks are durable; `None` after [`ANNOUNCE_TIMEOUT`].
-    pub(crate) async fn release(&self, puts: Vec<Put>) -> Option<Vec<Put>> {
+    pub async fn release(&self, puts: Vec<Put>) -> Option<Vec<Put>> {
         let (respond, response) = oneshot::channel();
         let releasing = async {
             self.requests.send(Request::Release(puts, respond)).await.ok()?;

@@ -100,7 +100,7 @@ pub struct ObjectStore {
     /// Tasks that outlive the request that started them.
     pub tasks: TaskTracker,
     /// Cancels the long-running ones.
-    pub(crate) stop: CancellationToken,
+    pub stop: CancellationToken,
 }
 
 impl ObjectStore {
@@ -167,7 +167,7 @@ impl ObjectStore {
 
     /// Like [`Self::find_bucket`], for deleting an application's objects: a folder keeps its directories, and the files
     /// that are open for writing.
-    pub(crate) fn find_source(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
+    pub fn find_source(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
         match self.buckets.folder(name) {
             Some(folder) => {
                 let folder = folder.keeping_files_in_use(|path| is_open_for_writing(path) == Some(true));

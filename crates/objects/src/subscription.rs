@@ -7,7 +7,7 @@
 //! bucket, and fetches the missing objects again.
 
 pub mod handover;
-pub(crate) mod journal;
+pub mod journal;
 pub mod keys;
 pub(crate) mod losses;
 pub mod mirror;
@@ -88,7 +88,7 @@ pub struct BucketSubscription {
     /// The local copies of the author's catalogs.
     pub catalog_copies: LogReplicas,
     /// How much of them is in the destination bucket, for `rhio restore`.
-    pub(crate) journal: JournalState,
+    pub journal: JournalState,
     /// The peers that read those copies.
     pub readership: Readership,
     /// The peers that content can be fetched from.
@@ -322,7 +322,7 @@ impl BucketSubscription {
     }
 
     /// For a request to the author.
-    pub(crate) fn bucket_pair(&self) -> BucketPair {
+    pub fn bucket_pair(&self) -> BucketPair {
         BucketPair { sender_bucket: self.bucket.name().to_owned(), receiver_bucket: self.remote.clone() }
     }
 

@@ -38,6 +38,9 @@ const RENAMED: &[(&str, &str)] = &[
     ("rhio_net::nearby", "rhio_net::discovery::mdns"),
     ("rhio_net::observer", "rhio_net::relay::address_discovery"),
     ("rhio_net::place", "rhio_net::discovery::own_addresses"),
+    ("rhio_objects::import", "rhio_objects_ops::import"),
+    ("rhio_objects::mover", "rhio_objects_ops::mover"),
+    ("rhio_objects::restore", "rhio_objects_ops::restore"),
     ("rhio_router::messages", "rhio_messages"),
     ("rhio_router::messages::subscriber::checkpoint", "rhio_messages::subscriber::recovery::checkpoint"),
     ("rhio_router::messages::subscriber::dedup", "rhio_messages::subscriber::recovery::dedup"),
@@ -49,6 +52,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("rhio_router::messages::subscriber::retry", "rhio_messages::subscriber::recovery::retry"),
     ("rhio_router::messages::subscriber::writer::keys", "rhio_messages::subscriber::writer::conditional"),
     ("rhio_router::objects", "rhio_objects"),
+    ("rhio_router::objects::import", "rhio_objects_ops::import"),
     ("rhio_router::objects::publisher::metadata_rescan", "rhio_objects::publisher::scanner::metadata_rescan"),
     ("rhio_router::objects::side_files", "rhio_objects::bucket::side_files"),
     ("rhio_router::objects::subscriber::denial", "rhio_objects::subscriber::worker"),
@@ -76,7 +80,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("rhio_router::status", "rhio_replication::status"),
 ];
 
-/// The old paths whose modules no longer share a prefix of their own.
+/// The old paths whose modules no longer share a prefix of their own. A target matches by its characters, so
+/// `rhio_objects` also covers `rhio_objects_ops`.
 const SPLIT: &[(&str, &[&str])] = &[
     ("rhio_router", &["rhio_messages", "rhio_objects", "rhio_replication", "rhio_router"]),
     (

@@ -4,7 +4,7 @@
 
 pub mod probe;
 pub(crate) mod side_files;
-pub(crate) mod tags;
+pub mod tags;
 pub(crate) mod verified;
 
 use rhio_blobs::bucket::{Bucket, BucketError, Denied, Object};

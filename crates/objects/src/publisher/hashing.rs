@@ -159,7 +159,7 @@ pub async fn hash_object(
 }
 
 /// An object's metadata, and whether that includes its tags.
-pub(crate) async fn describe(bucket: &dyn Bucket, key: &ObjectKey) -> Result<(Option<Object>, bool), BucketError> {
+pub async fn describe(bucket: &dyn Bucket, key: &ObjectKey) -> Result<(Option<Object>, bool), BucketError> {
     match bucket.describe(key).await {
         // Without the permission to read tags, none were ever published.
         Err(error) if is_denied_by_policy(&error) => Ok((bucket.head(key).await?, false)),

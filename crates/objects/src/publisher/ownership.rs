@@ -17,7 +17,7 @@ use crate::bucket::{is_replica_of, origin_hash};
 use crate::context::Context;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ownership {
+pub enum Ownership {
     Own,
     /// Fetched from another node, and unchanged since.
     Foreign,
@@ -62,7 +62,7 @@ impl Ownership {
 }
 
 /// Like [`Ownership::of`], but origin metadata without an ETag counts only once rhio has verified this version.
-pub(crate) async fn classify(cx: &Context, bucket: &str, key: &ObjectKey, object: &Object) -> Ownership {
+pub async fn classify(cx: &Context, bucket: &str, key: &ObjectKey, object: &Object) -> Ownership {
     let ownership = Ownership::of(object, cx.me);
     if ownership == Ownership::Foreign
         && object.is_as_written.is_none()

@@ -1,4 +1,4 @@
-//! What the [journal's writer](crate::restore::writer) shares with the subscription's other tasks.
+//! What the writer of `restore`'s journal shares with the subscription's other tasks.
 
 use std::collections::BTreeSet;
 

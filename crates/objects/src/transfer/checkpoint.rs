@@ -85,12 +85,12 @@ impl MultipartCheckpoint {
         self.hash == put.hash && self.size == put.size && self.modified == put.modified
     }
 
-    pub(crate) fn add_confirmed(&mut self, part: &Part) {
+    pub fn add_confirmed(&mut self, part: &Part) {
         self.confirmed.insert(part.number, fingerprint(&part.etag));
     }
 
     /// Whether this part was confirmed with this ETag.
-    pub(crate) fn has_confirmed(&self, part: &Part) -> bool {
+    pub fn has_confirmed(&self, part: &Part) -> bool {
         self.confirmed.get(&part.number).is_some_and(|recorded| *recorded == fingerprint(&part.etag))
     }
 }
@@ -104,7 +104,7 @@ fn name(bucket: &str, key: &ObjectKey) -> String {
     blake3::hash(format!("{bucket}\n{key}").as_bytes()).to_hex()[..32].to_owned()
 }
 
-pub(crate) struct CheckpointedUpload<'a> {
+pub struct CheckpointedUpload<'a> {
     cx: &'a Context,
     bucket: &'a dyn Bucket,
     handle: RecordHandle,
@@ -254,11 +254,11 @@ async fn abandon(bucket: &dyn Bucket, record: &MultipartCheckpoint) -> Result<()
 }
 
 /// Whether a key has a record. The object under it may then be the result of that upload.
-pub(crate) async fn exists(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<bool, TransferError> {
+pub async fn exists(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<bool, TransferError> {
     Ok(cx.state.upload(&name(bucket.name(), key)).await?.1.is_some())
 }
 
-pub(crate) async fn abort(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<(), TransferError> {
+pub async fn abort(cx: &Context, bucket: &dyn Bucket, key: &ObjectKey) -> Result<(), TransferError> {
     let (mut handle, stored) = cx.state.upload(&name(bucket.name(), key)).await?;
     let Some(stored) = stored else { return Ok(()) };
     if let Some(record) = read(&stored) {

@@ -24,16 +24,16 @@ use super::error::{TransferError, stall_timeout};
 const MAX_STALLS: u32 = 10;
 
 /// The receiving half of a content stream.
-pub(crate) struct Response {
+pub struct Response {
     /// For the status frames that precede the response to a user request.
-    pub(crate) frames: FrameReader,
+    pub frames: FrameReader,
     /// Counts the bytes that compression saves. Set if the response comes in chunks that may be compressed.
     savings: Option<Savings>,
 }
 
 impl Response {
     /// The bytes of the iroh-blobs response.
-    pub(crate) fn into_body(self) -> Result<impl RecvStream, TransferError> {
+    pub fn into_body(self) -> Result<impl RecvStream, TransferError> {
         let recv = self.frames.into_stream()?;
         Ok(match self.savings {
             Some(savings) => ChunkReader::new(recv, move |bytes| savings.add(SavingMethod::Compression, bytes)),
@@ -43,7 +43,7 @@ impl Response {
 }
 
 /// Opens a content stream, without waiting for the peer's capabilities. The caller sends the iroh-blobs request.
-pub(crate) async fn open(
+pub async fn open(
     connection: &Connection,
     priority: Priority,
 ) -> Result<(impl SendStream + use<>, Response), TransferError> {
@@ -67,7 +67,7 @@ pub(crate) async fn open(
 
 /// Opens a stream for a range of a blob. The request is sent when the result is first polled. `assembly` builds the
 /// outboard (the hash tree) from the verified content.
-pub(crate) async fn fetch_range(
+pub async fn fetch_range(
     connection: &Connection,
     priority: Priority,
     hash: BlobHash,
@@ -80,6 +80,6 @@ pub(crate) async fn fetch_range(
 }
 
 /// The timeout for a response about content. When it expires, the request fails with [`TransferError::Stalled`].
-pub(crate) fn idle_timeout() -> IdleTimeout {
+pub fn idle_timeout() -> IdleTimeout {
     IdleTimeout::new(stall_timeout(), stall_timeout() * MAX_STALLS)
 }

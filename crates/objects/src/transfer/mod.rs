@@ -4,7 +4,7 @@
 //! these loops. The caller picks the peers and sends each part.
 
 pub mod checkpoint;
-pub(crate) mod content_stream;
-pub(crate) mod download;
+pub mod content_stream;
+pub mod download;
 pub mod error;
-pub(crate) mod multipart;
+pub mod multipart;

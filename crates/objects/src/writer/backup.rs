@@ -29,7 +29,7 @@ use crate::transfer::multipart::{PartUploads, layout};
 /// How long the retries of a replacement reuse its backup, in milliseconds.
 const MAX_REUSE_MS: u64 = 3_600_000;
 const BY_HASH: &str = ".by-hash";
-/// The folder of the [journal](crate::restore::journal).
+/// The folder of the journal that `restore` replays.
 pub const JOURNAL: &str = ".journal";
 
 /// Backs up a replica that was just inspected, unless it has the same content as its replacement, whose hash is

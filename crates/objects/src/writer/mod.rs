@@ -4,8 +4,8 @@
 //! modules do the IO, starting from [`put`] and [`delete`].
 
 pub(crate) mod admission;
-pub(crate) mod adoption;
-pub(crate) mod backup;
+pub mod adoption;
+pub mod backup;
 pub(crate) mod claims;
 pub(crate) mod copy;
 pub(crate) mod delete;
@@ -13,13 +13,13 @@ pub(crate) mod delta;
 pub(crate) mod destination;
 pub(crate) mod download;
 pub(crate) mod fetcher;
-pub(crate) mod inspect;
+pub mod inspect;
 pub(crate) mod multipart;
 pub mod omitted;
 pub(crate) mod originals;
 pub mod put;
 pub(crate) mod resume;
 mod retention;
-pub(crate) mod same_bucket;
+pub mod same_bucket;
 pub(crate) mod source_query;
 pub mod verify;

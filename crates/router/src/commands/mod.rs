@@ -8,8 +8,8 @@ use futures_util::stream::BoxStream;
 use rhio_api::CommandError;
 use rhio_core::id::PublicKey;
 use rhio_core::settings::net::NodeEndpoint;
-use rhio_objects::import::file::{self, FileImport};
-use rhio_objects::import::put::{self, PutRequest, Stored};
+use rhio_objects_ops::import::file::{self, FileImport};
+use rhio_objects_ops::import::put::{self, PutRequest, Stored};
 
 use super::Router;
 use super::reply::Reply;

@@ -10,7 +10,7 @@ use rhio_mirrors::mirror::{Mirror, Resynced};
 use rhio_nats::client::inspector::AccountInspector;
 use rhio_nats::jetstream::facts::Retention;
 use rhio_objects::subscription::BucketSubscription;
-use rhio_objects::verify::REPAIR_IN_MIRROR;
+use rhio_objects_ops::verify::REPAIR_IN_MIRROR;
 use rhio_replication::runtime::clock::now_nanos;
 use rhio_replication::status::text::counted;
 use rhio_replication::status::{Diagnostic, ErrorCode, State};

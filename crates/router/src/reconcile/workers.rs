@@ -244,7 +244,7 @@ fn reconcile_objects(
             let worker = rhio_objects::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication), requests);
             let issuer = rhio_objects::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
             if entry.filter.has_moves {
-                tasks.spawn("mover", rhio_objects::mover::run(Arc::clone(cx), Arc::clone(&publication)));
+                tasks.spawn("mover", rhio_objects_ops::mover::run(Arc::clone(cx), Arc::clone(&publication)));
             }
             spawn_publisher(tasks, gate, &*publication, worker, issuer);
             Some(publication)
@@ -279,7 +279,7 @@ fn reconcile_objects(
             if entry.backup_prefix.is_some() {
                 tasks.spawn(
                     "backup-journal",
-                    rhio_objects::restore::writer::run(Arc::clone(cx), Arc::clone(&subscription)),
+                    rhio_objects_ops::restore::writer::run(Arc::clone(cx), Arc::clone(&subscription)),
                 );
             }
             tasks.spawn("bucket-receipts", rhio_objects::receipts::statements::run(cx, Arc::clone(&subscription)));

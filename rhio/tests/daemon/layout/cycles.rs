@@ -18,6 +18,7 @@ const CRATES: &[&str] = &[
     "crates/messages",
     "crates/mirrors",
     "crates/objects",
+    "crates/objects-ops",
     "crates/router",
     "rhio",
     "rhio-client",

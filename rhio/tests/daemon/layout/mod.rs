@@ -44,6 +44,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "rhio-objects-ops",
+        &[
+            "rhio-api",
+            "rhio-blobs",
+            "rhio-core",
+            "rhio-failpoint",
+            "rhio-net",
+            "rhio-objects",
+            "rhio-process",
+            "rhio-replication",
+        ],
+    ),
+    (
         "rhio-router",
         &[
             "rhio-api",
@@ -55,6 +68,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rhio-nats",
             "rhio-net",
             "rhio-objects",
+            "rhio-objects-ops",
             "rhio-replication",
         ],
     ),
@@ -135,7 +149,9 @@ fn an_edit_of_the_data_path_compiles_no_end_to_end_test() {
     let manifest = include_str!("../../../../dev/e2e/Cargo.toml");
     let used: Vec<_> = manifest.lines().filter_map(|line| line.split(['.', ' ']).next()).collect();
     assert!(used.contains(&"testkit"));
-    for name in ["rhio", "rhio-router", "rhio-messages", "rhio-mirrors", "rhio-objects", "rhio-replication"] {
+    for name in
+        ["rhio", "rhio-router", "rhio-messages", "rhio-mirrors", "rhio-objects", "rhio-objects-ops", "rhio-replication"]
+    {
         assert!(!used.contains(&name), "dev/e2e must not depend on {name}");
     }
 }

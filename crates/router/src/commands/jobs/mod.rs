@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rhio_api::CommandError;
 use rhio_api::model::{Job, JobProgress};
 use rhio_core::id::PublicKey;
-pub use rhio_objects::restore::Request as RestoreRequest;
+pub use rhio_objects_ops::restore::Request as RestoreRequest;
 use rhio_replication::runtime::progress::Progress;
 use rhio_replication::status::Diagnostic;
 use tokio::time::Instant;

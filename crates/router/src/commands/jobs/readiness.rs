@@ -60,7 +60,8 @@ impl Checker<'_> {
             Target::Bucket(entry) if !entry.has_bucket() || entry.fetch != Fetch::All => return Ok(()),
             Target::Bucket(entry) => {
                 let _scan = self.scans.lock().await;
-                let (found, gaps) = rhio_objects::verify::for_move(&self.contexts.objects, entry, self.progress).await;
+                let (found, gaps) =
+                    rhio_objects_ops::verify::for_move(&self.contexts.objects, entry, self.progress).await;
                 if let Err(error) = require_equal(&found) {
                     bail!([vec![error.to_string()], found.notes].concat().join("; "));
                 }

@@ -1,7 +1,7 @@
 //! Ends a drill in the buckets with `mirror`.
 
 use rhio_mirrors::moves::Selected;
-use rhio_objects::drill::{self, Undone};
+use rhio_objects_ops::drill::{self, Undone};
 use rhio_replication::status::text::counted;
 
 use super::Runner;

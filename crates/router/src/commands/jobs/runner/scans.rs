@@ -69,7 +69,7 @@ impl Runner {
             }
             (&JobKind::Verify { deep }, Target::Bucket(entry)) => {
                 let _guard = self.lock_scans(progress).await;
-                let verification = rhio_objects::verify::run(
+                let verification = rhio_objects_ops::verify::run(
                     &self.contexts.objects,
                     entry,
                     Depth::from_flag(deep),
@@ -96,7 +96,9 @@ impl Runner {
                 Ok(Output::Pruned(pruned))
             }
             (JobKind::Restore(request), Target::Bucket(entry)) => {
-                rhio_objects::restore::run(&self.contexts.objects, entry, request, progress).await.map(Output::Restored)
+                rhio_objects_ops::restore::run(&self.contexts.objects, entry, request, progress)
+                    .await
+                    .map(Output::Restored)
             }
             (kind, _) => Err(inapplicable(kind)),
         }

@@ -14,9 +14,9 @@ use rhio_blobs::bucket::{Bucket, BucketError, Condition, Content, Labels};
 use rhio_core::object::ObjectKey;
 use tracing::debug;
 
-use crate::bucket::{capabilities, probe};
-use crate::context::Context;
-use crate::transfer::checkpoint::CheckpointedUpload;
+use rhio_objects::bucket::{capabilities, probe};
+use rhio_objects::context::Context;
+use rhio_objects::transfer::checkpoint::CheckpointedUpload;
 
 type ProbeError = Box<dyn Error + Send + Sync>;
 

@@ -11,9 +11,9 @@ use tokio::time::Instant;
 use tracing::{debug, warn};
 
 use super::evidence::Confirmed;
-use crate::bucket::is_denied_by_policy;
-use crate::context::Context;
-use crate::publication::BucketPublication;
+use rhio_objects::bucket::is_denied_by_policy;
+use rhio_objects::context::Context;
+use rhio_objects::publication::BucketPublication;
 
 const MAX_CONCURRENT: usize = 16;
 

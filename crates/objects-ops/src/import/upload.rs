@@ -19,12 +19,12 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 use super::source::{Source, SourceReader};
-use crate::bucket;
-use crate::context::Context;
-use crate::store::transfers::TransferMeter;
-use crate::transfer::checkpoint::CheckpointedUpload;
-use crate::transfer::multipart::PartUploads;
-use crate::writer::inspect::has_content;
+use rhio_objects::bucket;
+use rhio_objects::context::Context;
+use rhio_objects::store::transfers::TransferMeter;
+use rhio_objects::transfer::checkpoint::CheckpointedUpload;
+use rhio_objects::transfer::multipart::PartUploads;
+use rhio_objects::writer::inspect::has_content;
 
 const CONCURRENT_PARTS: usize = 3;
 /// How many chunks may wait for a part's request.

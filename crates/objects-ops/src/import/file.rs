@@ -21,8 +21,8 @@ use tracing::info;
 
 use super::source::Source;
 use super::target::{self, attributes};
-use crate::context::Context;
-use crate::store::transfers::{Direction, TransferMeter};
+use rhio_objects::context::Context;
+use rhio_objects::store::transfers::{Direction, TransferMeter};
 
 /// Bytes per read.
 const PIECE_SIZE: u64 = 1024 * 1024;

@@ -10,7 +10,7 @@ use rhio_core::objects::history::Replay;
 use rhio_replication::runtime::progress::Progress;
 
 use super::journal::{Journal, Segment};
-use crate::subscription::BucketSubscription;
+use rhio_objects::subscription::BucketSubscription;
 
 const MAX_CONCURRENT: usize = 8;
 

@@ -17,10 +17,10 @@ use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use super::journal::{Journal, TARGET_LEN};
-use crate::catalog_reader::{self, CatalogReader};
-use crate::context::Context;
-use crate::subscription::BucketSubscription;
-use crate::writer::same_bucket;
+use rhio_objects::catalog_reader::{self, CatalogReader};
+use rhio_objects::context::Context;
+use rhio_objects::subscription::BucketSubscription;
+use rhio_objects::writer::same_bucket;
 
 const NOTICE: &str = "backup_prefix";
 /// Changes collect for this long, so that a busy bucket costs few requests.

@@ -18,10 +18,10 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::source::Source;
-use crate::context::Context;
-use crate::transfer::content_stream::{self, fetch_range, idle_timeout};
-use crate::transfer::download::{Download, Event, Sources};
-use crate::transfer::error::TransferError;
+use rhio_objects::context::Context;
+use rhio_objects::transfer::content_stream::{self, fetch_range, idle_timeout};
+use rhio_objects::transfer::download::{Download, Event, Sources};
+use rhio_objects::transfer::error::TransferError;
 
 /// How many pieces may wait for the upload, which writes the blob into a local bucket.
 const QUEUE_LEN: usize = 16;

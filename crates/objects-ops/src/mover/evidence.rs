@@ -14,9 +14,9 @@ use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use rhio_replication::status::text::counted;
 use tokio::time::{Instant, timeout};
 
-use crate::context::Context;
-use crate::publication::moves::{Node, Rule};
-use crate::publication::{BucketPublication, CatalogEnd};
+use rhio_objects::context::Context;
+use rhio_objects::publication::moves::{Node, Rule};
+use rhio_objects::publication::{BucketPublication, CatalogEnd};
 
 /// An older audit lets no object move.
 const MAX_AUDIT_AGE: Duration = Duration::from_secs(30);

@@ -33,12 +33,12 @@ use rhio_replication::runtime::progress::Progress;
 use rhio_replication::verify::{Depth, Empty};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::context::Context;
-use super::integrity::{EntrySet, query, query_with_log};
-use super::subscriber::missing::author_backlog;
-use super::subscription::BucketSubscription;
-use super::subscription::keys::KeyMap;
-use super::writer::same_bucket;
+use rhio_objects::context::Context;
+use rhio_objects::integrity::{EntrySet, query, query_with_log};
+use rhio_objects::subscriber::missing::author_backlog;
+use rhio_objects::subscription::BucketSubscription;
+use rhio_objects::subscription::keys::KeyMap;
+use rhio_objects::writer::same_bucket;
 
 /// How many keys one query takes from the plan.
 const PAGE_LEN: usize = 1000;

@@ -8,9 +8,9 @@ use rhio_replication::runtime::progress::Progress;
 use rhio_replication::services::{CallError, PeerRequestError, Service};
 use tokio::time::{Instant, sleep};
 
-use crate::context::Context;
-use crate::publication::listing_request::{BucketListing, ListingRequest, ListingResponse, ListingState};
-use crate::subscription::BucketSubscription;
+use rhio_objects::context::Context;
+use rhio_objects::publication::listing_request::{BucketListing, ListingRequest, ListingResponse, ListingState};
+use rhio_objects::subscription::BucketSubscription;
 
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(250));
 /// How long requests may fail, as they do while the author loads its catalog.

@@ -11,10 +11,10 @@ use rhio_replication::runtime::progress::Progress;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{PAGE_LEN, POLL_INTERVAL, STALL_TIMEOUT, TRANSFER_TIMEOUT, listing};
-use crate::context::Context;
-use crate::publication::BucketPublication;
-use crate::subscription::BucketSubscription;
-use crate::subscription::mirror::CatalogCut;
+use rhio_objects::context::Context;
+use rhio_objects::publication::BucketPublication;
+use rhio_objects::subscription::BucketSubscription;
+use rhio_objects::subscription::mirror::CatalogCut;
 
 const NOT_PUBLISHED: &str = "this site does not publish its changes, because of a drill or a fault; see 'rhio status'";
 const NEW_CATALOG: &str = "this node is loading or replacing its catalog; repeat the command";

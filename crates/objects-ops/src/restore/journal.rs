@@ -15,9 +15,9 @@ use rhio_core::log::commit::Commit;
 use rhio_core::log::operation::Operation;
 use rhio_core::object::{Attributes, ObjectKey};
 
-use crate::context::Context;
-use crate::subscription::BucketSubscription;
-use crate::writer::backup::JOURNAL;
+use rhio_objects::context::Context;
+use rhio_objects::subscription::BucketSubscription;
+use rhio_objects::writer::backup::JOURNAL;
 
 /// A segment takes no further operation once it has this many bytes.
 pub const TARGET_LEN: usize = 1 << 20;

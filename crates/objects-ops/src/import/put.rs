@@ -20,8 +20,8 @@ use tracing::debug;
 use super::source::Source;
 use super::target::{self, attributes};
 use super::upload::write_error;
-use crate::context::Context;
-use crate::store::transfers::Direction;
+use rhio_objects::context::Context;
+use rhio_objects::store::transfers::Direction;
 
 /// rhio's own probe objects start with this. Listings hide them, so the catalog would drop an upload with such a name.
 const RESERVED_PREFIX: &str = ".rhio-probe";

@@ -15,10 +15,10 @@ use rhio_replication::runtime::supervisor::BoxedTask;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::time::{Instant, sleep};
 
-use crate::context::Context;
-use crate::publication::moves::Rule;
-use crate::publication::{BucketPublication, CatalogEnd};
 use evidence::{Candidate, Evidence};
+use rhio_objects::context::Context;
+use rhio_objects::publication::moves::Rule;
+use rhio_objects::publication::{BucketPublication, CatalogEnd};
 
 mod evidence;
 mod open_files;

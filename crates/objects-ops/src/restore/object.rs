@@ -10,14 +10,14 @@ use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::writer::bucket::is_folder_marker;
 
-use crate::bucket::origin_hash;
-use crate::context::Context;
 use crate::import::source::Source;
 use crate::import::upload;
-use crate::store::transfers::Direction;
-use crate::subscription::BucketSubscription;
-use crate::writer::backup;
-use crate::writer::inspect::has_content;
+use rhio_objects::bucket::origin_hash;
+use rhio_objects::context::Context;
+use rhio_objects::store::transfers::Direction;
+use rhio_objects::subscription::BucketSubscription;
+use rhio_objects::writer::backup;
+use rhio_objects::writer::inspect::has_content;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {

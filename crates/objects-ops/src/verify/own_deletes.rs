@@ -11,9 +11,9 @@ use rhio_replication::services::{CallError, PeerRequestError, Service};
 use tokio::time::{Instant, sleep};
 
 use super::{POLL_INTERVAL, STALL_TIMEOUT, originals};
-use crate::context::Context;
-use crate::subscription::BucketSubscription;
-use crate::subscription::mirror::{CatalogCut, DeleteStatus, DeleteStatusRequest, HoldTimer, NO_DELETE_STATUS};
+use rhio_objects::context::Context;
+use rhio_objects::subscription::BucketSubscription;
+use rhio_objects::subscription::mirror::{CatalogCut, DeleteStatus, DeleteStatusRequest, HoldTimer, NO_DELETE_STATUS};
 
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), POLL_INTERVAL);
 /// Longer than the other site delays deletes to recognise a mass delete.

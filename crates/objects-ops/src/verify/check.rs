@@ -13,13 +13,13 @@ use rhio_core::objects::subscriber::transfer_plan::{Deletes, Expectation, Transf
 use rhio_replication::runtime::progress::Progress;
 
 use super::report::Finding;
-use crate::bucket::is_replica_of;
-use crate::context::Context;
-use crate::integrity::{Integrity, check_copy, query_with_log};
-use crate::subscription::BucketSubscription;
-use crate::subscription::mirror::CatalogCut;
-use crate::writer::adoption;
-use crate::writer::inspect::has_content;
+use rhio_objects::bucket::is_replica_of;
+use rhio_objects::context::Context;
+use rhio_objects::integrity::{Integrity, check_copy, query_with_log};
+use rhio_objects::subscription::BucketSubscription;
+use rhio_objects::subscription::mirror::CatalogCut;
+use rhio_objects::writer::adoption;
+use rhio_objects::writer::inspect::has_content;
 
 const EXTRA: Finding = Finding::Different(DifferenceKind::Extra);
 

@@ -4,8 +4,8 @@ use rhio_process::writers::is_open_for_writing;
 use rhio_replication::runtime::clock::now_millis;
 
 use super::evidence::Candidate;
-use crate::context::Context;
-use crate::publication::moves::Rule;
+use rhio_objects::context::Context;
+use rhio_objects::publication::moves::Rule;
 
 /// Takes the place of an unset `min_age` where the system does not tell whether a file is open.
 const FALLBACK_AGE_MS: u64 = 3_600_000;

@@ -12,10 +12,10 @@ use rhio_core::settings::router::Import;
 
 use super::source::{Source, cache_error};
 use super::{origin_probe, upload};
-use crate::context::Context;
-use crate::publication::BucketPublication;
-use crate::publisher::hashing;
-use crate::store::transfers::TransferMeter;
+use rhio_objects::context::Context;
+use rhio_objects::publication::BucketPublication;
+use rhio_objects::publisher::hashing;
+use rhio_objects::store::transfers::TransferMeter;
 
 pub(crate) struct ImportTarget {
     pub(crate) bucket: Arc<dyn Bucket>,

@@ -15,11 +15,11 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::time::timeout;
 
-use crate::context::Context;
-use crate::subscription::BucketSubscription;
 use journal::Journal;
 use object::{Outcome, Restorer};
 use replay::Reader;
+use rhio_objects::context::Context;
+use rhio_objects::subscription::BucketSubscription;
 
 mod journal;
 mod object;

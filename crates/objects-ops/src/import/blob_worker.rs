@@ -21,11 +21,11 @@ use tracing::{info, warn};
 use super::blob_download;
 use super::origin_probe::PassedProbes;
 use super::target::{self, ImportTarget};
-use crate::blob_requests::BlobRequest;
-use crate::context::Context;
-use crate::events;
-use crate::store::transfers::Direction;
-use crate::writer::inspect::has_content;
+use rhio_objects::blob_requests::BlobRequest;
+use rhio_objects::context::Context;
+use rhio_objects::events;
+use rhio_objects::store::transfers::Direction;
+use rhio_objects::writer::inspect::has_content;
 
 pub const SUBJECT: &str = "rhio.events.blob";
 const MAX_CONCURRENT: usize = 4;

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 use super::check::Checker;
 use super::report::Finding;
 use super::{POLL_INTERVAL, STALL_TIMEOUT};
-use crate::bucket::tags;
-use crate::publication::tags_request::{MAX_KEYS, ObjectTags, TagsRequest};
+use rhio_objects::bucket::tags;
+use rhio_objects::publication::tags_request::{MAX_KEYS, ObjectTags, TagsRequest};
 
 /// The author's keys of one request that are not equal.
 #[derive(Default)]

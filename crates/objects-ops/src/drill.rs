@@ -18,17 +18,17 @@ use rhio_core::objects::writer::bucket::is_folder_marker;
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::progress::Progress;
 
-use crate::bucket::probe::is_probe;
-use crate::context::Context;
 use crate::import::source::Source;
 use crate::import::{blob_download, upload};
-use crate::publication::BucketPublication;
-use crate::publisher::hashing;
-use crate::publisher::ownership::{Ownership, classify};
-use crate::store::KEPT_PREFIX;
-use crate::store::transfers::Direction;
-use crate::subscription::BucketSubscription;
-use crate::writer::inspect::has_content;
+use rhio_objects::bucket::probe::is_probe;
+use rhio_objects::context::Context;
+use rhio_objects::publication::BucketPublication;
+use rhio_objects::publisher::hashing;
+use rhio_objects::publisher::ownership::{Ownership, classify};
+use rhio_objects::store::KEPT_PREFIX;
+use rhio_objects::store::transfers::Direction;
+use rhio_objects::subscription::BucketSubscription;
+use rhio_objects::writer::inspect::has_content;
 
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(3600);
 const NO_REPLICA: &str = "if the other site never had it, turn 'mirror' off for the bucket, which publishes its loss";
