@@ -73,10 +73,6 @@ def replace_pods(site):
     wait_for("a new leader", lambda: status(site)["site"])
 
 
-def wait_until_connected(site):
-    wait_for(f"{site.name} to connect", lambda: any(peer["connected"] for peer in status(site)["peers"]))
-
-
 def api(site, subject, **body):
     response = json.loads(site.nats.request(f"$JS.API.{subject}", json.dumps(body) if body else ""))
     if "error" in response:
@@ -129,8 +125,6 @@ def move(old, new):
     wait_until_standby(new)
     rhio(old, "demote", "--all")
     concurrently(replace_pods, (old, new))
-    # A planned promotion refuses without a connection to the other site.
-    concurrently(wait_until_connected, (old, new))
     rhio(new, "promote", "--all")
 
 

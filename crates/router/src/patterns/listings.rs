@@ -17,7 +17,7 @@ use rhio_net::Connection;
 use rhio_net::protocol::service::{PUBLICATIONS, PUBLICATIONS_CHANGED};
 use rhio_replication::context::Context;
 use rhio_replication::runtime::supervisor::backoff;
-use rhio_replication::services::{self, CallError, Json, Raw, Service};
+use rhio_replication::services::{self, CallError, Json, PeerRequestError, Raw, Service};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -60,6 +60,19 @@ pub(super) struct Request {
     /// What the author lists again before it responds.
     #[serde(default)]
     relist: BTreeSet<SourceKind>,
+}
+
+pub(super) enum FetchError {
+    Retryable(Diagnostic),
+    Final(Diagnostic),
+}
+
+impl From<FetchError> for Diagnostic {
+    fn from(error: FetchError) -> Self {
+        match error {
+            FetchError::Retryable(failure) | FetchError::Final(failure) => failure,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -133,6 +146,8 @@ impl Listings {
     }
 
     /// Puts into effect a listing with every source of these kinds that the author had when the call began.
+    ///
+    /// Either site may have just restarted, so it waits for the link and retries a request that got no response.
     pub async fn refresh(
         &self,
         author: PublicKey,
@@ -140,18 +155,23 @@ impl Listings {
         deadline: Instant,
     ) -> Result<(), Diagnostic> {
         let request = Request { watch: false, relist: kinds };
-        timeout_at(deadline, self.relist(author, &request)).await.unwrap_or_else(|_| {
-            let message = format!("timed out waiting for a current list from peer {}", self.cx.short_name(&author));
-            Err(Diagnostic::new(ErrorCode::SourceUnavailable, message))
-        })
+        let mut retries = backoff();
+        loop {
+            let connecting = timeout_at(deadline, self.cx.links.wait(&author));
+            let connection = connecting.await.map_err(|_| self.cx.unreachable(&author))?;
+            let relisting = timeout_at(deadline, self.relist(author, &connection, &request));
+            let failure = match relisting.await.map_err(|_| self.timed_out(&author))? {
+                Err(FetchError::Retryable(failure)) => failure,
+                result => return result.map_err(Diagnostic::from),
+            };
+            timeout_at(deadline, sleep(retries.next_delay())).await.map_err(|_| failure)?;
+        }
     }
 
-    async fn relist(&self, author: PublicKey, request: &Request) -> Result<(), Diagnostic> {
-        let links = &self.cx.links;
-        let connection = links.get(&author).ok_or_else(|| self.cx.unreachable(&author))?;
+    async fn relist(&self, author: PublicKey, connection: &Connection, request: &Request) -> Result<(), FetchError> {
         let followed = self.author(author);
         let _fetching = followed.fetching.lock().await;
-        let listing = fetch(&self.cx, author, &connection, request).await?;
+        let listing = fetch(&self.cx, author, connection, request).await?;
         let is_complete = request.relist.iter().all(|kind| listing.has_all(*kind));
         let is_older_release = listing.patterns.is_none();
         if self.reconciler.set_listing(author, Some(listing)) {
@@ -162,9 +182,14 @@ impl Listings {
         if is_older_release {
             let message =
                 format!("peer {} cannot confirm that its list is complete; upgrade it", self.cx.short_name(&author));
-            return Err(Diagnostic::new(ErrorCode::SourceUnavailable, message));
+            return Err(FetchError::Final(Diagnostic::new(ErrorCode::SourceUnavailable, message)));
         }
-        if is_complete { Ok(()) } else { Err(self.incomplete(&author)) }
+        if is_complete { Ok(()) } else { Err(FetchError::Final(self.incomplete(&author))) }
+    }
+
+    fn timed_out(&self, author: &PublicKey) -> Diagnostic {
+        let message = format!("timed out waiting for a current list from peer {}", self.cx.short_name(author));
+        Diagnostic::new(ErrorCode::SourceUnavailable, message)
     }
 
     fn incomplete(&self, author: &PublicKey) -> Diagnostic {
@@ -255,14 +280,20 @@ pub(super) async fn fetch(
     author: PublicKey,
     connection: &Connection,
     request: &Request,
-) -> Result<Listing, Diagnostic> {
+) -> Result<Listing, FetchError> {
     match Publications::call_on(connection, request).await {
         Ok(listing) if listing.is_valid() => Ok(listing),
-        Ok(_) | Err(CallError::Malformed(_)) => Err(Diagnostic::new(
+        Ok(_) | Err(CallError::Malformed(_)) => Err(FetchError::Final(Diagnostic::new(
             ErrorCode::Violation,
             format!("the list of publications of peer {author} is invalid or too large"),
-        )),
-        Err(CallError::NoResponse(error)) => Err(services::diagnose(cx, &author, PUBLICATIONS, &error)),
+        ))),
+        Err(CallError::NoResponse(error)) => {
+            let failure = services::diagnose(cx, &author, PUBLICATIONS, &error);
+            Err(match error {
+                PeerRequestError::Unsupported => FetchError::Final(failure),
+                PeerRequestError::NotConnected | PeerRequestError::Failed(_) => FetchError::Retryable(failure),
+            })
+        }
     }
 }
 

@@ -17,7 +17,7 @@ impl Router {
             return Err(CommandError::invalid(format!("'{node}' is this node; `rhio status` lists its publications")));
         }
         let listing = match timeout(GRACE, cx.links.connect(&peer)).await {
-            Ok(connection) => listings::fetch(cx, peer, &connection, &Request::default()).await,
+            Ok(connection) => listings::fetch(cx, peer, &connection, &Request::default()).await.map_err(Into::into),
             Err(_) => Err(cx.unreachable(&peer)),
         };
         let listing = listing.map_err(|failure| CommandError::unavailable(failure.to_string()))?;

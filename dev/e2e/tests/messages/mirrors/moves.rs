@@ -130,6 +130,22 @@ async fn repeating_a_command_finishes_it_after_a_crash_at_any_step() {
 }
 
 #[tokio::test]
+async fn a_promotion_waits_for_a_site_that_is_restarting() {
+    let (mut a, b) = running().await;
+    let configs = configs(&a).await;
+    a.rhio.cli_ok(&["demote", "--all"]).await;
+    a.rhio.terminate().await;
+    let restart = async {
+        eventually!(SOON, "the link to close", b.rhio.get("/api/v1/peers").await.json()[0]["connected"] == false);
+        a.start().await;
+    };
+    tokio::join!(b.rhio.cli_ok(&["promote", "--all"]), restart);
+    continues(&b, &configs).await;
+    is_standby_of(&a, &b).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_mistaken_command_is_refused_or_can_be_undone() {
     let (mut a, mut b) = running().await;
     for site in [&mut a, &mut b] {
