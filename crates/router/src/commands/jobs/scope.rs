@@ -129,6 +129,9 @@ impl Scope {
                 scope.gaps.extend(gaps(pattern, report, purpose, reconciled, refreshed));
             }
         }
+        // Two patterns can have the same name, and then the same gap.
+        let mut seen = BTreeSet::new();
+        scope.gaps.retain(|gap| seen.insert(gap.clone()));
         match kind {
             JobKind::Demote { .. } => scope.notes.extend(left_active(reconciled, &standbys, &scope.targets)),
             JobKind::Promote { force: true, .. } => scope.notes.extend(scope.companions.iter().filter_map(bucket_risk)),
