@@ -216,7 +216,7 @@ pub struct NodeStatus {
     /// The instance and its leader; `null` without `ha.enabled`.
     #[serde(default)]
     pub ha: Option<Ha>,
-    /// The site's role; `null` without streams that have `mirror`.
+    /// The site's role; `null` without streams or buckets that have `mirror`.
     #[serde(default)]
     pub site: Option<Site>,
     /// Time of this response.

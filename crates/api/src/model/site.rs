@@ -36,14 +36,14 @@ impl SiteRole {
     }
 }
 
-/// A site that publishes or subscribes to streams with `mirror`.
+/// A site that has streams or buckets with `mirror`. One with only buckets is active, and also the other's standby.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Site {
     /// Its role.
     pub role: SiteRole,
-    /// Whether a standby could take over; `null` for other roles.
+    /// Whether a standby could take over; `null` for other sites.
     pub ready: Option<bool>,
-    /// A forced move to a standby would lose the writes of about this many seconds; `null` for other roles, and while
+    /// A forced move to a standby would lose the writes of about this many seconds; `null` for other sites, and while
     /// that is unknown.
     pub seconds_at_risk: Option<f64>,
     /// Why it is not ready, or what ends its role.
@@ -56,10 +56,12 @@ impl Site {
         let role = match (self.role, self.ready) {
             (SiteRole::Standby, Some(true)) => "standby, ready",
             (SiteRole::Standby, _) => "standby, not ready",
+            (SiteRole::Active, Some(true)) => "active, ready to take over",
+            (SiteRole::Active, Some(false)) => "active, not ready to take over",
             (SiteRole::Conflict, _) => "active at both sites",
             (role, _) => role.as_str(),
         };
-        let risk = (self.role == SiteRole::Standby).then(|| match self.seconds_at_risk {
+        let risk = self.ready.map(|_| match self.seconds_at_risk {
             Some(seconds) => format!("a forced move would lose {seconds:.0} s of writes"),
             None => "what a forced move would lose is unknown".to_owned(),
         });

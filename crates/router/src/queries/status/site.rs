@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_api::model::{EntryState, Kind, Site, SiteRole, Subscription};
-use rhio_core::patterns::{Expansion, Purpose};
+use rhio_core::patterns::{Expansion, Purpose, Report};
 use rhio_mirrors::roles::{Phase, Record};
 use rhio_mirrors::{Context, Mirror, moves};
 use rhio_replication::runtime::clock::now_nanos;
@@ -14,11 +14,14 @@ use crate::reconcile::Reconciled;
 
 /// How long the list of streams may take to show a fence.
 const LISTING_DELAY: Duration = Duration::from_secs(5);
+const NO_MIRROR: &str = "it has no mirror";
 
 /// `None` without an entry that has `mirror`.
 pub(super) fn describe(cx: &Context, reconciled: &Reconciled, subscriptions: &[Subscription]) -> Option<Site> {
     let expansion = &reconciled.expansion;
-    expansion.reports.iter().find(|report| report.is_mirror)?;
+    if !expansion.reports.iter().any(|report| report.is_mirror) {
+        return describe_buckets(reconciled, subscriptions);
+    }
     let other = |role, reason: Option<&str>| {
         Some(Site { role, ready: None, seconds_at_risk: None, reason: reason.map(str::to_owned) })
     };
@@ -49,9 +52,28 @@ pub(super) fn describe(cx: &Context, reconciled: &Reconciled, subscriptions: &[S
     let reason = unfinished.or_else(|| unready(cx, reconciled, &feeding, subscriptions));
     let risks: Option<Vec<_>> = feeding.iter().map(|mirror| mirror.at_risk()).collect();
     let of_streams = risks.and_then(|all| all.into_iter().max()).map(|risk| risk.as_secs_f64());
-    let buckets = subscriptions.iter().filter(|it| it.kind == Kind::Bucket && it.mirror);
+    let buckets = subscriptions.iter().filter(|it| is_mirrored_bucket(it));
     let seconds_at_risk = of_streams.map(|risk| buckets.filter_map(|it| it.lag.seconds).fold(risk, f64::max));
     Some(Site { role: SiteRole::Standby, ready: Some(reason.is_none()), seconds_at_risk, reason })
+}
+
+/// S3 cannot refuse writers, so a site with only buckets is always active. It is also the other site's standby.
+fn describe_buckets(reconciled: &Reconciled, subscriptions: &[Subscription]) -> Option<Site> {
+    let subscribe = &reconciled.expansion.entries.subscribe;
+    subscribe.s3_buckets.iter().chain(&subscribe.bucket_patterns).find(|entry| entry.mirror)?;
+    let buckets: Vec<_> = subscriptions.iter().filter(|it| is_mirrored_bucket(it)).collect();
+    let authors: Vec<String> = buckets.iter().map(|it| it.author.clone()).collect();
+    let unknown = buckets.iter().find(|it| it.lag.seconds.is_none());
+    let reason = pattern_gap(reconciled, &authors)
+        .or_else(|| failing_companion(subscriptions, &authors).or(unknown.copied()).map(not_ready))
+        .or_else(|| buckets.is_empty().then(|| NO_MIRROR.to_owned()));
+    let lags: Option<Vec<f64>> = buckets.iter().map(|it| it.lag.seconds).collect();
+    let seconds_at_risk = lags.and_then(|lags| lags.into_iter().reduce(f64::max));
+    Some(Site { role: SiteRole::Active, ready: Some(reason.is_none()), seconds_at_risk, reason })
+}
+
+fn is_mirrored_bucket(subscription: &Subscription) -> bool {
+    subscription.kind == Kind::Bucket && subscription.mirror
 }
 
 /// The demoted streams whose fence an application has lifted. Their consumers are still paused.
@@ -86,22 +108,34 @@ fn is_failing(subscription: &Subscription) -> bool {
 
 /// The first thing that a planned move would refuse, among those that the status knows.
 fn unready(cx: &Context, reconciled: &Reconciled, mirrors: &[&Arc<Mirror>], all: &[Subscription]) -> Option<String> {
-    let patterns = reconciled.patterns.iter().zip(&reconciled.expansion.reports);
-    for (pattern, report) in patterns.filter(|(_, report)| report.is_mirror && report.node.is_some()) {
-        let outdated = (!pattern.is_current).then(|| pattern.error.clone().unwrap_or("it is not current".to_owned()));
-        if let Some(reason) = outdated.or_else(|| report.gaps_for(Purpose::Move).next().map(ToString::to_string)) {
-            return Some(format!("pattern '{}': {reason}", pattern.name));
-        }
-    }
-    let of_mirror = mirrors.iter().find_map(|mirror| {
-        Some(format!("stream '{}': {}", mirror.stream, moves::unready(mirror, cx.client.inbox_prefix())?))
-    });
     let authors: Vec<String> = mirrors.iter().map(|mirror| mirror.author.to_string()).collect();
-    let is_companion = |it: &&Subscription| (it.kind == Kind::Bucket || !it.mirror) && authors.contains(&it.author);
-    let companion = all.iter().filter(is_companion).find(|it| is_failing(it));
-    of_mirror
-        .or_else(|| {
-            companion.map(|it| format!("subscription '{}' is not ready", it.label.as_ref().unwrap_or(&it.name)))
-        })
-        .or_else(|| mirrors.is_empty().then(|| "it has no mirror".to_owned()))
+    let of_mirror = |mirror: &&Arc<Mirror>| {
+        Some(format!("stream '{}': {}", mirror.stream, moves::unready(mirror, cx.client.inbox_prefix())?))
+    };
+    pattern_gap(reconciled, &authors)
+        .or_else(|| mirrors.iter().find_map(of_mirror))
+        .or_else(|| failing_companion(all, &authors).map(not_ready))
+        .or_else(|| mirrors.is_empty().then(|| NO_MIRROR.to_owned()))
+}
+
+/// The first gap of a subscribing pattern that has `mirror`, or selects from one of `authors`.
+fn pattern_gap(reconciled: &Reconciled, authors: &[String]) -> Option<String> {
+    let moves = |report: &Report| {
+        report.is_mirror || report.listings.iter().any(|(author, _)| authors.contains(&author.to_string()))
+    };
+    let patterns = reconciled.patterns.iter().zip(&reconciled.expansion.reports);
+    patterns.filter(|(_, report)| report.node.is_some() && moves(report)).find_map(|(pattern, report)| {
+        let outdated = (!pattern.is_current).then(|| pattern.error.clone().unwrap_or("it is not current".to_owned()));
+        let reason = outdated.or_else(|| report.gaps_for(Purpose::Move).next().map(ToString::to_string))?;
+        Some(format!("pattern '{}': {reason}", pattern.name))
+    })
+}
+
+/// A failing subscription to one of `authors`, other than a stream's mirror.
+fn failing_companion<'a>(all: &'a [Subscription], authors: &[String]) -> Option<&'a Subscription> {
+    all.iter().find(|it| (it.kind == Kind::Bucket || !it.mirror) && authors.contains(&it.author) && is_failing(it))
+}
+
+fn not_ready(subscription: &Subscription) -> String {
+    format!("subscription '{}' is not ready", subscription.label.as_ref().unwrap_or(&subscription.name))
 }

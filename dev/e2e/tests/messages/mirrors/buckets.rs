@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use common::buckets::{self, Kind, content, delete, get, keys, put, put_in_a_later_second};
 use common::s3_proxy::{Fate, S3Proxy};
-use common::{SOON, entries, finish, start};
+use common::{SOON, counted, entries, finish, start};
 use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, eventually};
 
@@ -545,7 +545,7 @@ async fn a_primary_that_has_lost_everything_gets_its_objects_back() {
     finish(rebuilt, b).await;
 }
 
-/// Sites without streams have no roles. Both have the same object `same` from the start.
+/// Sites without streams are both active. Both have the same object `same` from the start.
 async fn equals() -> (Cluster, Cluster, Model) {
     let (mut a, mut b) = tokio::join!(buckets::cluster("a", Kind::Folder), buckets::cluster("b", Kind::Folder));
     configure(&mut a, &b, false);
@@ -561,6 +561,48 @@ async fn equals() -> (Cluster, Cluster, Model) {
     eventually!(SOON, "both subscriptions", a.rhio.cli(&["verify", FILES]).await.status.success());
     move_site(&a, &b, &model).await;
     (a, b, model)
+}
+
+#[tokio::test]
+async fn a_site_with_only_buckets_shows_whether_it_is_ready_to_take_over() {
+    let (a, mut b, mut model) = equals().await;
+    let shown = async |site: &Cluster| site.rhio.get("/api/v1/status").await.json()["site"].take();
+    for site in [&a, &b] {
+        let expected = json!({"role": "active", "ready": true, "seconds_at_risk": 0.0, "reason": null});
+        eventually!(SOON, "a ready site", shown(site).await == expected);
+    }
+    let line = "Site: active, ready to take over; a forced move would lose 0 s of writes";
+    assert!(b.rhio.cli_ok(&["status"]).await.contains(line));
+    assert_eq!(counted(&b, "rhio_site_ready").await, 1.0);
+
+    b.rhio.cli_ok(&["pause", FILES]).await;
+    model.put(&a, "new", "while paused").await;
+    eventually!(SOON, "writes at risk", shown(&b).await["seconds_at_risk"].as_f64() > Some(0.5));
+    b.rhio.cli_ok(&["resume", FILES]).await;
+    model.reaches(&b).await;
+
+    common::expect_departures(&mut b);
+    a.rhio.finish().await;
+    eventually!(SOON, "a site that is not ready", {
+        let site = shown(&b).await;
+        site["ready"] == false && site["seconds_at_risk"].is_null()
+    });
+    b.rhio.finish().await;
+}
+
+#[tokio::test]
+async fn a_standby_is_not_ready_while_the_primary_withholds_a_bucket() {
+    let (mut a, mut b, _) = running().await;
+    let mut withholding = sections(&b, true);
+    withholding["publish"]["s3_buckets"] = json!([{"bucket": "secret", "allow": []}, {"bucket": "*"}]);
+    entries::configure(&mut a, &[&b], &withholding);
+    a.rhio.restart().await;
+    a.create_bucket("secret").await;
+    b.rhio.allow_event("standby-incomplete");
+    refusal(&b, &["promote", "--all", "--dry-run"], "secret").await;
+    let site = b.rhio.get("/api/v1/status").await.json()["site"].take();
+    assert!(site["ready"] == false && site["reason"].as_str().unwrap().contains("secret"), "{site}");
+    finish(a, b).await;
 }
 
 #[tokio::test]

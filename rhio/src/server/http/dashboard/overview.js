@@ -81,7 +81,9 @@ function verdictMore(status) {
 function siteWords({ role, ready, seconds_at_risk: seconds, reason }) {
   const roles = { active: "Active site", demoted: "Demoted site", drill: "Site in a drill", conflict: "Both sites are active" };
   const risk = seconds === null ? "what a forced move would lose is unknown" : `a forced move would lose ${count(Math.round(seconds))} s of writes`;
-  const parts = role === "standby" ? [`Standby site, ${ready ? "ready" : "not ready"}`, risk] : [roles[role] ?? visible(role)];
+  const readiness = ready ? "ready" : "not ready";
+  const standing = role === "standby" ? `Standby site, ${readiness}` : `Active site, ${readiness} to take over`;
+  const parts = ready === null ? [roles[role] ?? visible(role)] : [standing, risk];
   return [...parts, ...(reason ? [visible(reason)] : [])].join(" · ");
 }
 
