@@ -219,16 +219,26 @@ async fn two_clusters_move_there_and_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: make test-release"]
-async fn a_move_to_a_cluster_says_that_a_retry_is_stored_again() {
+async fn a_move_to_a_cluster_says_that_a_retry_is_stored_again_and_a_rolling_restart_prevents_it() {
     let (mut a, mut b) = clusters().await;
     let source = a.client().await;
     a.create_stream_with("S", &["s"], json!({"num_replicas": 3, "duplicate_window": HOUR_NANOS})).await;
-    assert!(!is_duplicate(&source, "s", "order-1").await);
+    for id in ["order-1", "order-2"] {
+        assert!(!is_duplicate(&source, "s", id).await);
+    }
     send(&source, "s", 0..3).await;
     start(&mut a, &mut b).await;
     let (_, report) = move_site(&a, &b).await;
     assert!(report.contains("retry of a message from before the move"), "{report}");
     assert!(!is_duplicate(&b.client().await, "s", "order-1").await, "NATS tracks the ids now, so drop the note");
+
+    expect_elections(&mut b);
+    b.rhio.allow_event("leaf-unreachable");
+    for server in 0..b.servers() {
+        b.server(server).restart().await;
+        b.until_replicated(&b.client().await, &["S"]).await;
+    }
+    assert!(is_duplicate(&b.client().await, "s", "order-2").await);
     finish(a, b).await;
 }
 
