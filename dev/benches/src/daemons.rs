@@ -49,6 +49,8 @@ async fn start_with_only(rhio: &mut Rhio, add: impl Fn(&mut RhioConfig)) -> anyh
     add(&mut complete);
     rhio.config.publish.clear();
     rhio.config.subscribe.clear();
+    rhio.config.publish_streams.clear();
+    rhio.config.subscribe_streams.clear();
     rhio.config.publish_buckets.clear();
     rhio.config.subscribe_buckets.clear();
     add(&mut rhio.config);

@@ -26,7 +26,7 @@ pub struct Options {
     /// Compare with this other daemon instead of the baselines; measures only throughput [default --only: headline]
     #[arg(long, value_name = "FILE", value_parser = existing_file, conflicts_with_all = ["side", "from"])]
     pub compare: Option<PathBuf>,
-    /// Measure throughput only over this network [default: both, with --compare: loopback]
+    /// Measure throughput only over this network [default: all, with --compare: loopback]
     #[arg(long, value_enum, value_name = "NETWORK")]
     pub over: Option<Network>,
     /// Where to write the results [default: target/bench.json]
@@ -128,16 +128,34 @@ fn existing_file(path: &str) -> std::io::Result<PathBuf> {
 pub enum Network {
     /// An emulated link of 1 Gbit/s, 10 ms one way and MTU 1,500, which needs root
     Link,
+    /// The same with 50 Mbit/s for messages and 200 for objects, and a quarter of the data
+    SlowLink,
     /// Loopback, which shows the CPU cost
     Loopback,
 }
 
 impl Network {
+    pub const ALL: [Self; 3] = [Self::Link, Self::SlowLink, Self::Loopback];
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Link => "link",
+            Self::SlowLink => "slow link",
             Self::Loopback => "loopback",
         }
+    }
+
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Link => "Over a link of 1 Gbit/s and 10 ms",
+            Self::SlowLink => "Over a link of 50 Mbit/s for messages or 200 for objects, and 10 ms",
+            Self::Loopback => "On loopback",
+        }
+    }
+
+    /// The part of an amount of data that is sent over this network.
+    pub fn share(self, amount: u64) -> u64 {
+        if self == Self::SlowLink { amount.div_ceil(4) } else { amount }
     }
 }
 
@@ -199,6 +217,8 @@ pub enum Part {
     ReplicasBatched,
     /// Of these, only the backlog with the default write mode
     ReplicasDefault,
+    /// Mirrors beside NATS's own: backlog and live messages between single servers, and a backlog between clusters
+    Mirrors,
     /// A backlog into three replicas: by default, and with allow_batched, exclusive, deduplicate and strict_order
     WriteModes,
     /// Time from publishing to arrival at 1,000 messages a second
@@ -283,7 +303,7 @@ impl Part {
                 Some(Self::Messages)
             }
             Self::IdleStreams | Self::Moves | Self::Publications | Self::LargeMessages => Some(Self::Messages),
-            Self::Backlog | Self::Replicas | Self::WriteModes => Some(Self::Messages),
+            Self::Backlog | Self::Replicas | Self::Mirrors | Self::WriteModes => Some(Self::Messages),
             Self::ReplicasBatched | Self::ReplicasDefault => Some(Self::Replicas),
             Self::CollectionWrites | Self::CollectionBatches => Some(Self::Collections),
             Self::Hashed => Some(Self::Blobs),

@@ -1,4 +1,4 @@
-//! Two clusters, linked by rhio, or by a stream that sources over a leaf node connection with TLS.
+//! Two clusters, linked by rhio, or by a stream that sources or mirrors over a leaf node connection with TLS.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -34,6 +34,15 @@ pub enum Topology {
     Single,
     /// Three servers, and streams with three replicas.
     Clustered(WriteMode),
+}
+
+/// What B's streams are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Destination {
+    /// They have their own sequences. The baseline is a NATS source.
+    Copy,
+    /// They have A's sequences. The baseline is a NATS mirror.
+    Mirror,
 }
 
 /// The setting that selects how rhio writes to the destination.
@@ -83,6 +92,7 @@ pub struct Setup<'a> {
     /// The emulated internet whose first two sites are used; `None` is loopback.
     pub wan: Option<&'a Wan>,
     pub topology: Topology,
+    pub destination: Destination,
     /// The publications that share the subjects of [`STREAM`]. A NATS source gets one filter for each.
     pub publications: usize,
     /// Whether [`FEW`] is replicated too.
@@ -99,6 +109,7 @@ impl Setup<'_> {
             binary: None,
             wan: None,
             topology: Topology::Single,
+            destination: Destination::Copy,
             publications: 1,
             has_few: false,
             nats_config: "",
@@ -124,6 +135,8 @@ pub struct Pair {
     pub client_b: Client,
     /// What is replicated: each stream, and the filters of its publications.
     streams: Vec<(&'static str, Vec<String>)>,
+    topology: Topology,
+    destination: Destination,
     _leaf_certificates: Certificates,
 }
 
@@ -140,7 +153,7 @@ impl Pair {
 
     /// Starts the servers, joins the leaf node and creates the streams. No daemon runs, and nothing is replicated yet.
     pub async fn with(setup: Setup<'_>) -> anyhow::Result<Self> {
-        let Setup { side, topology, publications, .. } = setup;
+        let Setup { side, topology, destination, publications, .. } = setup;
         let address_a = setup.site(0).map_or(Ipv4Addr::LOCALHOST, Site::address);
         let certificates = Certificates::of(&[&address_a.to_string()]);
         let options =
@@ -151,7 +164,10 @@ impl Pair {
                 let b = options(1).domain("b").leaf_remote(&a.0.leaf_url()).leaf_tls(&certificates);
                 (a, topology.start("b", b).await?)
             }
-            Side::Rhio => tokio::try_join!(topology.start("a", options(0)), topology.start("b", options(1)))?,
+            Side::Rhio => {
+                let b = if destination == Destination::Mirror { options(1).leaf_listener() } else { options(1) };
+                tokio::try_join!(topology.start("a", options(0)), topology.start("b", b))?
+            }
         };
         let client_a = client(&a, setup.site(0)).await;
         let client_b = client(&b, setup.site(1)).await;
@@ -160,17 +176,30 @@ impl Pair {
             create_stream(&client_a, stream, &[filter], topology.stream_settings()).await?;
             // A stream that sources must not capture the subjects too, or the leaf node would deliver them twice.
             let subjects: &[&str] = if side == Side::Rhio { &[filter] } else { &[] };
-            create_stream(&client_b, stream, subjects, topology.stream_settings()).await?;
+            if destination == Destination::Copy {
+                create_stream(&client_b, stream, subjects, topology.stream_settings()).await?;
+            }
         }
         create_stream(&client_b, PLAIN.0, &[PLAIN.1], json!({})).await?;
         let mut streams = vec![(STREAM, (0..publications).map(|number| publication(number, publications)).collect())];
         streams.extend(setup.has_few.then(|| (FEW.0, vec![FEW.1.to_owned()])));
         let rhios = match side {
             Side::Source => wait_for_leaf(&client_b).await.map(|()| None)?,
-            Side::Rhio => Some(rhios(&a, &b, setup, &streams)?),
+            Side::Rhio => Some(rhios(&a, &b, &others_b, setup, &streams)?),
         };
         let others = [others_a, others_b];
-        Ok(Self { rhios, a, b, others, client_a, client_b, streams, _leaf_certificates: certificates })
+        Ok(Self {
+            rhios,
+            a,
+            b,
+            others,
+            client_a,
+            client_b,
+            streams,
+            topology,
+            destination,
+            _leaf_certificates: certificates,
+        })
     }
 
     /// Starts and connects the daemons without replicating, so that they are as ready as a leaf node that has joined.
@@ -183,25 +212,33 @@ impl Pair {
 
     /// Starts replication from A's streams to B. Returns when that work began.
     pub async fn link(&mut self) -> anyhow::Result<Instant> {
-        if let Some([of_a, of_b]) = &mut self.rhios {
-            let started = Instant::now();
-            daemons::activate(of_a).await?;
-            daemons::activate(of_b).await?;
-            return Ok(started);
-        }
-        // NATS sleeps for 100 to 200 ms before it asks for a new source's consumer. That is not work.
-        let mut requests = self.client_b.subscribe("$JS.a.API.CONSUMER.CREATE.>").await?;
-        let add_sources = async {
-            for (stream, filters) in &self.streams {
-                add_source(&self.client_b, stream, filters).await?;
-            }
-            anyhow::Ok(())
+        let started = Instant::now();
+        let origin = match (&self.rhios, self.destination) {
+            (Some(_), Destination::Copy) => return self.start_replication().await.map(|()| started),
+            (Some(_), Destination::Mirror) => "$RHIO_MIRROR.>",
+            (None, _) => "$JS.a.API.CONSUMER.CREATE.>",
         };
+        // NATS sleeps before it asks for the consumer of a new source or mirror. That is not work.
+        let mut requests = self.client_b.subscribe(origin).await?;
         let first_request = async {
             let request = tokio::time::timeout(JOINED_WITHIN, requests.next()).await.ok().flatten();
-            request.map(|_| Instant::now()).context("the source does not ask for a consumer")
+            request.map(|_| Instant::now()).context("the stream does not ask for a consumer")
         };
-        Ok(tokio::try_join!(add_sources, first_request)?.1)
+        Ok(tokio::try_join!(self.start_replication(), first_request)?.1)
+    }
+
+    async fn start_replication(&mut self) -> anyhow::Result<()> {
+        if let Some([of_a, of_b]) = &mut self.rhios {
+            daemons::activate(of_a).await?;
+            return daemons::activate(of_b).await;
+        }
+        for (stream, filters) in &self.streams {
+            match self.destination {
+                Destination::Copy => add_source(&self.client_b, stream, filters).await?,
+                Destination::Mirror => create_mirror(&self.client_b, stream, self.topology).await?,
+            }
+        }
+        Ok(())
     }
 
     /// Starts replication. Returns how long it takes until B has the `held` messages that A holds.
@@ -239,9 +276,20 @@ async fn client(server: &NatsServer, site: Option<&Site>) -> Client {
     }
 }
 
+/// A stream of A, as B names it.
+fn origin(stream: &str) -> Value {
+    json!({"name": stream, "external": {"api": "$JS.a.API"}})
+}
+
+async fn create_mirror(client: &Client, stream: &str, topology: Topology) -> anyhow::Result<()> {
+    let mut settings = topology.stream_settings();
+    settings["mirror"] = origin(stream);
+    create_stream(client, stream, &[], settings).await
+}
+
 /// Makes a stream of B source from the one of the same name in A.
 async fn add_source(client: &Client, stream: &str, filters: &[String]) -> anyhow::Result<()> {
-    let mut source = json!({"name": stream, "external": {"api": "$JS.a.API"}});
+    let mut source = origin(stream);
     // A single filter matches the whole stream.
     if filters.len() > 1 {
         source["subject_transforms"] = filters.iter().map(|filter| json!({"src": filter, "dest": ""})).collect();
@@ -268,6 +316,7 @@ async fn wait_for_leaf(client: &Client) -> anyhow::Result<()> {
 fn rhios(
     a: &NatsServer,
     b: &NatsServer,
+    others_b: &[NatsServer],
     setup: Setup<'_>,
     streams: &[(&str, Vec<String>)],
 ) -> anyhow::Result<[Rhio; 2]> {
@@ -281,6 +330,18 @@ fn rhios(
     let mut of_a = rhio("a", a, 0)?;
     let mut of_b = rhio("b", b, 1)?;
     of_b.config.nodes.push(of_a.as_node());
+    if setup.destination == Destination::Mirror {
+        let urls: Vec<_> = others_b.iter().chain([b]).map(NatsServer::leaf_url).collect();
+        let leaf_endpoint = urls.join(",").replace("nats-leaf://", "");
+        of_b.config.nats_lines.push_str(&format!("  leaf_endpoint: '{leaf_endpoint}'\n"));
+        for (stream, _) in streams {
+            of_a.config.publish_streams.push(json!({"match": stream, "mirror": true, "allow": [of_b.public_key()]}));
+            of_b.config
+                .subscribe_streams
+                .push(json!({"match": stream, "mirror": true, "public_key": of_a.public_key()}));
+        }
+        return Ok([of_a, of_b]);
+    }
     for (stream, filters) in streams {
         for filter in filters {
             let allow = Some(vec![of_b.public_key()]);

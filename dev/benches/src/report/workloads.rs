@@ -161,7 +161,8 @@ impl Row {
 /// The results as Markdown: for each network, a table of speed and one of costs.
 pub fn tables(rows: &[Row]) -> String {
     let mut out = String::new();
-    for (network, title) in [(Network::Link, "Over a link of 1 Gbit/s and 10 ms"), (Network::Loopback, "On loopback")] {
+    for network in Network::ALL {
+        let title = network.title();
         let rows: Vec<_> = rows.iter().filter(|row| row.network == network).collect();
         if !rows.is_empty() {
             let _ = writeln!(out, "{title}: median (range)\n\n{}", speed_table(&rows));

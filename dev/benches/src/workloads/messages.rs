@@ -7,7 +7,7 @@ use testkit::wan::Wan;
 use super::Contender;
 use crate::daemons;
 use crate::load::{Load, Shape, stream_size, time_for, wait_for, wait_until_quiet};
-use crate::pair::{Pair, STATE, STREAM, Setup, Topology};
+use crate::pair::{Destination, Pair, STATE, STREAM, Setup, Topology};
 use crate::report::Report;
 use crate::report::workloads::Run;
 use crate::usage::{Meter, settle};
@@ -15,9 +15,19 @@ use crate::usage::{Meter, settle};
 #[derive(Clone, Copy, Debug)]
 pub struct Messages {
     pub topology: Topology,
+    pub destination: Destination,
     pub shape: Shape,
     pub count: u64,
     pub phase: Phase,
+}
+
+impl Messages {
+    pub(super) fn baseline(self) -> Contender<'static> {
+        match self.destination {
+            Destination::Copy => Contender::NatsSource,
+            Destination::Mirror => Contender::NatsMirror,
+        }
+    }
 }
 
 /// When the messages are published.
@@ -37,9 +47,16 @@ pub async fn measure(
     wan: Option<&Wan>,
     report: &mut Report,
 ) -> anyhow::Result<Run> {
-    let Messages { topology, shape, count, phase } = messages;
+    let Messages { topology, destination, shape, count, phase } = messages;
     let publications = shape.publications;
-    let setup = Setup { binary: contender.binary(), wan, topology, publications, ..Setup::plain(contender.side()) };
+    let setup = Setup {
+        binary: contender.binary(),
+        wan,
+        topology,
+        destination,
+        publications,
+        ..Setup::plain(contender.side())
+    };
     let mut pair = Pair::with(setup).await?;
     let load = Load::new(pair.client_a.clone(), shape);
     // For live messages, one through each publication shows that replication runs.

@@ -23,9 +23,11 @@ use crate::usage::quiet;
 use list::{Work, Workload};
 use objects::Buckets;
 
-/// The emulated link. Its MTU is 1,500.
+/// The emulated links. Their MTU is 1,500.
 const LINK_DELAY_MS: u64 = 10;
 const LINK_BITS_PER_SECOND: u64 = 1_000_000_000;
+const SLOW_MESSAGE_BITS_PER_SECOND: u64 = 50_000_000;
+const SLOW_OBJECT_BITS_PER_SECOND: u64 = 200_000_000;
 /// Only this many of rclone's settings, the fastest, go on after the first round.
 const MAX_BASELINES: usize = 2;
 
@@ -38,6 +40,8 @@ enum Contender<'a> {
     Other(&'a Path),
     /// A stream that sources over a leaf node connection.
     NatsSource,
+    /// A stream that mirrors over one.
+    NatsMirror,
     /// Puts into a KV bucket.
     PlainKv,
     Rclone(&'a Rclone, RcloneSettings),
@@ -49,6 +53,7 @@ impl<'a> Contender<'a> {
             Self::Rhio => Side::Rhio.name(),
             Self::Other(_) => "other daemon",
             Self::NatsSource => Side::Source.name(),
+            Self::NatsMirror => "NATS mirror",
             Self::PlainKv => "plain KV",
             Self::Rclone(_, settings) => settings.name,
         }
@@ -66,7 +71,7 @@ impl<'a> Contender<'a> {
 
 /// Measures the selected workloads.
 pub async fn run(options: &Options, report: &mut Report, failed: &mut Vec<String>) {
-    for network in [Network::Link, Network::Loopback] {
+    for network in Network::ALL {
         for workload in list::selected(options, network) {
             let what = format!("{}, {}", workload.name, network.name());
             let mut row = Row::new(workload.name.clone(), network, workload.work.unit());
@@ -91,8 +96,8 @@ async fn measure(
     report: &mut Report,
     failed: &mut Vec<String>,
 ) -> anyhow::Result<()> {
-    let wan = (row.network == Network::Link).then(|| Wan::try_with_offload(2)).transpose()?;
-    let wan = wan.as_ref().inspect(|wan| wan.set_all(Line::new(LINK_DELAY_MS, LINK_BITS_PER_SECOND)));
+    let wan = emulate(row.network, workload.work)?;
+    let wan = wan.as_ref();
     let needs_rclone = matches!(workload.work, Work::Objects(_) | Work::Many(_)) && options.compare.is_none();
     let rclone = if needs_rclone { Rclone::find(options, report).await } else { None };
     let mut contenders = contenders(options, workload.work, rclone.as_ref());
@@ -126,11 +131,24 @@ async fn measure(
     Ok(())
 }
 
+/// `None` for loopback.
+fn emulate(network: Network, work: Work) -> anyhow::Result<Option<Wan>> {
+    let (wan, rate) = match (network, work) {
+        (Network::Loopback, _) => return Ok(None),
+        (Network::Link, _) => (Wan::try_with_offload(2)?, LINK_BITS_PER_SECOND),
+        // Without offload, the headers of every packet count.
+        (Network::SlowLink, Work::Messages(_)) => (Wan::try_new(2)?, SLOW_MESSAGE_BITS_PER_SECOND),
+        (Network::SlowLink, _) => (Wan::try_new(2)?, SLOW_OBJECT_BITS_PER_SECOND),
+    };
+    wan.set_all(Line::new(LINK_DELAY_MS, rate));
+    Ok(Some(wan))
+}
+
 /// The contenders, in the order of the first round.
 fn contenders<'a>(options: &'a Options, work: Work, rclone: Option<&'a Rclone>) -> Vec<Contender<'a>> {
     let mut contenders = match (&options.compare, work, rclone) {
         (Some(binary), ..) => vec![Contender::Other(binary)],
-        (None, Work::Messages(_), _) => vec![Contender::NatsSource],
+        (None, Work::Messages(messages), _) => vec![messages.baseline()],
         (None, Work::Writes(_), _) => vec![Contender::PlainKv],
         (None, Work::Objects(_), Some(rclone)) => {
             RcloneSettings::ALL.map(|each| Contender::Rclone(rclone, each)).into()
@@ -147,7 +165,7 @@ fn contenders<'a>(options: &'a Options, work: Work, rclone: Option<&'a Rclone>) 
 fn add_targets(name: &str, workload: &Workload, row: &Row, report: &mut Report) {
     let Some(target) = workload.target(row.network) else { return };
     let baseline = match workload.work {
-        Work::Messages(_) => Contender::NatsSource.name(),
+        Work::Messages(messages) => messages.baseline().name(),
         Work::Writes(_) => Contender::PlainKv.name(),
         Work::Objects(_) | Work::Many(_) => "the fastest of rclone's settings",
     };

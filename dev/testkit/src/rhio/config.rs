@@ -41,6 +41,10 @@ pub struct RhioConfig {
     pub publish: Vec<Publish>,
     /// Subject subscriptions.
     pub subscribe: Vec<Subscribe>,
+    /// The entries of `publish.streams`.
+    pub publish_streams: Vec<serde_json::Value>,
+    /// The entries of `subscribe.streams`.
+    pub subscribe_streams: Vec<serde_json::Value>,
     /// Bucket publications.
     pub publish_buckets: Vec<PublishBucket>,
     /// Bucket subscriptions.
@@ -264,8 +268,11 @@ impl RhioConfig {
     }
 
     fn render_publish(&self, line: &mut impl FnMut(String)) {
-        if !self.publish.is_empty() || !self.publish_buckets.is_empty() {
+        if !self.publish.is_empty() || !self.publish_buckets.is_empty() || !self.publish_streams.is_empty() {
             line("\npublish:".into());
+        }
+        if !self.publish_streams.is_empty() {
+            line(format!("  streams: {}", serde_json::Value::from(self.publish_streams.clone())));
         }
         if !self.publish_buckets.is_empty() {
             line("  s3_buckets:".into());
@@ -285,8 +292,11 @@ impl RhioConfig {
     }
 
     fn render_subscribe(&self, line: &mut impl FnMut(String)) {
-        if !self.subscribe.is_empty() || !self.subscribe_buckets.is_empty() {
+        if !self.subscribe.is_empty() || !self.subscribe_buckets.is_empty() || !self.subscribe_streams.is_empty() {
             line("\nsubscribe:".into());
+        }
+        if !self.subscribe_streams.is_empty() {
+            line(format!("  streams: {}", serde_json::Value::from(self.subscribe_streams.clone())));
         }
         if !self.subscribe_buckets.is_empty() {
             line("  s3_buckets:".into());
