@@ -30,7 +30,7 @@ use rhio_core::subject::Filter;
 use tokio::time::{Instant, timeout};
 
 use crate::client::Client;
-use crate::connection::raw::connect::Requirements;
+use crate::connection::raw::connect::{Requirements, connect_to_server};
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::jetstream::wire::batch;
 use crate::lease::fence::claim::{self, OnVacancy};
@@ -62,12 +62,23 @@ pub use remover::Remover;
 
 /// Timeout for connecting, over all configured servers.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a sink looks for the stream's leader before it keeps the connection that it has.
+const LEADER_SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an earlier connection may keep its claim before it is flooded, which makes NATS close it unless it reads.
 const FLOOD_DELAY: Duration = Duration::from_secs(1);
 /// How long it may keep it after the flood before the wait fails. NATS's default write deadline is 10 s.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The same timeout for a connection of the previous leader.
 const TAKEOVER_CLOSE_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The server of a cluster that a sink connects to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Server {
+    Any,
+    /// The stream's leader, if a configured address leads to it. That saves a route for each message and its ack, but the
+    /// leader's failure then also ends the sink.
+    Leader,
+}
 
 /// A connection that writes one author's records to one stream.
 ///
@@ -91,12 +102,31 @@ pub struct Sink {
 impl Sink {
     /// Connects and opens the stream, which must be writable and capture subjects under `filter` unchanged.
     pub async fn open(client: &Client, name: &str, filter: &Filter, author: PublicKey) -> Result<Self, SinkError> {
+        Self::open_at(Server::Any, client, name, filter, author).await
+    }
+
+    /// Like [`Self::open`], and prefers a server.
+    pub async fn open_at(
+        server: Server,
+        client: &Client,
+        name: &str,
+        filter: &Filter,
+        author: PublicKey,
+    ) -> Result<Self, SinkError> {
         let purpose = format!("writes {name}");
         // With high availability, small socket buffers let a flood fill them, so that NATS closes a frozen connection.
         let needs = Requirements { max_payload: client.pool.required_max_payload(), small_buffers: true };
         let connecting = timeout(CONNECT_TIMEOUT, Exchange::open_with(&client.pool.servers, &purpose, needs));
         let mut exchange = connecting.await.map_err(|_| AskError::TimedOut(CONNECT_TIMEOUT))??;
         let destination = Destination::open(client, &mut exchange, name, filter, author).await?;
+        if server == Server::Leader
+            && let Some(leader) = destination.better_server(&exchange.writer.info())
+        {
+            let searching = Box::pin(connect_to_server(&client.pool.servers, &purpose, needs, leader));
+            if let Ok(Some(connection)) = timeout(LEADER_SEARCH_TIMEOUT, searching).await {
+                exchange = Exchange::over(&client.pool.servers, connection).await?;
+            }
+        }
 
         let capabilities = destination.capabilities;
         let allows_batches = destination.config().allow_batch_publish && capabilities.acks;

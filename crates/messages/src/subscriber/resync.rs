@@ -18,7 +18,7 @@ use rhio_core::messages::verify::content::is_server_marker;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{Floor, LogState};
 use rhio_nats::jetstream::facts::StreamFacts;
-use rhio_nats::sink::{Sink, SinkError};
+use rhio_nats::sink::{Server, Sink, SinkError};
 use rhio_net::connection::Connection;
 use rhio_replication::client;
 use rhio_replication::runtime::clock::now_nanos;
@@ -103,7 +103,8 @@ pub fn run<'a>(
         let (preempted, _access) = access::wait(subscription, cx.writers.read(subscription.stream.clone())).await;
         let is_metered = target.connection.is_metered();
         let mut sink =
-            session::connect(cx, subscription, &log.descriptor, target.destination, retry, is_metered).await?;
+            session::connect(cx, subscription, &log.descriptor, target.destination, retry, is_metered, Server::Any)
+                .await?;
         // A destination queue removes consumed messages, and restoring those would deliver them again.
         if sink.capabilities().is_queue {
             return Ok(report);

@@ -14,6 +14,7 @@ use super::acks::StreamId;
 use super::burst::fault;
 use super::error::SinkError;
 use crate::client::Client;
+use crate::connection::protocol::info::ServerInfo;
 use crate::connection::raw::Denied;
 use crate::connection::raw::exchange::{AskError, Exchange};
 use crate::fault::ServerFault;
@@ -95,6 +96,13 @@ impl Destination {
 
     pub fn config(&self) -> &StreamConfig {
         &self.info_at_open().config
+    }
+
+    /// The name of the stream's leader, if that is another server of the `connected` one's cluster. `None` too for a stream
+    /// that forgets writes, where each lost connection may repeat a message.
+    pub fn better_server(&self, connected: &ServerInfo) -> Option<&str> {
+        let cluster = self.info_at_open().cluster.as_ref().filter(|_| !self.capabilities.forgets_writes())?;
+        cluster.leader.as_deref().filter(|leader| cluster.name == connected.cluster && *leader != connected.server_name)
     }
 
     pub fn is_work_queue(&self) -> bool {

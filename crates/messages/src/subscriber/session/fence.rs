@@ -11,7 +11,7 @@ use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::messages::subscriber::dedup::{Scopes, StoredScope};
 use rhio_core::wire::CloseCode;
 use rhio_nats::fault::ServerFault;
-use rhio_nats::sink::{Sink, SinkError};
+use rhio_nats::sink::{Server, Sink, SinkError};
 use rhio_nats::state::LogSubject;
 use rhio_net::stream::StreamError;
 use rhio_replication::runtime::clock::now_millis;
@@ -50,9 +50,11 @@ pub async fn connect(
     destination: DestinationIdentity,
     retry: &mut RetryState,
     is_metered: bool,
+    server: Server,
 ) -> Result<Sink, ApplyError> {
     let mut sink =
-        Sink::open(&cx.client, &subscription.stream, &subscription.local_filter, subscription.author).await?;
+        Sink::open_at(server, &cx.client, &subscription.stream, &subscription.local_filter, subscription.author)
+            .await?;
     if sink.created() != destination.created {
         return Err(ApplyError::DestinationChanged);
     }

@@ -8,6 +8,8 @@ use std::collections::VecDeque;
 use rhio_core::messages::subscriber::applier::{Cursor, Violation};
 use rhio_core::messages::subscriber::dedup::Recheck;
 use rhio_core::peers::grant::RetainedRange;
+use rhio_core::wire::LogState;
+use rhio_nats::sink::Server;
 use rhio_replication::runtime::timeouts::{PeerTimeout, RESPONSE_TIMEOUT};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -23,6 +25,17 @@ use crate::subscriber::recovery::original;
 use crate::subscriber::recovery::retry::RetryState;
 use crate::subscriber::writer::{Purpose, StreamWriter};
 use crate::{Context, Subscription};
+
+/// From this many messages, speed matters more than a connection that outlives the stream's leader.
+const LARGE_BACKLOG: u64 = 10_000;
+
+/// Whether a log is far ahead of its checkpoint. A new one may be, while its author has not counted its unsigned messages.
+fn has_large_backlog(subscription: &Subscription, log: &LogState) -> bool {
+    let replica = subscription.replicas.find(log.descriptor.id());
+    let applied = replica.map_or(0, |replica| replica.end().borrow().total.items);
+    let backlog = log.total.items.saturating_sub(applied).saturating_add(log.pending.unwrap_or(0));
+    backlog >= LARGE_BACKLOG || applied == 0 && log.pending.is_none()
+}
 
 /// Replicates a log until it is closed and complete, and returns its checkpoint. `preempted` is cancelled when another
 /// subscription needs the destination alone. `retry` and `recheck` carry what failed attempts have learnt.
@@ -42,7 +55,9 @@ pub async fn run(
         descriptor.filter().cloned().ok_or(Violation::Frame("a non-message log for a subject subscription"))?;
     Box::pin(retry.rejections.flush(&cx.state)).await;
     let starting = cx.budgets.starts.acquire(&subscription.status).await;
-    let sink = connect(cx, subscription, descriptor, *destination, retry, provider.connection.is_metered()).await?;
+    let server = if has_large_backlog(subscription, assigned) { Server::Leader } else { Server::Any };
+    let is_metered = provider.connection.is_metered();
+    let sink = connect(cx, subscription, descriptor, *destination, retry, is_metered, server).await?;
     // The source is a queue that deletes what is replicated, and an interest stream without consumers would store none.
     if assigned.consumed && sink.info().lacks_interest() {
         return Err(ApplyError::NoInterest(subscription.stream.clone()));

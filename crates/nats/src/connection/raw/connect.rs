@@ -36,6 +36,8 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
 /// The most addresses of one name that are tried.
 const MAX_ADDRESSES: usize = 8;
+/// How often each address is tried in the search for one server, since it may be a load balancer's.
+const SEARCH_ROUNDS: usize = 4;
 /// The timeout for each of `INFO`, the TLS handshake, the WebSocket upgrade and the response to `CONNECT`.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The server release that a leaf node connection claims to be, for a port with a `min_version`.
@@ -119,7 +121,7 @@ pub(crate) async fn connect_with(
     let mut order: Vec<&Endpoint> = servers.endpoint.iter().collect();
     fastrand::shuffle(&mut order);
     let discovered = servers.discovered();
-    let mut search = Search { servers, purpose, needs, failures: Vec::new(), fallback: None };
+    let mut search = Search { servers, purpose, needs, server_name: None, failures: Vec::new(), fallback: None };
     for endpoint in order.into_iter().chain(&discovered) {
         // A fallback is good enough: each unreachable discovered server would cost seconds.
         if search.fallback.is_some() && !servers.endpoint.contains(endpoint) {
@@ -141,11 +143,32 @@ pub(crate) async fn connect_with(
     fallback.map(|(_, connected)| connected).ok_or_else(|| summarize(&failures))
 }
 
+/// Connects to the server of this name, if a configured address leads to it. The caller sets the timeout.
+pub(crate) async fn connect_to_server(
+    servers: &Arc<Servers>,
+    purpose: &str,
+    mut needs: Requirements,
+    server_name: &str,
+) -> Option<(WriteHalf, ReadHalf)> {
+    needs.small_buffers &= servers.replica.get().is_some();
+    let server_name = Some(server_name);
+    let mut search = Search { servers, purpose, needs, server_name, failures: Vec::new(), fallback: None };
+    for endpoint in std::iter::repeat_n(&servers.endpoint, SEARCH_ROUNDS).flatten() {
+        let found = addresses(endpoint).await.unwrap_or_default();
+        if let Some(connected) = search.try_addresses(endpoint, found).await.ok()? {
+            return Some(connected);
+        }
+    }
+    None
+}
+
 /// The outcome of the attempts so far.
 struct Search<'a> {
     servers: &'a Arc<Servers>,
     purpose: &'a str,
     needs: Requirements,
+    /// Only this server is suitable.
+    server_name: Option<&'a str>,
     failures: Vec<(&'a Endpoint, EndpointFailure)>,
     /// The best connection whose `max_payload` is too small, with that limit.
     fallback: Option<(u64, (WriteHalf, ReadHalf))>,
@@ -170,6 +193,7 @@ impl<'a> Search<'a> {
             found.retain(|address| *address != dialer.address);
             // Boxed: the handshakes' state is large, and would be part of every future that may connect.
             match Box::pin(connect_to(self.servers, endpoint, &dialer, self.purpose)).await {
+                Ok((writer, _)) if self.server_name.is_some_and(|name| name != writer.info().server_name) => {}
                 Ok(connected) => {
                     // The field is absent if there is no limit.
                     let max = Some(connected.0.info().max_payload).filter(|max| *max > 0).unwrap_or(u64::MAX);
@@ -575,6 +599,7 @@ mod tests {
         ];
         let (servers, endpoint) = (Servers::new(Nats::default()), Endpoint::default());
         let mut search = Search {
+            server_name: None,
             servers: &servers,
             purpose: "test",
             needs: Requirements::default(),

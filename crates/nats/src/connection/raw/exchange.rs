@@ -79,7 +79,14 @@ impl Exchange {
         purpose: &str,
         needs: Requirements,
     ) -> Result<Self, AskError> {
-        let (writer, reader) = connect_with(servers, purpose, needs).await?;
+        Self::over(servers, connect_with(servers, purpose, needs).await?).await
+    }
+
+    /// Subscribes a new connection to its inbox.
+    pub(crate) async fn over(
+        servers: &Arc<Servers>,
+        (writer, reader): (WriteHalf, ReadHalf),
+    ) -> Result<Self, AskError> {
         let inbox = inbox(servers);
         writer.subscribe(format!("{inbox}.*").as_bytes(), INBOX_SID).await?;
         Ok(Self {
