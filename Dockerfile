@@ -11,7 +11,7 @@
 # .github/workflows/release.yml does: emulation takes hours, and a cross compiler is one more thing to keep in step.
 
 # The same as rust-version in Cargo.toml.
-ARG RUST_VERSION=1.95
+ARG RUST_VERSION=1.100
 
 # The same Debian release as the runtime image below: what is linked here must find a C library there that is no older.
 FROM rust:${RUST_VERSION}-slim-trixie AS build

@@ -27,7 +27,6 @@ mod send_rate;
 mod source;
 mod summary;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
@@ -108,7 +107,7 @@ async fn serve(
     replica: &mut Replica,
     mut updates: watch::Receiver<Update>,
     health: &ReloadHealth,
-) -> Result<Infallible> {
+) -> Result<!> {
     let node = Node::connect(replica, &mut updates).await?;
     slot.insert(node).follow(replica, updates, health).await
 }

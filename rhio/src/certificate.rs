@@ -114,7 +114,7 @@ impl Certificate {
 
     /// An acceptor that presents the current certificate in each handshake.
     pub fn acceptor(self: &Arc<Self>) -> Result<TlsAcceptor> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = rhio_tls::provider();
         let settings = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let mut settings = settings.with_no_client_auth().with_cert_resolver(Arc::<Self>::clone(self));
         // A resumed session would outlive the certificate that it was verified with.
@@ -140,7 +140,7 @@ pub fn read(section: &str, files: &TlsFiles) -> Result<CertifiedKey> {
     anyhow::ensure!(!chain.is_empty(), "{section}.cert {} contains no PEM certificate", cert.display());
     let private = PrivateKeyDer::from_pem_file(key).map_err(pem_error);
     let private = private.with_context(|| format!("failed to read {section}.key {}", key.display()))?;
-    let certified = CertifiedKey::from_der(chain, private, &rustls::crypto::ring::default_provider());
+    let certified = CertifiedKey::from_der(chain, private, &rhio_tls::provider());
     certified.with_context(|| format!("certificate {} does not match private key {}", cert.display(), key.display()))
 }
 

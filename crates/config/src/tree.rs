@@ -119,10 +119,13 @@ pub(super) fn parse(text: &str, origin: impl Fn(usize) -> Origin) -> Result<Node
     let mut root = None;
     while let Some((event, span)) = builder.next()? {
         match event {
-            Event::DocumentStart(..) if root.is_some() => {
+            Event::DocumentStart { .. } if root.is_some() => {
                 return Err(at(&span, "a second YAML document begins here, expected only one"));
             }
-            Event::StreamStart | Event::StreamEnd | Event::DocumentStart(..) | Event::DocumentEnd => {}
+            Event::StreamStart { .. }
+            | Event::StreamEnd { .. }
+            | Event::DocumentStart { .. }
+            | Event::DocumentEnd { .. } => {}
             event => root = Some(builder.node(event, &span, 0)?),
         }
     }
@@ -232,26 +235,26 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
     fn node(&mut self, event: Event<'a>, span: &Span, depth: usize) -> Result<Node, SyntaxError> {
         let collection = Size { nodes: 1, bytes: 0, depth: 1 };
         let (value, anchor) = match event {
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 self.count(Size::of_text(&text), depth, span)?;
                 if tag.as_ref().is_some_and(|tag| !is_core_tag(&tag.to_string())) {
                     let cause =
                         "a value starts with \"!\", which YAML reads as a tag, and rhio supports no custom tags";
                     return Err(at(span, format!("{cause}; put the value in single quotes")));
                 }
-                let plain = style == ScalarStyle::Plain && tag.is_none();
+                let plain = matches!(style, ScalarStyle::Plain { .. }) && tag.is_none();
                 let null = plain && (text.is_empty() || NULLS.contains(&&*text));
                 (if null { Value::Null } else { Value::Text { text: text.into_owned(), plain } }, anchor)
             }
-            Event::SequenceStart(_, anchor, _) => {
+            Event::SequenceStart { anchor_id: anchor, .. } => {
                 self.count(collection, depth, span)?;
                 (self.list(span, depth + 1)?, anchor)
             }
-            Event::MappingStart(_, anchor, _) => {
+            Event::MappingStart { anchor_id: anchor, .. } => {
                 self.count(collection, depth, span)?;
                 (self.map(span, depth + 1)?, anchor)
             }
-            Event::Alias(anchor) => {
+            Event::Alias { anchor_id: anchor, .. } => {
                 self.aliased.insert(anchor);
                 let incomplete = || at(span, "an alias is inside the anchor that it refers to; move it out");
                 self.count(self.anchors.get(&anchor).ok_or_else(incomplete)?.1, depth, span)?;
@@ -279,7 +282,7 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
         let mut items = Vec::new();
         loop {
             match self.inside(start)? {
-                (Event::SequenceEnd, _) => return Ok(Value::List(items)),
+                (Event::SequenceEnd { .. }, _) => return Ok(Value::List(items)),
                 (event, span) => items.push(self.node(event, &span, depth)?),
             }
         }
@@ -290,15 +293,15 @@ impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
         let mut merged: Vec<Vec<(Key, Node)>> = Vec::new();
         loop {
             let (name, span) = match self.inside(start)? {
-                (Event::MappingEnd, _) => break,
-                (Event::Scalar(name, ScalarStyle::Plain, ..), span) if name == "<<" => {
+                (Event::MappingEnd { .. }, _) => break,
+                (Event::Scalar { value: name, style: ScalarStyle::Plain { .. }, .. }, span) if name == "<<" => {
                     let (event, _) = self.inside(start)?;
                     merged.extend(merge(self.node(event, &span, depth)?).ok_or_else(|| {
                         at(&span, "\"<<\" merges a section: expected an alias such as *base, or a list of them")
                     })?);
                     continue;
                 }
-                (Event::Scalar(name, ..), span) => (name.into_owned(), span),
+                (Event::Scalar { value: name, .. }, span) => (name.into_owned(), span),
                 (_, span) => {
                     let fix = "render {{ templates }}, and quote values that start with {";
                     return Err(at(&span, format!("a key is a list or a section, expected plain text; {fix}")));

@@ -12,7 +12,7 @@ pub(crate) fn encode(version: u8, value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(256);
     bytes.push(version);
     // Only a sequence of unknown length fails, and no stored type has one.
-    postcard::to_extend(value, bytes).unwrap_or_default()
+    postcard::to_extend(value, &mut bytes).map_or_default(|()| bytes)
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, DecodeError> {

@@ -25,7 +25,7 @@ pub fn client_config(pem: &[u8]) -> Result<ClientConfig, TrustError> {
     let pinned = pinned.map_err(|_| invalid("malformed PEM"))?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(pinned.iter().cloned());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = rhio_tls::provider();
     let issued = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build();
     let verifier = Verifier { pinned, issued: issued.map_err(|_| invalid("no certificate found"))? };
     let config = ClientConfig::builder_with_provider(provider)

@@ -4,7 +4,6 @@
 //! responds at once and sends heartbeats, also while a mirror is paused or its author is away.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -159,7 +158,7 @@ impl Origin {
         }
     }
 
-    async fn serve(&self, connector: &Connector, failing_since: &mut Option<Instant>) -> Result<Infallible, LeafError> {
+    async fn serve(&self, connector: &Connector, failing_since: &mut Option<Instant>) -> Result<!, LeafError> {
         let (leaf, mut events) = connector.connect().await?;
         let mut connection = Connection { origin: self, leaf, subjects: BTreeSet::new(), inboxes: BTreeMap::new() };
         // Before the check, which takes longer than a restarted server waits.
@@ -256,7 +255,7 @@ impl Connection<'_> {
         Ok(())
     }
 
-    async fn handle_all(&mut self, events: &mut Events) -> Result<Infallible, LeafError> {
+    async fn handle_all(&mut self, events: &mut Events) -> Result<!, LeafError> {
         loop {
             self.handle(events.next().await?).await?;
         }

@@ -66,7 +66,7 @@ pub fn routes(
     is_metered: bool,
 ) -> Result<Arc<[Route]>, RelayError> {
     let roots = CaTlsConfig::default().with_extra_roots(roots.iter().cloned());
-    let tls = roots.client_config(Arc::new(rustls::crypto::ring::default_provider())).map_err(RelayError::Tls)?;
+    let tls = roots.client_config(rhio_tls::provider()).map_err(RelayError::Tls)?;
     let tls = Arc::new(tls);
     let mut logins: Vec<Arc<ProxyLogin>> = Vec::new();
     let mut login_at = |proxy: &HttpProxy| {

@@ -48,7 +48,7 @@ impl Snapshot {
 
     /// The changes that are not signed, and the objects that cannot be read. `None` if that is unknown.
     pub fn unpublished(&self) -> Option<u64> {
-        Some(self.view.as_ref()?.pending? + self.counts?.unread).filter(|_| !self.is_outdated())
+        (!self.is_outdated()).then_some(self.view.as_ref()?.pending? + self.counts?.unread)
     }
 }
 

@@ -120,8 +120,7 @@ async fn run(options: Run) -> anyhow::Result<()> {
     let filter = Targets::new().with_targets(["rhio_operator", "rhio_process"].map(|name| (name, options.log_level)));
     let format = tracing_subscriber::fmt::layer().with_ansi(false).with_target(false).with_writer(|| stderr::Writer);
     tracing_subscriber::registry().with(format).with(filter).init();
-    // This fails only if a provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
 
     let client = controller::connect().await.context("found no cluster; run in a pod or set KUBECONFIG")?;
     let namespace = options.watch_namespace.filter(|namespace| !namespace.is_empty());

@@ -8,7 +8,6 @@ pub mod log_watch;
 pub mod source_selection;
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::error::Error;
 use std::future::pending;
 use std::pin::pin;
@@ -82,7 +81,7 @@ pub trait LogConsumer: Send + Sync {
     fn prepare(&self) -> impl Future<Output = Result<Self::Recovered, Self::Failure>> + Send;
 
     /// Work that needs no provider. Runs until one is found.
-    fn idle(&self, _recovered: &mut Self::Recovered) -> impl Future<Output = Infallible> + Send {
+    fn idle(&self, _recovered: &mut Self::Recovered) -> impl Future<Output = !> + Send {
         pending()
     }
 
@@ -95,7 +94,7 @@ pub trait LogConsumer: Send + Sync {
         recovered: Self::Recovered,
         provider: &Provider,
         watch: &mut LogWatch,
-    ) -> impl Future<Output = Result<Infallible, Self::Failure>> + Send;
+    ) -> impl Future<Output = Result<!, Self::Failure>> + Send;
 
     fn fault(failure: &Self::Failure) -> Fault<'_>;
 
@@ -283,7 +282,7 @@ impl<F: LogConsumer> Worker for Subscriber<F> {
         self.consumer.entry()
     }
 
-    async fn attempt(&mut self) -> Result<Infallible, F::Failure> {
+    async fn attempt(&mut self) -> Result<!, F::Failure> {
         let Self { cx, consumer, providers, was_on_replica, unavailable_on, .. } = self;
         cx.state.ensure().await?;
         consumer.control().load(&cx.state).await?;

@@ -175,7 +175,7 @@ pub async fn measure(writes: Writes, side: Side, binary: Option<&Path>) -> anyho
         start(&mut site).await?;
         processes.push((DAEMONS[0], site.rhio.process_id()));
     }
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
     let http = reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(START_TIMEOUT).build()?;
     let url = format!("{}/api/v1/collections/meters", site.rhio.http_url());
     let writer = match (side, api) {

@@ -277,7 +277,7 @@ pub enum Part {
     Congestion,
     /// Ranged reads through a light node over an emulated link, which needs root
     OnDemand,
-    /// A Parquet query through the S3 gateway and straight from MinIO, which needs root and Python 3.11
+    /// A Parquet query through the S3 gateway and straight from MinIO, which needs root and Python
     Gateway,
     /// IP bytes per small message over an emulated link, which needs root
     WireBytes,

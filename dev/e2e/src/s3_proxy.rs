@@ -497,8 +497,8 @@ async fn serve(state: &State, mut client: TcpStream) -> std::io::Result<()> {
         }
         Fate::Lose => {
             request.take(&mut client, missing).await?;
-            let sum = md5::Md5::digest(&request.body);
-            answer(&mut client, "200 OK", &format!("ETag: \"{sum:x}\"\r\nContent-Length: 0"), "").await
+            let sum = hex::encode(md5::Md5::digest(&request.body));
+            answer(&mut client, "200 OK", &format!("ETag: \"{sum}\"\r\nContent-Length: 0"), "").await
         }
         Fate::Mute => {
             request.take(&mut client, missing).await?;

@@ -1,6 +1,5 @@
 //! A bucket subscription's stored checkpoint, with its prefix and its selection.
 
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -19,35 +18,35 @@ use crate::{seeds, world};
 struct State(Bytes);
 
 impl Commits for State {
-    type Error = Infallible;
+    type Error = !;
 
-    async fn next(&mut self) -> Result<Option<(u64, Vec<Operation>)>, Infallible> {
+    async fn next(&mut self) -> Result<Option<(u64, Vec<Operation>)>, !> {
         Ok(None)
     }
 }
 
 impl CatalogCopies for State {
-    type Error = Infallible;
+    type Error = !;
     type Commits = Self;
     type Note = ();
 
-    async fn known(&self) -> Result<Vec<LogDescriptor>, Infallible> {
+    async fn known(&self) -> Result<Vec<LogDescriptor>, !> {
         Ok(vec![LogDescriptor::bucket(world::author(), 1, "b")])
     }
 
-    async fn read(&self, _: &LogDescriptor) -> Result<Self, Infallible> {
+    async fn read(&self, _: &LogDescriptor) -> Result<Self, !> {
         Ok(Self(Bytes::new()))
     }
 
-    async fn settled(&self, _: LogId) -> Result<((), Option<Bytes>), Infallible> {
+    async fn settled(&self, _: LogId) -> Result<((), Option<Bytes>), !> {
         Ok(((), Some(self.0.clone())))
     }
 
-    async fn begin(&self, _: &LogDescriptor) -> Result<(), Infallible> {
+    async fn begin(&self, _: &LogDescriptor) -> Result<(), !> {
         Ok(())
     }
 
-    async fn discard(&self, _: LogId, _: u64, _: OperationError) -> Result<(), Infallible> {
+    async fn discard(&self, _: LogId, _: u64, _: OperationError) -> Result<(), !> {
         Ok(())
     }
 }

@@ -101,7 +101,7 @@ impl<W: io::Write> Hasher<W> {
                 self.push(cv)?;
             }
         } else {
-            for group in whole.chunks_exact(GROUP) {
+            for group in whole.as_chunks::<GROUP>().0 {
                 self.push(tree::subtree(self.groups * GROUP_CHUNKS, group, false))?;
             }
         }

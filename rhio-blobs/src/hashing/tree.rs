@@ -37,7 +37,7 @@ pub(crate) fn groups(start_chunk: u64, data: &[u8], threads: usize) -> Vec<Chain
     let mut cvs = vec![ChainingValue::default(); data.len() / GROUP];
     let share = cvs.len().div_ceil(threads.max(1)).max(1);
     let hash = |first: usize, data: &[u8], cvs: &mut [ChainingValue]| {
-        for (index, (group, cv)) in data.chunks_exact(GROUP).zip(cvs).enumerate() {
+        for (index, (group, cv)) in data.as_chunks::<GROUP>().0.iter().zip(cvs).enumerate() {
             *cv = subtree(start_chunk + (first + index) as u64 * GROUP_CHUNKS, group, false);
         }
     };

@@ -169,7 +169,7 @@ mod tests {
 
     /// The protocol's own encoding.
     fn encode(request: impl Into<Request>) -> Vec<u8> {
-        postcard::to_stdvec(&request.into()).unwrap()
+        postcard::to_vec(&request.into()).unwrap()
     }
 
     fn blob(ranges: ChunkRanges) -> GetRequest {

@@ -72,7 +72,7 @@ impl<T> fmt::Debug for Write<T> {
 
 fn random_key() -> Result<String, Error> {
     let mut bytes = [0; 16];
-    let filled = rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes);
+    let filled = rhio_tls::provider().secure_random.fill(&mut bytes);
     filled.map_err(|_| Error::argument("failed to generate an idempotency key; supply one"))?;
     Ok(format!("{:032x}", u128::from_be_bytes(bytes)))
 }

@@ -54,7 +54,7 @@ impl HttpTransport {
             bearer.map_err(|_| Error::Invalid("the API token has a character that HTTP does not allow".to_owned()))?;
         bearer.iter_mut().for_each(|bearer| bearer.set_sensitive(true));
 
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        rhio_tls::install_provider();
         let mut builder = reqwest::Client::builder()
             .user_agent(concat!("rhio-client/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_TIMEOUT)

@@ -121,8 +121,8 @@ fn a_set_with_bitmaps_matches_its_model() {
         let sparse = Ranges::from_ascending(ranges.iter().copied());
         assert_eq!(set, sparse);
         assert_matches(&sparse.minus(&other), model.difference(&other_model).copied());
-        assert_eq!(postcard::to_allocvec(&set), postcard::to_allocvec(&sparse));
-        let stored = postcard::to_allocvec(&Compact(set.clone())).unwrap();
+        assert_eq!(postcard::to_vec(&set), postcard::to_vec(&sparse));
+        let stored = postcard::to_vec(&Compact(set.clone())).unwrap();
         assert_matches(&postcard::from_bytes::<Compact>(&stored).unwrap().0, model.iter().copied());
 
         let max = rng.usize(..=ranges.len());
@@ -147,7 +147,7 @@ fn a_scattered_set_takes_about_a_bit_for_each_number() {
     let mut set: Ranges = numbers.iter().map(|&number| number..number + 1).collect();
     assert_matches(&set, numbers.iter().copied());
     assert!(set.runs.len() <= MAX_UNPACKED_RUNS);
-    assert!(postcard::to_allocvec(&Compact(set.clone())).unwrap().len() as u64 <= NUMBERS / 7);
+    assert!(postcard::to_vec(&Compact(set.clone())).unwrap().len() as u64 <= NUMBERS / 7);
     set.insert(0..2 * NUMBERS);
     assert!(!set.is_packed() && set.runs.len() == 1);
 

@@ -2,7 +2,6 @@
 //! cancelled. The second applies those that work: in place if possible, and otherwise by restarting the router.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -104,7 +103,7 @@ impl Node {
         replica: &mut Replica,
         mut updates: watch::Receiver<Update>,
         health: &ReloadHealth,
-    ) -> Result<Infallible> {
+    ) -> Result<!> {
         loop {
             let Update { revision, why } = updates.borrow_and_update().clone();
             let plan = tokio::select! {

@@ -74,7 +74,7 @@ impl SecretApi {
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let namespace = read("namespace")?;
         let url = format!("https://{host}:{port}/api/v1/namespaces/{}/secrets/{name}", namespace.trim());
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        rhio_tls::install_provider();
         let client = Client::builder()
             .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
             .timeout(REQUEST_TIMEOUT)

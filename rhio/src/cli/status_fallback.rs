@@ -35,7 +35,8 @@ pub async fn run(cli: &Invocation, error: &ConfigError, args: StatusArgs) -> Exi
         print_json(&status);
     } else {
         let file = rhio_config::find(&cli.overrides, &rhio_config::environment(), Path::new(""));
-        status::run(config, file, args, cli.json).await;
+        // The invalid configuration decides the exit code.
+        let _ = status::run(config, file, args, cli.json).await;
     }
     code
 }

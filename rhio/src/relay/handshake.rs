@@ -1,8 +1,6 @@
 //! Everything before a client may send packets: the WebSocket upgrade, the login, and its result. The login
 //! authenticates the client's key, and shows whether its signature is bound to this relay.
 
-use std::convert::Infallible;
-
 use anyhow::{Context as _, Result, anyhow, ensure};
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
@@ -68,7 +66,7 @@ pub(super) async fn accept_websocket(stream: Stream, has_urls: bool, state: &Rel
             if head.method == "POST" && sponsorship::is_request(state, head.uri.path()) {
                 return Ok(status(sponsorship::serve(state, head.uri.path(), Body::new(body)).await));
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
     hyper::server::conn::http1::Builder::new()

@@ -50,7 +50,8 @@ fn is_exempt(relay: &str, no_proxy: &str) -> bool {
             None => host.trim_matches(['[', ']']),
         };
         // The matcher needs some proxy to return, and applies `*` to names only.
-        entry == "*" || Matcher::builder().all("http://proxy.invalid").no(host).build().intercept(&origin).is_none()
+        entry == "*"
+            || Matcher::builder().all("http://proxy.invalid").no(host).build_lossy().intercept(&origin).is_none()
     })
 }
 

@@ -96,8 +96,7 @@ impl Exporter {
             headers.append(name, value);
         }
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
-        // The provider that all of rhio uses. It fails harmlessly if one is installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        rhio_tls::install_provider();
         let mut builder = Client::builder()
             .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
             .dns_resolver(rhio_dial::HttpResolver)

@@ -55,6 +55,23 @@ fn a_local_write_must_leave_a_valid_entity() {
     site.write(delete());
 }
 
+/// Released nodes admit these values, and jsonschema 0.68 does not.
+#[test]
+fn verdicts_are_those_of_earlier_releases() {
+    let cases = [
+        (json!({ "format": "email" }), "é@example.org"),
+        (json!({ "format": "hostname" }), "xn--a"),
+        (json!({ "pattern": "^.$" }), "\r"),
+        (json!({ "pattern": "\\bé" }), "é"),
+    ];
+    for (rule, value) in cases {
+        let schema = json!({ "$schema": "http://json-schema.org/draft-07/schema#", "properties": { "p": rule } });
+        let mut site = with_schema(&schema);
+        site.write(put(json!({ "p": value })));
+        assert_eq!(site.read(), json!({ "p": value }));
+    }
+}
+
 #[test]
 fn a_remote_delta_is_judged_alone() {
     let wrapped = |draft: &str, definitions: &str| {

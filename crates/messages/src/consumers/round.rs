@@ -74,7 +74,10 @@ pub async fn run(
                         cursor.reuse(earlier);
                     }
                     outcome.backward = backward;
-                    cursors.extend(Some(outcome.cursor.insert(cursor)).filter(|_| !is_scanning_back));
+                    let cursor = outcome.cursor.insert(cursor);
+                    if !is_scanning_back {
+                        cursors.push(cursor);
+                    }
                 }
                 Err(error) => outcome.reason = Some(error.to_string()),
             }

@@ -1,7 +1,6 @@
 //! The task of one stream publication. Each attempt finds the end of the publication's signed log, and signs the source
 //! stream's messages into it until something fails. The supervisor then retries, as `classify_error` decides.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use rhio_core::messages::publisher::ingest::losses::LossHistory;
@@ -43,7 +42,7 @@ impl Worker for MessagePublisher {
         &*self.publication
     }
 
-    async fn attempt(&mut self) -> Result<Infallible, PublishError> {
+    async fn attempt(&mut self) -> Result<!, PublishError> {
         let reason = std::mem::replace(&mut self.reason, RecoveryCause::Start);
         let (session, follower) = Box::pin(Session::open(&self.cx, &self.publication, reason, self.losses)).await?;
         let mut session = Box::new(session);

@@ -3,7 +3,6 @@
 //! The source deletes such a message once it is replicated, so the destination has the only copy. While a subscription
 //! replicates a queue, this task polls the destination. The finding degrades health, unless that stream is an archive.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use rhio_core::subject::Filter;
@@ -24,11 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps the subscription's diagnostic up to date. `logs` lists the peer's signed logs; those of queues are `consumed`.
-pub(super) async fn watch(
-    cx: &Context,
-    subscription: &Subscription,
-    mut logs: watch::Receiver<Vec<LogState>>,
-) -> Infallible {
+pub(super) async fn watch(cx: &Context, subscription: &Subscription, mut logs: watch::Receiver<Vec<LogState>>) -> ! {
     let inspector = AccountInspector::new(&cx.client, REQUEST_TIMEOUT);
     let mut timer = PollTimer::new(&cx.client, POLL_INTERVAL);
     let mut inspected = None;
@@ -38,7 +33,7 @@ pub(super) async fn watch(
             subscription.set_discards(None, false);
             inspected = None;
             if logs.changed().await.is_err() {
-                return std::future::pending().await;
+                std::future::pending::<!>().await;
             }
             continue;
         }

@@ -5,7 +5,6 @@
 //! [`Subscriber`] selects the provider that sends the list, and retries after errors.
 
 use std::collections::{HashMap, HashSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -174,7 +173,7 @@ impl LogConsumer for MessageSubscriber<'_> {
         destination: DestinationIdentity,
         provider: &Provider,
         watch: &mut LogWatch,
-    ) -> Result<Infallible, ApplyError> {
+    ) -> Result<!, ApplyError> {
         let subscription = &self.subscription;
         let worker = &mut *self.worker.lock().await;
         let mut logs = next_logs(subscription, watch).await?;
@@ -248,7 +247,7 @@ impl MessageSubscriber<'_> {
         logs: &mut Vec<LogState>,
         destination: DestinationIdentity,
         requests: Requests,
-    ) -> Result<Infallible, ApplyError> {
+    ) -> Result<!, ApplyError> {
         let subscription = &self.subscription;
         subscription.set_provider(Some(provider.peer));
         let outcome = match subscription.control.permit() {
@@ -279,7 +278,7 @@ impl MessageSubscriber<'_> {
         provider: &Provider,
         watch: &mut LogWatch,
         mut logs: Vec<LogState>,
-    ) -> Result<Infallible, ApplyError> {
+    ) -> Result<!, ApplyError> {
         let Subscription { control, replicas, author, status, .. } = &*self.subscription;
         while let requests @ Requests { paused: true, .. } = control.requests() {
             let lag = |state: &LogState| {
@@ -305,7 +304,7 @@ impl MessageSubscriber<'_> {
         connection: &Connection,
         destination: DestinationIdentity,
         logs: &[LogState],
-    ) -> Result<Infallible, ApplyError> {
+    ) -> Result<!, ApplyError> {
         let cx = &*self.cx;
         let subscription = &*self.subscription;
         // An author that cannot read a source stream lists no open log of it, and reports it as a work queue. Its real
@@ -393,7 +392,7 @@ impl MessageSubscriber<'_> {
         latest: &mut Vec<LogState>,
         destination: DestinationIdentity,
         requests: Requests,
-    ) -> Result<Infallible, ApplyError> {
+    ) -> Result<!, ApplyError> {
         let cx = &self.cx;
         let subscription = &self.subscription;
         let logs = watch::Sender::new(latest.clone());

@@ -1,6 +1,5 @@
 //! Serves one subscriber's session: reports the stream whenever it changes, and sends its messages as signed spans.
 
-use std::convert::Infallible;
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -116,7 +115,7 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    async fn run(&mut self, requests: &mut FrameReader) -> Result<Infallible, End> {
+    async fn run(&mut self, requests: &mut FrameReader) -> Result<!, End> {
         let mut rounds = self.publication.round.subscribe();
         let mut next_check = Instant::now();
         self.writer.set_priority(LIVE_PRIORITY);

@@ -1,7 +1,6 @@
 //! The half of a session that receives the author's updates, and pushes their messages.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -58,11 +57,7 @@ impl<'a> Feeding<'a> {
     }
 
     /// Runs until a failure, or until `interrupted` returns between two spans.
-    pub async fn run(
-        &mut self,
-        attachment: &Attachment,
-        interrupted: impl Future<Output = Error>,
-    ) -> Result<Infallible, Error> {
+    pub async fn run(&mut self, attachment: &Attachment, interrupted: impl Future<Output = Error>) -> Result<!, Error> {
         let mut interrupted = std::pin::pin!(interrupted);
         let mut line = attachment.line().subscribe();
         let mut next_confirmation = None;

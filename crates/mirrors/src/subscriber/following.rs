@@ -1,7 +1,6 @@
 //! The half of a session that makes everything but new messages follow: removals, settings and consumers. It also notices
 //! a mirror that lacks messages.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use rhio_core::mirrors::StreamState;
@@ -61,7 +60,7 @@ impl<'a> Following<'a> {
         Self { session, repair, has_compared: false, missing: None, held_at: None }
     }
 
-    pub async fn run(&mut self) -> Result<Infallible, Error> {
+    pub async fn run(&mut self) -> Result<!, Error> {
         let Session { cx, mirror, report, .. } = self.session;
         let mut reports = report.subscribe();
         let mut receipts = Receipts::new(self.session);

@@ -1,7 +1,6 @@
 //! The task of one mirror. Each attempt opens a session with the author, makes sure that the local stream is a mirror
 //! that the source continues, and feeds it until something fails.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -70,7 +69,7 @@ impl Worker for MirrorWorker {
         &*self.mirror
     }
 
-    async fn attempt(&mut self) -> Result<Infallible, Error> {
+    async fn attempt(&mut self) -> Result<!, Error> {
         let mirror = Arc::clone(&self.mirror);
         let _turn = mirror.turn.lock().await;
         tokio::select! {
@@ -110,7 +109,7 @@ impl Worker for MirrorWorker {
 }
 
 impl MirrorWorker {
-    async fn start(&mut self) -> Result<Infallible, Error> {
+    async fn start(&mut self) -> Result<!, Error> {
         let cx = Arc::clone(&self.cx);
         let mirror = Arc::clone(&self.mirror);
         let starting = cx.starts.acquire(&mirror.status).await;
@@ -143,7 +142,7 @@ impl MirrorWorker {
         self.attachment.get_or_insert_with(|| self.cx.origin.attach(author, &self.mirror.stream))
     }
 
-    async fn replicate(&mut self, local: Option<Description>, requests: Requests) -> Result<Infallible, Error> {
+    async fn replicate(&mut self, local: Option<Description>, requests: Requests) -> Result<!, Error> {
         let cx = &*Arc::clone(&self.cx);
         let mirror = &*Arc::clone(&self.mirror);
         let changed = || async {
@@ -325,7 +324,7 @@ async fn finish_resync(cx: &Context, mirror: &Mirror, resync: Option<u64>, outco
 }
 
 /// Reports the lag of a paused mirror.
-async fn observe(cx: &Context, mirror: &Mirror, local: Option<Description>) -> Result<Infallible, Error> {
+async fn observe(cx: &Context, mirror: &Mirror, local: Option<Description>) -> Result<!, Error> {
     let local = local.unwrap_or_default().state;
     let (mut report, mut updates, _requests) = author::open(cx, mirror).await?;
     loop {

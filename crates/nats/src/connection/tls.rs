@@ -41,7 +41,7 @@ pub(crate) fn pins_server(tls: &Tls, endpoints: &[Endpoint]) -> bool {
 }
 
 fn build(tls: Tls) -> Result<ClientConfig, AuthError> {
-    let provider = Arc::new(crypto::ring::default_provider());
+    let provider = rhio_tls::provider();
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| AuthError::Tls(error.to_string()))?;
     let builder = match tls.ca {

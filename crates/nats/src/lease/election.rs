@@ -7,7 +7,6 @@
 //! close its connections, and waits for an *unleased* process: one that has the node's key but takes no part in
 //! elections.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -162,7 +161,7 @@ struct Candidate {
 }
 
 impl Candidate {
-    async fn run(&mut self) -> Infallible {
+    async fn run(&mut self) -> ! {
         loop {
             let (lease, acquired) = self.stand_by().await;
             let term = lease.term();

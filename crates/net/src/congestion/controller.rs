@@ -118,10 +118,10 @@ impl Controller for PathController {
         self.send_state.acked.fetch_add(1, Ordering::Relaxed);
         let payload = bytes * PAYLOAD_SIXTEENTHS / 16;
         let subtract = |unacked: u64| Some(unacked.saturating_sub(payload));
-        let _ = self.send_state.unacked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        let _ = self.send_state.unacked.try_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
         // Half of the acknowledged bytes refill the allowance with which users' reads skip the queue of bulk writers.
         let refill = |left: u64| (left < MAX_BURST).then(|| (left + bytes / 2).min(MAX_BURST));
-        let _ = self.send_state.burst.fetch_update(Ordering::Relaxed, Ordering::Relaxed, refill);
+        let _ = self.send_state.burst.try_update(Ordering::Relaxed, Ordering::Relaxed, refill);
         self.send_state.min_rtt.store(u64::try_from(rtt.min().as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
         self.estimator.on_ack(now, sent, bytes, app_limited);
         if rtt.min() >= LOW_RTT && !self.is_forced {

@@ -185,7 +185,7 @@ impl SendState {
 
     /// Takes `bytes` from the allowance for expedited reads. `false` if too little is left.
     pub(crate) fn expedite(&self, bytes: u64) -> bool {
-        self.burst.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes)).is_ok()
+        self.burst.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes)).is_ok()
     }
 
     async fn wait_for_urgent_capacity(&self, bytes: usize) {
@@ -202,7 +202,7 @@ impl SendState {
     fn try_reserve(&self, bytes: usize, urgent: bool) -> bool {
         let max = self.max_unacked(urgent);
         let reserve = |unacked: u64| (unacked < max).then_some(unacked + bytes as u64);
-        self.unacked.fetch_update(Ordering::Relaxed, Ordering::Relaxed, reserve).is_ok()
+        self.unacked.try_update(Ordering::Relaxed, Ordering::Relaxed, reserve).is_ok()
     }
 
     /// Wakes the writers, because there may be capacity again.

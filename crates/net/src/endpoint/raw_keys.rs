@@ -15,7 +15,7 @@ const PKCS8_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 
 
 /// Proves `key`, and accepts only a server that proves `peer`.
 pub(super) fn client_config(key: &SecretKey, peer: PublicKey, alpn: Vec<u8>) -> Result<ClientConfig, Error> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = rhio_tls::provider();
     let verifier = ExpectedKey { key: spki(peer), algorithms: provider.signature_verification_algorithms };
     let private = PrivatePkcs8KeyDer::from([&PKCS8_PREFIX[..], &key.to_bytes()[..]].concat());
     let public = CertificateDer::from(spki(key.public()).to_vec());

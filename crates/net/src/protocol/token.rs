@@ -64,7 +64,7 @@ impl Token {
     /// A new secret; `None` when the operating system provides no randomness.
     pub fn random_secret() -> Option<[u8; 32]> {
         let mut secret = [0; 32];
-        rustls::crypto::ring::default_provider().secure_random.fill(&mut secret).ok().map(|()| secret)
+        rhio_tls::provider().secure_random.fill(&mut secret).ok().map(|()| secret)
     }
 
     /// What the joiner presents. It covers every field, so the inviter refuses a token with any field changed.

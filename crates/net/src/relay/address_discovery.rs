@@ -39,7 +39,7 @@ pub struct AddressDiscovery(Endpoint);
 impl AddressDiscovery {
     pub fn bind(address: SocketAddr, certificates: Arc<dyn ResolvesServerCert>) -> Result<Self, AddressDiscoveryError> {
         let tls = |error: &dyn std::fmt::Display| AddressDiscoveryError::Tls(error.to_string());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = rhio_tls::provider();
         let mut config = rustls::ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|e| tls(&e))?

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     async fn proxy_to(authority: &str) -> RelayProxy {
-        let tls = iroh::tls::CaTlsConfig::default().client_config(Arc::new(rustls::crypto::ring::default_provider()));
+        let tls = iroh::tls::CaTlsConfig::default().client_config(rhio_tls::provider());
         let url = format!("http://{authority}").parse().expect("an address");
         let route = Route::new(url, None, Arc::new(tls.expect("a configuration")), false).expect("a host");
         RelayProxy::bind(Arc::new([route])).await.expect("a port")

@@ -228,7 +228,7 @@ mod tests {
         let taken = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = taken.local_addr().expect("an address");
         drop(taken);
-        let tls = iroh::tls::CaTlsConfig::default().client_config(Arc::new(rustls::crypto::ring::default_provider()));
+        let tls = iroh::tls::CaTlsConfig::default().client_config(rhio_tls::provider());
         let url = format!("http://{address}").parse().expect("an address");
         let route = Route::new(url, None, Arc::new(tls.expect("a configuration")), true).expect("a host");
         let deadline = Instant::now() + PAUSES.max;

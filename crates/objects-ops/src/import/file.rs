@@ -1,7 +1,6 @@
 //! Serves `rhio.import`, which stores a file from the node's own file system in a published bucket. Only files below
 //! the directories in `import.dirs` can be read.
 
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Component, Path, PathBuf};
@@ -168,7 +167,7 @@ fn source(mut file: File, size: u64) -> Source {
     Source { body, size: Some(size), hash: None, wrong_size }
 }
 
-async fn log_progress(path: &str, progress: &TransferMeter) -> Infallible {
+async fn log_progress(path: &str, progress: &TransferMeter) -> ! {
     loop {
         tokio::time::sleep(PROGRESS_INTERVAL).await;
         let now = progress.report();

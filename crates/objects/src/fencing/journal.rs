@@ -6,7 +6,6 @@
 //! refers to a version that the successor wrote.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -128,12 +127,7 @@ impl Journal {
 
     /// Writes the record for one session. The first write fences the previous leader. Fails with
     /// [`StateError::Conflict`] if another process has written it since `handle` was read.
-    pub async fn run(
-        &self,
-        store: &StateStore,
-        lease: &Lease,
-        mut handle: RecordHandle,
-    ) -> Result<Infallible, StateError> {
+    pub async fn run(&self, store: &StateStore, lease: &Lease, mut handle: RecordHandle) -> Result<!, StateError> {
         while lease.is_held() {
             let (record, tickets) = {
                 let state = self.state.lock();

@@ -3,7 +3,6 @@
 //! stream). [`Rechecks`] schedules a comparison of each with the catalog, the author's log of the bucket.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -137,7 +136,7 @@ impl Fence {
         }
     }
 
-    async fn poll(&self, subscription: &str) -> Result<Infallible, StateError> {
+    async fn poll(&self, subscription: &str) -> Result<!, StateError> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             self.merge(subscription).await?;

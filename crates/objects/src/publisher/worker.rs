@@ -3,7 +3,6 @@
 //! the one in memory. If it has lost entries, the next attempt starts a new epoch (generation) of it. After a failure
 //! of the index, the next attempt rebuilds that.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -170,7 +169,7 @@ impl Worker for BucketPublisher {
         &*self.publication
     }
 
-    async fn attempt(&mut self) -> Result<Infallible, PublishError> {
+    async fn attempt(&mut self) -> Result<!, PublishError> {
         loop {
             let session = match &mut self.session {
                 Some(session) => {

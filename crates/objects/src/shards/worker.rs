@@ -7,7 +7,6 @@
 //! lists. A key that an operator has pinned stays.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +61,7 @@ pub fn start_time(cx: &Context, subscription: &BucketSubscription) -> Instant {
 }
 
 /// Runs beside the subscription's worker, and is dropped with it. A reload changes `generation`, which voids verdicts.
-pub fn run(destination: &Arc<Destination>, start: Instant) -> BoxFuture<'_, Infallible> {
+pub fn run(destination: &Arc<Destination>, start: Instant) -> BoxFuture<'_, !> {
     Box::pin(async move {
         let Destination { cx, subscription, .. } = &**destination;
         let Some(shard) = subscription.shard() else { return pending().await };
@@ -157,7 +156,7 @@ struct Handover<'a> {
 }
 
 impl Handover<'_> {
-    async fn run(mut self) -> Infallible {
+    async fn run(mut self) -> ! {
         let subscription = &self.destination.subscription;
         let mut caught_up = subscription.handover.caught_up.subscribe();
         let mut list_at = Some(Instant::now());
@@ -208,7 +207,7 @@ impl Handover<'_> {
                 }
                 // A catalog that was still arriving may list them by now.
                 Ok(()) = caught_up.changed(), if self.listing.has_unknown_keys => list_at = Some(Instant::now()),
-                else => return pending().await,
+                else => pending().await,
             }
             if is_done {
                 self.last_progress = Instant::now();

@@ -4,7 +4,6 @@
 //! Only the bucket can show it: it has objects from the author that the state knows nothing about. A search that finds
 //! none records an empty set of pins, so it runs once.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ use crate::writer::destination::Destination;
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs beside the subscription's worker, and is dropped with it.
-pub async fn run(destination: &Destination) -> Infallible {
+pub async fn run(destination: &Destination) -> ! {
     let subscription = &destination.subscription;
     if subscription.takes_pins() {
         tokio::select! {
@@ -35,7 +34,7 @@ pub async fn run(destination: &Destination) -> Infallible {
     pending().await
 }
 
-async fn check_with_retries(destination: &Destination) -> Infallible {
+async fn check_with_retries(destination: &Destination) -> ! {
     let subscription = &destination.subscription;
     // Waits for the author's whole catalog of objects. Until then the subscription's status shows what it waits for.
     let _ = subscription.handover.caught_up.subscribe().wait_for(Option::is_some).await;

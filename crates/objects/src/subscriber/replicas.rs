@@ -5,7 +5,6 @@
 //! node to. With a large backlog, or while the author is unreachable, every known peer is dialled as well.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -41,7 +40,7 @@ fn is_large(lag: &Lag) -> bool {
 /// Watches replicas for one session, and records what they store in `sources`, from which downloads choose a peer.
 /// `provider` is the peer that serves the catalog. If none of the replicas that the author has referred this node to
 /// can serve, it falls back to the author, once per referral.
-pub(super) async fn run(cx: &Context, subscription: &BucketSubscription, provider: &Provider) -> Infallible {
+pub(super) async fn run(cx: &Context, subscription: &BucketSubscription, provider: &Provider) -> ! {
     let sources = &subscription.sources;
     let mut backlog = subscription.backlog.subscribe();
     let mut watches = FuturesUnordered::new();
@@ -133,7 +132,7 @@ async fn watch(cx: &Context, subscription: &BucketSubscription, peer: PublicKey)
             }
         }
     };
-    let Err(failure): Result<Infallible, SubscribeError> = watching.await;
+    let Err(failure): Result<!, SubscribeError> = watching.await;
     match &failure {
         SubscribeError::Stream(error) if error.is_violation() => {
             reject(&subscription.status, peer, &connection, error);

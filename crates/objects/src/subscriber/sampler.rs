@@ -3,7 +3,6 @@
 //! its generation shows that it was replaced.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -131,9 +130,9 @@ impl<'a> Sampler<'a> {
     }
 
     /// Runs beside the subscription's worker, and is dropped with it.
-    pub async fn run(&self) -> Infallible {
+    pub async fn run(&self) -> ! {
         if !self.is_needed() {
-            return pending().await;
+            pending::<!>().await;
         }
         tokio::select! {
             never = self.notice_outages() => never,
@@ -141,7 +140,7 @@ impl<'a> Sampler<'a> {
         }
     }
 
-    async fn notice_outages(&self) -> Infallible {
+    async fn notice_outages(&self) -> ! {
         loop {
             sleep(POLL_INTERVAL).await;
             if !self.is_reachable() {
@@ -150,7 +149,7 @@ impl<'a> Sampler<'a> {
         }
     }
 
-    async fn check_periodically(&self) -> Infallible {
+    async fn check_periodically(&self) -> ! {
         let subscription = &self.destination.subscription;
         loop {
             let is_confirmed = timeout(POLL_INTERVAL, subscription.losses.confirmed.notified()).await.is_ok();

@@ -6,7 +6,6 @@
 //! catalog. `catalog.listed()` is what the provider last announced. Its `pending` counts the changes that the author
 //! has not signed yet, and is `None` while that is unknown.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -151,7 +150,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    pub async fn run(&mut self, watch: &mut LogWatch) -> Result<Infallible, SubscribeError> {
+    pub async fn run(&mut self, watch: &mut LogWatch) -> Result<!, SubscribeError> {
         let subscription = self.subscription;
         let mut queries = subscription.queries.receiver.lock().await;
         let mut tick = tokio::time::interval(TICK_INTERVAL);

@@ -1,7 +1,6 @@
 //! Reads the stored catalog for the *suspects*: the keys that a former leader was writing, of which only hashes are
 //! recorded. It runs only while there are new ones, and replication continues meanwhile.
 
-use std::convert::Infallible;
 use std::future::pending;
 
 use anyhow::{Result, ensure};
@@ -13,8 +12,8 @@ use crate::fencing::suspects::Fence;
 use crate::writer::destination::Destination;
 
 /// Runs beside the subscription's worker, and is dropped with it.
-pub async fn run(destination: &Destination) -> Infallible {
-    let Some(fence) = &destination.fence else { return pending().await };
+pub async fn run(destination: &Destination) -> ! {
+    let Some(fence) = &destination.fence else { pending::<!>().await };
     loop {
         fence.begin_lookup().await;
         let attempt = || look_up(destination, fence);

@@ -8,7 +8,6 @@
 //! The author's denial of access is persisted. The node serves reads from its stored catalog, so otherwise a restart
 //! would make a revoked bucket readable while the author is offline.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -236,7 +235,7 @@ impl LogConsumer for BucketSubscriber<'_> {
     }
 
     /// Answers queries and applies changed pins (the key prefixes to store) until a peer is found.
-    async fn idle(&self, recovered: &mut Self::Recovered) -> Infallible {
+    async fn idle(&self, recovered: &mut Self::Recovered) -> ! {
         let mut backoff = supervisor::backoff();
         loop {
             if let Some(Recovered { catalog, .. }) = recovered {
@@ -267,7 +266,7 @@ impl LogConsumer for BucketSubscriber<'_> {
         recovered: Self::Recovered,
         provider: &Provider,
         watch: &mut LogWatch,
-    ) -> Result<Infallible, SubscribeError> {
+    ) -> Result<!, SubscribeError> {
         let cx = &self.destination.cx;
         let subscription = &self.subscription;
         subscription.status.set_denied(false);
@@ -292,7 +291,7 @@ impl LogConsumer for BucketSubscriber<'_> {
             if is_sampled {
                 Box::pin(same_bucket::recheck(cx, subscription, sample)).await;
             }
-            pending::<Infallible>().await
+            pending::<!>().await
         };
         let mut session = Session::new(&self.destination, provider, catalog);
         let generation = self.generation.lock().clone();
@@ -346,7 +345,7 @@ async fn load_denial(state: &StateStore, status: &EntryStatus) -> Result<(), Sta
 }
 
 /// Stores each change. Runs beside the subscription's worker, and is dropped with it.
-async fn persist_denials(state: &StateStore, status: &EntryStatus) -> Infallible {
+async fn persist_denials(state: &StateStore, status: &EntryStatus) -> ! {
     let mut changes = status.watch_denied();
     while changes.changed().await.is_ok() {
         while let Err(error) = store_denial(state, status).await {

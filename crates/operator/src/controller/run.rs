@@ -1,7 +1,6 @@
 //! Feeds the caches, and starts the workers.
 
 use std::collections::HashSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -26,7 +25,7 @@ pub struct Settings {
 }
 
 /// Runs the operator, and keeps `readiness` up to date. Fails only if a worker panics; failed requests are retried.
-pub async fn run(client: Client, settings: Settings, readiness: Readiness) -> anyhow::Result<Infallible> {
+pub async fn run(client: Client, settings: Settings, readiness: Readiness) -> anyhow::Result<!> {
     let mut updates = watch::updates(&client, settings.namespace.as_deref(), &readiness);
     let cluster = Arc::new(Cluster::new(client));
     let daemons = Arc::new(Daemons::new()?);

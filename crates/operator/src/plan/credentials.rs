@@ -170,7 +170,7 @@ fn is_nats_creds(text: &str) -> bool {
 fn key_pair(secret: &SecretData) -> Option<CertifiedKey> {
     let chain = CertificateDer::pem_slice_iter(secret.get("tls.crt")?).collect::<Result<Vec<_>, _>>().ok()?;
     let key = PrivateKeyDer::from_pem_slice(secret.get("tls.key")?).ok()?;
-    CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()).ok()
+    CertifiedKey::from_der(chain, key, &rhio_tls::provider()).ok()
 }
 
 /// The public key of the private key in the Secret `name`.

@@ -5,7 +5,6 @@
 //! still exists.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -104,13 +103,7 @@ impl Upstream {
     /// copy (in `replicas`) of every open log is caught up or advancing, or the subscription is paused. So a stalled
     /// replica cannot pass for an idle author. They also replace the advertisements that a metered connection with the
     /// author omits.
-    pub async fn monitor(
-        self,
-        cx: &Context,
-        selection: &Selection,
-        replicas: &LogReplicas,
-        control: &Control,
-    ) -> Infallible {
+    pub async fn monitor(self, cx: &Context, selection: &Selection, replicas: &LogReplicas, control: &Control) -> ! {
         let mut positions = HashMap::new();
         let mut retries = backoff();
         let mut metered_retries = METERED_BACKOFF.start();

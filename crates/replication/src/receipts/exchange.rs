@@ -10,7 +10,6 @@
 //! sends back the latest receipts that the peer has signed, so that the peer can correct them after losing its state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -161,12 +160,7 @@ async fn keep_open(cx: Arc<Context>, author: PublicKey, peer: PublicKey) {
     }
 }
 
-async fn session(
-    cx: &Context,
-    author: PublicKey,
-    peer: PublicKey,
-    connection: &Connection,
-) -> Result<Infallible, StreamError> {
+async fn session(cx: &Context, author: PublicKey, peer: PublicKey, connection: &Connection) -> Result<!, StreamError> {
     let store = &cx.receipts;
     let exchange = Exchange::new(store, author);
     let accept_if_known = |receipt: Receipt| {

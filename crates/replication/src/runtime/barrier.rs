@@ -87,13 +87,12 @@ impl<K: Clone + Eq + Hash> Barrier<K> {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
 
     use p2panda_core::SigningKey;
 
     use super::*;
 
-    async fn apply(barrier: Arc<Barrier>, author: PublicKey) -> Infallible {
+    async fn apply(barrier: Arc<Barrier>, author: PublicKey) -> ! {
         loop {
             let (preempted, _guard) = barrier.read(author).await;
             preempted.cancelled().await;

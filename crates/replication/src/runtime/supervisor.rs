@@ -1,7 +1,6 @@
 //! Runs the worker of each entry, that is, of each publication and subscription. Retries it with backoff after any
 //! failure, shows the failure in its status, and starts and stops workers to match the configuration.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -106,7 +105,7 @@ pub trait Worker: Send {
     fn entry(&self) -> &dyn Supervised;
 
     /// Runs until it fails. Cancel-safe: the next attempt resumes from the stored state.
-    fn attempt(&mut self) -> impl Future<Output = Result<Infallible, Self::Failure>> + Send;
+    fn attempt(&mut self) -> impl Future<Output = Result<!, Self::Failure>> + Send;
 
     /// Called between attempts.
     fn suspend(&self) {}

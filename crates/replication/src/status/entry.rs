@@ -391,7 +391,7 @@ impl EntryStatus {
                 return;
             }
             let before = match &inner.report.state {
-                State::Waiting(before) => Some(before).filter(|_| !was_deferred),
+                State::Waiting(before) => (!was_deferred).then_some(before),
                 State::Starting | State::Active | State::Paused => None,
             };
             let new = before.is_none_or(|before| !before.is_similar(&diagnostic));

@@ -6,7 +6,6 @@
 mod entry;
 mod versions;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,7 +51,7 @@ pub struct FollowerReport {
 pub struct IndexFollower {
     configured: watch::Sender<Configured>,
     report: watch::Receiver<FollowerReport>,
-    stop: oneshot::Sender<Infallible>,
+    stop: oneshot::Sender<!>,
     task: JoinHandle<()>,
 }
 

@@ -4,7 +4,6 @@
 //! get from their author either.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use rhio_core::id::PublicKey;
@@ -71,7 +70,7 @@ async fn receive(
     author: PublicKey,
     connection: &Connection,
     subscribed: &mut watch::Receiver<Subscribed>,
-) -> Result<Infallible, SessionError> {
+) -> Result<!, SessionError> {
     let open = async {
         let (mut writer, reader) = stream::open(connection).await?;
         rpc::send(&mut writer, &NoticeRequest).await.map(|()| (writer, reader))

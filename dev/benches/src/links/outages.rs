@@ -154,7 +154,7 @@ async fn prepare(options: &Options, report: &mut Report) -> anyhow::Result<Vec<R
 }
 
 /// Cuts and restores the links for ever, beginning with a window.
-async fn cycle(wans: &[&Wan], begun: Instant) -> std::convert::Infallible {
+async fn cycle(wans: &[&Wan], begun: Instant) -> ! {
     let mut next = tokio::time::Instant::from_std(begun);
     loop {
         for (after, is_cut) in [(UP, true), (DOWN, false)] {

@@ -1,7 +1,6 @@
 //! The author's side: seals what its stream holds, and lets others read.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::rc::Rc;
 
 use rhio_core::id::SourceSeq;
@@ -170,7 +169,7 @@ async fn try_seal(
     memory: &mut Memory,
     start: Writable,
     ingest: &mut Ingest<u64>,
-) -> Result<Infallible, End> {
+) -> Result<!, End> {
     let Writable { descriptor, tail, after, state_seq: mut expected, .. } = start;
     let (queue, prune, broken) = cx.with(|w| (w.config.queue.clone(), w.config.prune, w.config.broken));
     let subject = ops_subject(descriptor.author, descriptor.id());

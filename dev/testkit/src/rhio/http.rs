@@ -29,7 +29,7 @@ impl Answer {
 }
 
 pub(super) async fn send(method: &str, url: &str, token: Option<&str>, body: &str) -> Option<Answer> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
     // Plain HTTP needs no root certificates, and loading them takes longer than the request.
     let client = reqwest::Client::builder().timeout(DEADLINE).no_proxy().tls_certs_only([]).build().expect("a client");
     let request = client.request(method.parse().expect("an HTTP method"), url).body(body.to_owned());

@@ -48,8 +48,8 @@ pub fn find_rhio() -> anyhow::Result<PathBuf> {
 /// The rhio that cargo built beside this program.
 pub fn built_rhio() -> anyhow::Result<PathBuf> {
     let this = std::env::current_exe().context("cannot tell where this program lies")?;
-    // Programs lie in target/<profile>, tests and examples one folder below.
-    let found = this.ancestors().skip(1).take(2).map(|folder| folder.join("rhio")).find(|path| path.is_file());
+    // Programs lie in target/<profile>, and tests in its build/<package>/<hash>/out.
+    let found = this.ancestors().skip(1).take(5).map(|folder| folder.join("rhio")).find(|path| path.is_file());
     found.with_context(|| format!("rhio is missing beside {}: `cargo build --bin rhio` builds it", this.display()))
 }
 

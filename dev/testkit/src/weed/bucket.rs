@@ -325,7 +325,7 @@ static CLIENT: LazyLock<Client> = LazyLock::new(new_client);
 
 fn new_client() -> Client {
     // A connection belongs to the runtime of the test that made it, so none is kept for the next test.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
     // Plain HTTP needs no root certificates, and loading them takes longer than most requests.
     let builder = Client::builder().no_proxy().pool_max_idle_per_host(0).tls_certs_only([]);
     builder.build().unwrap_or_else(|e| panic!("cannot make an HTTP client: {e}"))

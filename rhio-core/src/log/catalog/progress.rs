@@ -215,7 +215,7 @@ mod tests {
         let mut progress = of(&[1, 3, 5, 4]);
         assert_eq!((progress.low(), progress.above().collect::<Vec<_>>()), (0, vec![1..=1, 3..=5]));
         progress.insert(0);
-        assert_eq!((progress.low(), progress.above().collect::<Vec<_>>()), (2, vec![3..=5]));
+        assert_eq!((progress.low(), progress.above().collect::<Vec<_>>()), (2, vec![RangeInclusive::new(3, 5)]));
         progress.insert(2);
         assert_eq!((progress.low(), progress.above().len(), progress.count()), (6, 0, 6));
         progress.insert(u64::MAX);

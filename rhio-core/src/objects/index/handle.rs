@@ -164,7 +164,8 @@ impl Index {
     }
 
     pub(super) fn encode(&self, value: &impl Serialize) -> Vec<u8> {
-        self.require(postcard::to_extend(value, Vec::with_capacity(128)).ok()).unwrap_or_default()
+        let mut bytes = Vec::with_capacity(128);
+        self.require(postcard::to_extend(value, &mut bytes).ok()).map_or_default(|()| bytes)
     }
 
     /// Commits the tables with their owner's state. Returns `false` if nothing has changed, or if the index has failed.

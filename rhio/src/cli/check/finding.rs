@@ -48,7 +48,7 @@ pub struct CheckResult {
     pub detail: String,
     pub remedy: Option<String>,
     /// The figures of `detail`, for programs.
-    pub estimate: Option<Value>,
+    pub estimate: Option<Box<Value>>,
     /// The subjects of the state stream that can be purged.
     pub subjects: Vec<String>,
     /// The parts of `detail` and `remedy` that only `--verbose` and `--json` show.
@@ -137,7 +137,7 @@ pub struct Finding {
     detail: String,
     remedy: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    estimate: Option<Value>,
+    estimate: Option<Box<Value>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     subjects: Vec<String>,
     #[serde(skip)]

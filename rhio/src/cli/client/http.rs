@@ -174,7 +174,7 @@ fn pinned_certificate(url: &Url, config: &Config) -> Result<Option<Trust>, Statu
 }
 
 fn client(url: &Url, trust: Option<&Trust>, redirects: Policy) -> reqwest::Result<reqwest::Client> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
     let mut builder = reqwest::Client::builder()
         .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
         .dns_resolver(rhio_dial::HttpResolver)

@@ -12,7 +12,6 @@ mod open;
 mod poll;
 mod release;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -89,7 +88,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub async fn run(&mut self, mut follower: Follower) -> Result<Infallible, PublishError> {
+    pub async fn run(&mut self, mut follower: Follower) -> Result<!, PublishError> {
         let mut poll = None;
         let mut lookup = None;
         let mut redeliver = false;

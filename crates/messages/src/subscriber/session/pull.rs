@@ -3,7 +3,6 @@
 //! A pull from a replica waits until that lists more than the checkpoint. The applier, which will verify the batches,
 //! builds the request.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use rhio_core::messages::subscriber::applier::Cursor;
@@ -69,7 +68,7 @@ pub(super) async fn pull(
 }
 
 /// Shows a subscription with nothing to pull as active, while the author's heartbeats arrive through another node.
-async fn show_heartbeats(subscription: &Subscription) -> Infallible {
+async fn show_heartbeats(subscription: &Subscription) -> ! {
     loop {
         if subscription.replicas.reaches_author() {
             subscription.status.set_active();

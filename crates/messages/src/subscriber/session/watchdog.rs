@@ -3,7 +3,6 @@
 //! A slow replica is left for another provider. Availability advertisements show how much of the log each peer has. The
 //! applier is idle when all operations are committed, and `durable` is its checkpoint.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use rhio_core::id::{LogId, OpSeq, PublicKey};
@@ -264,11 +263,7 @@ impl PollFailures {
 }
 
 /// Polls the destination of a session that has not started to pull, until it is gone or has changed.
-pub(super) async fn watch_destination(
-    client: &Client,
-    sink: &Sink,
-    journal: &Journal,
-) -> Result<Infallible, ApplyError> {
+pub(super) async fn watch_destination(client: &Client, sink: &Sink, journal: &Journal) -> Result<!, ApplyError> {
     let mut timer = PollTimer::new(client, STREAM_POLL_INTERVAL);
     let mut failures = PollFailures::default();
     loop {

@@ -1,7 +1,6 @@
 //! The read task of one socket of rhio's own NATS client: parses its bytes, handles keepalives, and forwards events in
 //! batches to the connection's owner. It pauses while the owner has `MAX_READ_AHEAD` bytes of them unconsumed.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -61,7 +60,7 @@ async fn read<S: AsyncRead + Unpin>(
     parser: &mut Parser,
     batcher: &mut Batcher,
     shared: &Shared,
-) -> Result<Infallible, Lost> {
+) -> Result<!, Lost> {
     let memory = shared.servers.read_buffers.join();
     loop {
         while let Some(op) = parser.next(buffer)? {

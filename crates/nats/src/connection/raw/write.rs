@@ -2,7 +2,6 @@
 
 #![expect(clippy::indexing_slicing, reason = "a write returns at most the length of its input")]
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use rhio_core::budget::Allotment;
@@ -26,7 +25,7 @@ pub(super) async fn run<S: AsyncWrite + Unpin>(mut socket: S, shared: Arc<Shared
     let _ = timeout(WRITE_DEADLINE, socket.shutdown()).await;
 }
 
-async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Result<Infallible, Lost> {
+async fn write<S: AsyncWrite + Unpin>(socket: &mut S, shared: &Shared) -> Result<!, Lost> {
     let mut buffer = WriteBuffer::default();
     let mut memory = shared.servers.write_buffers.join();
     let mut is_flushed = true;

@@ -78,6 +78,9 @@ async fn attempt(
     }
     if tls_first {
         options = options.tls_first();
+    } else if config.tls.is_none() {
+        // `verify_discovered_servers_by_ip` alone would require TLS.
+        options = options.tls_optional();
     }
     if config.endpoint.iter().any(Endpoint::is_websocket) {
         // The library would dial them without a WebSocket.
@@ -94,8 +97,7 @@ async fn attempt(
 /// The library's options. Fails if a configured file is unusable.
 fn options(monitor: &Arc<Monitor>, settings: ConnectSettings) -> Result<ConnectOptions, ConnectError> {
     let config: &Nats = &monitor.shared;
-    // rustls needs a default provider if a dependency compiles in a second one. An error means that it is set already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
 
     let servers = Arc::clone(&monitor.shared);
     let mut options = ConnectOptions::with_auth_callback(move |nonce| log_in(servers.credentials(), nonce));
@@ -112,6 +114,8 @@ fn options(monitor: &Arc<Monitor>, settings: ConnectSettings) -> Result<ConnectO
     Ok(options
         .name(format!("rhio {}", monitor.purpose))
         .custom_inbox_prefix(&config.inbox_prefix)
+        // As raw connections do.
+        .verify_discovered_servers_by_ip()
         .max_reconnects(None)
         .ping_interval(PING_INTERVAL)
         .connection_timeout(CONNECT_TIMEOUT)

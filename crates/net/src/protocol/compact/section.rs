@@ -43,7 +43,7 @@ struct Permit;
 impl Permit {
     fn try_acquire() -> Option<Self> {
         let take = |held| (held < MAX_HISTORIES).then_some(held + 1);
-        HISTORIES.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).ok().map(|_| Self)
+        HISTORIES.try_update(Ordering::Relaxed, Ordering::Relaxed, take).ok().map(|_| Self)
     }
 }
 

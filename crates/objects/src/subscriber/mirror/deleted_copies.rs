@@ -4,7 +4,6 @@
 //! The bucket's publication lists it anyway, so this compares the plan with that inventory, and confirms with a HEAD.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,7 +66,7 @@ struct Pass<'a> {
     vanished: &'a mut Vanished,
 }
 
-pub async fn run(destination: &Destination, sampler: &Sampler<'_>) -> Infallible {
+pub async fn run(destination: &Destination, sampler: &Sampler<'_>) -> ! {
     let subscription = &destination.subscription;
     let mut vanished = Vanished::default();
     let mut examined = None;

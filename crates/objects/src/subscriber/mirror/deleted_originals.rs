@@ -1,6 +1,5 @@
 //! Deletes this node's objects whose copies the other site's applications have deleted.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -25,7 +24,7 @@ const NOTICE: &str = "originals";
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(600);
 const MAX_CONCURRENT: usize = 16;
 
-pub async fn run(destination: &Destination, mirror: &MirrorState) -> Infallible {
+pub async fn run(destination: &Destination, mirror: &MirrorState) -> ! {
     let mut requests = mirror.queued_deletes.lock().await;
     loop {
         match timeout(WITHDRAWAL_TIMEOUT, requests.recv()).await {

@@ -3,7 +3,6 @@
 //! An original that is replaced or deleted leaves its author's catalog with a delete entry. That entry removes nothing
 //! here, because the copy is gone already.
 
-use std::convert::Infallible;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -29,7 +28,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(30);
 const PAGE_LEN: usize = 1000;
 const MAX_CONCURRENT: usize = 16;
 
-pub async fn run(destination: &Destination, mirror: &MirrorState) -> Infallible {
+pub async fn run(destination: &Destination, mirror: &MirrorState) -> ! {
     let subscription = &destination.subscription;
     let mut changes = subscription.queries.changes();
     loop {

@@ -8,15 +8,14 @@ mod own_deletes;
 mod restored_copies;
 pub mod server;
 
-use std::convert::Infallible;
 use std::future::pending;
 
 use super::sampler::Sampler;
 use crate::writer::destination::Destination;
 
 /// Runs beside the subscription's worker, and is dropped with it.
-pub(super) async fn run(destination: &Destination, sampler: &Sampler<'_>) -> Infallible {
-    let Some(mirror) = &destination.subscription.mirror else { return pending().await };
+pub(super) async fn run(destination: &Destination, sampler: &Sampler<'_>) -> ! {
+    let Some(mirror) = &destination.subscription.mirror else { pending::<!>().await };
     tokio::select! {
         never = deleted_copies::run(destination, sampler) => never,
         never = deleted_originals::run(destination, mirror) => never,
@@ -28,7 +27,7 @@ pub(super) async fn run(destination: &Destination, sampler: &Sampler<'_>) -> Inf
 }
 
 /// The site's role decides whether an original may be replaced.
-async fn retry_conflicts(destination: &Destination) -> Infallible {
+async fn retry_conflicts(destination: &Destination) -> ! {
     let mut roles = destination.cx.registry.roles();
     while roles.changed().await.is_ok() {
         destination.subscription.queries.retry_conflicts().await;

@@ -1,7 +1,6 @@
 //! Reports in a standby's status that the other site has not applied the standby's own deletes. A planned move would
 //! refuse that. It sends no request once the other site has applied this node's whole catalog.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use rhio_core::backoff::Backoff;
@@ -19,7 +18,7 @@ const BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_secs(10));
 /// How long changes may stay unapplied, without a hold, before the status shows it.
 const NOTICE_DELAY: Duration = Duration::from_secs(60);
 
-pub async fn run(destination: &Destination) -> Infallible {
+pub async fn run(destination: &Destination) -> ! {
     let mut applied = None;
     loop {
         sleep(POLL_INTERVAL).await;

@@ -1,7 +1,6 @@
 //! Finds the replicas in a bucket with `mirror` that are not the author's current objects, and
 //! [claims](crate::writer::claims) them. An application has restored them, or their author is lost.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
@@ -28,7 +27,7 @@ const NOTICE_DELAY: Duration = Duration::from_secs(60);
 const PAGE_LEN: usize = 1000;
 const MAX_CONCURRENT: usize = 8;
 
-pub async fn run(destination: &Destination, mirror: &MirrorState) -> Infallible {
+pub async fn run(destination: &Destination, mirror: &MirrorState) -> ! {
     let Destination { cx, subscription, .. } = destination;
     let mut succeeded_at = Instant::now();
     loop {

@@ -75,7 +75,7 @@ impl Worker for Hangs {
         &*self.work
     }
 
-    async fn attempt(&mut self) -> Result<Infallible, &'static str> {
+    async fn attempt(&mut self) -> Result<!, &'static str> {
         if self.attempts.fetch_add(1, Ordering::Relaxed) > 0 {
             std::future::pending::<()>().await;
         }

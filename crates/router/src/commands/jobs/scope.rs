@@ -326,7 +326,7 @@ fn bucket_risk(target: &Target) -> Option<String> {
         (None, Some(at)) => format!("may lack the source's changes since {}", rfc3339(at)),
         (None, None) => "may lack changes of the source; it has got none since rhio started".to_owned(),
     };
-    Some(format!("bucket '{}' {risk}", entry.destination())).filter(|_| entry.has_bucket())
+    entry.has_bucket().then(|| format!("bucket '{}' {risk}", entry.destination()))
 }
 
 fn notes(pattern: &Pattern, report: &Report, purpose: Purpose) -> Vec<String> {

@@ -8,7 +8,8 @@ use nkeys::KeyPair;
 use rhio_config::{Credentials, Nats, Secret, Tls};
 use rhio_nats::client::connect::{ConnectError, ConnectSettings, connect};
 use rhio_nats::connection::servers::Servers;
-use testkit::{NatsOptions, NatsServer, PortLease};
+use testkit::{NatsOptions, NatsServer, PortLease, eventually};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 /// The configuration for this server, with these credentials.
 pub(crate) fn nats(server: &NatsServer, credentials: Option<Credentials>) -> Nats {
@@ -161,6 +162,32 @@ async fn tls_is_never_downgraded() {
     refusal(&config).await;
     let config = nats_at(&format!("tls://{}", server.address()), None);
     refusal(&config).await;
+}
+
+#[tokio::test]
+async fn an_advertised_server_replaces_the_listed_one_over_tls() {
+    let certificates = Certificates::new();
+    let routes = [PortLease::take(), PortLease::take()];
+    let member = |own: &PortLease, other: &PortLease| {
+        let (own, other) = (own.port(), other.port());
+        let cluster = format!("cluster {{ name: c, listen: 127.0.0.1:{own}, routes: [nats://127.0.0.1:{other}] }}");
+        let config = format!("{}\n{cluster}", certificates.server_config(false));
+        NatsServer::start(NatsOptions::new().name(&format!("n{own}")).config(&config))
+    };
+    let (mut listed, advertised) = tokio::join!(member(&routes[0], &routes[1]), member(&routes[1], &routes[0]));
+    let mut config = nats(&listed, None);
+    config.tls = Some(client_tls(&certificates, false));
+    let greeting = async || {
+        let socket = tokio::net::TcpStream::connect(listed.address()).await.unwrap();
+        BufReader::new(socket).lines().next_line().await.unwrap().unwrap()
+    };
+    eventually!(SOON, "a cluster", greeting().await.contains(&advertised.address()));
+    let client = connect(&config, "test", ConnectSettings::default()).await.unwrap();
+    assert_echo(&client).await;
+
+    listed.kill();
+    eventually!(SOON, "the other server", client.server_info().port == advertised.port());
+    assert_echo(&client).await;
 }
 
 /// The errors of the async-nats connection and of a raw one.

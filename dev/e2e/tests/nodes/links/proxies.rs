@@ -125,7 +125,7 @@ async fn intercepting() -> SocketAddr {
 pub async fn with_tls(server: SocketAddr, certificates: &Certificates) -> SocketAddr {
     let chain = vec![CertificateDer::from_pem_file(certificates.file("server.pem")).unwrap()];
     let key = PrivateKeyDer::from_pem_file(certificates.file("server-key.pem")).unwrap();
-    let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = rustls::ServerConfig::builder_with_provider(rhio_tls::provider());
     let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let acceptor = TlsAcceptor::from(Arc::new(config.with_single_cert(chain, key).unwrap()));
     let listener = silent().await;

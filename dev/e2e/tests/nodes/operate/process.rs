@@ -156,7 +156,7 @@ async fn idle_connections_delay_no_probe_and_interrupt_no_download() {
         assert_eq!(status_of(a.rhio.port(), "/livez").await, "200");
     }
 
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
     let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
     let url = gateway.presign_get("lake", "large");
     let download = eventually!(SOON, "the object", client.get(&url).send().await.unwrap().error_for_status());

@@ -51,7 +51,7 @@ impl Proxy {
 }
 
 fn both_sides(files: &Certificates) -> (TlsAcceptor, TlsConnector) {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = rhio_tls::provider();
     let chain = certificates(&files.file("server.pem")).unwrap();
     let key = PrivateKeyDer::from_pem_file(files.file("server-key.pem")).unwrap();
     let server = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider));

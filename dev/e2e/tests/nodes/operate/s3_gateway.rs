@@ -29,7 +29,7 @@ async fn author() -> Cluster {
 }
 
 fn builder() -> ClientBuilder {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
     Client::builder().timeout(SOON).no_proxy()
 }
 

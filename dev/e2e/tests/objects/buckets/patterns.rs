@@ -376,7 +376,7 @@ async fn a_restart_without_the_author_keeps_the_index_and_the_gateway() {
 
     a.rhio.terminate().await;
     b.rhio.restart().await;
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
     let client = reqwest::Client::builder().timeout(SOON).no_proxy().tls_certs_only([]).build().unwrap();
     eventually!(SOON, "the object from the gateway", {
         client.get(gateway.presign_get("films", "imported")).send().await.unwrap().text().await.unwrap() == "film"

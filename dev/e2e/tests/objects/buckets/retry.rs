@@ -238,7 +238,7 @@ async fn an_unreachable_proxy_is_reported_without_its_password() {
 async fn sts_trusts_the_configured_ca() {
     let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
     let private_key = PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
-    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let tls = rustls::ServerConfig::builder_with_provider(rhio_tls::provider());
     let tls = tls.with_safe_default_protocol_versions().expect("TLS versions").with_no_client_auth();
     let tls = tls.with_single_cert(vec![identity.cert.der().clone()], private_key).expect("a matching key");
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls));

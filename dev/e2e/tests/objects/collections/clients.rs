@@ -43,7 +43,7 @@ impl Transport for Lossy {
     fn send(&self, request: Request<Body>) -> Sending<'_> {
         Box::pin(async {
             let response = self.http.send(request).await?;
-            match self.losses.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)) {
+            match self.losses.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)) {
                 Ok(_) => Err(io::Error::other("reset")),
                 Err(_) => Ok(response),
             }

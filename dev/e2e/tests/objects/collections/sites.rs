@@ -165,7 +165,7 @@ impl Site {
 
 /// Sends a request to a rhio that may be down, by its `http_url`. `None` when no response arrives.
 pub async fn try_send(url: &str, method: &str, path: &str, headers: &[(&str, &str)], body: Value) -> Option<Answer> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
     let client = reqwest::Client::builder().timeout(SOON).no_proxy().tls_certs_only([]).build().unwrap();
     let mut request = client.request(method.parse().unwrap(), format!("{url}/api/v1{path}")).bearer_auth(TOKEN);
     if !body.is_null() {

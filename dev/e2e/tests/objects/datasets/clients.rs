@@ -255,7 +255,7 @@ struct Faulty {
 impl Transport for Faulty {
     fn send(&self, request: Request<Body>) -> Sending<'_> {
         let take =
-            |count: &AtomicUsize| count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)).is_ok();
+            |count: &AtomicUsize| count.try_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)).is_ok();
         let flip = |body: Body| Body::from_stream(body.map(|chunk| Ok(chunk?.iter().map(|byte| !byte).collect())));
         let cut = |body: Body| Body::from_stream(body.take(1).chain(stream::iter([Err(io::Error::other("reset"))])));
         Box::pin(async move {

@@ -13,7 +13,7 @@ const TOKEN: &str = "a-token-for-uploads";
 
 /// Sends content without a `Content-Length`. With `breaks`, the connection ends before the body does.
 async fn upload(node: &Cluster, key: &str, content: &[u8], breaks: bool) -> Option<u16> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
     let pieces: Vec<io::Result<Bytes>> = content.chunks(100_001).map(|piece| Ok(piece.to_vec().into())).collect();
     let body = stream::iter(pieces).chain(stream::iter(breaks.then(|| Err(io::Error::other("broken")))));
     let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();

@@ -71,13 +71,7 @@ async fn copy(nats: &Nats, descriptor: &LogDescriptor) -> Result<Operations, Los
     Ok(operations(&stored))
 }
 
-async fn tell(
-    cx: &Cx,
-    nats: &Nats,
-    conn: &Connection,
-    wire: &Wire,
-    author: PublicKey,
-) -> Result<std::convert::Infallible, Over> {
+async fn tell(cx: &Cx, nats: &Nats, conn: &Connection, wire: &Wire, author: PublicKey) -> Result<!, Over> {
     let mut told = None;
     loop {
         conn.check()?;
@@ -94,13 +88,7 @@ async fn tell(
     }
 }
 
-async fn serve(
-    cx: &Cx,
-    nats: &Nats,
-    wire: &Wire,
-    author: PublicKey,
-    pull: Pull,
-) -> Result<std::convert::Infallible, Over> {
+async fn serve(cx: &Cx, nats: &Nats, wire: &Wire, author: PublicKey, pull: Pull) -> Result<!, Over> {
     let known = catalogs_of(&nats.state(None).await?, author);
     let descriptor = known.into_iter().find(|descriptor| descriptor.id() == pull.log).ok_or(Over)?;
     let mut operations = copy(nats, &descriptor).await?;

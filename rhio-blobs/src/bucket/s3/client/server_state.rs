@@ -42,8 +42,7 @@ impl ServerState {
 }
 
 fn http_client(endpoint: &Url, ca_pem: Option<&[u8]>) -> Result<Client, String> {
-    // The whole program uses ring. This fails harmlessly if a provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
     let mut builder = Client::builder()
         .user_agent(concat!("rhio/", env!("CARGO_PKG_VERSION")))
         .dns_resolver(rhio_dial::HttpResolver)

@@ -115,7 +115,7 @@ impl Request {
 
     /// The condition to check before a retry, and its key.
     pub(crate) fn precondition(&self) -> Option<(&ObjectKey, &Condition)> {
-        Some((self.key.as_ref()?, &self.precondition)).filter(|_| self.precondition != Condition::None)
+        (self.precondition != Condition::None).then_some((self.key.as_ref()?, &self.precondition))
     }
 
     pub(crate) fn operation(&self) -> Operation {

@@ -71,7 +71,6 @@ pub async fn tail_record<S: SourceEnd>(source: &S, tail: Tail) -> Result<TailRec
 #[cfg(test)]
 mod tests {
     use std::cell::RefCell;
-    use std::convert::Infallible;
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 
@@ -99,18 +98,18 @@ mod tests {
     }
 
     impl SourceEnd for Stream {
-        type Error = Infallible;
+        type Error = !;
 
-        async fn first_after(&self, time: u64) -> Result<Option<SourceSeq>, Infallible> {
+        async fn first_after(&self, time: u64) -> Result<Option<SourceSeq>, !> {
             let first = |messages: &[(u64, u64)]| messages.iter().find(|(_, stored)| *stored > time).copied();
             Ok(self.answer(first).filter(|_| self.by_time).map(|(seq, _)| SourceSeq(seq)))
         }
 
-        async fn last(&self) -> Result<SourceSeq, Infallible> {
+        async fn last(&self) -> Result<SourceSeq, !> {
             Ok(SourceSeq(self.answer(|messages| messages.last().map_or(self.last, |(seq, _)| self.last.max(*seq)))))
         }
 
-        async fn time_of(&self, seq: SourceSeq) -> Result<Option<u64>, Infallible> {
+        async fn time_of(&self, seq: SourceSeq) -> Result<Option<u64>, !> {
             Ok(self.answer(|messages| messages.iter().find(|(number, _)| *number == seq.0).map(|(_, time)| *time)))
         }
     }

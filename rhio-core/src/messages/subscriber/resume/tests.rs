@@ -1,5 +1,4 @@
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
@@ -85,22 +84,22 @@ impl Node {
 }
 
 impl Copies for Node {
-    type Error = Infallible;
+    type Error = !;
 
-    async fn known(&self) -> Result<Vec<LogDescriptor>, Infallible> {
+    async fn known(&self) -> Result<Vec<LogDescriptor>, !> {
         Ok(self.known.clone())
     }
 
-    async fn last(&self, log: &LogDescriptor) -> Result<Option<Committed>, Infallible> {
+    async fn last(&self, log: &LogDescriptor) -> Result<Option<Committed>, !> {
         Ok(self.all(log).await?.pop())
     }
 
-    async fn all(&self, log: &LogDescriptor) -> Result<Vec<Committed>, Infallible> {
+    async fn all(&self, log: &LogDescriptor) -> Result<Vec<Committed>, !> {
         let commits = self.commits.borrow();
         Ok(commits.iter().filter(|(of, _)| *of == log.id()).map(|(_, commit)| *commit).collect())
     }
 
-    async fn repeat(&self, log: &LogDescriptor, commit: u64, end: u64) -> Result<Option<u64>, Infallible> {
+    async fn repeat(&self, log: &LogDescriptor, commit: u64, end: u64) -> Result<Option<u64>, !> {
         let all = self.all(log).await?;
         assert_eq!(all.last().map(|last| last.seq), Some(end), "compare-and-set on the last commit");
         let Some(again) = all.into_iter().find(|other| other.seq == commit) else { return Ok(None) };
@@ -109,18 +108,18 @@ impl Copies for Node {
         Ok(Some(seq))
     }
 
-    async fn forget(&self, log: &LogDescriptor, end: u64) -> Result<(), Infallible> {
+    async fn forget(&self, log: &LogDescriptor, end: u64) -> Result<(), !> {
         self.commits.borrow_mut().retain(|(of, commit)| *of != log.id() || commit.seq > end);
         Ok(())
     }
 
-    async fn retire(&self, log: &LogDescriptor, end: u64) -> Result<(), Infallible> {
+    async fn retire(&self, log: &LogDescriptor, end: u64) -> Result<(), !> {
         self.forget(log, end).await
     }
 }
 
 impl LocalStream for Node {
-    type Error = Infallible;
+    type Error = !;
 
     async fn holds(
         &self,
@@ -128,7 +127,7 @@ impl LocalStream for Node {
         local: LocalSeq,
         through: Position,
         _committed: u64,
-    ) -> Result<bool, Infallible> {
+    ) -> Result<bool, !> {
         Ok(self.held.iter().any(|(number, reach)| *number == local.0 && reach.seq <= through.seq))
     }
 
@@ -138,7 +137,7 @@ impl LocalStream for Node {
         _log: &LogDescriptor,
         after: LocalSeq,
         floors: &[Floor],
-    ) -> Result<(FoundRecords, Option<Position>), Infallible> {
+    ) -> Result<(FoundRecords, Option<Position>), !> {
         let mut scans = self.scans.borrow_mut();
         let mut now = if scans.len() > 1 { scans.remove(0) } else { scans.first().cloned().unwrap_or_default() };
         now.retain(|seq| !floors.iter().any(|watermark| watermark.holds(at(*seq), b"a.x")));
@@ -147,16 +146,16 @@ impl LocalStream for Node {
         Ok((found, now.first().map(|seq| at(*seq))))
     }
 
-    async fn rest(&self) -> Result<(), Infallible> {
+    async fn rest(&self) -> Result<(), !> {
         *self.waits.borrow_mut() += 1;
         Ok(())
     }
 
-    async fn drops_soon(&self, after: LocalSeq) -> Result<bool, Infallible> {
+    async fn drops_soon(&self, after: LocalSeq) -> Result<bool, !> {
         Ok(self.drops_consumed || self.first.is_some_and(|first| first > after.next().0))
     }
 
-    async fn is_whole(&self) -> Result<bool, Infallible> {
+    async fn is_whole(&self) -> Result<bool, !> {
         Ok(self.is_whole)
     }
 }

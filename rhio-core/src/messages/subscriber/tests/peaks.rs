@@ -1,5 +1,3 @@
-use std::convert::Infallible;
-
 use super::site::{at, descriptor, now};
 use crate::id::SourceSeq;
 use crate::log::descriptor::LogDescriptor;
@@ -14,35 +12,35 @@ const PEAK: Position = Position { seq: SourceSeq(5), time: 900 };
 struct Checkpoint(Option<Position>);
 
 impl Copies for Checkpoint {
-    type Error = Infallible;
+    type Error = !;
 
-    async fn known(&self) -> Result<Vec<LogDescriptor>, Infallible> {
+    async fn known(&self) -> Result<Vec<LogDescriptor>, !> {
         unreachable!()
     }
 
-    async fn last(&self, _: &LogDescriptor) -> Result<Option<Committed>, Infallible> {
+    async fn last(&self, _: &LogDescriptor) -> Result<Option<Committed>, !> {
         Ok(self.0.map(|through| Committed { seq: 1, time: 1, cursor: Cursor { through, ..Cursor::default() } }))
     }
 
-    async fn all(&self, _: &LogDescriptor) -> Result<Vec<Committed>, Infallible> {
+    async fn all(&self, _: &LogDescriptor) -> Result<Vec<Committed>, !> {
         unreachable!()
     }
 
-    async fn repeat(&self, _: &LogDescriptor, _: u64, _: u64) -> Result<Option<u64>, Infallible> {
+    async fn repeat(&self, _: &LogDescriptor, _: u64, _: u64) -> Result<Option<u64>, !> {
         unreachable!()
     }
 
-    async fn forget(&self, _: &LogDescriptor, _: u64) -> Result<(), Infallible> {
+    async fn forget(&self, _: &LogDescriptor, _: u64) -> Result<(), !> {
         unreachable!()
     }
 
-    async fn retire(&self, _: &LogDescriptor, _: u64) -> Result<(), Infallible> {
+    async fn retire(&self, _: &LogDescriptor, _: u64) -> Result<(), !> {
         unreachable!()
     }
 }
 
 impl StoredPeaks for Checkpoint {
-    async fn peaks(&self, _: &LogDescriptor) -> Result<Option<Vec<Position>>, Infallible> {
+    async fn peaks(&self, _: &LogDescriptor) -> Result<Option<Vec<Position>>, !> {
         Ok(Some(vec![PEAK]))
     }
 }

@@ -1,5 +1,4 @@
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::vec::IntoIter;
@@ -53,26 +52,26 @@ impl Node {
 struct CommitReader(IntoIter<(u64, Operation)>);
 
 impl Commits for CommitReader {
-    type Error = Infallible;
+    type Error = !;
 
-    async fn next(&mut self) -> Result<Option<(u64, Vec<Operation>)>, Infallible> {
+    async fn next(&mut self) -> Result<Option<(u64, Vec<Operation>)>, !> {
         Ok(self.0.next().map(|(seq, operation)| (seq, vec![operation])))
     }
 }
 
 impl Catalogs for Node {
-    type Error = Infallible;
+    type Error = !;
     type Commits = CommitReader;
 
-    async fn known(&self) -> Result<Vec<LogDescriptor>, Infallible> {
+    async fn known(&self) -> Result<Vec<LogDescriptor>, !> {
         Ok(self.logs.borrow().iter().map(|(log, _)| log.clone()).collect())
     }
 
-    async fn is_certain(&self, log: LogId) -> Result<bool, Infallible> {
+    async fn is_certain(&self, log: LogId) -> Result<bool, !> {
         Ok(self.certain.borrow().contains(&log))
     }
 
-    async fn read(&self, log: &LogDescriptor) -> Result<CommitReader, Infallible> {
+    async fn read(&self, log: &LogDescriptor) -> Result<CommitReader, !> {
         if self.vanishes {
             self.logs.take();
             self.certain.take();
@@ -83,7 +82,7 @@ impl Catalogs for Node {
         Ok(CommitReader((7..).zip(operations.clone()).collect::<Vec<_>>().into_iter()))
     }
 
-    async fn begin(&self, log: &LogDescriptor) -> Result<(), Infallible> {
+    async fn begin(&self, log: &LogDescriptor) -> Result<(), !> {
         self.logs.borrow_mut().push((log.clone(), Vec::new()));
         Ok(())
     }

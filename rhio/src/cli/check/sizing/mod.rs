@@ -201,7 +201,7 @@ fn assess_entry(entry: &Entry, found: Count, settings: &Settings) -> CheckResult
     } else {
         CheckResult::ok(detail)
     };
-    CheckResult { estimate: serde_json::to_value(estimate).ok(), ..result }
+    CheckResult { estimate: serde_json::to_value(estimate).ok().map(Box::new), ..result }
 }
 
 fn describe(estimate: &Estimate) -> String {

@@ -29,7 +29,7 @@ async fn a_demotion_finds_the_consumer_that_a_deletion_moves_to_an_earlier_page(
     let mut requests = client.subscribe("$JS.API.CONSUMER.LIST.S").await.unwrap();
     client.flush().await.unwrap();
     let delete_after_first_pages = async {
-        for index in 0.. {
+        for index in 0..u32::MAX {
             while requests.next().await.unwrap().payload != r#"{"offset":0}"# {}
             api(&client, &format!("CONSUMER.DELETE.S.a{index}"), Value::Null).await;
         }

@@ -59,7 +59,7 @@ impl Lake {
 }
 
 pub async fn send(method: Method, url: &str, headers: &[(&str, &str)]) -> reqwest::Result<Response> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    rhio_tls::install_provider();
     // The gateway's own timeout comes first.
     let client = Client::builder().timeout(SOON * 3).no_proxy().tls_certs_only([]).build().unwrap();
     let request = client.request(method.to_str().parse().unwrap(), url);

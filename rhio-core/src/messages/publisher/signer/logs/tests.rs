@@ -1,6 +1,5 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
@@ -24,36 +23,36 @@ struct Node {
 }
 
 impl OwnLogs for Node {
-    type Error = Infallible;
+    type Error = !;
 
-    async fn descriptors(&self) -> Result<Vec<LogDescriptor>, Infallible> {
+    async fn descriptors(&self) -> Result<Vec<LogDescriptor>, !> {
         Ok(self.logs.borrow().clone())
     }
 
-    async fn end(&self, log: &LogDescriptor) -> Result<Option<(Tail, u64)>, Infallible> {
+    async fn end(&self, log: &LogDescriptor) -> Result<Option<(Tail, u64)>, !> {
         Ok(self.ends.get(&log.epoch).map(|tail| (*tail, log.epoch)))
     }
 
-    async fn noted(&self, log: LogId) -> Result<Option<Position>, Infallible> {
+    async fn noted(&self, log: LogId) -> Result<Option<Position>, !> {
         Ok(self.noted.borrow().get(&log).copied())
     }
 
-    async fn note(&self, log: LogId, after: Position) -> Result<(), Infallible> {
+    async fn note(&self, log: LogId, after: Position) -> Result<(), !> {
         self.noted.borrow_mut().insert(log, after);
         Ok(())
     }
 
-    async fn describe(&self, log: &LogDescriptor) -> Result<(), Infallible> {
+    async fn describe(&self, log: &LogDescriptor) -> Result<(), !> {
         self.logs.borrow_mut().push(log.clone());
         Ok(())
     }
 
-    async fn forget(&self, log: &LogDescriptor) -> Result<(), Infallible> {
+    async fn forget(&self, log: &LogDescriptor) -> Result<(), !> {
         self.logs.borrow_mut().retain(|other| other != log);
         Ok(())
     }
 
-    async fn take_back(&self, log: &mut KnownLog) -> Result<bool, Infallible> {
+    async fn take_back(&self, log: &mut KnownLog) -> Result<bool, !> {
         self.reclaimed.borrow_mut().push(log.descriptor.epoch);
         if self.loses_state {
             self.logs.take();
@@ -66,17 +65,17 @@ impl OwnLogs for Node {
 struct IntactSource;
 
 impl SourceEnd for IntactSource {
-    type Error = Infallible;
+    type Error = !;
 
-    async fn first_after(&self, _time: u64) -> Result<Option<SourceSeq>, Infallible> {
+    async fn first_after(&self, _time: u64) -> Result<Option<SourceSeq>, !> {
         Ok(None)
     }
 
-    async fn last(&self) -> Result<SourceSeq, Infallible> {
+    async fn last(&self) -> Result<SourceSeq, !> {
         Ok(SourceSeq(1000))
     }
 
-    async fn time_of(&self, _seq: SourceSeq) -> Result<Option<u64>, Infallible> {
+    async fn time_of(&self, _seq: SourceSeq) -> Result<Option<u64>, !> {
         Ok(None)
     }
 }

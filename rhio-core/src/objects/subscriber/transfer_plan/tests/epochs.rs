@@ -52,7 +52,7 @@ fn omitted_keys_are_deleted_at_complete() {
 fn complete_is_settled_when_its_deletes_are_applied_or_superseded() {
     let mut plan = TransferPlan::next_epoch(filled(3));
     receive(&mut plan, &[CatalogEntry::Complete, put("0", 1), delete("1")]);
-    assert_eq!(plan.progress().above().collect::<Vec<_>>(), [1..=1]);
+    assert_eq!(plan.progress().above().collect::<Vec<_>>(), [std::ops::RangeInclusive::new(1, 1)]);
     let tasks = work(&mut plan, QUIET);
     assert_eq!(tasks.iter().map(|task| (task.key().as_str(), task.entry())).collect::<Vec<_>>(), [("2", 0), ("1", 2)]);
     assert_eq!((plan.progress().low(), plan.stored_objects()), (3, 1));
