@@ -56,6 +56,7 @@ jobs:
           key: deny
           cache-directories: .servers
           save-if: ${{ github.ref == 'refs/heads/main' }}
+      - uses: ./.github/actions/tools
       - run: make deny ARGS="advisories bans licenses sources"
 
   image:

@@ -202,7 +202,7 @@ jobs:
           if-no-files-found: error
           retention-days: 1
 
-  # For any CPython from 3.9 on.
+  # For any CPython from 3.15 on.
   wheel:
     name: wheel (${{ matrix.arch }})
     needs: [version, test, test-release]
@@ -219,6 +219,7 @@ jobs:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
           persist-credentials: false
+      - uses: ./.github/actions/tools
       - name: Build the Python package, and try it
         env:
           VERSION: ${{ needs.version.outputs.version }}
@@ -262,7 +263,7 @@ jobs:
     needs: [version, test, test-release, book]
     runs-on: ${{ matrix.runner }}
     # The binaries need the glibc that they were built with, and Debian 12's is older than the runner's.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 90
     permissions:
       contents: read

@@ -24,8 +24,8 @@ need() {
 }
 
 need_pip() {
-    need python3 "install Python 3.9 or later, with pip"
-    python3 -c 'import sys; sys.exit(sys.version_info < (3, 9))' || fail "$(python3 -V) is too old: install 3.9 or later"
+    need python3 "install Python 3.15 or later, with pip"
+    python3 -c 'import sys; sys.exit(sys.version_info < (3, 15))' || fail "$(python3 -V) is too old: install 3.15 or later"
     python3 -c 'import pip' 2>/dev/null || fail "pip is missing: install it for python3 (Debian: python3-pip)"
 }
 

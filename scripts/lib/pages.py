@@ -1,7 +1,5 @@
 """The commands in a page of the manual, and the programs that they need."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -5,8 +5,6 @@ says where it runs. The first block sets up the shell, so it precedes each of th
 output ends, and the `conf` blocks have the NATS users and the leaf node port.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

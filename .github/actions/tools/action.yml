@@ -21,3 +21,9 @@ runs:
       run: |
         "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/micromamba" --override-channels --channel conda-forge micromamba
         sudo ln -s "$RUNNER_TEMP/micromamba/bin/micromamba" /usr/local/bin/micromamba
+
+    - name: Install the Python that .python-version asks for
+      shell: bash
+      run: |
+        micromamba create --quiet --yes --prefix "$RUNNER_TEMP/cpython" --channel conda-forge "python=$(cat .python-version)" pip
+        echo "$RUNNER_TEMP/cpython/bin" >>"$GITHUB_PATH"

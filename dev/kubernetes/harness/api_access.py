@@ -1,7 +1,5 @@
 """A token and a certificate for rhio's HTTP port."""
 
-from __future__ import annotations
-
 import secrets
 import ssl
 from contextlib import closing

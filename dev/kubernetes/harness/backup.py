@@ -1,7 +1,5 @@
 """Backup and restore of a namespace's resources. NATS, S3 and volumes keep their data."""
 
-from __future__ import annotations
-
 import json
 
 from kubelab.commands import wait_for

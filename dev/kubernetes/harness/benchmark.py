@@ -1,7 +1,5 @@
 """Measures the longest gap in message arrivals while each fault hits the author's or the subscriber's leader."""
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import sys

@@ -1,7 +1,5 @@
 """Certificates for the servers that tests run."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A cluster and its test namespaces, through kubectl and helm. The current context of the kubeconfig is never used."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os
@@ -11,23 +9,21 @@ import socket
 import subprocess
 import tempfile
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, Callable, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 from kubelab.commands import Failure, run, wait_for
 
 from .settings import RUN_LABEL, Settings
 
-T = TypeVar("T")
-R = TypeVar("R")
 Object = dict[str, Any]
 
 
-def concurrently(function: Callable[[T], R], items: Iterable[T]) -> list[R]:
+def concurrently[T, R](function: Callable[[T], R], items: Iterable[T]) -> list[R]:
     with ThreadPoolExecutor() as pool:
         return list(pool.map(function, items))
 

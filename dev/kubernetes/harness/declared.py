@@ -1,7 +1,5 @@
 """Sites that are declared only by custom resources."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Sequence

@@ -1,15 +1,12 @@
 """Faults of one site's leader. Each is a context manager: the fault holds inside it, and is repaired on exit."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
-from typing import Callable
 
 from kubelab.commands import Failure, run, wait_for
 

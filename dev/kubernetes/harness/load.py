@@ -1,7 +1,5 @@
 """Steady load on a pair, and the checks that all of it arrived."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import secrets

@@ -1,7 +1,5 @@
 """Kubernetes objects for the servers that tests run. They satisfy the `restricted` Pod Security Standard."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """A site's NATS server, and a client for the test."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

@@ -1,7 +1,5 @@
 """The operator, installed from its chart. It needs the lab, because it installs CRDs and reads the audit log."""
 
-from __future__ import annotations
-
 import fcntl
 import json
 import re

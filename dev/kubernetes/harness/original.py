@@ -1,7 +1,5 @@
 """What the original rhio and its operator leave in a site, written from their formats. Neither is run."""
 
-from __future__ import annotations
-
 import json
 import secrets
 

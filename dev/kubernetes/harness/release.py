@@ -1,7 +1,5 @@
 """A Helm release of the chart, and its replicas."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

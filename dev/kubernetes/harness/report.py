@@ -1,10 +1,9 @@
 """What a failover looked like to the subscriber's applications, and what the replicas logged meanwhile."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 
 from .nats_server import Stored
 from .sites import STREAM, Pair
@@ -24,7 +23,7 @@ def timestamp(seconds: float) -> str:
 
 def longest_gap(messages: Sequence[Stored], since: float) -> tuple[float, float]:
     """Its start and end. The load pauses between failovers, so only gaps that end after `since` count."""
-    gaps = [(first.time, second.time) for first, second in zip(messages, messages[1:]) if second.time >= since]
+    gaps = [(first.time, second.time) for first, second in pairwise(messages) if second.time >= since]
     return max(gaps, key=lambda gap: gap[1] - gap[0])
 
 

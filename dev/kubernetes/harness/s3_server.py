@@ -1,7 +1,5 @@
 """A site's S3 server (versitygw), and a client for the test."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import http.client

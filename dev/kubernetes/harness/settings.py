@@ -1,7 +1,5 @@
 """What `run` passes to the tests and the benchmark, in environment variables."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import asdict, dataclass, fields
 

@@ -1,7 +1,5 @@
 """Sites, each a namespace with NATS, S3 and a release, and a pair of them that replicates one stream and one bucket."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The lab's cgroups. kubelet manages everything below the root that it sees, so the lab gets a root of its own."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,16 +1,11 @@
 """Runs programs and waits for conditions, always with a timeout."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Callable, TypeVar
-
-T = TypeVar("T")
 
 ROOT = Path(__file__).resolve().parents[3]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
@@ -34,7 +29,7 @@ def run(*command: object, stdin: str = "", env: Mapping[str, str] | None = None,
     return done.stdout
 
 
-def wait_for(what: str, condition: Callable[[], T | None], timeout: float = 180, interval: float = 0.5) -> T:
+def wait_for[T](what: str, condition: Callable[[], T | None], timeout: float = 180, interval: float = 0.5) -> T:
     """Returns the condition's first true value. `Failure` and `OSError` count as false."""
     deadline = time.monotonic() + timeout
     while True:

@@ -1,9 +1,7 @@
 """Cluster DNS: dnsmasq with the A records of Services, refreshed every second."""
 
-from __future__ import annotations
-
-from collections.abc import Iterator
-from typing import Any, Callable
+from collections.abc import Callable, Iterator
+from typing import Any
 
 
 def host_lines(get: Callable[[str], Any]) -> Iterator[str]:

@@ -1,7 +1,5 @@
 """Gives the node its own view of the file system, so that kubelet and containerd change nothing on the machine."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Starts, enters and removes a lab."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil
@@ -9,8 +7,8 @@ import signal
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
-from typing import Callable
 
 from . import cgroups, oci, rhio_image
 from .commands import ROOT, Failure, run, wait_for
@@ -29,7 +27,7 @@ class Lab:
         try:
             pid = int((self.layout.folder / "pid").read_text())
             is_node = Path(f"/proc/{pid}/cmdline").read_text().endswith(f"\0node\0{self.layout.folder}\0")
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return pid if is_node else None
 

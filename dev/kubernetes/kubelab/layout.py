@@ -1,7 +1,5 @@
 """The lab's addresses, files and environment."""
 
-from __future__ import annotations
-
 import json
 import os
 import tempfile

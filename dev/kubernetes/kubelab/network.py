@@ -4,8 +4,6 @@ Each namespace has its own /24. UDP between namespaces passes only through a Ser
 NodePort or a load balancer does. Otherwise two rhio nodes would find direct paths that two clusters lack.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -1,7 +1,5 @@
 """Process 1 of the lab: starts Kubernetes, keeps DNS current and reaps orphans. Every pod ends with it."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

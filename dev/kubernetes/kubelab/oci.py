@@ -1,7 +1,5 @@
 """Writes single-layer images of local programs as archives that ctr, Podman, skopeo and Docker load."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """rhio's image without a container engine: local binaries with the settings of the Dockerfile's last stage."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

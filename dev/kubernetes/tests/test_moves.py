@@ -19,7 +19,7 @@ CONSUMERS = {"consumers": ["*"]}
 # The retention of each stream.
 STREAMS = {"orders": "limits", "jobs": "workqueue"}
 BUCKET_MIRRORS = {"create": True, "mirror": True, "deletes": "follow"}
-OTHER = dict(zip(SIDES, reversed(SIDES)))
+OTHER = dict(zip(SIDES, reversed(SIDES), strict=True))
 
 
 def install_chart(pair):

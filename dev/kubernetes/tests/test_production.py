@@ -105,7 +105,7 @@ def test_the_production_guide_moves_a_site_there_and_back(cluster):
     guide.write_files(cluster.folder, ["nats", "s3", *(f"rhio-http.{each.name}.svc" for each in namespaces)])
     namespaces[0].apply(monitoring_crd("ServiceMonitor"), monitoring_crd("PrometheusRule"))
     terminals = []
-    for site, namespace in zip(SITES, namespaces):
+    for site, namespace in zip(SITES, namespaces, strict=True):
         start_servers(guide, namespace)
         terminal = open_terminal(guide, site, namespace)
         terminal.wait_for_jetstream()

@@ -59,7 +59,7 @@ class Node:
         self.pod = self.release.leader()
         wait_for(f"the configuration of {self.name}", lambda: json.loads(self.status())["config_revision"] == revision)
 
-    def join(self, author: "Node") -> None:
+    def join(self, author: Node) -> None:
         self.rhio("join", author.rhio("invite", "--name", self.name), "--name", author.name)
 
     def status(self) -> str:

@@ -5,8 +5,6 @@ A vote covers every object with the same content, so the verdict must not depend
 RHIO_API__TOKEN=... python validator.py nats://localhost:4222 datasets.validate http://localhost:3000
 """
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import io

@@ -4,10 +4,10 @@ import json
 import socket
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from enum import Enum
 from types import SimpleNamespace
-from typing import Optional, TypedDict
+from typing import TypedDict
 
 import pytest
 import rhio_client
@@ -30,7 +30,7 @@ class User:
     name: str
     visits: int = 0
     tags: set[str] = field(default_factory=set)
-    grant: Optional[Grant] = None
+    grant: Grant | None = None
 
 
 class Device(TypedDict, total=False):
@@ -78,7 +78,7 @@ def node(tmp_path_factory):
 
 def test_each_write_is_applied_once_although_its_response_is_lost(node):
     users = node.client.collection("users", User)
-    ada = User("Ada", tags={"x"}, grant=Grant(Role.ADMIN, datetime(2026, 1, 2, tzinfo=timezone.utc)))
+    ada = User("Ada", tags={"x"}, grant=Grant(Role.ADMIN, datetime(2026, 1, 2, tzinfo=UTC)))
 
     def lossy(write, *arguments, **options):
         node.proxy.cut_at = node.proxy.received + 1

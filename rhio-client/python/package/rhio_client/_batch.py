@@ -1,7 +1,5 @@
 """Writes of many entities, in requests of bounded size."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any

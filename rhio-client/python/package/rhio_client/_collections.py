@@ -1,14 +1,12 @@
 """Collections and validation votes, through a node's HTTP API."""
 
-from __future__ import annotations
-
 import os
 import uuid
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import partial
-from typing import Any, Generic, Literal, Optional, TypeVar, overload
+from typing import Any, Literal, Optional, overload
 from urllib.parse import quote, urlencode
 
 from ._batch import BatchReport, put_all
@@ -16,20 +14,19 @@ from ._http import Http
 from ._records import decode
 from ._requests import IDEMPOTENCY_KEY, CollectionError, DecodeError, DeletedError, NotFoundError, send
 
-_T = TypeVar("_T")
 _PAGE_LEN = 1000
 
 
 @dataclass(frozen=True)
-class Listed(Generic[_T]):
+class Listed[T]:
     """An entity of a listing."""
 
     id: str
-    properties: _T
+    properties: T
 
 
 @dataclass(frozen=True)
-class Entity(Listed[_T]):
+class Entity[T](Listed[T]):
     """An entity and its version, which `if_match` takes."""
 
     version: str
@@ -45,7 +42,7 @@ class Candidate:
     time: str
     delta: str
     concurrent: bool
-    node: Optional[str] = None  # noqa: UP045 - Python 3.9 evaluates it in `decode`.
+    node: str | None = None
 
 
 @dataclass(frozen=True)
@@ -130,7 +127,7 @@ class Collections:
     def collection(self, name: str) -> Collection[dict[str, Any]]: ...
 
     @overload
-    def collection(self, name: str, kind: type[_T]) -> Collection[_T]: ...
+    def collection[T](self, name: str, kind: type[T]) -> Collection[T]: ...
 
     def collection(self, name: str, kind: type[Any] = dict) -> Collection[Any]:
         """The collection of this name, whose properties are a dataclass, a `TypedDict` or a `dict`."""
@@ -160,7 +157,7 @@ class Collections:
         return f"votes/{entry['hash']}"
 
 
-class Collection(Generic[_T]):
+class Collection[T]:
     """The entities of one collection, from `Collections.collection`.
 
     Reads take `author` (a member's name or key) and `at` (a time) to use only some deltas, and `expand` to replace
@@ -173,12 +170,12 @@ class Collection(Generic[_T]):
     Members write concurrently, so a merged entity can lack a property that each of them wrote. Give fields a default.
     """
 
-    def __init__(self, http: Http, name: str, kind: type[_T]) -> None:
+    def __init__(self, http: Http, name: str, kind: type[T]) -> None:
         self._http, self._path, self._kind = http, f"collections/{_segment(name)}", kind
 
     def get(
         self, id: str, *, author: str | None = None, at: str | datetime | None = None, expand: bool = False
-    ) -> Entity[_T]:
+    ) -> Entity[T]:
         """An entity's resolved view. Raises `NotFoundError` if it does not exist."""
         path = self._entity_path(id) + _query(author=author, at=at, expand=expand)
         return _entity(self._kind, *send(self._http, "GET", path))
@@ -196,7 +193,7 @@ class Collection(Generic[_T]):
 
     def list(
         self, prefix: str = "", *, author: str | None = None, at: str | datetime | None = None, expand: bool = False
-    ) -> Iterator[Listed[_T]]:
+    ) -> Iterator[Listed[T]]:
         """The resolved view of each entity whose id starts with `prefix`."""
         entities = self._items("entities", prefix=prefix, author=author, at=at, expand=expand)
         return map(partial(_listed, self._kind), entities)
@@ -221,19 +218,19 @@ class Collection(Generic[_T]):
         path = f"{self._path}/deltas/count" + _query(entity=id, author=author, at=at)
         return int(send(self._http, "GET", path)[0]["count"])
 
-    def create(self, properties: _T, *, id: str | None = None, idempotency_key: str | None = None) -> Entity[_T]:
+    def create(self, properties: T, *, id: str | None = None, idempotency_key: str | None = None) -> Entity[T]:
         """Creates an entity, or raises `ConflictError`. Without an id, the node generates one."""
         body = {"properties": properties} if id is None else {"id": id, "properties": properties}
         return _entity(self._kind, *self._write("POST", f"{self._path}/entities", body, None, idempotency_key))
 
     def put(
-        self, id: str, properties: _T, *, if_match: str | None = None, idempotency_key: str | None = None
-    ) -> Entity[_T]:
+        self, id: str, properties: T, *, if_match: str | None = None, idempotency_key: str | None = None
+    ) -> Entity[T]:
         """Creates or replaces an entity. This removes every property that `properties` lacks; `patch` keeps them."""
         body = {"properties": properties}
         return _entity(self._kind, *self._write("PUT", self._entity_path(id), body, if_match, idempotency_key))
 
-    def put_all(self, items: Iterable[tuple[str, _T]]) -> BatchReport:
+    def put_all(self, items: Iterable[tuple[str, T]]) -> BatchReport:
         """Creates or replaces any number of entities in order, from pairs of id and properties such as `dict.items()`.
 
         It takes the items as it sends them, in requests of about 1 MiB or 1,000 items. The batch is not atomic, and a
@@ -254,7 +251,7 @@ class Collection(Generic[_T]):
         merge: bool = False,
         if_match: str | None = None,
         idempotency_key: str | None = None,
-    ) -> Entity[_T]:
+    ) -> Entity[T]:
         """Changes some properties of an entity, or creates it. `None` removes a property.
 
         `add` has a number for each `counter` or `sum` property to add to, and a list for each `union` property.
@@ -315,7 +312,7 @@ def _segment(name: str) -> str:
 def _query(**parameters: object) -> str:
     def text(value: object) -> str:
         if isinstance(value, datetime):
-            return value.astimezone(timezone.utc).isoformat()
+            return value.astimezone(UTC).isoformat()
         return "true" if value is True else str(value)
 
     given = {name: text(value) for name, value in parameters.items() if value}

@@ -1,14 +1,12 @@
 """Listing, reading and writing objects through a node's HTTP API."""
 
-from __future__ import annotations
-
 import io
 import os
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, fields
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO, TypeVar
+from typing import BinaryIO
 from urllib.parse import quote, urlencode
 
 from ._files import CHUNK_LEN, PARTIAL, hash_rest, is_current, place, replacing
@@ -16,7 +14,6 @@ from ._http import DatasetError, Http, read_json, url_path
 from ._native import Hasher
 from ._reading import RawObject, Stat, chunks, content_path, etag, is_transient
 
-_T = TypeVar("_T")
 _PAGE_LEN = 1000
 # Seconds. A provider may have to hash a large object again before it can send the first byte.
 _TIMEOUT = 60.0
@@ -91,7 +88,8 @@ class Client:
 
     def ls(self, address: str = "", *, glob: str | None = None) -> Iterator[Object]:
         """The objects below `NODE[/BUCKET[/PREFIX]]`, or all. Pages are requested as they are needed."""
-        query = dict(zip(("node", "bucket", "prefix"), address.split("/", 2)), glob=glob or "", limit=str(_PAGE_LEN))
+        parts = zip(("node", "bucket", "prefix"), address.split("/", 2), strict=False)
+        query = dict(parts, glob=glob or "", limit=str(_PAGE_LEN))
         while True:
             given = urlencode({name: value for name, value in query.items() if value}, quote_via=quote)
             with self._http.request("GET", f"catalog?{given}") as response:
@@ -230,7 +228,7 @@ def _walk(folder: Path, prefix: str) -> Iterator[tuple[str, Path]]:
             yield prefix + entry.name, Path(entry)
 
 
-def _each(jobs: Iterable[tuple[str, Callable[[], _T]]], fatal: set[int]) -> list[_T]:
+def _each[T](jobs: Iterable[tuple[str, Callable[[], T]]], fatal: set[int]) -> list[T]:
     """Runs every job, unless one fails with a fatal status or the node stays unreachable."""
     results, failures, in_a_row = [], {}, 0
     for key, job in jobs:

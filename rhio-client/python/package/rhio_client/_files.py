@@ -1,7 +1,5 @@
 """The local files of a download. The rules and the partial files are those of `rhio get`."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

@@ -1,7 +1,5 @@
 """Requests to a node's API. `http.client` follows no redirect, so the token goes nowhere else."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl
@@ -101,7 +99,7 @@ def _send(connection: HTTPConnection, body: Iterable[bytes]) -> int:
     for chunk in filter(None, body):
         try:
             connection.send(b"%x\r\n%b\r\n" % (len(chunk), chunk))
-        except (ConnectionError, ssl.SSLEOFError):
+        except ConnectionError, ssl.SSLEOFError:
             # The node may have refused the request early. The response says why.
             return 0
         sent += len(chunk)

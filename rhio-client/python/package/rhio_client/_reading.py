@@ -1,7 +1,5 @@
 """Reading ranges of one version of an object."""
 
-from __future__ import annotations
-
 import io
 import os
 import socket

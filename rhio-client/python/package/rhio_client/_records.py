@@ -1,7 +1,5 @@
 """Conversion between dataclasses and the JSON of entities."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import types
@@ -62,7 +60,7 @@ def decode(kind: Any, value: Any) -> Any:
     if origin is tuple and arguments and arguments[-1] is not Ellipsis:
         if len(_expect(value, list)) != len(arguments):
             raise ValueError(f"expected {len(arguments)} elements, got {len(value)}")
-        return tuple(map(decode, arguments, value))
+        return tuple(map(decode, arguments, value, strict=True))
     if origin in (list, set, frozenset, tuple):
         return origin(decode(arguments[0] if arguments else Any, element) for element in _expect(value, list))
     if origin is dict and arguments:

@@ -1,7 +1,5 @@
 """JSON requests that are safe to repeat, with retries and typed errors."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import time
