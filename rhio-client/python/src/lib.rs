@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::{Mutex, MutexGuard};
+use pyo3::PyClass;
 use pyo3::create_exception;
 use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
@@ -342,13 +343,13 @@ impl Log {
 
 /// BLAKE3, which Python's standard library lacks.
 #[pyclass(module = "rhio_client")]
-struct Hasher(blake3::Hasher);
+struct Hasher(Box<blake3::Hasher>);
 
 #[pymethods]
 impl Hasher {
     #[new]
     fn new() -> Self {
-        Self(blake3::Hasher::new())
+        Self(Box::default())
     }
 
     fn update(&mut self, bytes: &[u8]) {
@@ -360,16 +361,22 @@ impl Hasher {
     }
 }
 
+/// Python aligns objects to 16 bytes, and PyO3 does not check that a class needs no more.
+fn add_class<T: PyClass>(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    const { assert!(align_of::<T>() <= 16) };
+    module.add_class::<T>()
+}
+
 #[pymodule]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("ForkedError", module.py().get_type::<ForkedError>())?;
     module.add("HEADER", HEADER)?;
-    module.add_class::<Key>()?;
-    module.add_class::<Signature>()?;
-    module.add_class::<Verdict>()?;
-    module.add_class::<Verifier>()?;
-    module.add_class::<State>()?;
-    module.add_class::<Log>()?;
-    module.add_class::<Hasher>()?;
+    add_class::<Key>(module)?;
+    add_class::<Signature>(module)?;
+    add_class::<Verdict>(module)?;
+    add_class::<Verifier>(module)?;
+    add_class::<State>(module)?;
+    add_class::<Log>(module)?;
+    add_class::<Hasher>(module)?;
     module.add_function(wrap_pyfunction!(verify, module)?)
 }
