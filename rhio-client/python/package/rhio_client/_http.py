@@ -39,6 +39,13 @@ def read_json(response: HTTPResponse, max_len: int = MAX_JSON_LEN) -> Any:
         raise DatasetError(f"unexpected response from the node: {error}") from None
 
 
+def _trusting(ca_file: str | os.PathLike[str]) -> ssl.SSLContext:
+    context = ssl.create_default_context(cafile=ca_file)
+    # Like the `rhio` command, it accepts a CA without a key usage, which is what `openssl req -x509` makes.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
+
+
 class Http:
     """One node. Each request has its own connection, so threads can share this."""
 
@@ -51,7 +58,7 @@ class Http:
         if not (token.isascii() and token.isprintable()):
             raise ValueError("the API token has a character that HTTP does not allow")
         self._is_https = parts.scheme == "https"
-        self._context = None if ca_file is None else ssl.create_default_context(cafile=ca_file)
+        self._context = None if ca_file is None else _trusting(ca_file)
         self._host = parts.netloc.rpartition("@")[2]
         self._base = parts.path.rstrip("/") + "/api/v1/"
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
