@@ -56,7 +56,8 @@ class Node:
         folder = self.layout.folder
         certificate = folder / "ca.crt"
         create = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "30"]
-        run(*create, "-subj", "/CN=lab CA", "-keyout", folder / "ca.key", "-out", certificate)
+        usage = ["-addext", "keyUsage=critical,keyCertSign"]
+        run(*create, *usage, "-subj", "/CN=lab CA", "-keyout", folder / "ca.key", "-out", certificate)
         # rustls refuses a CA certificate as a server's own.
         names = f"IP:{NODE_ADDRESS},IP:{API_SERVICE_ADDRESS},DNS:kubernetes.default.svc"
         extensions = ["-addext", f"subjectAltName={names}", "-addext", "basicConstraints=critical,CA:FALSE"]

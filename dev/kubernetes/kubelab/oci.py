@@ -51,8 +51,12 @@ class Layer:
 
     def add_program(self, path: str, program: Path) -> None:
         self.add(path, program.read_bytes(), 0o755)
-        for library in libraries(program):
-            self.add(str(library), library.read_bytes(), 0o755)
+        needed = libraries(program)
+        # The image has no ld.so.cache, so its loader searches only the system's folders.
+        libc = next((library for library in needed if library.name == "libc.so.6"), None)
+        for library in needed:
+            place = library if libc is None or library.name.startswith("ld-") else libc.with_name(library.name)
+            self.add(str(place), library.read_bytes(), 0o755)
 
     def tar(self) -> bytes:
         buffer = io.BytesIO()
