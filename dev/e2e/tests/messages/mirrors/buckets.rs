@@ -204,9 +204,12 @@ async fn a_standby_is_not_equal_while_the_active_site_holds_its_deletes() {
     for number in 0..40 {
         model.delete(&b, &format!("b{number}")).await;
     }
-    let reason = "the other site keeps as a mass delete: 40";
-    // The standby has not noticed these deletes before the first command.
-    refusal(&b, &["promote", "--all", "--dry-run"], reason).await;
+    // Usually the standby has not noticed these deletes before the first command.
+    refusal(&b, &["promote", "--all", "--dry-run"], "the other site keeps as a mass delete").await;
+    // If it has listed the bucket meanwhile, the first few were no mass delete yet.
+    let kept = keys(&a, FILES).await.iter().filter(|key| key.starts_with('b')).count();
+    assert!(kept >= 29, "{kept}");
+    let reason = &format!("the other site keeps as a mass delete: {kept}");
     refusal(&b, &["verify", FILES], reason).await;
     has_problem(&b, reason).await;
     assert!(!claims_readiness(&b).await);

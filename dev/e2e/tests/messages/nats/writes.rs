@@ -141,13 +141,17 @@ impl Pair {
         }
     }
 
-    /// The worker consumes until it has as many messages as were published.
+    /// The worker consumes until it has as many messages as were published. The timeout is for each next message.
     pub async fn consume_all(&mut self) {
         let expected = self.published() + self.foreign_writes;
-        eventually!(SOON, format!("the worker to receive {expected} messages"), {
-            self.consume().await;
-            if self.consumed.len() >= expected { Ok(()) } else { Err(self.consumed.len()) }
-        });
+        self.consume().await;
+        while self.consumed.len() < expected {
+            let before = self.consumed.len();
+            eventually!(SOON, format!("the worker to receive more than {before} of {expected} messages"), {
+                self.consume().await;
+                self.consumed.len() > before
+            });
+        }
     }
 
     /// Asserts that the worker receives each publication's messages once, in order and unchanged.
