@@ -154,6 +154,11 @@ impl Service {
         let registration = Arc::clone(&self.registration);
         Ok(Requests { listener: Arc::clone(&self.listener), registration, endpoint, messages })
     }
+
+    /// Waits until the server knows the endpoints, or for a few seconds without a connection.
+    pub async fn confirm(&self) {
+        self.listener.confirm().await;
+    }
 }
 
 /// The next message that is neither replicated nor one of the empty probes that rhio sends to a destination stream's

@@ -16,7 +16,7 @@ use rhio_net::connection::Connection as PeerConnection;
 use rhio_net::endpoint::Network;
 use rhio_router::traces::Traces;
 use rhio_router::{Buckets, IndexDir, ObjectStore, Resources, Router};
-use tokio::sync::{Mutex, mpsc, watch};
+use tokio::sync::{Mutex, SetOnce, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -31,6 +31,8 @@ use crate::{relay, server};
 
 /// How long a router may take to drain. Kubernetes gives a pod 30 s to stop, and users expect 10.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a start waits for the NATS service.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a leader's addresses are checked for changes, and how many it advertises.
 const ADVERTISE_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_ADDRESSES: usize = 16;
@@ -59,6 +61,7 @@ pub struct Instance {
     send_rate: Arc<SendRate>,
     network: Network,
     me: PublicKey,
+    registered: Arc<SetOnce<()>>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
@@ -124,13 +127,19 @@ impl Instance {
         tasks.spawn(stop.clone().run_until_cancelled_owned(forward(endpoint.connections, accepted)));
         let validate = Arc::clone(&validation).run(Arc::clone(&router), client.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(validate));
-        tasks.spawn(server::nats::run(running, Arc::clone(overview), stop.clone()));
+        let registered = Arc::default();
+        tasks.spawn(server::nats::run(running, Arc::clone(overview), Arc::clone(&registered), stop.clone()));
         tasks.spawn(server::http::tunnelled::serve(Arc::clone(overview), client, host.key.clone(), stop.clone()));
         if let Some(addresses) = addresses {
             tasks.spawn(stop.clone().run_until_cancelled_owned(advertise(endpoint.network, addresses)));
         }
         tasks.close();
-        Self { router, collections, reconciler, validation, send_rate, network, me, stop, tasks }
+        Self { router, collections, reconciler, validation, send_rate, network, me, registered, stop, tasks }
+    }
+
+    /// Waits until its NATS service responds, up to a timeout.
+    pub async fn await_service(&self) {
+        let _ = tokio::time::timeout(REGISTRATION_TIMEOUT, self.registered.wait()).await;
     }
 
     /// Applies a reloaded configuration. Unchanged entries are not interrupted.

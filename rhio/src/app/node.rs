@@ -124,6 +124,7 @@ impl Node {
             // Set last, so that a client that sees the revision also sees its entries and pending changes.
             self.overview.reload.set_revision(self.applied.config.revision.clone());
             if is_starting {
+                replica.await_service().await;
                 info!(code = "running", "rhio is running");
             }
             match why {

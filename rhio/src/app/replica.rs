@@ -155,6 +155,14 @@ impl Replica {
         self.term = None;
     }
 
+    /// Waits for the NATS service, if this process leads. Only that keeps a standby from leading beside a process without
+    /// a lease.
+    pub async fn await_service(&self) {
+        if let Some(instance) = &self.instance {
+            instance.await_service().await;
+        }
+    }
+
     /// Stops the router and keeps the lease. The next [`Self::sync`] starts a new router.
     pub async fn stop_router(&mut self) {
         stop_router(&self.host, &mut self.instance).await;

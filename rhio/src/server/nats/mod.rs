@@ -20,7 +20,7 @@ use rhio_api::operations::{NatsOp, Verb};
 use rhio_api::{CommandError, ErrorKind};
 use rhio_nats::client::ClientError;
 use rhio_nats::service::{Request, Requests, Service, denied_subjects};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SetOnce};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -41,12 +41,13 @@ const RETRY: Duration = Duration::from_secs(5);
 /// The `Nats-Service-Error-Code` of a request without a required token.
 const UNAUTHORIZED: u16 = 401;
 
-pub async fn run(node: Running, overview: Arc<Overview>, stop: CancellationToken) {
+/// Sets `registered` once requests reach the service.
+pub async fn run(node: Running, overview: Arc<Overview>, registered: Arc<SetOnce<()>>, stop: CancellationToken) {
     let mut pending = JoinSet::new();
     let in_flight = TaskTracker::new();
     let register = async {
         loop {
-            if let Err(error) = serve(&node, &overview, &mut pending, &in_flight).await {
+            if let Err(error) = serve(&node, &overview, &registered, &mut pending, &in_flight).await {
                 warn!(code = "nats_service_failed", %error, "failed to register the rhio.* NATS service; retrying in 5s");
             }
             tokio::time::sleep(RETRY).await;
@@ -60,6 +61,7 @@ pub async fn run(node: Running, overview: Arc<Overview>, stop: CancellationToken
 async fn serve(
     node: &Running,
     overview: &Arc<Overview>,
+    registered: &SetOnce<()>,
     pending: &mut JoinSet<()>,
     in_flight: &TaskTracker,
 ) -> Result<(), ClientError> {
@@ -85,6 +87,8 @@ async fn serve(
         overview.set_denied_subjects([&denied, more].concat());
     });
     let mut requests = pin!(requests.take_until(collections));
+    service.confirm().await;
+    let _ = registered.set(());
     debug!("registered the NATS service");
     let imports = Arc::new(Semaphore::new(MAX_IMPORTS));
     while let Some((handler, request)) = requests.next().await {

@@ -1,10 +1,12 @@
 //! Status and commands on any replica.
 
+use std::time::Duration;
+
 use common::ha::{self, FAILOVER, Fault, Site};
 use common::{SOON, publish, replicating_pair, wait_for_records};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
-use testkit::{Cluster, NatsOptions, Node, Rhio, eventually, link};
+use testkit::{Cluster, Gate, NatsOptions, Node, Rhio, eventually, link};
 
 const TOKEN: &str = "sesame-0123456789";
 
@@ -136,6 +138,21 @@ async fn a_standby_serves_the_leaders_api_and_its_own_metrics() {
         if shows { Ok(()) } else { Err(health.to_string()) }
     });
     b.finish().await;
+}
+
+/// A standby finds a process without a lease by this request.
+#[tokio::test]
+async fn a_process_responds_over_nats_as_soon_as_it_runs() {
+    let mut site = Cluster::new("a").await;
+    let gate = Gate::to(site.nats.port()).await;
+    gate.delay_replies(Duration::from_millis(100));
+    site.rhio.config.nats_endpoint = format!("127.0.0.1:{}", gate.port());
+    let client = site.client().await;
+    site.start().await;
+    let reply = client.request("rhio.status", "".into()).await.unwrap();
+    let status: Value = serde_json::from_slice(&reply.payload).unwrap();
+    assert_eq!(status["public_key"], site.rhio.public_key().to_string());
+    site.rhio.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
