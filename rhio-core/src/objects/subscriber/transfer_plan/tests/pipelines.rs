@@ -227,50 +227,71 @@ fn assert_complete(log: &[CatalogEntry], arrived: &BTreeMap<ObjectKey, u64>, mar
     }
 }
 
+/// Applies steps of an action and a key, and checks that everything arrives. Returns whether that needed the confirmation of
+/// a mass delete.
+fn run(steps: impl IntoIterator<Item = (u8, usize)>) -> bool {
+    let (mut plan, mut log, mut arrived, mut now) = (ordered(), Vec::new(), BTreeMap::new(), 0);
+    let mut flights: Vec<Task> = Vec::new();
+    for (action, pick) in steps {
+        now += 500;
+        match action {
+            0..=3 => {
+                let CatalogEntry::Put(put) = put(KEYS[pick], log.len() as u8) else { unreachable!() };
+                log.push(CatalogEntry::Put(Put {
+                    size: if action == 0 { MAX_SMALL_OBJECT_SIZE + 1 } else { 1 },
+                    ..put
+                }));
+            }
+            // The first five keys are data.
+            4 => log.push(unread(KEYS[pick % 5])),
+            5 => log.push(delete(KEYS[pick])),
+            6..=8 => flights.extend(plan.next(now)),
+            9..=12 if !flights.is_empty() => {
+                let task = flights.swap_remove(pick % flights.len());
+                if action == 9 {
+                    plan.refuse(task.key(), task.entry(), Refusal::Full, now);
+                } else if action == 10 || plan.is_released(task.key()) == Some(false) {
+                    plan.fail(task.key(), task.entry(), now);
+                } else {
+                    if matches!(task, Task::Land { .. }) && markers::is_standard(task.key().as_str()) {
+                        assert_complete(&log, &arrived, &task);
+                    }
+                    arrived.insert(task.key().clone(), task.entry());
+                    plan.settle(task.key(), task.entry(), Outcome::Done, now);
+                }
+            }
+            13 => (plan, flights) = (restart(&plan, ordered(), &log), Vec::new()),
+            _ => {}
+        }
+        plan.receive(0, &log, now);
+    }
+    log.extend(KEYS[..5].iter().map(|name| put(name, u8::MAX)));
+    plan.receive(0, &log, now);
+    flights.iter().for_each(|task| plan.fail(task.key(), task.entry(), now));
+    let was_held = plan.deletes_held().is_some();
+    if was_held {
+        plan.confirm_deletes();
+    }
+    for _ in 0..KEYS.len() {
+        now += MAX_BACKOFF_MS;
+        work(&mut plan, now);
+    }
+    assert_eq!((plan.lag(), plan.settled_below(), plan.next_due()), (Lag::default(), plan.received(), None));
+    was_held
+}
+
+#[test]
+fn markers_arrive_after_a_mass_delete_is_confirmed() {
+    let actions = [0, 0, 0, 5, 4, 5, 5, 0, 5, 5, 0, 5, 6, 5, 5, 5, 5, 5, 13];
+    let keys = [5, 4, 0, 4, 7, 2, 2, 8, 2, 0, 6, 0, 0, 5, 2, 4, 4, 2, 0];
+    assert!(run(actions.into_iter().zip(keys)));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
     fn no_marker_precedes_its_data_and_all_arrive(steps in prop::collection::vec((0..14u8, 0..KEYS.len()), 0..80)) {
-        let (mut plan, mut log, mut arrived, mut now) = (ordered(), Vec::new(), BTreeMap::new(), 0);
-        let mut flights: Vec<Task> = Vec::new();
-        for (action, pick) in steps {
-            now += 500;
-            match action {
-                0..=3 => {
-                    let CatalogEntry::Put(put) = put(KEYS[pick], log.len() as u8) else { unreachable!() };
-                    log.push(CatalogEntry::Put(Put { size: if action == 0 { MAX_SMALL_OBJECT_SIZE + 1 } else { 1 }, ..put }));
-                }
-                // The first five keys are data.
-                4 => log.push(unread(KEYS[pick % 5])),
-                5 => log.push(delete(KEYS[pick])),
-                6..=8 => flights.extend(plan.next(now)),
-                9..=12 if !flights.is_empty() => {
-                    let task = flights.swap_remove(pick % flights.len());
-                    if action == 9 {
-                        plan.refuse(task.key(), task.entry(), Refusal::Full, now);
-                    } else if action == 10 || plan.is_released(task.key()) == Some(false) {
-                        plan.fail(task.key(), task.entry(), now);
-                    } else {
-                        if matches!(task, Task::Land { .. }) && markers::is_standard(task.key().as_str()) {
-                            assert_complete(&log, &arrived, &task);
-                        }
-                        arrived.insert(task.key().clone(), task.entry());
-                        plan.settle(task.key(), task.entry(), Outcome::Done, now);
-                    }
-                }
-                13 => (plan, flights) = (restart(&plan, ordered(), &log), Vec::new()),
-                _ => {}
-            }
-            plan.receive(0, &log, now);
-        }
-        log.extend(KEYS[..5].iter().map(|name| put(name, u8::MAX)));
-        plan.receive(0, &log, now);
-        flights.iter().for_each(|task| plan.fail(task.key(), task.entry(), now));
-        for _ in 0..KEYS.len() {
-            now += MAX_BACKOFF_MS;
-            work(&mut plan, now);
-        }
-        prop_assert_eq!((plan.lag(), plan.settled_below(), plan.next_due()), (Lag::default(), plan.received(), None));
+        run(steps);
     }
 }
