@@ -144,6 +144,7 @@ async fn a_standby_serves_the_leaders_api_and_its_own_metrics() {
 #[tokio::test]
 async fn a_process_responds_over_nats_as_soon_as_it_runs() {
     let mut site = Cluster::new("a").await;
+    site.rhio.allow_event("config_empty");
     let gate = Gate::to(site.nats.port()).await;
     gate.delay_replies(Duration::from_millis(100));
     site.rhio.config.nats_endpoint = format!("127.0.0.1:{}", gate.port());

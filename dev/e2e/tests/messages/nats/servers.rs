@@ -67,20 +67,27 @@ async fn silent_connections_are_replaced_promptly() {
     finish(a, b).await;
 }
 
-/// Forwards to a server, and puts another version into its first `INFO`. Returns the port.
+/// Forwards to a server, and puts another version into each `INFO`. Returns the port.
 async fn with_version(server: String, version: &'static str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = listener.local_addr().expect("an address").port();
     tokio::spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            let mut server = BufReader::new(TcpStream::connect(&server).await.expect("the server"));
+        while let Ok((client, _)) = listener.accept().await {
+            let (mut from_client, mut to_client) = client.into_split();
+            let (from_server, mut to_server) = TcpStream::connect(&server).await.expect("the server").into_split();
+            tokio::spawn(async move { tokio::io::copy(&mut from_client, &mut to_server).await });
             tokio::spawn(async move {
-                let mut line = String::new();
-                server.read_line(&mut line).await?;
-                let mut info: Value = serde_json::from_str(line.trim_start_matches("INFO "))?;
-                info["version"] = version.into();
-                client.write_all(format!("INFO {info}\r\n").as_bytes()).await?;
-                tokio::io::copy_bidirectional(&mut client, &mut server).await
+                let mut lines = BufReader::new(from_server).split(b'\n');
+                while let Some(mut line) = lines.next_segment().await? {
+                    if let Some(info) = line.strip_prefix(b"INFO ") {
+                        let mut info: Value = serde_json::from_slice(info)?;
+                        info["version"] = version.into();
+                        line = format!("INFO {info}\r").into_bytes();
+                    }
+                    line.push(b'\n');
+                    to_client.write_all(&line).await?;
+                }
+                std::io::Result::Ok(())
             });
         }
     });
