@@ -167,14 +167,15 @@ async fn tls_is_never_downgraded() {
 #[tokio::test]
 async fn an_advertised_server_replaces_the_listed_one_over_tls() {
     let certificates = Certificates::new();
-    let routes = [PortLease::take(), PortLease::take()];
-    let member = |own: &PortLease, other: &PortLease| {
-        let (own, other) = (own.port(), other.port());
+    let first = PortLease::take();
+    let second = PortLease::take();
+    let member = |own: u16, other: u16| {
         let cluster = format!("cluster {{ name: c, listen: 127.0.0.1:{own}, routes: [nats://127.0.0.1:{other}] }}");
         let config = format!("{}\n{cluster}", certificates.server_config(false));
         NatsServer::start(NatsOptions::new().name(&format!("n{own}")).config(&config))
     };
-    let (mut listed, advertised) = tokio::join!(member(&routes[0], &routes[1]), member(&routes[1], &routes[0]));
+    let (mut listed, advertised) =
+        tokio::join!(member(first.port(), second.port()), member(second.port(), first.port()));
     let mut config = nats(&listed, None);
     config.tls = Some(client_tls(&certificates, false));
     let greeting = async || {

@@ -230,7 +230,10 @@ fn assert_complete(log: &[CatalogEntry], arrived: &BTreeMap<ObjectKey, u64>, mar
 /// Applies steps of an action and a key, and checks that everything arrives. Returns whether that needed the confirmation of
 /// a mass delete.
 fn run(steps: impl IntoIterator<Item = (u8, usize)>) -> bool {
-    let (mut plan, mut log, mut arrived, mut now) = (ordered(), Vec::new(), BTreeMap::new(), 0);
+    let mut plan = ordered();
+    let mut log = Vec::new();
+    let mut arrived = BTreeMap::new();
+    let mut now = 0;
     let mut flights: Vec<Task> = Vec::new();
     for (action, pick) in steps {
         now += 500;
