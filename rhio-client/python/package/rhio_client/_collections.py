@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, Literal, Optional, overload
+from typing import Any, Literal, overload
 from urllib.parse import quote, urlencode
 
 from ._batch import BatchReport, put_all
@@ -56,7 +56,7 @@ class Delta:
     id: str
     entity: str
     author: str
-    node: Optional[str]  # noqa: UP045
+    node: str | None
     time: str
     op: str
     set: dict[str, Any]
