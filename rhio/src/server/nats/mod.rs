@@ -41,7 +41,7 @@ const RETRY: Duration = Duration::from_secs(5);
 /// The `Nats-Service-Error-Code` of a request without a required token.
 const UNAUTHORIZED: u16 = 401;
 
-/// Sets `registered` once requests reach the service.
+/// Sets `registered` once the server has confirmed the service, or that wait has timed out.
 pub async fn run(node: Running, overview: Arc<Overview>, registered: Arc<SetOnce<()>>, stop: CancellationToken) {
     let mut pending = JoinSet::new();
     let in_flight = TaskTracker::new();
