@@ -91,8 +91,8 @@ pub enum Broken {
     IgnoreSkips,
     /// The subscriber skips an oversized message of a queue.
     SkipOversizedInQueue,
-    /// The subscriber takes one acknowledgement for a whole batch, from a stream that may drop messages.
-    PipelineLossy,
+    /// The subscriber pipelines to a stream that may drop messages, and takes an ack for those before it if their count fits.
+    CountSequences,
     /// The subscriber skips what its stream had acknowledged before the server failed.
     TrustLostAcks,
     /// The subscriber sends more messages before the first one of a session is stored.

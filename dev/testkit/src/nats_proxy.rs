@@ -19,6 +19,8 @@ use tokio::task::JoinSet;
 pub enum PublishFault {
     /// It is lost and later ones arrive, as during a leader election.
     Drop,
+    /// It is lost, and a message without headers or reply subject takes its sequence, like another client's.
+    Replace,
     /// It is lost, with everything that follows on its connection.
     Blackhole,
     /// Its connection stalls just before it, until [`NatsProxy::release`].
@@ -55,8 +57,7 @@ impl Selector {
         match self {
             Self::Payload(payload) => payload[..] == frame.payload[..],
             Self::SubjectContaining(part) => {
-                let subject = frame.bytes.split(|byte| *byte == b' ').nth(1).unwrap_or_default();
-                !frame.payload.is_empty() && String::from_utf8_lossy(subject).contains(part)
+                !frame.payload.is_empty() && String::from_utf8_lossy(frame.subject()).contains(part)
             }
         }
     }
@@ -169,6 +170,10 @@ async fn forward_requests(client: OwnedReadHalf, mut server: OwnedWriteHalf, sha
         let frame = Frame::read(&mut client).await?;
         match shared.take_publish_fault(&frame) {
             Some(PublishFault::Drop) => continue,
+            Some(PublishFault::Replace) => {
+                server.write_all(&[b"PUB ", frame.subject(), b" 7\r\nforeign\r\n"].concat()).await?;
+                continue;
+            }
             Some(PublishFault::Blackhole) => break,
             Some(PublishFault::Hold) => shared.release.notified().await,
             None => {}
@@ -201,6 +206,10 @@ struct Frame {
 }
 
 impl Frame {
+    fn subject(&self) -> &[u8] {
+        self.bytes.split(|byte| *byte == b' ').nth(1).unwrap_or_default()
+    }
+
     async fn read(from: &mut BufReader<OwnedReadHalf>) -> io::Result<Self> {
         let mut bytes = Vec::new();
         from.read_until(b'\n', &mut bytes).await?;

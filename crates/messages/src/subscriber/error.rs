@@ -84,10 +84,7 @@ pub enum ApplyError {
     /// The destination stored a record and not its predecessor.
     #[error(transparent)]
     OutOfOrder(#[from] OutOfOrder),
-    /// Other writers make the sequences useless for confirming that every record was stored.
-    #[error("another client also writes to the destination stream; switching to per-message acknowledgements")]
-    OtherWriter,
-    /// The sequences show that the destination dropped a record.
+    /// The destination has acknowledged fewer records than it was sent.
     #[error(
         "the NATS server dropped messages for the destination stream because its ingest queue overflowed; retrying \
          at a lower rate"
@@ -144,7 +141,6 @@ impl ApplyError {
                 | Self::Unacknowledged
                 | Self::Leaderless
                 | Self::OutOfOrder(_)
-                | Self::OtherWriter
                 | Self::IngestOverflow
                 | Self::Recreated
                 | Self::Overwritten(_)
@@ -204,7 +200,6 @@ impl From<WriteError> for ApplyError {
             WriteError::Unacknowledged => Self::Unacknowledged,
             WriteError::Leaderless => Self::Leaderless,
             WriteError::Dropped => Self::IngestOverflow,
-            WriteError::Shared => Self::OtherWriter,
             WriteError::Changed => Self::DestinationChanged,
             WriteError::Recreated => Self::Recreated,
         }
@@ -231,8 +226,7 @@ impl From<&ApplyError> for ErrorCode {
             ApplyError::IngestOverflow => Self::NatsOverrun,
             ApplyError::PrimaryBehind(_) => Self::OverlapBehind,
             ApplyError::HistoryUnverified { .. } | ApplyError::HistoryUnrecorded(_) => Self::HistoryUnverified,
-            ApplyError::OtherWriter
-            | ApplyError::DestinationChanged
+            ApplyError::DestinationChanged
             | ApplyError::ControlChanged
             | ApplyError::Recheck(_)
             | ApplyError::Overwritten(_)

@@ -212,8 +212,7 @@ impl LogConsumer for MessageSubscriber<'_> {
             | ApplyError::ReplicaBehind(_) => Fault::Unavailable,
             ApplyError::Halted => Fault::Transient,
             ApplyError::PeerTimeout(_) => Fault::PeerTimeout,
-            ApplyError::OtherWriter
-            | ApplyError::DestinationChanged
+            ApplyError::DestinationChanged
             | ApplyError::ControlChanged
             | ApplyError::Recheck(_)
             | ApplyError::Overwritten(_)

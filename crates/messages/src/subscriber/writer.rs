@@ -269,11 +269,11 @@ impl<'a> StreamWriter<'a> {
     /// Waits for the next ack and handles it. Cancel-safe.
     pub async fn next_ack(&mut self) -> Result<(), ApplyError> {
         let ack = self.destination.receive_ack().await?;
-        self.state.on_ack(&mut self.retry.writes, ack, self.destination.now())
+        self.state.on_ack(ack, self.destination.now())
     }
 
     pub async fn drain(&mut self) -> Result<(), ApplyError> {
-        self.state.drain(&mut self.destination, &mut self.retry.writes).await
+        self.state.drain(&mut self.destination).await
     }
 
     /// Takes the oldest operation, if the stream has stored it completely.

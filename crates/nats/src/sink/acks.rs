@@ -5,7 +5,9 @@
 //! may even have the destination's name. An ack names its stream and domain, but a rejection names only the stream. So
 //! a rejection that may be another stream's is held until the destination has had time to reply.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use rhio_core::id::LocalSeq;
@@ -56,7 +58,8 @@ pub(super) struct Acks {
     /// The destination stream.
     pub own: StreamId,
     clustering: Clustering,
-    awaited: BTreeSet<u64>,
+    /// The reply ids without an outcome, by the id in their reply subject. [Pipelined](super::Sink::pipeline) records share one.
+    awaited: BTreeMap<u64, Range<u64>>,
     /// Outcomes that count unless the destination acks the record.
     held: BTreeMap<u64, Outcome>,
     /// When the first held outcome arrived, or the destination last stored a record.
@@ -75,7 +78,7 @@ impl Acks {
         Self {
             own,
             clustering,
-            awaited: BTreeSet::new(),
+            awaited: BTreeMap::new(),
             held: BTreeMap::new(),
             held_since: Instant::now(),
             ready: VecDeque::new(),
@@ -91,10 +94,16 @@ impl Acks {
         self.awaited.is_empty() && self.ready.is_empty()
     }
 
-    pub fn expect(&mut self, reply_id: u64) {
-        self.awaited.insert(reply_id);
+    /// Whether no other stream is known to reply to the records.
+    pub fn is_sole_stream(&self) -> bool {
+        !self.has_other_stream && !self.has_same_name_stream
+    }
+
+    /// Awaits the outcome of `reply_id` at the reply subject of `first`, which all ids between them share.
+    pub fn expect(&mut self, first: u64, reply_id: u64) {
+        self.awaited.entry(first).or_insert(reply_id..reply_id).end = reply_id + 1;
         if self.awaited.len() > MAX_AWAITED
-            && let Some(oldest) = self.awaited.pop_first()
+            && let Some((oldest, _)) = self.awaited.pop_first()
         {
             self.held.remove(&oldest);
         }
@@ -112,7 +121,7 @@ impl Acks {
     pub fn on_reply(&mut self, reply_id: u64, reply: &PubReply<'_>) -> bool {
         match reply {
             PubReply::Stored { stream, domain, seq } if self.own.is(stream, domain) => {
-                if !self.awaited.contains(&reply_id) {
+                if !self.awaited.contains_key(&reply_id) {
                     // The record has its outcome already, so a second stream with this name and domain sent the ack.
                     // There are two exceptions: an old and a new leader may both ack, and an earlier failure may have
                     // been that of a stream with the same name, which makes this the destination's first reply.
@@ -125,7 +134,7 @@ impl Acks {
                 // Either a second stream captures the subject too, or a subject mapping has diverted the record. Only a
                 // missing ack of the destination shows a mapping, and not even that if the destination may drop records
                 // and the other stream is in another domain.
-                if *stream == self.own.name || !self.awaited.contains(&reply_id) {
+                if *stream == self.own.name || !self.awaited.contains_key(&reply_id) {
                     self.add_other_stream(stream);
                 } else if !self.has_other_stream && (*domain == self.own.domain || !self.clustering.may_drop) {
                     self.hold(reply_id, Outcome::Elsewhere(stream.clone().into_owned()));
@@ -133,7 +142,7 @@ impl Acks {
                 return true;
             }
             PubReply::Rejected { stream, error } if *stream == self.own.name => {
-                if !self.awaited.contains(&reply_id) {
+                if !self.awaited.contains_key(&reply_id) {
                     self.has_same_name_stream = true;
                 } else if self.has_same_name_stream || !self.has_stored {
                     // Before the first ack, a stream with the same name may exist without having been noticed.
@@ -142,7 +151,7 @@ impl Acks {
                     self.resolve(reply_id, Outcome::Failed(error.clone()));
                 }
             }
-            PubReply::NoResponders if self.awaited.contains(&reply_id) => {
+            PubReply::NoResponders if self.awaited.contains_key(&reply_id) => {
                 self.resolve(reply_id, Outcome::Failed(ResponseError::NoResponders));
             }
             PubReply::Rejected { .. } | PubReply::NoResponders | PubReply::Other => {}
@@ -196,9 +205,12 @@ impl Acks {
 
     fn resolve(&mut self, reply_id: u64, outcome: Outcome) {
         self.has_failed |= !matches!(outcome, Outcome::Stored(_));
-        self.awaited.remove(&reply_id);
         self.held.remove(&reply_id);
-        self.ready.push_back((reply_id, outcome));
+        let Entry::Occupied(mut awaited) = self.awaited.entry(reply_id) else { return };
+        self.ready.extend(awaited.get_mut().next().map(|oldest| (oldest, outcome)));
+        if awaited.get().is_empty() {
+            awaited.remove();
+        }
     }
 }
 
@@ -209,7 +221,7 @@ mod tests {
     /// Stream S in domain `leaf`, with reply ids 0 to 3 in flight.
     fn acks(clustering: Clustering) -> Acks {
         let mut acks = Acks::new(StreamId { name: "S".into(), domain: "leaf".into() }, clustering);
-        (0..4).for_each(|reply_id| acks.expect(reply_id));
+        (0..4).for_each(|reply_id| acks.expect(reply_id, reply_id));
         acks
     }
 
@@ -249,6 +261,19 @@ mod tests {
             assert_eq!(outcomes(&mut acks), [(0, at(1)), (1, at(2)), (2, at(3)), (3, at(4))], "{other:?}");
             assert!(acks.is_idle() && acks.deadline().is_none());
         }
+    }
+
+    #[test]
+    fn a_shared_reply_subject_needs_an_ack_for_each_record() {
+        let mut acks = Acks::new(StreamId { name: "S".into(), domain: "leaf".into() }, Clustering::default());
+        (0..3).for_each(|reply_id| acks.expect(0, reply_id));
+        acks.expect(3, 3);
+        for reply in [stored("S", "leaf", 1), PubReply::Other, stored("T", "hub", 9), stored("S", "leaf", 3)] {
+            acks.on_reply(0, &reply);
+        }
+        acks.on_reply(3, &stored("S", "leaf", 4));
+        assert_eq!(outcomes(&mut acks), [(0, at(1)), (1, at(3)), (3, at(4))]);
+        assert!(!acks.is_idle());
     }
 
     #[test]

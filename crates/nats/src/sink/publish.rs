@@ -19,8 +19,13 @@ use crate::jetstream::wire::batch::ReplySubjects;
 
 #[derive(Clone, Copy)]
 enum ReplyTo<'a> {
-    Nowhere,
     Id(u64),
+    /// The `subject` of an earlier record's reply id, `first`.
+    Shared {
+        reply_id: u64,
+        first: u64,
+        subject: &'a [u8],
+    },
     Batch(&'a [u8]),
 }
 
@@ -121,26 +126,52 @@ impl Sink {
 }
 
 impl Sink {
-    /// Sends a record. With a `reply_id`, which must be unique among the records in flight, [`Sink::next_ack`] returns
-    /// its outcome. Without one, no reply is requested.
+    /// Sends a record. [`Sink::next_ack`] returns its outcome with `reply_id`, which must be unique among the records in
+    /// flight.
     ///
     /// After an error the record was not sent. Unless the connection is lost, the server has read the earlier records,
     /// so the next attempt finds them.
-    pub async fn publish(&mut self, stamp: &Stamp, record: &Outgoing, reply_id: Option<u64>) -> Result<(), SinkError> {
-        self.send(stamp, record, reply_id.map_or(ReplyTo::Nowhere, ReplyTo::Id), None).await
+    pub async fn publish(&mut self, stamp: &Stamp, record: &Outgoing, reply_id: u64) -> Result<(), SinkError> {
+        self.send(stamp, record, ReplyTo::Id(reply_id), None).await
     }
 
-    /// Like [`Sink::publish`]. With `last`, the stream rejects the record ([`ServerFault::is_wrong_last_sequence`])
-    /// unless that is the last sequence of its subject; 0 stands for an empty subject.
+    /// Like [`Sink::publish`], for records with consecutive reply ids that count only if all of them are stored.
+    ///
+    /// All but the last share a reply subject, which the server then finds in its cache. Their outcomes get the reply ids in
+    /// the order of arrival. If one record is dropped, the last one's outcome thus skips a reply id.
+    pub async fn pipeline<'a>(
+        &mut self,
+        stamp: impl Fn(&Outgoing) -> &'a Stamp,
+        records: &[Outgoing],
+        first: u64,
+    ) -> Result<(), SinkError> {
+        let last = first + records.len().saturating_sub(1) as u64;
+        let may_share = last > first
+            && self.mapping.is_done()
+            && self.acks.is_sole_stream()
+            && records.iter().all(|record| record.parts.subject.len() <= SHORT_SUBJECT_LEN);
+        let shared = may_share.then(|| self.exchange.reply_subject(first));
+        for (record, reply_id) in records.iter().zip(first..) {
+            let reply = match &shared {
+                Some(subject) if reply_id < last => ReplyTo::Shared { reply_id, first, subject: subject.as_bytes() },
+                _ => ReplyTo::Id(reply_id),
+            };
+            self.send(stamp(record), record, reply, None).await?;
+            failpoint::hit("record-published");
+        }
+        Ok(())
+    }
+
+    /// Like [`Sink::publish`]. The stream rejects the record ([`ServerFault::is_wrong_last_sequence`]) unless `last`
+    /// is the last sequence of its subject; 0 stands for an empty subject.
     pub async fn publish_if_last(
         &mut self,
         stamp: &Stamp,
         record: &Outgoing,
-        reply_id: Option<u64>,
-        last: Option<LocalSeq>,
+        reply_id: u64,
+        last: LocalSeq,
     ) -> Result<(), SinkError> {
-        let reply = reply_id.map_or(ReplyTo::Nowhere, ReplyTo::Id);
-        self.send(stamp, record, reply, last.map(Condition::LastOfSubject)).await
+        self.send(stamp, record, ReplyTo::Id(reply_id), Some(Condition::LastOfSubject(last))).await
     }
 
     /// Starts a new [tally](Self::tally) of the replies to `len` records with consecutive reply ids, sent unbatched.
@@ -211,19 +242,18 @@ impl Sink {
         if let Some(len) = self.oversized_control_line(stamp, record) {
             return Err(SinkError::SubjectTooLong(len));
         }
-        let (reply_id, reply) = match reply {
-            ReplyTo::Nowhere => (None, None),
+        let reply_subject = match reply {
             ReplyTo::Id(reply_id) => {
                 let reply =
                     self.control_lines.reply_subject(&self.destination, &self.exchange, subject, reply_id).await?;
                 self.mapping.on_sent(reply_id, subject);
-                (Some(reply_id), Some(Cow::Owned(reply.into_bytes())))
+                Cow::Owned(reply.into_bytes())
             }
-            ReplyTo::Batch(reply) => (None, Some(Cow::Borrowed(reply))),
+            ReplyTo::Shared { subject, .. } | ReplyTo::Batch(subject) => Cow::Borrowed(subject),
         };
         let message = Publish {
             subject: &publish_subject,
-            reply: reply.as_deref(),
+            reply: Some(&reply_subject),
             headers: &[&self.headers],
             payload: &record.parts.payload,
         };
@@ -233,11 +263,14 @@ impl Sink {
             self.destination.client.pool.record_oversized(*len);
         }
         sent?;
-        if let Some(reply_id) = reply_id {
-            self.loops.on_sent(record);
-            if self.destination.capabilities.acks {
-                self.acks.expect(reply_id);
-            }
+        let (first, reply_id) = match reply {
+            ReplyTo::Id(reply_id) => (reply_id, reply_id),
+            ReplyTo::Shared { first, reply_id, .. } => (first, reply_id),
+            ReplyTo::Batch(_) => return Ok(()),
+        };
+        self.loops.on_sent(record);
+        if self.destination.capabilities.acks {
+            self.acks.expect(first, reply_id);
         }
         Ok(())
     }

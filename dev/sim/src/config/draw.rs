@@ -319,8 +319,8 @@ impl Destination {
     /// Draws streams whose capabilities are true of these faults.
     fn draw(rng: &mut Rng, faults: &Faults, has_apps: bool) -> Self {
         let max_buffered = rng.chance(400).then(|| rng.between(1, 6) as usize);
-        // Without other writers the sequence numbers reveal a rejection.
-        let may_reject = has_apps && max_buffered.is_some();
+        // Half of the queues overflow without notice.
+        let may_reject = has_apps && max_buffered.is_some_and(|max| max > 3);
         let may_drop = faults.lost_request > 0;
         let capabilities = StreamCapabilities { may_drop, may_reject, ..Self::SHARED.capabilities };
         let max_payload = rng.chance(400).then(|| rng.between(22, 26) as usize);

@@ -23,7 +23,7 @@ impl Config {
                 buckets.left_out = 200;
                 buckets.mean_change = SECOND / 5;
             }
-            (Some(Broken::PipelineLossy), _) => {
+            (Some(Broken::CountSequences), _) => {
                 // An application's message must take the sequence of a dropped one.
                 self.faults.lost_request = 30;
                 self.destination.capabilities.may_drop = true;

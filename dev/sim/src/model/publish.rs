@@ -17,8 +17,6 @@ pub struct Publish {
 /// The reply subject of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyTo {
-    /// It gets no reply.
-    Nowhere,
     /// It gets a reply of its own, identified by this number.
     Mark(u64),
     /// It is part of a fast ingest batch.

@@ -53,7 +53,7 @@ impl World {
     fn accept(&mut self, client: ClientId, site: NodeId, publish: Publish) -> Vec<Reply> {
         match publish.reply_to {
             ReplyTo::Batch(part) => self.accept_in_batch(client, site, publish, part),
-            ReplyTo::Mark(_) | ReplyTo::Nowhere => vec![self.store(client, site, publish)],
+            ReplyTo::Mark(_) => vec![self.store(client, site, publish)],
         }
     }
 
@@ -140,9 +140,6 @@ impl World {
         let site = self.client(id).site;
         if self.client(id).broken {
             return self.history.writes[site].reply_lost(id);
-        }
-        if reply_to == ReplyTo::Nowhere {
-            return;
         }
         if self.faulty && self.rng.chance(self.config.faults.lost_answer) {
             self.note(|| format!("NATS {}: loses {reply:?} to {reply_to:?}", name(site)));

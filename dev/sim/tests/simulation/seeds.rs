@@ -143,10 +143,9 @@ fn a_new_key_repeats_and_skips_nothing_whatever_goes_wrong() {
     assert_invariants_hold(Scenario::KeyChanges, 300);
 }
 
-/// In the first seed, an application's message lies in the gap. In the second, the gap starts the new key's log.
 #[test]
 fn a_new_key_repairs_a_dropped_write_of_the_earlier_one() {
-    for seed in [2018, 3917] {
+    for seed in [257, 2163] {
         let verdict = run(Scenario::KeyChanges, seed, None, true);
         assert!(verdict.problems.is_empty(), "{seed}: {:?}", verdict.problems);
         let mut after_change = verdict.trace.iter().skip_while(|line| !line.contains("gets a new key"));
@@ -344,12 +343,12 @@ broken_rules! {
         trust_delivery_order: TrustDeliveryOrder violates Delivered, seed 4;
         ack_by_position: AckByPosition violates StoredBeforeRelease, seed 4;
         trust_position: TrustPosition violates StoredBeforeRelease, seed 22;
-        ignore_skips: IgnoreSkips violates StoredBeforeRelease, seed 115;
+        ignore_skips: IgnoreSkips violates StoredBeforeRelease, seed 188;
         skip_oversized_in_queue: SkipOversizedInQueue violates StoredBeforeCheckpoint, seed 0;
     }
     destinations: Destinations {
-        pipeline_lossy: PipelineLossy violates StoredBeforeCheckpoint, seed 8;
-        pipeline_first_write: PipelineFirstWrite violates Delivered, seed 1120;
+        count_sequences: CountSequences violates StoredBeforeCheckpoint, seed 51;
+        pipeline_first_write: PipelineFirstWrite violates Delivered, seed 1333;
         drop_pending_losses: DropPendingLosses violates LossesCounted, seed 136;
         trust_lost_acks: TrustLostAcks violates StoredBeforeCheckpoint, seed 30;
     }

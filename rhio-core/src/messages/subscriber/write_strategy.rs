@@ -50,42 +50,20 @@ impl WriteOptions {
 /// How the writer learns that a batch is stored, whole and in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteStrategy {
-    /// Pipelined. Only a batch's last message is acknowledged, and its sequence accounts for the others.
-    AckLast,
-    /// Pipelined, with an acknowledgement for each message.
-    AckEach,
+    /// Many messages are in flight, and each is acknowledged.
+    Pipelined,
     /// Short bursts, each confirmed before the next: see [`crate::messages::subscriber::burst`].
     Bursts,
 }
 
-/// What the writer has observed besides the stream's configuration.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Contention {
-    /// Others write to the stream too, so its sequences do not count this writer's messages.
-    pub has_other_writers: bool,
-    /// The server has dropped or denied messages, or has a short ingest queue.
-    pub is_throttled: bool,
-}
-
 impl StreamCapabilities {
-    /// The fastest strategy that is safe.
-    pub fn strategy(self, contention: Contention) -> WriteStrategy {
+    /// The fastest strategy that is safe. A subscription's options and fast ingest both need bursts.
+    pub fn strategy(self, options: WriteOptions, allows_batches: bool) -> WriteStrategy {
         let is_lossless = self.acks && self.deletes && !self.is_queue && !self.may_drop && !self.may_reject;
-        if !is_lossless || contention.is_throttled {
-            WriteStrategy::Bursts
-        } else if self.is_short_lived || contention.has_other_writers {
-            WriteStrategy::AckEach
+        if is_lossless && !allows_batches && options == WriteOptions::default() {
+            WriteStrategy::Pipelined
         } else {
-            WriteStrategy::AckLast
-        }
-    }
-
-    /// The same for a subscription's options, and a stream that may allow fast ingest. Both need bursts.
-    pub fn strategy_with(self, options: WriteOptions, allows_batches: bool, contention: Contention) -> WriteStrategy {
-        if allows_batches || options != WriteOptions::default() {
             WriteStrategy::Bursts
-        } else {
-            self.strategy(contention)
         }
     }
 
@@ -118,8 +96,7 @@ impl StreamCapabilities {
 impl fmt::Display for WriteStrategy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::AckLast => "pipelined, one ack per batch",
-            Self::AckEach => "pipelined, one ack per message",
+            Self::Pipelined => "pipelined, one ack per message",
             Self::Bursts => "confirmed bursts",
         })
     }
@@ -250,11 +227,14 @@ mod tests {
 
     #[test]
     fn only_a_lossless_stream_is_pipelined() {
-        let alone = Contention::default();
-        assert_eq!(PLAIN.strategy(alone), WriteStrategy::AckLast);
-        assert_eq!(PLAIN.strategy(Contention { has_other_writers: true, ..alone }), WriteStrategy::AckEach);
-        assert_eq!(StreamCapabilities { is_short_lived: true, ..PLAIN }.strategy(alone), WriteStrategy::AckEach);
-        assert_eq!(PLAIN.strategy(Contention { is_throttled: true, ..alone }), WriteStrategy::Bursts);
+        let plain = WriteOptions::default();
+        assert_eq!(PLAIN.strategy(plain, false), WriteStrategy::Pipelined);
+        assert_eq!(
+            StreamCapabilities { is_short_lived: true, ..PLAIN }.strategy(plain, false),
+            WriteStrategy::Pipelined
+        );
+        assert_eq!(PLAIN.strategy(plain, true), WriteStrategy::Bursts);
+        assert_eq!(PLAIN.strategy(WriteOptions { deduplicate: true, ..plain }, false), WriteStrategy::Bursts);
         for lossy in [
             StreamCapabilities { acks: false, ..PLAIN },
             StreamCapabilities { deletes: false, ..PLAIN },
@@ -262,7 +242,7 @@ mod tests {
             StreamCapabilities { may_drop: true, ..PLAIN },
             StreamCapabilities { may_reject: true, ..PLAIN },
         ] {
-            assert_eq!(lossy.strategy(alone), WriteStrategy::Bursts, "{lossy}");
+            assert_eq!(lossy.strategy(plain, false), WriteStrategy::Bursts, "{lossy}");
         }
     }
 

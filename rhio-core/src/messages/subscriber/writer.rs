@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use super::applier::{Outgoing, Write};
 use super::burst;
-use super::write_strategy::{Contention, StreamCapabilities, Throttle, WriteOptions, WriteStrategy};
+use super::write_strategy::{StreamCapabilities, Throttle, WriteOptions, WriteStrategy};
 use crate::id::LocalSeq;
 use crate::log::operation::Operation;
 use crate::log::record::Position;
@@ -36,9 +36,7 @@ mod destination;
 mod group;
 mod tally;
 
-pub use destination::{
-    Ack, AckRequest, BurstKind, Confirmed, Destination, DestinationError, IntentStore, LeaderWait, WriteError,
-};
+pub use destination::{Ack, BurstKind, Confirmed, Destination, DestinationError, IntentStore, LeaderWait, WriteError};
 pub use group::{CheckpointLen, Group};
 pub use tally::{Rejection, Replies, Tally, Verdict};
 
@@ -115,8 +113,6 @@ struct InFlight {
     first_mark: u64,
     records: u64,
     missing_acks: u64,
-    /// Only the last record is acknowledged, and its sequence must account for all of them.
-    is_ack_last: bool,
     stored: StoredOperation,
     /// How far the log is acknowledged once it is stored. `None` if its bursts have recorded that.
     through: Option<Position>,
@@ -137,16 +133,12 @@ pub struct Writer {
     acknowledged: Option<Position>,
     /// The stream's last known sequence. It decreases only if the stream is replaced.
     last_seq: LocalSeq,
-    /// The sequence of the last record before those in flight, if that is known.
-    previous_seq: Option<LocalSeq>,
     /// The source timestamp of the last pipelined record.
     pipelined_time: u64,
     last_ack_at: u64,
     /// A burst has stored a record. Until then each is sent alone, because recovery without a checkpoint starts at the
     /// first one that it finds.
     has_stored: bool,
-    /// An operation was written in parts, so sequences do not count this writer's messages.
-    has_written_parts: bool,
     has_rejected_job: bool,
 }
 
@@ -161,11 +153,9 @@ impl Writer {
             unacknowledged: 0,
             acknowledged: None,
             last_seq,
-            previous_seq: None,
             pipelined_time: 0,
             last_ack_at: 0,
             has_stored: false,
-            has_written_parts: false,
             has_rejected_job: false,
         }
     }
@@ -223,11 +213,10 @@ impl Writer {
 
     /// The strategy for the next write.
     pub fn strategy(&self, history: &WriteHistory, allows_batches: bool, now: u64) -> WriteStrategy {
-        let contention = Contention {
-            has_other_writers: history.has_other_writers || self.config.writers > 1 || self.has_written_parts,
-            is_throttled: matches!(self.ingest_queue, Some(IngestQueue::Short(_))) || history.throttle.is_active(now),
-        };
-        self.config.capabilities.strategy_with(self.config.options, allows_batches, contention)
+        if matches!(self.ingest_queue, Some(IngestQueue::Short(_))) || history.throttle.is_active(now) {
+            return WriteStrategy::Bursts;
+        }
+        self.config.capabilities.strategy(self.config.options, allows_batches)
     }
 
     /// Whether small operations are collected in a [`Group`]. Pipelined records gain nothing from that, and a stream that
@@ -255,13 +244,13 @@ impl Writer {
         writes: &[Write],
     ) -> Result<(), D::Error> {
         let strategy = self.strategy(history, destination.allows_batches(), destination.now());
-        if strategy != WriteStrategy::Bursts && !self.has_clock_step(writes) {
+        if strategy == WriteStrategy::Pipelined && !self.has_clock_step(writes) {
             for write in writes {
-                self.pipeline(destination, history, write, strategy).await?;
+                self.pipeline(destination, history, write).await?;
             }
             return Ok(());
         }
-        self.drain(destination, history).await?;
+        self.drain(destination).await?;
         for write in writes {
             self.skip_to(&write.operation, &write.records);
             if !write.records.is_empty() {
@@ -270,7 +259,6 @@ impl Writer {
         }
         let records = records_of(writes);
         let last = bursts::write(self, destination, history, &records).await?;
-        self.previous_seq = Some(self.last_seq);
         self.pipelined_time = 0;
         for remaining in (0..writes.len()).rev() {
             let may_checkpoint = remaining == 0;
@@ -296,8 +284,6 @@ impl Writer {
 
     /// Completes an operation that was written in parts. `last` is the highest sequence of its records.
     pub fn finish_parts(&mut self, operation: &Operation, last: Option<LocalSeq>, now: u64) {
-        self.has_written_parts = true;
-        self.previous_seq = None;
         self.push_stored(StoredOperation { last, may_checkpoint: true }, Some(operation.through()), now);
     }
 
@@ -325,7 +311,7 @@ impl Writer {
     }
 
     /// Handles a reply that arrives between writes.
-    pub fn on_ack<E: From<WriteError>>(&mut self, history: &mut WriteHistory, ack: Ack<E>, now: u64) -> Result<(), E> {
+    pub fn on_ack<E: From<WriteError>>(&mut self, ack: Ack<E>, now: u64) -> Result<(), E> {
         self.last_ack_at = now;
         let index = self.in_flight.partition_point(|operation| operation.first_mark + operation.records <= ack.mark);
         let operation = self.in_flight.get_mut(index);
@@ -338,29 +324,20 @@ impl Writer {
             return Err(WriteError::Recreated.into());
         }
         self.last_seq = seq;
+        let oldest_unacknowledged = self.next_mark.saturating_sub(self.unacknowledged);
         self.unacknowledged = self.next_mark.saturating_sub(ack.mark + 1);
-        let expected = self.previous_seq.map(|previous| LocalSeq(previous.0 + operation.records));
-        if operation.is_ack_last && expected != Some(seq) {
-            if expected > Some(seq) {
-                return Err(WriteError::Dropped.into());
-            }
-            history.has_other_writers = true;
-            return Err(WriteError::Shared.into());
+        if ack.mark > oldest_unacknowledged {
+            return Err(WriteError::Dropped.into());
         }
         operation.missing_acks -= 1;
         operation.stored.last = operation.stored.last.max(Some(seq));
-        self.previous_seq = Some(seq);
         Ok(())
     }
 
     /// Waits for the acks of all pipelined records. A burst would discard them.
-    pub async fn drain<D: Destination>(
-        &mut self,
-        destination: &mut D,
-        history: &mut WriteHistory,
-    ) -> Result<(), D::Error> {
+    pub async fn drain<D: Destination>(&mut self, destination: &mut D) -> Result<(), D::Error> {
         while self.in_flight.iter().any(|operation| operation.missing_acks > 0) {
-            self.receive_ack(destination, history).await?;
+            self.receive_ack(destination).await?;
         }
         Ok(())
     }
@@ -384,15 +361,12 @@ impl Writer {
         destination: &mut D,
         history: &mut WriteHistory,
         write: &Write,
-        strategy: WriteStrategy,
     ) -> Result<(), D::Error> {
         let records = write.records.len() as u64;
-        let is_ack_last = strategy == WriteStrategy::AckLast && records > 1 && self.next_mark > 0;
         self.in_flight.push_back(InFlight {
             first_mark: self.next_mark,
             records,
-            missing_acks: if is_ack_last { 1 } else { records },
-            is_ack_last,
+            missing_acks: records,
             stored: StoredOperation { last: None, may_checkpoint: true },
             through: Some(write.operation.through()),
             started_at: destination.now(),
@@ -405,29 +379,20 @@ impl Writer {
                 false => u64::from(self.unacknowledged == 0),
             };
             if window == 0 {
-                self.receive_ack(destination, history).await?;
+                self.receive_ack(destination).await?;
                 continue;
             }
             let next;
             (next, rest) = rest.split_at(saturating_usize(window).min(rest.len()));
-            let acks = match is_ack_last {
-                false => AckRequest::Each,
-                true if rest.is_empty() => AckRequest::Last,
-                true => AckRequest::None,
-            };
             self.unacknowledged += next.len() as u64;
-            destination.publish(next, self.take_marks(next.len()), acks).await?;
+            destination.publish(next, self.take_marks(next.len())).await?;
         }
         Ok(())
     }
 
-    async fn receive_ack<D: Destination>(
-        &mut self,
-        destination: &mut D,
-        history: &mut WriteHistory,
-    ) -> Result<(), D::Error> {
+    async fn receive_ack<D: Destination>(&mut self, destination: &mut D) -> Result<(), D::Error> {
         let ack = destination.next_ack(ACK_TIMEOUT).await?.ok_or(WriteError::Unacknowledged)?;
-        self.on_ack(history, ack, destination.now())
+        self.on_ack(ack, destination.now())
     }
 
     /// How many more records may be sent to a stream that subscriptions share. If each filled the server's ingest queue
@@ -461,7 +426,6 @@ impl Writer {
             first_mark: self.next_mark,
             records: 0,
             missing_acks: 0,
-            is_ack_last: false,
             stored,
             through,
             started_at: now,

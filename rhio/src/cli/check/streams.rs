@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use p2panda_core::SigningKey;
 use rhio_config::{Publish, PublishSubject, SubscribeSubject};
-use rhio_core::messages::subscriber::write_strategy::Contention;
 use rhio_core::settings::patterns::{NODE_VARIABLE, matches};
 use rhio_core::shell::quoted;
 use rhio_core::subject::Filter;
@@ -222,7 +221,7 @@ pub(super) async fn subscribed(env: &Environment, entry: &SubscribeSubject) -> C
                 let detail = format!("{about}: 'exclusive' and 'deduplicate' need acknowledgements");
                 return CheckResult::fail(detail, "turn off no_ack on the stream");
             }
-            let strategy = capabilities.strategy_with(entry.writes, sink.allows_batches(), Contention::default());
+            let strategy = capabilities.strategy(entry.writes, sink.allows_batches());
             let writes = format!(" (writes: {strategy}; {capabilities})");
             let remarks = sink_remarks(&format!("{about}{writes}"), entry, &stream, overlapping).aside(writes);
             let remarks = remarks.and(destination.guarantees());

@@ -47,7 +47,7 @@ impl Session<'_> {
             next_ack = self.writer.next_ack() => {
                 next_ack?;
                 self.collect_stored();
-                // Where each message is acknowledged, many acks arrive together.
+                // Many acks arrive together.
                 while self.writer.state().unacknowledged() > 0 && self.writer.next_ack().now_or_never().transpose()?.is_some() {
                     self.collect_stored();
                 }

@@ -230,8 +230,7 @@ impl StreamWriter<'_> {
         let reservation = self.state.reserve(records.len());
         let destination = &mut self.destination;
         for ((record, expected), mark) in records.iter().zip(reservation.first_mark..) {
-            let sending =
-                destination.sink.publish_if_last(destination.stamps.of(record), record, Some(mark), Some(*expected));
+            let sending = destination.sink.publish_if_last(destination.stamps.of(record), record, mark, *expected);
             timeout(ACK_TIMEOUT, sending).await.map_err(|_| ApplyError::Unacknowledged)??;
             failpoint::hit("record-published");
         }

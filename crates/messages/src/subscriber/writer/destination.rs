@@ -14,7 +14,7 @@ use rhio_core::messages::subscriber::applier::{Outgoing, Write};
 use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
 use rhio_core::messages::subscriber::intent::{Evidence, Resolution};
 use rhio_core::messages::subscriber::writer::{
-    ACK_TIMEOUT, Ack, AckRequest, BurstKind, Confirmed, Destination, IntentStore, LeaderWait, Tally,
+    ACK_TIMEOUT, Ack, BurstKind, Confirmed, Destination, IntentStore, LeaderWait, Tally,
 };
 use rhio_core::subject::Filter;
 use rhio_nats::sink::Sink;
@@ -146,20 +146,12 @@ impl Destination for NatsDestination<'_> {
         Ok(self.sink.await_leader().await?)
     }
 
-    /// Sends records without waiting for replies. Marks count up from `first_mark`, and `acks` says which get a reply.
-    async fn publish(&mut self, records: &[Outgoing], first_mark: u64, acks: AckRequest) -> Result<(), ApplyError> {
-        let sending = async {
-            for (index, record) in records.iter().enumerate() {
-                let wants_ack = acks == AckRequest::Each || acks == AckRequest::Last && index + 1 == records.len();
-                self.sink
-                    .publish(self.stamps.of(record), record, wants_ack.then_some(first_mark + index as u64))
-                    .await?;
-                failpoint::hit("record-published");
-            }
-            Ok(())
-        };
+    /// Sends records without waiting for replies. Marks count up from `first_mark`.
+    async fn publish(&mut self, records: &[Outgoing], first_mark: u64) -> Result<(), ApplyError> {
+        let stamps = &self.stamps;
+        let sending = self.sink.pipeline(|record| stamps.of(record), records, first_mark);
         // A server that stops reading would block the session, and with it the watchdog.
-        timeout(ACK_TIMEOUT, sending).await.map_err(|_| ApplyError::Unacknowledged)?
+        Ok(timeout(ACK_TIMEOUT, sending).await.map_err(|_| ApplyError::Unacknowledged)??)
     }
 
     /// Sends a burst, and starts a new tally of replies. `kind` supplies each record's precondition, if it has one.
@@ -167,7 +159,7 @@ impl Destination for NatsDestination<'_> {
         if kind == BurstKind::Plain {
             self.sink.begin_burst(first_mark, records.len());
             for (record, mark) in records.iter().zip(first_mark..) {
-                self.sink.publish(self.stamps.of(record), record, Some(mark)).await?;
+                self.sink.publish(self.stamps.of(record), record, mark).await?;
                 failpoint::hit("record-published");
             }
             return Ok(());

@@ -29,7 +29,7 @@ impl StreamWriter<'_> {
         let Some(removal) = &mut self.removal else { return Ok(()) };
         removal.begin(self.subscription, write);
         if removal.needs_index() {
-            self.state.drain(&mut self.destination, &mut self.retry.writes).await?;
+            self.state.drain(&mut self.destination).await?;
             removal.index_keys(self.subscription).await?;
         }
         removal.recover_markers(self.subscription, write);

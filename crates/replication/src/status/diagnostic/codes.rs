@@ -170,7 +170,7 @@ error_codes! {
         "Reading from or writing to the stream failed.",
         "rhio retries automatically; if this persists, check the stream and the NATS server's log and disk";
     StreamChanged: "stream-changed" =>
-        "The destination stream was recreated, restored or reconfigured, or has another writer.",
+        "The destination stream was recreated, restored or reconfigured.",
         "no action needed if the change was intended; rhio resumes automatically";
     StreamNotExclusive: "stream-not-exclusive" =>
         "Another client has written to a destination stream that is subscribed with `exclusive: true`.",

@@ -229,7 +229,7 @@ async fn overrun(server: NatsOptions, destination: Value, count: u64) {
 async fn writes_slow_down_when_the_server_drops_them() {
     let server = || NatsOptions::new().jetstream("  max_buffered_msgs: 200");
     overrun(server(), json!({}), 30_000).await;
-    // Here each record is acknowledged separately.
+    // A stream that may reject records.
     overrun(server(), json!({"max_msg_size": 100_000}), 10_000).await;
     // Less than a burst.
     overrun(NatsOptions::new().jetstream("  max_buffered_msgs: 50"), json!({}), 3_000).await;

@@ -34,6 +34,18 @@ async fn the_default_is_reordered_by_a_lost_message() {
     pair.stop().await;
 }
 
+/// The destination's last sequence is then what it would be without both faults.
+#[tokio::test]
+async fn another_clients_write_does_not_hide_a_lost_message() {
+    let mut pair = Pair::new(DEFAULT, json!({})).await;
+    pair.b.rhio.allow_event("nats-overrun");
+    pair.start().await;
+    pair.replicate(None).await;
+    pair.replicate(Some((MIDDLE, PublishFault::Replace))).await;
+    pair.a.check("S", "s.>", &pair.b, "S").await.now().await.unwrap().assert_clean();
+    pair.stop().await;
+}
+
 async fn lost_messages(mode: Mode) {
     let mut pair = Pair::new(mode, json!({"deny_delete": true})).await;
     pair.start().await;

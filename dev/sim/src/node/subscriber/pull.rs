@@ -158,7 +158,7 @@ impl<'a> Pull<'a> {
         }
         let mut capabilities = destination.capabilities;
         capabilities.is_queue &= !session.breaks(Broken::IgnoreRetention);
-        capabilities.may_drop &= !session.breaks(Broken::PipelineLossy);
+        capabilities.may_drop &= !session.breaks(Broken::CountSequences);
         let options = destination.options;
         let config = WriterConfig { options, capabilities, replaces_by_subject: false, writers: 1, is_rewrite: false };
         Ok(Some(Self {
@@ -315,7 +315,7 @@ impl<'a> Pull<'a> {
             let is_skipped =
                 self.session.retry.borrow_mut().oversize.skips(message, OVERSIZE_GRACE_MS, self.sink.now());
             if !is_skipped {
-                self.writer.drain(&mut self.sink, &mut self.history).await?;
+                self.writer.drain(&mut self.sink).await?;
                 return Err(SessionError::Oversized);
             }
         }
@@ -326,7 +326,7 @@ impl<'a> Pull<'a> {
     /// Handles the acks that have arrived, and checkpoints what is stored. Returns whether a checkpoint was stored.
     fn advance(&mut self) -> Result<bool, SessionError> {
         while let Some(ack) = self.sink.ready_ack() {
-            self.writer.on_ack(&mut self.history, ack, self.sink.now())?;
+            self.writer.on_ack(ack, self.sink.now())?;
         }
         self.take_stored();
         let mut has_committed = false;

@@ -9,7 +9,7 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::headers::Condition;
 use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
-use rhio_core::messages::subscriber::writer::{Ack, AckRequest, BurstKind, Destination, LeaderWait, Tally};
+use rhio_core::messages::subscriber::writer::{Ack, BurstKind, Destination, LeaderWait, Tally};
 
 use super::burst::Burst;
 use super::error::SessionError;
@@ -34,7 +34,8 @@ pub struct Sink<'a> {
     burst: Burst,
     /// The highest sequence that an ack has named.
     last_acked: u64,
-    has_acks: bool,
+    /// The mark and sequence of the last ack.
+    last_ack: Option<(u64, LocalSeq)>,
     declined_at: Option<u64>,
     /// The known leader's term when the last burst was sent.
     pub burst_term: u64,
@@ -54,7 +55,7 @@ impl<'a> Sink<'a> {
             acks: VecDeque::new(),
             burst: Burst::default(),
             last_acked: last.0,
-            has_acks: false,
+            last_ack: None,
             declined_at: None,
             burst_term: 0,
         }
@@ -87,10 +88,24 @@ impl<'a> Sink<'a> {
                 Reply::Rejected(rejection) => Err(SessionError::Rejected(rejection)),
                 Reply::Flow(_) | Reply::Ended { .. } => continue,
             };
-            self.has_acks |= result.is_ok();
+            if let Ok(seq) = result {
+                if self.session.breaks(Broken::CountSequences) {
+                    self.presume_acks_before(mark, seq);
+                }
+                self.last_ack = Some((mark, seq));
+            }
             self.acks.push_back(Ack { mark, result });
         }
         has_read
+    }
+
+    /// Makes up the missing acks since the last one, if the stream has assigned as many sequences.
+    fn presume_acks_before(&mut self, mark: u64, seq: LocalSeq) {
+        let Some((last_mark, last_seq)) = self.last_ack else { return };
+        if mark + last_seq.0 == seq.0 + last_mark {
+            let missing = (last_mark + 1..mark).zip((last_seq.0 + 1..).map(LocalSeq));
+            self.acks.extend(missing.map(|(mark, seq)| Ack { mark, result: Ok(seq) }));
+        }
     }
 
     /// Waits for further replies. Returns `false` on timeout.
@@ -131,7 +146,7 @@ impl Destination for Sink<'_> {
     }
 
     fn is_route_verified(&self) -> bool {
-        self.has_acks || self.session.breaks(Broken::PipelineFirstWrite)
+        self.last_ack.is_some() || self.session.breaks(Broken::PipelineFirstWrite)
     }
 
     fn allows_batches(&self) -> bool {
@@ -162,11 +177,9 @@ impl Destination for Sink<'_> {
         Ok(self.session.nats.await_leader(Which::Data).await?)
     }
 
-    async fn publish(&mut self, records: &[Outgoing], first_mark: u64, acks: AckRequest) -> Result<(), SessionError> {
-        for (index, record) in records.iter().enumerate() {
-            let is_acked = acks == AckRequest::Each || acks == AckRequest::Last && index + 1 == records.len();
-            let mark = self.mark_offset + first_mark + index as u64;
-            self.send(record, if is_acked { ReplyTo::Mark(mark) } else { ReplyTo::Nowhere }, None);
+    async fn publish(&mut self, records: &[Outgoing], first_mark: u64) -> Result<(), SessionError> {
+        for (record, mark) in records.iter().zip(self.mark_offset + first_mark..) {
+            self.send(record, ReplyTo::Mark(mark), None);
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-use super::site::{Log, Site, at, descriptor, now};
+use super::site::{Log, Site, at, descriptor, now, source_message};
 use crate::id::LocalSeq;
 use crate::messages::subscriber::applier::Cursor;
 use crate::messages::subscriber::dedup::io::Rival;
@@ -39,6 +39,27 @@ fn an_earlier_key_does_not_cover_a_write_that_later_ones_have_overtaken() {
     let earlier = Log::new(2, 1..=2);
     let mut site = Site::new(Log::new(1, 1..=6));
     site.replicate(&earlier.state.descriptor, [1, 2, 4, 5]);
+    site.checkpoints.push((earlier, LocalSeq(2)));
+    assert_eq!(site.watermarks(), Ok(vec![2]));
+}
+
+#[test]
+fn a_dropped_write_is_found_at_the_start_of_the_log() {
+    let earlier = Log::new(2, 1..=2);
+    let mut site = Site::new(Log::new(1, 3..=6));
+    site.replicate(&earlier.state.descriptor, [1, 2, 4, 5]);
+    site.messages.drain(..2);
+    site.checkpoints.push((earlier, LocalSeq(2)));
+    assert_eq!(site.watermarks(), Ok(vec![2]));
+}
+
+#[test]
+fn an_applications_message_does_not_hide_a_dropped_write() {
+    let earlier = Log::new(2, 1..=2);
+    let mut site = Site::new(Log::new(1, 1..=6));
+    site.replicate(&earlier.state.descriptor, [1, 2]);
+    site.append(source_message(99));
+    site.replicate(&earlier.state.descriptor, [4, 5]);
     site.checkpoints.push((earlier, LocalSeq(2)));
     assert_eq!(site.watermarks(), Ok(vec![2]));
 }

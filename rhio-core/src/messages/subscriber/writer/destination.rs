@@ -21,12 +21,9 @@ pub enum WriteError {
     /// Nothing was stored within [`ELECTION_TIMEOUT`](super::ELECTION_TIMEOUT).
     #[error("the stream has no leader")]
     Leaderless,
-    /// The stream assigned fewer sequences than records were sent.
+    /// The stream acknowledged a pipelined record, and not its predecessor.
     #[error("the stream dropped a message")]
     Dropped,
-    /// The stream assigned more sequences than records were sent, so a single ack does not prove that all are stored.
-    #[error("the stream has another writer")]
-    Shared,
     /// The stream was reconfigured, or its last sequence decreased.
     #[error("the stream was reconfigured or replaced")]
     Changed,
@@ -51,17 +48,6 @@ pub struct Ack<E> {
     pub mark: u64,
     /// The record's destination sequence, or why the server rejected it.
     pub result: Result<LocalSeq, E>,
-}
-
-/// Which of some pipelined records request an ack.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AckRequest {
-    /// Every record.
-    Each,
-    /// The last record.
-    Last,
-    /// No record.
-    None,
 }
 
 /// How the server checks the records of a burst.
@@ -146,13 +132,11 @@ pub trait Destination {
     /// Waits until the connection reaches a sole leader, or for a timeout.
     fn await_leader(&mut self) -> impl Future<Output = Result<LeaderWait, Self::Error>>;
 
-    /// Sends pipelined records with consecutive marks.
-    fn publish(
-        &mut self,
-        records: &[Outgoing],
-        first_mark: u64,
-        acks: AckRequest,
-    ) -> impl Future<Output = Result<(), Self::Error>>;
+    /// Sends pipelined records of one operation with consecutive marks. Each requests an ack, because another client's write
+    /// would hide a dropped record from a count of sequences.
+    ///
+    /// The replies to all but the last record may be given their marks in the order of arrival.
+    fn publish(&mut self, records: &[Outgoing], first_mark: u64) -> impl Future<Output = Result<(), Self::Error>>;
 
     /// Sends a burst with consecutive marks, and resets the [tally](Self::tally).
     fn send_burst(

@@ -72,7 +72,7 @@ impl Driver {
     }
 
     fn drain(&mut self) -> Result<(), Failure> {
-        run(self.writer.drain(&mut self.stream, &mut self.history))
+        run(self.writer.drain(&mut self.stream))
     }
 
     /// The last sequence of each stored operation; 0 for none.
@@ -89,7 +89,7 @@ impl Driver {
 fn pipelined_operations_are_stored_only_after_their_acks() {
     let mut driver = Driver::new(LOSSLESS, PLAIN, &[]);
     driver.write(&[operation(1..=3), operation(4..=9)]).unwrap();
-    assert_eq!(driver.stream.acks.len(), 3, "the first ack was awaited, and the second operation requests one");
+    assert_eq!(driver.stream.acks.len(), 8, "only the first ack was awaited");
     assert!(driver.pop_stored().is_empty());
     assert_eq!(driver.acknowledged(), None);
     driver.drain().unwrap();
@@ -114,14 +114,21 @@ fn no_record_overtakes_a_dropped_one_across_a_step_of_the_sources_clock() {
 }
 
 #[test]
-fn a_single_ack_detects_a_dropped_record_and_another_writer() {
-    for (fault, error) in [(Fault::Dropped, WriteError::Dropped), (Fault::ForeignWrite, WriteError::Shared)] {
-        let mut driver = Driver::new(LOSSLESS, PLAIN, &[(5, fault)]);
+fn another_clients_write_does_not_hide_a_dropped_pipelined_record() {
+    for faults in [&[(5, Fault::Dropped)][..], &[(5, Fault::Dropped), (6, Fault::ForeignWrite)]] {
+        let mut driver = Driver::new(LOSSLESS, PLAIN, faults);
         driver.write(&[operation(1..=3), operation(4..=9)]).unwrap();
-        assert_eq!(driver.drain(), Err(error.into()));
+        assert_eq!(driver.drain(), Err(WriteError::Dropped.into()));
         assert_eq!(driver.pop_stored(), [3]);
-        assert_eq!(driver.history.has_other_writers, fault == Fault::ForeignWrite);
     }
+}
+
+#[test]
+fn another_clients_write_does_not_interrupt_a_pipeline() {
+    let mut driver = Driver::new(LOSSLESS, PLAIN, &[(5, Fault::ForeignWrite)]);
+    driver.write(&[operation(1..=3), operation(4..=9)]).unwrap();
+    driver.drain().unwrap();
+    assert_eq!(driver.pop_stored(), [3, 10]);
 }
 
 #[test]

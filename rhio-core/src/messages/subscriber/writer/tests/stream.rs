@@ -10,8 +10,7 @@ use crate::messages::subscriber::applier::Outgoing;
 use crate::messages::subscriber::burst::{BurstLimit, OutOfOrder, StreamEnd};
 use crate::messages::subscriber::intent::{Evidence, Intents, Origin, Resolution};
 use crate::messages::subscriber::writer::{
-    Ack, AckRequest, BurstKind, Confirmed, Destination, DestinationError, IntentStore, LeaderWait, Rejection, Tally,
-    WriteError,
+    Ack, BurstKind, Confirmed, Destination, DestinationError, IntentStore, LeaderWait, Rejection, Tally, WriteError,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,13 +161,11 @@ impl Destination for Stream {
         Ok(if self.is_leaderless { LeaderWait::TimedOut } else { LeaderWait::Unchanged })
     }
 
-    async fn publish(&mut self, records: &[Outgoing], first_mark: u64, acks: AckRequest) -> Result<(), Failure> {
-        for (index, record) in records.iter().enumerate() {
+    async fn publish(&mut self, records: &[Outgoing], first_mark: u64) -> Result<(), Failure> {
+        for (record, mark) in records.iter().zip(first_mark..) {
             if self.take_fault(record) != Some(Fault::Dropped) {
                 let result = self.append(record, None);
-                if acks == AckRequest::Each || acks == AckRequest::Last && index + 1 == records.len() {
-                    self.acks.push_back(Ack { mark: first_mark + index as u64, result });
-                }
+                self.acks.push_back(Ack { mark, result });
             }
         }
         Ok(())
