@@ -143,9 +143,10 @@ fn a_new_key_repeats_and_skips_nothing_whatever_goes_wrong() {
     assert_invariants_hold(Scenario::KeyChanges, 300);
 }
 
+/// In the last seed, the subscriber has also lost its state stream.
 #[test]
 fn a_new_key_repairs_a_dropped_write_of_the_earlier_one() {
-    for seed in [257, 2163] {
+    for seed in [257, 2163, 1749] {
         let verdict = run(Scenario::KeyChanges, seed, None, true);
         assert!(verdict.problems.is_empty(), "{seed}: {:?}", verdict.problems);
         let mut after_change = verdict.trace.iter().skip_while(|line| !line.contains("gets a new key"));

@@ -1,6 +1,8 @@
 //! Finds a write that the destination has dropped while it stored later ones, among the uncommitted writes of an earlier
 //! log. That log's session would have repaired the gap, so its last twin must not cover it.
 
+use std::collections::VecDeque;
+
 use super::io::{Io, Payloads, StreamState};
 use super::target::Target;
 use crate::id::{LocalSeq, SourceSeq};
@@ -14,8 +16,8 @@ use crate::messages::subscriber::write_strategy::StreamCapabilities;
 use crate::subject::Filter;
 use crate::wire::{Floor, Slot};
 
-/// No session has that many writes in flight.
-const MAX_GAPS: usize = 65_536;
+/// No session has that many writes in flight, so a gap before more twins is not a dropped write.
+const MAX_OVERTAKING: u64 = 65_536;
 
 /// What the destination has of one record.
 pub(super) enum Sighting {
@@ -28,6 +30,11 @@ pub(super) enum Sighting {
         filter: Filter,
         checkpoint: LocalSeq,
     },
+    /// A twin that was written under `filter` before the state stream was lost. It may have been uncommitted then.
+    Unattributed {
+        local: LocalSeq,
+        filter: Filter,
+    },
 }
 
 /// Consecutive records without a twin, before an uncommitted one.
@@ -39,13 +46,17 @@ struct Gap {
     /// The destination sequences of the twins around it.
     after: LocalSeq,
     before: LocalSeq,
+    /// The records may have been committed long ago, and deleted since.
+    may_be_old: bool,
+    /// How many twins of the tail precede it.
+    index: u64,
 }
 
 impl Gap {
-    /// Whether neither workers nor limits can have removed the records, so that they were never stored.
+    /// Whether nothing can have removed the records, so that they were never stored.
     fn is_unexplained(&self, stream: &StreamState, capabilities: StreamCapabilities) -> bool {
         let has_holes = stream.messages < (stream.last.0 + 1).saturating_sub(stream.first.0);
-        let may_have_removed = has_holes && (capabilities.is_queue || capabilities.is_short_lived);
+        let may_have_removed = has_holes && (capabilities.forgets_writes() || self.may_be_old);
         self.before == self.after.next() || stream.first <= self.after.next() && !may_have_removed
     }
 
@@ -85,7 +96,8 @@ pub(super) struct Tail {
     end: LocalSeq,
     /// The first and last record since then.
     missing: Option<(Position, Position)>,
-    gaps: Vec<Gap>,
+    twins: u64,
+    gaps: VecDeque<Gap>,
 }
 
 /// A wanted record that later ones have overtaken.
@@ -106,7 +118,7 @@ impl Overtaken {
 
 impl Tail {
     pub fn new(checkpoint: LocalSeq) -> Self {
-        Self { end: checkpoint, missing: None, gaps: Vec::new() }
+        Self { end: checkpoint, missing: None, twins: 0, gaps: VecDeque::new() }
     }
 
     /// Adds the log's next record.
@@ -114,13 +126,21 @@ impl Tail {
         match sighting {
             Sighting::Missing => self.missing = Some((self.missing.map_or(position, |(first, _)| first), position)),
             Sighting::Settled(local) => *self = Self::new(local.unwrap_or(self.end)),
-            Sighting::Uncommitted { local, filter, checkpoint } => {
-                if let Some((first, last)) = self.missing.take().filter(|_| self.gaps.len() < MAX_GAPS) {
-                    self.gaps.push(Gap { first, last, filter, after: self.end.max(checkpoint), before: local });
-                }
-                self.end = local;
-            }
+            Sighting::Uncommitted { local, filter, checkpoint } => self.add_twin(local, filter, Some(checkpoint)),
+            Sighting::Unattributed { local, filter } => self.add_twin(local, filter, None),
         }
+    }
+
+    /// `checkpoint` is `None` if it is lost.
+    fn add_twin(&mut self, local: LocalSeq, filter: Filter, checkpoint: Option<LocalSeq>) {
+        if let Some((first, last)) = self.missing.take() {
+            let after = self.end.max(checkpoint.unwrap_or_default());
+            let may_be_old = checkpoint.is_none();
+            self.gaps.push_back(Gap { first, last, filter, after, before: local, may_be_old, index: self.twins });
+        }
+        self.end = local;
+        self.twins += 1;
+        self.gaps.pop_front_if(|gap| self.twins - gap.index > MAX_OVERTAKING);
     }
 
     /// Manifests show no subjects, so this reads the payloads of the gaps. The records were read after `head`.
@@ -135,7 +155,7 @@ impl Tail {
         }
         let stream = target.io.stream_state().await?;
         self.gaps.retain(|gap| gap.is_unexplained(&stream, target.io.settings().capabilities));
-        let Some((first, last)) = self.gaps.first().zip(self.gaps.last()) else { return Ok(None) };
+        let Some((first, last)) = self.gaps.front().zip(self.gaps.back()) else { return Ok(None) };
         let mut reader =
             target.io.read_log(target.log, head, Payloads::Above(target.watermark(just_before(first.first))));
         while let Some(read) = reader.next(None).await? {
@@ -167,4 +187,21 @@ impl Tail {
 
 fn just_before(record: Position) -> Position {
     Position { seq: SourceSeq(record.seq.0.saturating_sub(1)), time: record.time }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_is_forgotten_after_more_twins_than_a_session_has_in_flight() {
+        let filter = Filter::parse("a.>").unwrap();
+        let twin = |local| Sighting::Unattributed { local: LocalSeq(local), filter: filter.clone() };
+        let mut tail = Tail::new(LocalSeq(0));
+        tail.add(Position::default(), Sighting::Missing);
+        (1..=MAX_OVERTAKING).for_each(|local| tail.add(Position::default(), twin(local)));
+        assert_eq!(tail.gaps.len(), 1);
+        tail.add(Position::default(), twin(MAX_OVERTAKING + 1));
+        assert!(tail.gaps.is_empty());
+    }
 }

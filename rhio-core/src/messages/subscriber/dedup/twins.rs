@@ -338,18 +338,21 @@ impl<'a, I: Io> Twins<'a, I> {
             Twin::Message(local) => local,
             Twin::Checkpoint(anchor) => return Sighting::Settled(self.logs.get(anchor.log).map(|log| log.local)),
         };
-        let is_uncommitted = |origin: &&Origin| {
+        let lacks_checkpoint = |origin: &&Origin| {
             origin.writer == TwinWriter::Predecessor
-                && self.first_since_subscribed.is_some_and(|first| first <= local)
                 && !self.logs.iter().any(|log| precedes(position, log.through) && log.filter.covers(&origin.filter))
         };
-        match self.origins.get(origin).filter(is_uncommitted) {
-            Some(Origin { filter, .. }) => {
+        let is_since_subscribed = self.first_since_subscribed.is_some_and(|first| first <= local);
+        // The original rhio's messages are no twins, so they would look like gaps.
+        let is_unattributed = self.newest_unattributed_twin >= Some(position.time) && !self.has_original;
+        match self.origins.get(origin).filter(lacks_checkpoint) {
+            Some(Origin { filter, .. }) if is_since_subscribed => {
                 let checkpoints = self.logs.iter().filter(|log| log.local < local && log.filter.covers(filter));
                 let checkpoint = checkpoints.map(|log| log.local).max().unwrap_or_default();
                 Sighting::Uncommitted { local, filter: filter.clone(), checkpoint }
             }
-            None => Sighting::Settled(Some(local)),
+            Some(Origin { filter, .. }) if is_unattributed => Sighting::Unattributed { local, filter: filter.clone() },
+            _ => Sighting::Settled(Some(local)),
         }
     }
 

@@ -30,8 +30,16 @@ fn a_subject_that_is_behind_the_others_is_left_to_the_operator() {
 }
 
 #[test]
-fn a_message_between_two_of_its_subject_is_no_hole() {
-    assert_eq!(without_checkpoints([1, 2, 3, 5, 6]).watermarks(), Ok(vec![6]));
+fn a_message_between_two_of_its_subject_was_dropped_if_no_sequence_is_unused() {
+    assert_eq!(without_checkpoints([1, 2, 3, 5, 6]).watermarks(), Ok(vec![3]));
+}
+
+#[test]
+fn a_message_that_was_deleted_at_the_destination_is_not_written_again() {
+    let mut site = without_checkpoints(1..=6);
+    site.messages.remove(3);
+    assert_eq!(site.watermarks(), Ok(vec![6]));
+    assert_eq!(site.presumed.get(), Some(Skipped { at_most: 1, through: at(4) }));
 }
 
 #[test]

@@ -223,6 +223,10 @@ impl Site {
     pub fn compare(&self) -> Result<Compared, DedupError> {
         let log = &self.log.state.descriptor;
         let scope = SubscriptionScope { filter: filter("a.>"), primaries: Vec::new() };
+        let skipped = match self.start {
+            Start::Sequence(first @ 2..) => Some(at(first - 1)),
+            _ => None,
+        };
         let target = Target {
             io: self,
             log,
@@ -231,7 +235,7 @@ impl Site {
             scopes: &Scopes::select(log.author, &scope, Vec::new(), ToString::to_string),
             subjects: &SubjectMap::default(),
             start: self.start,
-            skipped: None,
+            skipped,
             restored_at: 0,
         };
         let found = FoundRecords::default();
