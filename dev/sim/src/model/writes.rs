@@ -300,9 +300,11 @@ impl WriteLog {
 
         let mut later = self.incidents.iter().filter(|(time, _)| period.contains(time));
         let outcome = later.find(|(_, incident)| matches!(incident, Incident::Interrupted | Incident::DropRecorded));
-        let is_unrecorded = write.is_reply_lost || matches!(outcome, Some((_, Incident::Interrupted)));
+        let has_lost_state = self.had(Incident::StateLost, period.clone());
+        let is_unrecorded =
+            write.is_reply_lost || has_lost_state || matches!(outcome, Some((_, Incident::Interrupted)));
 
-        let checkpoint = self.checkpoint_at(write.time);
+        let checkpoint = if has_lost_state { 0 } else { self.checkpoint_at(write.time) };
         let mut before_the_gap = self.removals.range(..=write.time).filter(|(stored, _)| **stored > checkpoint);
         is_overtaken && is_unrecorded && before_the_gap.any(|(_, removed)| *removed <= until)
     }
