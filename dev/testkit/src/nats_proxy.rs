@@ -97,7 +97,7 @@ impl NatsProxy {
         *self.shared.publish_fault.lock() = Some((Selector::SubjectContaining(part), fault));
     }
 
-    /// Arms a fault for the stream's next acknowledgement of `sequence` or later, which may be that of a whole batch.
+    /// Arms a fault for the stream's next acknowledgement of `sequence` or later.
     pub fn on_ack(&self, stream: &str, sequence: u64, fault: AckFault) {
         *self.shared.ack_fault.lock() = Some((stream.to_owned(), sequence, fault));
     }

@@ -19,14 +19,15 @@
 use std::collections::BTreeMap;
 
 use rhio_core::codec::Decoder;
-use rhio_core::id::{LogId, OpSeq, PublicKey, SourceSeq};
+use rhio_core::id::{LocalSeq, LogId, OpHash, OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::descriptor::{LogDescriptor, Source};
 use rhio_core::log::operation::Operation;
 use rhio_core::log::record::{CanonicalRecord, Position, SourceRecord};
-use rhio_core::messages::headers;
+use rhio_core::messages::headers::{self, Stamp, TtlPolicy};
 use rhio_core::messages::publisher::ingest::recovery::SourceBounds;
 use rhio_core::messages::subscriber::applier::{Cursor, Outgoing};
+use rhio_core::messages::subscriber::readers::StoredMessage;
 use rhio_core::messages::subscriber::resume::Committed;
 
 use crate::model::history::operations_of;
@@ -184,6 +185,19 @@ pub fn position_of(descriptor: &LogDescriptor, message: &Message) -> Option<Posi
         return None;
     }
     Some(Position { seq: SourceSeq(parts.next()?.parse().ok()?), time: parts.next()?.parse().ok()? })
+}
+
+/// A message with the header block that the daemon would have written.
+pub fn stored_message(message: Message) -> StoredMessage {
+    let mut block = Vec::new();
+    if let Some((author, source)) = message.header(headers::PUBLIC_KEY).zip(message.header(headers::SOURCE)) {
+        let (incarnation, position) = headers::read_source(source.as_bytes()).expect("a header of ours");
+        let author = author.parse().expect("a key");
+        let stamp = Stamp::new(author, &String::from_utf8_lossy(incarnation), OpHash::from_bytes([0; 32]));
+        stamp.put(&mut block, b"", 0, position, TtlPolicy::None);
+    }
+    let Message { seq, time, subject, payload, .. } = message;
+    StoredMessage { local: LocalSeq(seq), time, subject: subject.to_string().into(), headers: block.into(), payload }
 }
 
 /// Where a stream holds a message.

@@ -13,7 +13,7 @@ use crate::messages::headers;
 /// The original's signature. With [`headers::PUBLIC_KEY`] it is all that the original adds to a message.
 const SIGNATURE: &str = "X-Rhio-Signature";
 /// How far the destination's clock may be behind the source's.
-const MAX_SKEW: u64 = 60_000_000_000;
+pub(super) const MAX_SKEW: u64 = 60_000_000_000;
 /// Maximum skew that is accepted on the evidence that later records have copies.
 const SMALL_SKEW: u64 = 2_000_000_000;
 /// Maximum margin added to an observed skew, for latency jitter.

@@ -3,10 +3,12 @@
 use async_nats::jetstream::kv;
 use common::admin::{api, backup, caught_up, holds, info, restore, send, work_off};
 use common::{SOON, delete_stream, expect_nats_outage, finish, records, start, wait_for_commits};
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, Rhio, eventually, link};
 
 use crate::streams::stores::{bucket, objects_survive};
+use crate::streams::verify::{append, header_block};
 
 async fn site(name: &str, retention: &str) -> Cluster {
     let mut cluster = Cluster::new(name).await;
@@ -223,6 +225,34 @@ async fn key_rotation_of_an_author() {
     b.rhio.restart().await;
     send(&b, 60..61).await;
     holds(&a, 0..61).await;
+    finish(a, b).await;
+}
+
+/// NATS has dropped message 2 and stored later ones. An application's message is in the gap, and another was deleted.
+#[tokio::test]
+async fn a_dropped_write_is_repaired_after_a_key_rotation_and_a_lost_state() {
+    let mut a = site("a", "limits").await;
+    let mut b = join("b", "limits", &mut [&mut a]).await;
+    b.rhio.allow_event("history_presumed_delivered");
+    a.start().await;
+    send(&a, 0..5).await;
+    wait_for_commits(&b, 5).await;
+    let blocks = join_all((1..=5).map(|seq| header_block(&b, seq))).await;
+    b.rhio.kill();
+    tokio::join!(delete_stream(&b, "S"), delete_stream(&b, "RHIO"));
+    b.create_stream("S", &["s.>"]).await;
+    append(&b, &blocks[0], "0").await;
+    send(&b, 100..101).await;
+    append(&b, &blocks[1], "1").await;
+    send(&b, 101..102).await;
+    append(&b, &blocks[3], "3").await;
+    append(&b, &blocks[4], "4").await;
+    common::stream(&b, "S").await.delete_message(2).await.unwrap();
+
+    rotate(&mut a, &mut b).await;
+    b.start().await;
+    send(&a, 5..6).await;
+    holds(&b, [0, 1, 101, 2, 3, 4, 5]).await;
     finish(a, b).await;
 }
 

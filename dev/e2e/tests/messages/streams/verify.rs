@@ -32,11 +32,21 @@ async fn prune(cluster: &Cluster) -> Value {
     serde_json::from_str::<Value>(&output).unwrap()["pruned"][0].clone()
 }
 
-/// Appends a message with the headers of a replicated one. A client library would reorder them.
-async fn append_copy(cluster: &Cluster, seq: u64, payload: &str) {
+/// The header block of a message in stream `S`.
+pub async fn header_block(cluster: &Cluster, seq: u64) -> String {
     let stored = api(&cluster.client().await, "STREAM.MSG.GET.S", json!({"seq": seq})).await;
     let block = data_encoding::BASE64.decode(stored["message"]["hdrs"].as_str().unwrap().as_bytes()).unwrap();
-    let (block, count) = (String::from_utf8(block).unwrap(), cluster.stream_len("S").await);
+    String::from_utf8(block).unwrap()
+}
+
+/// Appends a message with the headers of a replicated one.
+async fn append_copy(cluster: &Cluster, seq: u64, payload: &str) {
+    append(cluster, &header_block(cluster, seq).await, payload).await;
+}
+
+/// Appends a message to stream `S`. A client library would reorder its headers.
+pub async fn append(cluster: &Cluster, block: &str, payload: &str) {
+    let count = cluster.stream_len("S").await;
     let (headers, total) = (block.len(), block.len() + payload.len());
     let commands = format!("CONNECT {{\"headers\":true}}\r\nHPUB s.x {headers} {total}\r\n{block}{payload}\r\n");
     let mut socket = TcpStream::connect(("127.0.0.1", cluster.nats.port())).await.unwrap();

@@ -4,11 +4,10 @@ use std::time::Duration;
 use std::vec::IntoIter;
 
 use bytes::Bytes;
-use rhio_core::id::{LocalSeq, OpHash, OpSeq, PublicKey, SourceSeq};
+use rhio_core::id::{LocalSeq, OpSeq, PublicKey, SourceSeq};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::log::record::Position;
-use rhio_core::messages::headers::{self, Stamp, TtlPolicy};
 use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::messages::subscriber::dedup::io::{
@@ -31,7 +30,7 @@ use super::session::Session;
 use crate::broken::Broken;
 use crate::model::stream::Message;
 use crate::nats::{Nats, Request, Response, Which};
-use crate::node::store::{Stored, all_descriptors, descriptors_of};
+use crate::node::store::{Stored, all_descriptors, descriptors_of, stored_message};
 
 /// A position that no record exceeds.
 const END: Position = Position { seq: SourceSeq(u64::MAX), time: u64::MAX };
@@ -77,19 +76,6 @@ pub async fn lost_twins(recovery: &Recovery<'_>, peer: &Peer<'_>) -> Result<Opti
 
 fn subscription_subject(session: &Session<'_>) -> String {
     format!("subscribed.{}", session.id)
-}
-
-/// A message with the header block that the daemon would have written.
-fn stored_message(message: Message) -> StoredMessage {
-    let mut block = Vec::new();
-    if let Some((author, source)) = message.header(headers::PUBLIC_KEY).zip(message.header(headers::SOURCE)) {
-        let (incarnation, position) = headers::read_source(source.as_bytes()).expect("a header of ours");
-        let author = author.parse().expect("a key");
-        let stamp = Stamp::new(author, &String::from_utf8_lossy(incarnation), OpHash::from_bytes([0; 32]));
-        stamp.put(&mut block, b"", 0, position, TtlPolicy::None);
-    }
-    let Message { seq, time, subject, payload, .. } = message;
-    StoredMessage { local: LocalSeq(seq), time, subject: subject.to_string().into(), headers: block.into(), payload }
 }
 
 /// A range of the destination. It is fetched at the first read.
@@ -167,6 +153,10 @@ impl Destination for DedupIo<'_> {
 
     fn read_headers(&self, first: LocalSeq, last: LocalSeq) -> Messages {
         Messages { nats: self.session.nats.clone(), filter: self.session.filter.clone(), first, last, fetched: None }
+    }
+
+    fn read_headers_of_all_subjects(&self, first: LocalSeq, last: LocalSeq) -> Messages {
+        Messages { filter: Filter::all(), ..self.read_headers(first, last) }
     }
 
     async fn message(&self, local: LocalSeq) -> Result<Option<StoredMessage>, SessionError> {

@@ -167,7 +167,7 @@ impl<'a, I: Io> Comparison<'a, I> {
         if !verified.is_empty() {
             let stored_at = io.message(twins.last).await?.map(|message| message.time);
             twins_end = Some(TwinsEnd { checkpoint: self.cursor.local, last: twins.last, stored_at });
-            if let Some(overtaken) = Box::pin(tail.find(self.target, self.cursor.head)).await? {
+            if let Some(overtaken) = Box::pin(tail.find(self.target, self.cursor.head, twins.copied_until)).await? {
                 overtaken.apply(&mut verified, found);
             }
         }

@@ -43,6 +43,13 @@ pub struct StreamState {
     pub messages: u64,
 }
 
+impl StreamState {
+    /// How many sequences from the first on have no message.
+    pub(super) fn deleted(&self) -> u64 {
+        (self.last.0 + 1).saturating_sub(self.first.0).saturating_sub(self.messages)
+    }
+}
+
 /// The destination stream.
 pub trait Destination: Driver {
     type Messages: MessageReader<Error = Self::Error>;
@@ -55,6 +62,9 @@ pub trait Destination: Driver {
 
     /// The messages under the subscription's filter, from `first` to `last` inclusive.
     fn read_headers(&self, first: LocalSeq, last: LocalSeq) -> Self::Messages;
+
+    /// The same without the filter.
+    fn read_headers_of_all_subjects(&self, first: LocalSeq, last: LocalSeq) -> Self::Messages;
 
     fn message(&self, local: LocalSeq) -> impl Future<Output = Result<Option<StoredMessage>, Self::Error>>;
 

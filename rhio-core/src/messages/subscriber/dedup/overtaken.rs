@@ -1,7 +1,7 @@
 //! Finds a write that the destination has dropped while it stored later ones, among the uncommitted writes of an earlier
 //! log. That log's session would have repaired the gap, so its last twin must not cover it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::io::{Io, Payloads, StreamState};
 use super::target::Target;
@@ -25,15 +25,11 @@ pub(super) enum Sighting {
     /// A twin that a checkpoint covers, or that this state stream's subscriptions have not written.
     Settled(Option<LocalSeq>),
     /// A twin that an earlier log has written under `filter`, after its checkpoint at the destination sequence `checkpoint`.
+    /// That is `None` if it was lost with the state stream, so that any twin may have been uncommitted.
     Uncommitted {
         local: LocalSeq,
         filter: Filter,
-        checkpoint: LocalSeq,
-    },
-    /// A twin that was written under `filter` before the state stream was lost. It may have been uncommitted then.
-    Unattributed {
-        local: LocalSeq,
-        filter: Filter,
+        checkpoint: Option<LocalSeq>,
     },
 }
 
@@ -53,11 +49,24 @@ struct Gap {
 }
 
 impl Gap {
-    /// Whether nothing can have removed the records, so that they were never stored.
-    fn is_unexplained(&self, stream: &StreamState, capabilities: StreamCapabilities) -> bool {
-        let has_holes = stream.messages < (stream.last.0 + 1).saturating_sub(stream.first.0);
-        let may_have_removed = has_holes && (capabilities.forgets_writes() || self.may_be_old);
-        self.before == self.after.next() || stream.first <= self.after.next() && !may_have_removed
+    /// How many sequences the destination has assigned between the twins. `None` if those are in reverse order.
+    fn width(&self) -> Option<u64> {
+        self.before.0.checked_sub(self.after.next().0)
+    }
+
+    /// Whether the records may have left the destination at its start.
+    fn may_have_expired(&self, stream: &StreamState) -> bool {
+        self.width() != Some(0) && stream.first > self.after.next()
+    }
+
+    /// Whether a sequence without a message between the twins would explain why the records are missing.
+    fn may_have_been_deleted(&self, capabilities: StreamCapabilities) -> bool {
+        self.width() != Some(0) && (capabilities.forgets_writes() || self.may_be_old)
+    }
+
+    /// Whether the original rhio may have delivered one of the records, so that it has no twin.
+    fn may_have_copy(&self, record: Position, copied_until: Option<u64>) -> bool {
+        self.may_be_old && Some(record.time) <= copied_until
     }
 
     /// The earlier log's messages from the twin after the gap on. The compared log may not list all of them yet.
@@ -126,12 +135,10 @@ impl Tail {
         match sighting {
             Sighting::Missing => self.missing = Some((self.missing.map_or(position, |(first, _)| first), position)),
             Sighting::Settled(local) => *self = Self::new(local.unwrap_or(self.end)),
-            Sighting::Uncommitted { local, filter, checkpoint } => self.add_twin(local, filter, Some(checkpoint)),
-            Sighting::Unattributed { local, filter } => self.add_twin(local, filter, None),
+            Sighting::Uncommitted { local, filter, checkpoint } => self.add_twin(local, filter, checkpoint),
         }
     }
 
-    /// `checkpoint` is `None` if it is lost.
     fn add_twin(&mut self, local: LocalSeq, filter: Filter, checkpoint: Option<LocalSeq>) {
         if let Some((first, last)) = self.missing.take() {
             let after = self.end.max(checkpoint.unwrap_or_default());
@@ -143,23 +150,28 @@ impl Tail {
         self.gaps.pop_front_if(|gap| self.twins - gap.index > MAX_OVERTAKING);
     }
 
-    /// Manifests show no subjects, so this reads the payloads of the gaps. The records were read after `head`.
+    /// Manifests show no subjects, so this reads the payloads of the gaps. The records were read after `head`. Those up to
+    /// the source timestamp `copied_until` can have a copy from the original rhio.
     pub async fn find<I: Io>(
         mut self,
         target: &Target<'_, I>,
         head: Option<Head>,
+        copied_until: Option<u64>,
     ) -> Result<Option<Overtaken>, I::Error> {
         // A writer skips the outdated messages of such a stream.
         if self.gaps.is_empty() || target.io.settings().replaces {
             return Ok(None);
         }
         let stream = target.io.stream_state().await?;
-        self.gaps.retain(|gap| gap.is_unexplained(&stream, target.io.settings().capabilities));
+        self.gaps.retain(|gap| !gap.may_have_expired(&stream) && !gap.may_have_copy(gap.last, copied_until));
+        if stream.deleted() > 0 {
+            self.forget_deleted(target.io).await?;
+        }
         let Some((first, last)) = self.gaps.front().zip(self.gaps.back()) else { return Ok(None) };
         let mut reader =
             target.io.read_log(target.log, head, Payloads::Above(target.watermark(just_before(first.first))));
         while let Some(read) = reader.next(None).await? {
-            if let Some((record, gap)) = self.first_wanted(target, &read) {
+            if let Some((record, gap)) = self.first_wanted(target, &read, copied_until) {
                 return Ok(Some(Overtaken { record, later: gap.later(target, stream.last).await? }));
             }
             if read.operation.through().seq >= last.last.seq {
@@ -169,7 +181,30 @@ impl Tail {
         Ok(None)
     }
 
-    fn first_wanted<I: Io>(&self, target: &Target<'_, I>, read: &ReadOperation) -> Option<(Position, &Gap)> {
+    /// Forgets the gaps whose records the destination may have deleted. One scan counts the messages in all of them.
+    async fn forget_deleted<I: Io>(&mut self, io: &I) -> Result<(), I::Error> {
+        let capabilities = io.settings().capabilities;
+        let doubtful = self.gaps.iter().filter(|gap| gap.may_have_been_deleted(capabilities));
+        let mut counts: BTreeMap<LocalSeq, (LocalSeq, u64)> =
+            doubtful.map(|gap| (gap.before, (gap.after, 0))).collect();
+        let start = counts.values().map(|(after, _)| after.next()).min();
+        let Some((first, &last)) = start.zip(counts.keys().next_back()) else { return Ok(()) };
+        let mut messages = io.read_headers_of_all_subjects(first, last);
+        while let Some(message) = messages.next().await? {
+            if let Some((_, (after, stored))) = counts.range_mut(message.local.next()..).next() {
+                *stored += u64::from(*after < message.local);
+            }
+        }
+        self.gaps.retain(|gap| counts.get(&gap.before).is_none_or(|(_, stored)| gap.width() == Some(*stored)));
+        Ok(())
+    }
+
+    fn first_wanted<I: Io>(
+        &self,
+        target: &Target<'_, I>,
+        read: &ReadOperation,
+        copied_until: Option<u64>,
+    ) -> Option<(Position, &Gap)> {
         let slots = read.operation.records().iter().zip(&read.slots).enumerate();
         let present = slots.filter_map(|(index, (entry, slot))| match slot {
             Slot::Present(_, parts) => Some(Outgoing { index, position: entry.position, parts: parts.clone() }),
@@ -179,9 +214,10 @@ impl Tail {
             target.skipped.is_none_or(|through| !precedes(record.position, through))
                 && target.would_write(&read.operation, record)
         };
-        present
-            .filter(is_wanted)
-            .find_map(|record| Some((record.position, self.gaps.iter().find(|gap| gap.has(&record))?)))
+        present.filter(is_wanted).find_map(|record| {
+            let gap = self.gaps.iter().find(|gap| gap.has(&record))?;
+            (!gap.may_have_copy(record.position, copied_until)).then_some((record.position, gap))
+        })
     }
 }
 
@@ -196,7 +232,7 @@ mod tests {
     #[test]
     fn a_gap_is_forgotten_after_more_twins_than_a_session_has_in_flight() {
         let filter = Filter::parse("a.>").unwrap();
-        let twin = |local| Sighting::Unattributed { local: LocalSeq(local), filter: filter.clone() };
+        let twin = |local| Sighting::Uncommitted { local: LocalSeq(local), filter: filter.clone(), checkpoint: None };
         let mut tail = Tail::new(LocalSeq(0));
         tail.add(Position::default(), Sighting::Missing);
         (1..=MAX_OVERTAKING).for_each(|local| tail.add(Position::default(), twin(local)));

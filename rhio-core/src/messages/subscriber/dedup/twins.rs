@@ -95,6 +95,8 @@ pub(super) struct Twins<'a, I: Io> {
     /// The [`original`] rhio has delivered some of the author's messages. Those have no source position, so they are not
     /// twins.
     pub has_original: bool,
+    /// The greatest source timestamp of a record that the original rhio can have delivered, under any key.
+    pub copied_until: Option<u64>,
 }
 
 impl<'a, I: Io> Twins<'a, I> {
@@ -131,8 +133,9 @@ impl<'a, I: Io> Twins<'a, I> {
                 twins.index.add_to_zone_map(message.local, position);
             } else if message.local <= checkpoint && twins.is_unrecorded(&message) {
                 twins.last_unrecorded = twins.last_unrecorded.max(stamped);
-            } else if !twins.has_original {
-                twins.has_original = original::author(&message.headers) == Some(author.as_bytes());
+            } else if let Some(key) = original::author(&message.headers) {
+                twins.has_original |= key == author.as_bytes();
+                twins.copied_until = twins.copied_until.max(Some(message.time.saturating_add(original::MAX_SKEW)));
             }
         }
         Ok(twins)
@@ -159,6 +162,7 @@ impl<'a, I: Io> Twins<'a, I> {
             newest_unattributed_twin: None,
             index: DestinationIndex::default(),
             has_original: false,
+            copied_until: None,
         }
     }
 
@@ -343,15 +347,16 @@ impl<'a, I: Io> Twins<'a, I> {
                 && !self.logs.iter().any(|log| precedes(position, log.through) && log.filter.covers(&origin.filter))
         };
         let is_since_subscribed = self.first_since_subscribed.is_some_and(|first| first <= local);
-        // The original rhio's messages are no twins, so they would look like gaps.
-        let is_unattributed = self.newest_unattributed_twin >= Some(position.time) && !self.has_original;
+        let is_unattributed = self.newest_unattributed_twin >= Some(position.time);
         match self.origins.get(origin).filter(lacks_checkpoint) {
             Some(Origin { filter, .. }) if is_since_subscribed => {
                 let checkpoints = self.logs.iter().filter(|log| log.local < local && log.filter.covers(filter));
                 let checkpoint = checkpoints.map(|log| log.local).max().unwrap_or_default();
-                Sighting::Uncommitted { local, filter: filter.clone(), checkpoint }
+                Sighting::Uncommitted { local, filter: filter.clone(), checkpoint: Some(checkpoint) }
             }
-            Some(Origin { filter, .. }) if is_unattributed => Sighting::Unattributed { local, filter: filter.clone() },
+            Some(Origin { filter, .. }) if is_unattributed => {
+                Sighting::Uncommitted { local, filter: filter.clone(), checkpoint: None }
+            }
             _ => Sighting::Settled(Some(local)),
         }
     }

@@ -1,7 +1,6 @@
-use super::site::{Log, Reader, Site, now, source_message};
+use super::site::{Log, Reader, Site, now};
 use crate::id::LocalSeq;
 use crate::log::operation::Head;
-use crate::messages::headers;
 use crate::messages::subscriber::applier::{Outgoing, Write};
 use crate::messages::subscriber::dedup::DedupError;
 use crate::messages::subscriber::original::Counts;
@@ -51,11 +50,7 @@ impl Io for Site {
 /// The original has delivered messages 3 and 1 of 4.
 fn migrated() -> Site {
     let mut site = Site::new(Log::new(1, 1..=4));
-    let author = site.log.state.descriptor.author.to_string();
-    let block = headers::block([(headers::PUBLIC_KEY, author.as_str()), ("X-Rhio-Signature", &"0".repeat(128))]);
-    for seq in [3, 1] {
-        site.append(StoredMessage { headers: block.clone().into(), ..source_message(seq) });
-    }
+    site.copy(site.log.state.descriptor.author, [3, 1]);
     site
 }
 

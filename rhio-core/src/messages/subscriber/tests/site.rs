@@ -19,7 +19,7 @@ use crate::log::manifest::{Manifest, ManifestEntry};
 use crate::log::operation::{Head, Operation};
 use crate::log::record::{CanonicalRecord, Position};
 use crate::log::total::Total;
-use crate::messages::headers::{Stamp, TtlPolicy};
+use crate::messages::headers::{self, Stamp, TtlPolicy};
 use crate::messages::subject_map::SubjectMap;
 use crate::messages::subscriber::applier::{Cursor, FoundRecords, Outgoing};
 use crate::messages::subscriber::dedup::io::{
@@ -169,6 +169,8 @@ pub struct Site {
 pub struct Compared {
     /// The source sequences of the watermarks, without repetitions.
     pub watermarks: Vec<u64>,
+    /// The source sequences of the stored messages that the applier would delete if they follow a missing one.
+    pub uncommitted: Vec<u64>,
     pub guard: Option<DedupGuard>,
 }
 
@@ -215,6 +217,14 @@ impl Site {
         }
     }
 
+    /// Appends messages as the original rhio delivers them under the author's key.
+    pub fn copy(&mut self, author: PublicKey, seqs: impl IntoIterator<Item = u64>) {
+        let signed = [(headers::PUBLIC_KEY, &*author.to_string()), ("X-Rhio-Signature", &"0".repeat(128))];
+        for seq in seqs {
+            self.append(StoredMessage { headers: headers::block(signed).into(), ..source_message(seq) });
+        }
+    }
+
     pub fn range(&self, first: LocalSeq, last: LocalSeq) -> Reader<StoredMessage> {
         self.scans.set(self.scans.get() + 1);
         Reader::new(self.messages.iter().filter(|message| (first..=last).contains(&message.local)).cloned())
@@ -244,7 +254,8 @@ impl Site {
         let guard = now(compare(&target, &predecessors, &mut point, self.recheck, None))?;
         let mut watermarks: Vec<_> = point.floors.iter().map(|watermark| watermark.through.seq.0).collect();
         watermarks.dedup();
-        Ok(Compared { watermarks, guard: guard.map(|guard| guard.with_watermarks(&point.floors)) })
+        let uncommitted = point.found.since(Position::default()).map(|(position, _)| position.seq.0).collect();
+        Ok(Compared { watermarks, uncommitted, guard: guard.map(|guard| guard.with_watermarks(&point.floors)) })
     }
 
     pub fn watermarks(&self) -> Result<Vec<u64>, DedupError> {
@@ -281,6 +292,10 @@ impl Destination for Site {
     }
 
     fn read_headers(&self, first: LocalSeq, last: LocalSeq) -> Self::Messages {
+        Reader::new(self.range(first, last).0.filter(|message| filter("a.>").matches(&message.subject)))
+    }
+
+    fn read_headers_of_all_subjects(&self, first: LocalSeq, last: LocalSeq) -> Self::Messages {
         self.range(first, last)
     }
 

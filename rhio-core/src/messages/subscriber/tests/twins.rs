@@ -43,6 +43,17 @@ fn an_earlier_key_does_not_cover_a_write_that_later_ones_have_overtaken() {
     assert_eq!(site.watermarks(), Ok(vec![2]));
 }
 
+/// The new log could not write message 4 again, so a delete would lose it. Message 3 follows it instead.
+#[test]
+fn an_overtaking_message_stays_if_the_source_has_deleted_it() {
+    let earlier = Log::new(2, 1..=2);
+    let mut site = Site::new(Log::new(1, [1, 2, 3, 5]));
+    site.replicate(&earlier.state.descriptor, [1, 2, 4]);
+    site.checkpoints.push((earlier, LocalSeq(2)));
+    let compared = site.compare().unwrap();
+    assert_eq!((compared.watermarks, compared.uncommitted), (vec![2], vec![]));
+}
+
 #[test]
 fn a_dropped_write_is_found_at_the_start_of_the_log() {
     let earlier = Log::new(2, 1..=2);

@@ -7,6 +7,7 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::messages::subscriber::dedup::io::{Destination, StreamSettings, StreamState};
 use rhio_core::messages::subscriber::readers::StoredMessage;
+use rhio_core::subject::Filter;
 use rhio_nats::sink::{PolledState, Presence};
 
 use super::DedupIo;
@@ -35,6 +36,10 @@ impl Destination for DedupIo<'_> {
 
     fn read_headers(&self, first: LocalSeq, last: LocalSeq) -> Messages {
         Messages(self.sink.read_headers(&self.subscription.local_filter, first, last))
+    }
+
+    fn read_headers_of_all_subjects(&self, first: LocalSeq, last: LocalSeq) -> Messages {
+        Messages(self.sink.read_headers(&Filter::all(), first, last))
     }
 
     async fn message(&self, local: LocalSeq) -> Result<Option<StoredMessage>, ApplyError> {

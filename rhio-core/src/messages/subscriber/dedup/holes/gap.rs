@@ -36,8 +36,7 @@ impl Gap {
     /// How many messages the stream can have removed between the gap's start and sequence `next`.
     pub fn max_removed(&self, next: LocalSeq, stream: &StreamState) -> u64 {
         let first = self.start(next) + 1;
-        let deleted = (stream.last.0 + 1).saturating_sub(stream.first.0).saturating_sub(stream.messages);
-        let removed = stream.first.0.saturating_sub(first) + deleted;
+        let removed = stream.first.0.saturating_sub(first) + stream.deleted();
         removed.min(next.0.saturating_sub(first))
     }
 }
