@@ -127,6 +127,10 @@ pub enum Broken {
     SkipMessageId,
     /// The subscriber treats a queue like a stream that keeps its messages.
     IgnoreRetention,
+    /// The subscriber takes the jobs before the first one that it finds for consumed, although that may have overtaken one.
+    PresumeConsumed,
+    /// The subscriber counts unacknowledged writes by a queue's sequences, and does not read them back.
+    TrustCount,
     /// The subscriber takes an unacknowledged write for dropped, without a probe.
     SkipProbe,
     /// Stream info counts even from a follower, or from a leader whose lease has ended.

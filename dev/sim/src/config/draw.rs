@@ -316,6 +316,14 @@ impl Destination {
         max_payload: None,
     };
 
+    /// A queue with slow workers, and applications of which the subscriber knows nothing yet.
+    pub(super) const QUEUE: Self = Self {
+        capabilities: StreamCapabilities { is_queue: true, ..Self::SHARED.capabilities },
+        workers: Some(Workers { max_delay: 3 * SECOND, is_ordered: true }),
+        is_known_shared: false,
+        ..Self::SHARED
+    };
+
     /// Draws streams whose capabilities are true of these faults.
     fn draw(rng: &mut Rng, faults: &Faults, has_apps: bool) -> Self {
         let max_buffered = rng.chance(400).then(|| rng.between(1, 6) as usize);

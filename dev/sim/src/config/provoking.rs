@@ -35,6 +35,17 @@ impl Config {
                 self.destination.capabilities.may_drop = true;
                 self.faults.lost_request = 60;
             }
+            (Some(Broken::PresumeConsumed), _) => {
+                // A queue must drop a write and store the next, and a power cut undo the record of that.
+                self.destination = Destination { max_buffered: Some(1), ..Destination::QUEUE };
+                self.faults = Faults { mean_cut: SECOND, cut_depth: 4, ..Faults::default() };
+            }
+            (Some(Broken::TrustCount), _) => {
+                // An application's first message must take the sequence of an unanswered write.
+                self.destination = Destination::QUEUE;
+                self.destination.capabilities.may_drop = true;
+                self.faults = Faults { lost_request: 60, mean_kill: 2 * SECOND, ..Faults::default() };
+            }
             (Some(Broken::DeleteOldestFirst), _) => {
                 // Writes must reach a re-created stream before the history, and a power cut undo a part of their deletion.
                 self.faults = Faults { mean_recreate: SECOND, mean_cut: SECOND, cut_depth: 15, ..Faults::default() };

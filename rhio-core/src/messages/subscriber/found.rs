@@ -212,6 +212,13 @@ impl FoundRecords {
         }
     }
 
+    /// Whether there are more than `count` records from `first` on. An application's copy of one does not count.
+    pub(super) fn has_more_since(&self, first: Position, count: usize) -> bool {
+        let mut distinct = BTreeSet::new();
+        count < self.records.len()
+            && self.since(first).any(|(position, _)| distinct.insert(position) && distinct.len() > count)
+    }
+
     /// The range of the records; `None` if there are none.
     pub(super) fn range(&self) -> Option<EarlyRecords> {
         let after = LocalSeq(self.records.front()?.local.0.saturating_sub(1));

@@ -131,7 +131,13 @@ pub trait LocalStream {
         async { Ok(false) }
     }
 
-    /// If `found` may have overtaken a rejected write: the last record that was acknowledged before that one.
+    /// How many records a queue can have stored ahead of one that it has dropped.
+    #[cfg(feature = "unstable")]
+    fn max_overtaking_jobs(&self) -> usize {
+        0
+    }
+
+    /// If `found` may have overtaken a rejected write: the position up to which the records before that one were stored.
     #[cfg(feature = "unstable")]
     fn gap_before(&self, _found: Position) -> impl Future<Output = Result<Option<Position>, Self::Error>> {
         async { Ok(None) }
@@ -365,12 +371,10 @@ where
         && let Some(filter) = written_under(&ahead, descriptor, first)
         && (is_reset || local.drops_soon(after).await?)
         && may_have_expired(local, after, found.local_of(first)).await?
+        && let Some(through) = stored_before(local, &found, first, is_reset).await?
     {
-        // The records before the first one found were stored and have expired or been consumed since. If nothing was removed
-        // there, they were rejected, dropped, or written to an earlier incarnation of the stream, and must be written again.
-        let through = Position { seq: SourceSeq(first.seq.0.saturating_sub(1)), time: first.time };
-        #[cfg(feature = "unstable")]
-        let through = local.gap_before(first).await?.unwrap_or(through);
+        // The records up to there were stored and have expired or been consumed since. If nothing was removed there, they
+        // were rejected, dropped, or written to an earlier incarnation of the stream, and must be written again.
         watermarks.push(Floor { filter: filter.clone(), through });
         found.presumed_start = is_reset.then_some(first);
     }
@@ -425,6 +429,25 @@ async fn may_have_expired<L: LocalStream>(
         return Ok(!local.is_contiguous(after, first).await?);
     }
     Ok(true)
+}
+
+/// The position up to which the records before `first`, the first one found, count as stored. `None` if `first` may have
+/// overtaken a dropped one. Without any checkpoint (`is_reset`) the whole history would be repeated, so it is presumed stored.
+#[cfg_attr(not(feature = "unstable"), expect(unused_variables, clippy::unused_async))]
+async fn stored_before<L: LocalStream>(
+    local: &L,
+    found: &FoundRecords,
+    first: Position,
+    is_reset: bool,
+) -> Result<Option<Position>, L::Error> {
+    #[cfg(feature = "unstable")]
+    {
+        let recorded = local.gap_before(first).await?;
+        if recorded.is_some() || !is_reset && !found.has_more_since(first, local.max_overtaking_jobs()) {
+            return Ok(recorded);
+        }
+    }
+    Ok(Some(Position { seq: SourceSeq(first.seq.0.saturating_sub(1)), time: first.time }))
 }
 
 /// Reconciles the logs of earlier stream incarnations with the destination, and returns how many records were rolled

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::log::record::Position;
+use crate::messages::subscriber::burst;
 use crate::messages::subscriber::window::Window;
 
 /// How long after a permission error messages are sent one at a time.
@@ -70,6 +71,19 @@ impl StreamCapabilities {
     /// Whether a write has to be checkpointed at once, because recovery might not find it in the stream.
     pub fn forgets_writes(self) -> bool {
         self.is_queue || self.is_short_lived
+    }
+
+    /// How many jobs a queue can have stored ahead of one that it has dropped. Among so few, recovery cannot tell that job
+    /// from a consumed one. Other streams consume nothing, and return 0.
+    pub fn max_overtaking_jobs(self, options: WriteOptions, allows_batches: bool) -> usize {
+        if !self.is_queue || allows_batches || options.strict_order {
+            0
+        } else if self.deletes && !options.is_idempotent() {
+            // They are the rest of one burst, and are deleted before the next.
+            burst::MAX_RECORDS - 1
+        } else {
+            usize::MAX
+        }
     }
 
     /// Whether the message at a checkpoint's sequence confirms that checkpoint. `stored` and `committed` are the times at
@@ -244,6 +258,17 @@ mod tests {
         ] {
             assert_eq!(lossy.strategy(plain, false), WriteStrategy::Bursts, "{lossy}");
         }
+    }
+
+    #[test]
+    fn only_enforced_order_or_deletes_limit_the_jobs_ahead_of_a_dropped_one() {
+        let queue = StreamCapabilities { is_queue: true, ..PLAIN };
+        let plain = WriteOptions::default();
+        assert_eq!(queue.max_overtaking_jobs(plain, true), 0);
+        assert_eq!(queue.max_overtaking_jobs(WriteOptions { strict_order: true, ..plain }, false), 0);
+        assert_eq!(queue.max_overtaking_jobs(plain, false), 127);
+        assert_eq!(queue.max_overtaking_jobs(WriteOptions { deduplicate: true, ..plain }, false), usize::MAX);
+        assert_eq!(StreamCapabilities { deletes: false, ..queue }.max_overtaking_jobs(plain, false), usize::MAX);
     }
 
     #[test]

@@ -241,6 +241,10 @@ impl LocalStream for Recovery<'_> {
         Ok(next.zip(subscribed_at).is_some_and(|(message, subscribed_at)| message.time < subscribed_at))
     }
 
+    fn max_overtaking_jobs(&self) -> usize {
+        self.sink.capabilities().max_overtaking_jobs(self.subscription.writes, self.sink.allows_batches())
+    }
+
     /// If the message at `found` may have overtaken a rejected write, returns the last position acknowledged before.
     async fn gap_before(&self, found: Position) -> Result<Option<Position>, ApplyError> {
         Ok(Box::pin(self.retry.rejections.gap_before(&self.cx.state, self.descriptor, self.id, found)).await?)
@@ -264,9 +268,10 @@ impl LocalStream for Recovery<'_> {
     async fn is_contiguous(&self, after: LocalSeq, before: LocalSeq) -> Result<bool, ApplyError> {
         let first = after.next().max(self.sink.configured_first_seq());
         let last = LocalSeq(before.0.saturating_sub(1));
-        let is_short = last.0.saturating_sub(first.0) < MAX_CONTIGUITY_SCAN;
-        let Some(all) = Filter::parse(">").ok().filter(|_| is_short) else { return Ok(false) };
-        let mut walk = self.sink.read_headers(&all, first, last);
+        if last.0.saturating_sub(first.0) >= MAX_CONTIGUITY_SCAN {
+            return Ok(false);
+        }
+        let mut walk = self.sink.read_headers(&Filter::all(), first, last);
         for seq in first.0..=last.0 {
             if Box::pin(walk.next()).await.map_err(SinkError::from)?.is_none_or(|message| message.seq != seq) {
                 return Ok(false);

@@ -114,8 +114,37 @@ async fn a_rejected_job_right_after_the_checkpoint_does_not_count_as_consumed() 
 }
 
 #[tokio::test]
+async fn a_queue_gets_a_consumed_job_again_and_loses_no_rejected_one() {
+    recover_rejected_job(json!({"retention": "workqueue"}), true).await;
+}
+
+#[tokio::test]
 async fn a_bounded_queue_gets_a_consumed_job_again_and_loses_no_rejected_one() {
     recover_rejected_job(json!({"retention": "workqueue", "discard": "new", "max_msgs": 10}), true).await;
+}
+
+/// No burst is that long, so the remaining jobs show that the earlier ones were stored.
+#[tokio::test]
+async fn consumed_jobs_before_a_backlog_are_not_repeated_after_a_lost_checkpoint() {
+    let (mut a, mut b) = pair(NatsOptions::new(), json!({"retention": "workqueue"})).await;
+    send(&a, &["first"]).await;
+    start(&mut a, &mut b).await;
+    wait_for_commits(&b, 1).await;
+    b.nats.pause();
+    let checkpoint = b.nats.snapshot_store();
+    b.nats.resume();
+    a.publisher(&["s.x"]).await.publish(140).await;
+    wait_for_commits(&b, 141).await;
+    stream(&b, "S").await.purge().keep(130).await.unwrap();
+    let backlog = texts(&held(&b).await);
+    b.rhio.kill();
+    b.nats.kill();
+    b.nats.restore_stream(&checkpoint, "RHIO");
+    b.nats.restart().await;
+    b.start().await;
+    assert_eq!(delivered(&a, &b).await, backlog);
+    assert_eq!(stream(&b, "S").await.cached_info().state.last_sequence, 142, "nothing was written again");
+    finish(a, b).await;
 }
 
 /// The last message is stored ahead of more than one commit can hold, and cannot be deleted.

@@ -131,6 +131,12 @@ impl LocalStream for Recovery<'_> {
         Ok(capabilities.is_queue && !self.has_intents && !may_have_gaps)
     }
 
+    fn max_overtaking_jobs(&self) -> usize {
+        let Destination { capabilities, options, allows_batches, .. } = self.session.destination;
+        let is_presumed = self.session.breaks(Broken::PresumeConsumed);
+        if is_presumed { 0 } else { capabilities.max_overtaking_jobs(options, allows_batches) }
+    }
+
     async fn gap_before(&self, found: Position) -> Result<Option<Position>, SessionError> {
         Ok(rejections::gap_before(&self.session, self.log, found).await?)
     }

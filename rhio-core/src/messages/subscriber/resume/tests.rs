@@ -46,6 +46,8 @@ struct Node {
     is_whole: bool,
     /// The number of messages removed before those that a scan finds.
     left: u64,
+    #[cfg(feature = "unstable")]
+    max_overtaking_jobs: usize,
 }
 
 impl Node {
@@ -158,6 +160,11 @@ impl LocalStream for Node {
     async fn is_whole(&self) -> Result<bool, !> {
         Ok(self.is_whole)
     }
+
+    #[cfg(feature = "unstable")]
+    fn max_overtaking_jobs(&self) -> usize {
+        self.max_overtaking_jobs
+    }
 }
 
 #[test]
@@ -226,6 +233,20 @@ fn records_evicted_after_the_checkpoint_count_as_stored() {
     };
     assert_eq!(before_first(11), [Floor { through: Position { time: 310, ..at(30) }, ..watermark("a.>", 30) }]);
     assert!(before_first(10).is_empty(), "nothing was evicted, so earlier records are missing");
+}
+
+#[test]
+#[cfg(feature = "unstable")]
+fn missing_jobs_count_as_consumed_only_before_more_than_can_overtake_one() {
+    let log = log(1, "a.>");
+    let watermarks = |found: &[u64]| {
+        let queue = Node { drops_consumed: true, left: 1, max_overtaking_jobs: 2, ..Node::with(&log, &[(1, 9)], &[9]) };
+        queue.scans.borrow_mut().push(found.to_vec());
+        queue.load(&log, false).floors.iter().map(|watermark| watermark.through.seq.0).collect::<Vec<_>>()
+    };
+    assert_eq!(watermarks(&[31, 32, 33]), [30]);
+    assert!(watermarks(&[31, 32]).is_empty());
+    assert!(watermarks(&[31, 32, 31, 5]).is_empty(), "an application has republished two");
 }
 
 #[test]
