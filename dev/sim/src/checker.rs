@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rhio_core::id::LogId;
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::messages::identity::source::precedes;
 use rhio_core::subject::Filter;
 
 use crate::base::{NodeId, name};
@@ -227,12 +229,19 @@ fn covered(world: &World, reader: NodeId, author: NodeId, counts: impl Fn(LogId)
     let operations: Vec<_> = copies.flat_map(operations_of).filter(|operation| counts(operation.log())).collect();
     let cursors: BTreeMap<_, _> = operations.iter().map(|operation| (operation.log(), operation.seq())).collect();
     let mut covered = BTreeSet::new();
+    let mut reached = BTreeMap::new();
     for operation in operations.iter().filter(|operation| operation.seq() <= cursors[&operation.log()]) {
-        if let Some((site, _)) = world.history.logs.get(&operation.log())
+        if let Some((site, log)) = world.history.logs.get(&operation.log())
             && *site == author
         {
-            let places = operation.records().iter().map(|e| (e.position.seq.0, e.position.time));
-            covered.extend(places);
+            // A message that a later log has passed without listing it was deleted before that one was signed.
+            let later =
+                reached.values().filter(|(of, _): &&(&LogDescriptor, _)| of.same_origin(log) && of.epoch > log.epoch);
+            let passed = later.map(|(_, through)| *through).collect::<Vec<_>>();
+            let positions = operation.records().iter().map(|entry| entry.position);
+            let unpassed = positions.filter(|at| !passed.iter().any(|through| precedes(*at, *through)));
+            covered.extend(unpassed.map(|at| (at.seq.0, at.time)));
+            reached.insert(operation.log(), (log, operation.through()));
         }
     }
     covered

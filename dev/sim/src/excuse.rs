@@ -29,7 +29,7 @@ pub enum Excuse {
     LateAfterRecreation,
     /// A message had counted as lost, and arrives after later ones.
     LateAfterLoss,
-    /// A dropped write was overtaken, and recovery has taken it for consumed.
+    /// A dropped write was overtaken without a reply, and the later message was consumed.
     LostToOvertaking,
     /// Another writer's message was taken for an unanswered write.
     LostToOtherWriter,

@@ -386,7 +386,7 @@ impl Session<'_> {
             !self.subscription.writes.exclusive && self.writer.sink().capabilities().trusts_acks_after(end);
         if let Some(through) = acknowledged.filter(|_| is_trusted) {
             let stored = self.tracker.acknowledged(through.seq, &self.writer.superseded);
-            self.writer.keep_acknowledged(self.log, &self.applier, stored);
+            self.writer.keep_acknowledged(&self.replica.descriptor, &self.applier, stored);
         }
         self.acks.reset(CloseCode::Unavailable);
     }

@@ -11,7 +11,9 @@ use std::sync::Arc;
 
 use destination::NatsDestination;
 use exclusive::Exclusive;
-use rhio_core::id::{LocalSeq, LogId, PublicKey, SourceSeq};
+use rhio_core::id::{LocalSeq, PublicKey, SourceSeq};
+use rhio_core::log::descriptor::LogDescriptor;
+use rhio_core::messages::subscriber::acknowledged::Acknowledged;
 use rhio_core::messages::subscriber::applier::{Applier, Outgoing, Write};
 use rhio_core::messages::subscriber::writer::{
     ACK_TIMEOUT, CheckpointLen, Destination, Group, IngestQueue, StoredOperation, Writer, WriterConfig,
@@ -288,9 +290,9 @@ impl<'a> StreamWriter<'a> {
     }
 
     /// Keeps the acknowledged position for the next session. `stored` has the uncommitted source sequences up to there.
-    pub fn keep_acknowledged(&mut self, log: LogId, applier: &Applier, stored: Ranges) {
-        if let Some((through, local)) = self.state.acknowledged() {
-            self.retry.keep_acknowledged(log, &self.destination.sink, applier, through, local, stored);
+    pub fn keep_acknowledged(&mut self, log: &LogDescriptor, applier: &Applier, stored: Ranges) {
+        if let Some(writes) = Acknowledged::of(log, &self.state, applier) {
+            self.retry.keep_acknowledged(writes, &self.destination.sink, stored);
         }
     }
 }

@@ -17,9 +17,9 @@ use crate::base::{NodeId, ProcId, name};
 use crate::config::Config;
 use crate::excuse::ExcuseCounts;
 use crate::invariant::{Invariant, Problem};
-use crate::model::site::{REJECTED, Site};
+use crate::model::site::Site;
 use crate::model::stream::Message;
-use crate::model::writes::{Incident, WriteLog};
+use crate::model::writes::WriteLog;
 
 /// A message that an app published.
 #[derive(Clone, Debug)]
@@ -225,9 +225,6 @@ impl History {
                 // Its author is the first to store it.
                 self.logs.entry(descriptor.id()).or_insert((site, descriptor));
             }
-        }
-        if message.subject.starts_with(REJECTED) {
-            self.writes[site].record(message.time, Incident::DropRecorded);
         }
         self.check_rollback(site, message);
         if message.subject.starts_with("ops.")

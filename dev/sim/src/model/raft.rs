@@ -3,7 +3,7 @@
 //! The timing is nats-server's: a heartbeat every second, an election after 4 to 9 s without one, and a leader that notices
 //! a lost quorum after 10 to 20 s. Replicas are not modelled one by one. A committed change is never lost in an election.
 
-use crate::base::SECOND;
+use crate::base::{MS, SECOND};
 use crate::model::stream::{Leadership, Stream};
 
 /// The interval of heartbeats.
@@ -14,6 +14,8 @@ pub const MIN_ELECTION_TIMEOUT: u64 = 4 * SECOND;
 pub const MAX_ELECTION_TIMEOUT: u64 = 9 * SECOND;
 /// The interval at which a leader checks its quorum. It steps down after one to two intervals without one.
 pub const QUORUM_CHECK: u64 = 10 * SECOND;
+/// How long a client trusts a leader after a majority has responded to it.
+pub const LEASE: u64 = 3500 * MS;
 
 /// Who leads a stream.
 #[derive(Clone, Debug, Default)]

@@ -13,8 +13,6 @@ use crate::model::stream::Stream;
 
 /// The state subject of [`Site::skipped`].
 pub const SKIPPED: &str = "skipped";
-/// The prefix of the state subjects that record where a queue has rejected a write.
-pub const REJECTED: &str = "rejected";
 
 /// A cluster's NATS server, and its bucket.
 #[derive(Debug)]

@@ -10,6 +10,7 @@ use crate::base::{MS, SECOND};
 use crate::config::Destination;
 use crate::excuse::Excuse;
 use crate::model::clients::ClientId;
+use crate::model::raft::LEASE;
 
 /// The longest time between the first and the last write of a burst.
 const BURST_DURATION: u64 = 2 * MS;
@@ -23,8 +24,8 @@ pub enum Incident {
     Interrupted,
     /// The reply to a write was lost.
     AckLost,
-    /// The subscriber has stored where its queue rejected a write.
-    DropRecorded,
+    /// The subscriber has lost every checkpoint, and reports that it presumes the history delivered.
+    HistoryPresumed,
     /// The destination stream has lost its leader, or has a sole one again.
     LeaderChanged,
     /// NATS restarted, and forgot the ids of consumed messages.
@@ -282,7 +283,7 @@ impl WriteLog {
             None
         } else {
             let mut drops = self.drops.iter().filter(|write| write.id == id);
-            drops.any(|write| self.is_taken_for_consumed(write, until)).then_some(Excuse::LostToOvertaking)
+            drops.find_map(|write| self.overtaking_excuse(write, until))
         }
     }
 
@@ -292,24 +293,18 @@ impl WriteLog {
         self.copies.iter().rfind(is_covered).map_or(0, |copy| copy.time)
     }
 
-    /// The first kind of loss, in its three steps.
-    fn is_taken_for_consumed(&self, write: &DroppedWrite, until: u64) -> bool {
+    /// Why a dropped write may count as stored, because later ones were.
+    fn overtaking_excuse(&self, write: &DroppedWrite, until: u64) -> Option<Excuse> {
         let period = write.time..=until;
-        let is_overtaken =
-            self.copies.iter().any(|copy| period.contains(&copy.time) && copy.overtaken.contains(&write.id));
-
-        let mut later = self.incidents.iter().filter(|(time, _)| period.contains(time));
-        let outcome = later.find(|(_, incident)| matches!(incident, Incident::Interrupted | Incident::DropRecorded));
-        let has_lost_state = self.had(Incident::StateLost, period.clone());
-        let is_unrecorded =
-            write.is_reply_lost || has_lost_state || matches!(outcome, Some((_, Incident::Interrupted)));
-
-        let checkpoint = if has_lost_state { 0 } else { self.checkpoint_at(write.time) };
-        let mut before_the_gap = self.removals.range(..=write.time).filter(|(stored, _)| **stored > checkpoint);
-        is_overtaken && is_unrecorded && before_the_gap.any(|(_, removed)| *removed <= until)
+        let has_overtaken = |copy: &&StoredCopy| period.contains(&copy.time) && copy.overtaken.contains(&write.id);
+        let first = self.copies.iter().find(has_overtaken)?;
+        if self.had(Incident::HistoryPresumed, period.clone()) {
+            return Some(Excuse::PresumedExpired);
+        }
+        (write.is_reply_lost && self.was_removed(first.time, until)).then_some(Excuse::LostToOvertaking)
     }
 
-    /// The second kind of loss: another writer's message came and went while the outcome of the write was unknown.
+    /// Whether another writer's message came and went while the outcome of the write was unknown.
     fn is_mistaken_for_foreign(&self, id: usize, until: u64) -> bool {
         let is_exclusive = self.destination.options.exclusive;
         let has_come_and_gone = |since: u64| {
@@ -318,7 +313,7 @@ impl WriteLog {
         let is_unanswered = |write: &DroppedWrite| {
             !write.is_rejected
                 || write.is_reply_lost
-                || is_exclusive && self.had(Incident::LeaderChanged, write.time..=until)
+                || is_exclusive && self.had(Incident::LeaderChanged, write.time.saturating_sub(LEASE)..=until)
         };
         let mut drops = self.drops.iter().filter(|write| write.id == id && write.time <= until);
         if drops.any(|write| is_unanswered(write) && has_come_and_gone(self.checkpoint_at(write.time))) {
@@ -331,7 +326,7 @@ impl WriteLog {
             && has_come_and_gone(previous)
     }
 
-    /// The third kind of loss: other writers have refilled the queue up to the message's sequence before rhio resumed.
+    /// Whether other writers have refilled the queue up to the message's sequence before rhio resumed.
     fn is_sequence_reused(&self, id: usize) -> bool {
         let Some(lost) = self.truncations.get(&id) else { return false };
         let resumed = self.copies.iter().find(|copy| copy.time > lost.time).map_or(u64::MAX, |copy| copy.time);

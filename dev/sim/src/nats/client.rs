@@ -11,11 +11,10 @@ use crate::broken::Broken;
 use crate::exec::Cx;
 use crate::model::clients::{Client, ClientId, Lost, Request, RequestId, Response, Which};
 use crate::model::publish::{Publish, Reply, ReplyTo};
+use crate::model::raft::LEASE;
 use crate::model::stream::{Info, Leadership, Message};
 use crate::model::writes::Incident;
 
-/// How long a leader is trusted after a majority has responded to it.
-const LEASE: u64 = 3500 * MS;
 /// How long a request waits for a leader.
 const ELECTION_TIMEOUT: u64 = 10 * SECOND;
 /// The delay before `STREAM.INFO` is requested again.

@@ -245,28 +245,26 @@ mod excuses {
     fn an_overtaken_write_may_be_lost_only_after_a_lost_reply_and_a_consumed_message() {
         let mut log = queue_with_a_gap();
         log.reply_lost(OLD_CONNECTION);
-        assert_eq!(log.loss_excuse(2), None);
         log.removed(4 * SECOND, SECOND);
+        assert_eq!(log.loss_excuse(2), None, "the later message shows the gap");
+        log.removed(4 * SECOND, 3 * SECOND);
         assert_eq!(log.loss_excuse(2), Some(Excuse::LostToOvertaking));
 
         let mut log = queue_with_a_gap();
-        log.removed(4 * SECOND, SECOND);
+        log.removed(4 * SECOND, 3 * SECOND);
         log.reply_lost(NEW_CONNECTION);
         assert_eq!(log.loss_excuse(2), None);
     }
 
     #[test]
-    fn a_crash_excuses_no_loss_once_the_drop_is_recorded_or_the_checkpoint_stored() {
-        let after_a_crash = |before: fn(&mut WriteLog)| {
-            let mut log = queue_with_a_gap();
-            log.removed(4 * SECOND, SECOND);
-            before(&mut log);
-            log.record(6 * SECOND, Incident::Interrupted);
-            log.loss_excuse(2)
-        };
-        assert_eq!(after_a_crash(|_| {}), Some(Excuse::LostToOvertaking));
-        assert_eq!(after_a_crash(|log| log.record(5 * SECOND, Incident::DropRecorded)), None);
-        assert_eq!(after_a_crash(|log| log.checkpointed(5 * SECOND, 2)), None);
+    fn a_crash_or_a_power_cut_excuses_no_overtaken_write_unless_the_subscriber_reports_it() {
+        let mut log = queue_with_a_gap();
+        log.removed(4 * SECOND, SECOND);
+        log.record(5 * SECOND, Incident::Interrupted);
+        log.record(6 * SECOND, Incident::StateLost);
+        assert_eq!(log.loss_excuse(2), None);
+        log.record(7 * SECOND, Incident::HistoryPresumed);
+        assert_eq!(log.loss_excuse(2), Some(Excuse::PresumedExpired));
     }
 }
 
@@ -338,7 +336,7 @@ broken_rules! {
         trust_other_checkpoint: TrustOtherCheckpoint violates StoredBeforeCheckpoint, seed 21;
     }
     clock_steps: ClockSteps {
-        skip_peaks: SkipPeaks violates Once, seed 34;
+        skip_peaks: SkipPeaks violates Once, seed 14;
     }
     queues: Queues {
         trust_delivery_order: TrustDeliveryOrder violates Delivered, seed 4;
@@ -359,7 +357,9 @@ broken_rules! {
         skip_intent: SkipIntent violates Once, seed 92;
         skip_expected_sequence: SkipExpectedSequence violates Ordered, seed 20;
         skip_message_id: SkipMessageId violates Once, seed 6;
-        ignore_retention: IgnoreRetention violates Once, seed 59;
+        ignore_retention: IgnoreRetention violates Once, seed 22;
+        presume_consumed: PresumeConsumed violates Delivered, seed 50;
+        trust_count: TrustCount violates Delivered, seed 24;
     }
     clusters: Clusters {
         skip_probe: SkipProbe violates Once, seed 15;

@@ -1,5 +1,8 @@
 //! The subscriber's side: verifies a log, and decides what is written to the destination stream and where to resume.
 
+#[cfg(feature = "unstable")]
+#[allow(missing_docs)]
+pub mod acknowledged;
 pub mod applier;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]

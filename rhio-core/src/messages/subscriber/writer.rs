@@ -36,7 +36,9 @@ mod destination;
 mod group;
 mod tally;
 
-pub use destination::{Ack, BurstKind, Confirmed, Destination, DestinationError, IntentStore, LeaderWait, WriteError};
+pub use destination::{
+    Ack, BurstKind, Confirmed, Destination, DestinationError, IntentStore, LeaderWait, ListedMessage, WriteError,
+};
 pub use group::{CheckpointLen, Group};
 pub use tally::{Rejection, Replies, Tally, Verdict};
 
@@ -131,6 +133,8 @@ pub struct Writer {
     unacknowledged: u64,
     /// The last record that the stream has acknowledged, with all before it.
     acknowledged: Option<Position>,
+    /// The highest sequence in an ack. Unlike `last_seq`, it is never that of another client's message.
+    last_ack: Option<LocalSeq>,
     /// The stream's last known sequence. It decreases only if the stream is replaced.
     last_seq: LocalSeq,
     /// The source timestamp of the last pipelined record.
@@ -152,6 +156,7 @@ impl Writer {
             next_mark: 0,
             unacknowledged: 0,
             acknowledged: None,
+            last_ack: None,
             last_seq,
             pipelined_time: 0,
             last_ack_at: 0,
@@ -187,6 +192,11 @@ impl Writer {
     /// The last record that the stream has acknowledged, with all before it, and the stream's last known sequence.
     pub fn acknowledged(&self) -> Option<(Position, LocalSeq)> {
         self.acknowledged.map(|position| (position, self.last_seq))
+    }
+
+    /// The highest sequence that the stream has acknowledged for a record.
+    pub fn last_ack(&self) -> Option<LocalSeq> {
+        self.last_ack
     }
 
     /// Whether the stream is a queue, and has rejected or dropped a record of the last burst.
@@ -324,6 +334,7 @@ impl Writer {
             return Err(WriteError::Recreated.into());
         }
         self.last_seq = seq;
+        self.last_ack = Some(seq);
         let oldest_unacknowledged = self.next_mark.saturating_sub(self.unacknowledged);
         self.unacknowledged = self.next_mark.saturating_sub(ack.mark + 1);
         if ack.mark > oldest_unacknowledged {

@@ -9,7 +9,7 @@ pub(crate) mod early;
 pub(crate) mod identity;
 pub(crate) mod original;
 pub(crate) mod peaks;
-mod readers;
+pub(crate) mod readers;
 pub(crate) mod refusal;
 pub(crate) mod retry;
 pub(crate) mod start;

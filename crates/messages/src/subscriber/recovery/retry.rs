@@ -12,7 +12,8 @@ use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
 use rhio_core::messages::identity::source::precedes;
-use rhio_core::messages::subscriber::applier::{Applier, PartialOperations, PendingLosses};
+use rhio_core::messages::subscriber::acknowledged::Acknowledged;
+use rhio_core::messages::subscriber::applier::PartialOperations;
 use rhio_core::messages::subscriber::write_strategy::OversizePolicy;
 use rhio_core::messages::subscriber::writer::WriteHistory;
 use rhio_core::ranges::Ranges;
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use super::original::OriginalDeliveries;
+use super::readers::stored_message;
 use super::refusal::RefusalBackoff;
 use crate::records::{self, Rejection};
 use crate::subscriber::error::ApplyError;
@@ -42,18 +44,13 @@ enum Blocked {
     Overlap(Box<Overlap>),
 }
 
-/// Messages that the destination acknowledged and no checkpoint covers. Once they are consumed, nothing else shows them.
+/// Acknowledged writes, and where they are stored.
 #[derive(Debug)]
-pub struct Acknowledged {
-    log: LogId,
+pub struct KeptAcks {
+    pub writes: Acknowledged,
     /// Changes when the stream is re-created, or when its only server restarts and so may have lost the messages.
     server: String,
-    /// The destination's last sequence then. If the stream now ends before that, it was restored from a backup.
-    local: LocalSeq,
-    pub through: Position,
-    /// The messages up to there that were lost at the source.
-    pub losses: PendingLosses,
-    /// The source sequences up to there that were stored. They go into the signed receipts for the author.
+    /// The source sequences that were stored. They go into the signed receipts for the author.
     pub stored: Ranges,
 }
 
@@ -80,7 +77,7 @@ pub struct RetryState {
     pub clock: Clock,
     blocked: Option<(Blocked, Instant)>,
     pub refusals: RefusalBackoff,
-    acknowledged: Option<Acknowledged>,
+    acknowledged: Option<KeptAcks>,
     /// The last message that was reported as skipped.
     skipped: Position,
     replica_timeout: Option<Duration>,
@@ -151,33 +148,37 @@ impl RetryState {
         self.blocked = Some((blocked, Instant::now()));
     }
 
-    /// Keeps the last acknowledged message of a session, unless a checkpoint or an earlier session has passed it.
-    pub fn keep_acknowledged(
-        &mut self,
-        log: LogId,
-        sink: &Sink,
-        applier: &Applier,
-        through: Position,
-        local: LocalSeq,
-        stored: Ranges,
-    ) {
-        let is_further = self.acknowledged(log, sink).is_none_or(|kept| kept.through.seq < through.seq);
-        if is_further && applier.durable().through.seq < through.seq {
-            let losses = applier.pending_losses(through);
-            self.acknowledged = Some(Acknowledged { log, server: server_id(sink), local, through, losses, stored });
+    /// Keeps a session's acks, unless an earlier session has passed them.
+    pub fn keep_acknowledged(&mut self, writes: Acknowledged, sink: &Sink, stored: Ranges) {
+        let earlier = self.acknowledged(&writes.log, sink);
+        if earlier.is_none_or(|earlier| earlier.writes.is_covered_by(&writes.log, writes.through)) {
+            self.acknowledged = Some(KeptAcks { writes, server: server_id(sink), stored });
         }
     }
 
-    /// Forgets the acknowledgements that a checkpoint covers. They would keep recovery from rewinding.
-    pub fn committed(&mut self, log: LogId, through: Position) {
-        self.refusals.reset();
-        self.acknowledged.take_if(|kept| kept.log == log && kept.through.seq <= through.seq);
+    /// Forgets the kept acks if another client's message has taken the sequence of the last one.
+    pub async fn forget_refuted_acks(&mut self, log: &LogDescriptor, sink: &Sink) -> Result<(), SinkError> {
+        if let Some(kept) = self.acknowledged(log, sink)
+            && let Some(last) = kept.writes.last_ack
+            && let Some(message) = sink.message(last).await?
+            && kept.writes.is_refuted_by(&stored_message(message))
+        {
+            self.acknowledged = None;
+        }
+        Ok(())
     }
 
-    /// The [kept](Self::keep_acknowledged) acks, if they are for this log and the stream cannot have lost them.
-    pub fn acknowledged(&self, log: LogId, sink: &Sink) -> Option<&Acknowledged> {
-        let kept = self.acknowledged.as_ref()?;
-        (kept.log == log && kept.server == server_id(sink) && kept.local <= sink.last_seq_at_open()).then_some(kept)
+    /// Forgets the acknowledgements that a checkpoint covers. They would keep recovery from rewinding.
+    pub fn committed(&mut self, log: &LogDescriptor, through: Position) {
+        self.refusals.reset();
+        self.acknowledged.take_if(|kept| kept.writes.is_covered_by(log, through));
+    }
+
+    /// The [kept](Self::keep_acknowledged) acks, if they apply to this log and the stream cannot have lost them.
+    pub fn acknowledged(&self, log: &LogDescriptor, sink: &Sink) -> Option<&KeptAcks> {
+        let is_stored =
+            |kept: &KeptAcks| kept.server == server_id(sink) && kept.writes.local <= sink.last_seq_at_open();
+        self.acknowledged.as_ref().filter(|kept| kept.writes.applies_to(log) && is_stored(kept))
     }
 
     /// Records a skipped message. Returns `false` for one that an earlier session has reported.

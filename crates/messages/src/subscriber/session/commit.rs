@@ -88,7 +88,7 @@ impl Session<'_> {
             self.subscription.journal.committed(&self.subject, delta);
         }
         // The acks and write-ahead entries that were kept for recovery are dropped, now that a checkpoint covers them.
-        self.writer.retry.committed(self.log, after.through);
+        self.writer.retry.committed(&self.replica.descriptor, after.through);
         if let Some(exclusive) = self.writer.exclusive() {
             exclusive.committed(after.through.seq);
         }

@@ -75,6 +75,7 @@ pub(super) async fn recover(
     for StoredScope { id, .. } in scopes.earlier.iter().rev() {
         subscription.history.inherit(&cx.state, records::history(subscription.author, id)).await?;
     }
+    Box::pin(retry.forget_refuted_acks(descriptor, sink)).await?;
     let recovery = Recovery {
         cx,
         subscription,
@@ -100,8 +101,8 @@ pub(super) async fn recover(
     retry.has_passed_predecessors = predecessors.iter().all(|other| precedes(other.through, checkpoint.through));
 
     // The previous session's writes that NATS acknowledged and that no checkpoint covers.
-    let acknowledged = retry.acknowledged(log, sink);
-    let losses = acknowledged.map(|kept| kept.losses.clone());
+    let acknowledged = retry.acknowledged(descriptor, sink);
+    let losses = acknowledged.map(|kept| kept.writes.losses.clone());
     // A subscription is new without a checkpoint or watermark, apart from the watermark of its own uncommitted writes.
     let is_new = checkpoint.head.is_none() && floors.len() == usize::from(acknowledged.is_some());
     // A message's absence is no loss if a newer one replaced it, or another reader of a queue (`consumed`) took it.
@@ -160,8 +161,8 @@ async fn find_stored(
     };
     checkpoint::prune_if_full(recovery, point.state_seq, point.cursor.total.items).await?;
     // The previous session's uncommitted writes.
-    let acknowledged = retry.acknowledged(descriptor.id(), sink);
-    point.floors.extend(acknowledged.map(|kept| Floor { filter: filter.clone(), through: kept.through }));
+    let acknowledged = retry.acknowledged(descriptor, sink);
+    point.floors.extend(acknowledged.map(|kept| Floor { filter: filter.clone(), through: kept.writes.through }));
     // Related logs, before the source's clock went back.
     point.floors.extend(peaks::watermarks(recovery).await?);
     // No session notices a power cut between two logs. The messages that it took from the earlier one must come first.

@@ -51,10 +51,12 @@ impl ReceiptTracker {
         let mut needs_audit = write.late > 0;
         let mut stored = stored.iter().filter(|seq| superseded.binary_search(seq).is_err()).peekable();
         let records = operation.records().iter().map(|record| {
-            let is_stored =
-                stored.next_if_eq(&&record.position.seq).is_some() || self.inherited.contains(record.position.seq.0);
             let is_below = |floor: &Position| precedes(record.position, *floor);
-            needs_audit |= !is_stored && !self.start.iter().any(is_below) && self.floors.iter().any(is_below);
+            let is_skipped = self.floors.iter().any(is_below);
+            // A later log may reuse an inherited sequence for a message that no watermark covers.
+            let is_inherited = is_skipped && self.inherited.contains(record.position.seq.0);
+            let is_stored = stored.next_if_eq(&&record.position.seq).is_some() || is_inherited;
+            needs_audit |= is_skipped && !is_stored && !self.start.iter().any(is_below);
             (record.position.seq.0, is_stored)
         });
         let mut ranges = Ranges::default();

@@ -14,16 +14,18 @@ use rhio_core::messages::subscriber::applier::{Outgoing, Write};
 use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
 use rhio_core::messages::subscriber::intent::{Evidence, Resolution};
 use rhio_core::messages::subscriber::writer::{
-    ACK_TIMEOUT, Ack, BurstKind, Confirmed, Destination, IntentStore, LeaderWait, Tally,
+    ACK_TIMEOUT, Ack, BurstKind, Confirmed, Destination, IntentStore, LeaderWait, ListedMessage, Tally,
 };
 use rhio_core::subject::Filter;
 use rhio_nats::sink::Sink;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
+use tracing::debug;
 
 use super::exclusive::Exclusive;
 use crate::intent_log::Turn;
 use crate::subscriber::error::ApplyError;
+use crate::subscriber::recovery::readers::stored_message;
 use crate::subscriber::recovery::retry::Clock;
 use crate::subscription::Subscription;
 
@@ -213,6 +215,24 @@ impl Destination for NatsDestination<'_> {
     /// Whether the stream is seen, within `limit`, to have been reconfigured or re-created.
     async fn has_changed(&mut self, limit: Duration) -> bool {
         matches!(timeout(limit, Box::pin(self.sink.poll_state())).await, Ok(Ok(stream)) if !stream.is_unchanged)
+    }
+
+    /// A read fails while the stream has no leader. Recovery reports any lasting cause.
+    async fn list(&mut self, after: LocalSeq, end: LocalSeq) -> Result<Option<Vec<ListedMessage>>, ApplyError> {
+        let mut reader = self.sink.read_headers(&Filter::all(), after.next(), end);
+        let mut messages = Vec::new();
+        loop {
+            let message = match Box::pin(reader.next()).await {
+                Ok(Some(message)) => stored_message(message),
+                Ok(None) => return Ok(Some(messages)),
+                Err(error) => {
+                    debug!(%error, "failed to read an interrupted burst back");
+                    return Ok(None);
+                }
+            };
+            let source = message.source_header().filter(|source| source.incarnation == self.incarnation.as_bytes());
+            messages.push(ListedMessage { local: message.local, source: source.map(|source| source.position) });
+        }
     }
 
     /// Scans the stream after `after` for these records. Returns the source position and local sequence of each found.

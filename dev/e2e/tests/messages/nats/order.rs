@@ -15,6 +15,7 @@ cases! {
     exclusive_waits_for_a_full_queue: full_queue(EXCLUSIVE);
     deduplicate_waits_for_a_full_queue: full_queue(DEDUPLICATE);
     strict_order_waits_for_a_full_queue: full_queue(STRICT_ORDER);
+    another_clients_job_is_not_counted_for_a_lost_one: replaced_job(DEFAULT);
 }
 
 /// The control: the fault that the other tests inject does reorder messages.
@@ -44,6 +45,15 @@ async fn another_clients_write_does_not_hide_a_lost_message() {
     pair.replicate(Some((MIDDLE, PublishFault::Replace))).await;
     pair.a.check("S", "s.>", &pair.b, "S").await.now().await.unwrap().assert_clean();
     pair.stop().await;
+}
+
+/// rhio has seen no other writer, and the queue's last sequence is what it would be without both faults.
+async fn replaced_job(mode: Mode) {
+    let mut pair = Pair::new(mode, json!({"retention": "workqueue"})).await;
+    pair.start().await;
+    pair.replicate(None).await;
+    pair.replicate(Some((BATCH - 1, PublishFault::Replace))).await;
+    pair.finish().await;
 }
 
 async fn lost_messages(mode: Mode) {
@@ -92,6 +102,7 @@ mod batched {
         waits_for_a_full_queue: full_queue(DEFAULT.batched());
         exclusive_waits_for_a_full_queue: full_queue(EXCLUSIVE.batched());
         deduplicate_waits_for_a_full_queue: full_queue(DEDUPLICATE.batched());
+        another_clients_job_is_not_counted_for_a_lost_one: replaced_job(DEFAULT.batched());
     }
 
     /// The text of the subscription's `stream-not-batched` notice.

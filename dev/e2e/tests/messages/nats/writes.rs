@@ -97,6 +97,7 @@ impl Pair {
         assert!(self.publisher.uncertain.is_empty(), "the source acknowledges every message");
         if let Some((index, fault)) = fault {
             self.proxy.on_publish(self.publisher.acknowledged[first + index].payload.clone(), fault);
+            self.foreign_writes += usize::from(fault == PublishFault::Replace);
         }
         self.a.rhio.resume();
     }

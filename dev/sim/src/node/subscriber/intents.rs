@@ -70,7 +70,9 @@ impl Sink<'_> {
             let mut log = self.intent_log();
             log.state_seq = Some(message.map_or(0, |message| message.seq));
             log.is_stored_open = record.as_ref().is_some_and(|(.., intents)| intents.open().is_some());
-            if let Some((_, is_shared, intents)) = record.filter(|_| is_adopted) {
+            if let Some((writer, is_shared, intents)) = record.filter(|_| is_adopted)
+                && log.adopted.replace((writer, intents.clone())) != log.adopted
+            {
                 log.intents = intents;
                 log.is_shared = is_shared;
                 log.end = None;

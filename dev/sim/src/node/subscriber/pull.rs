@@ -6,6 +6,7 @@ use std::time::Duration;
 use rhio_core::id::{LocalSeq, LogId};
 use rhio_core::log::operation::Head;
 use rhio_core::log::record::Position;
+use rhio_core::messages::subscriber::acknowledged::Acknowledged;
 use rhio_core::messages::subscriber::applier::{Applier, LossBounds, PartialOperations, Violation, Write};
 use rhio_core::messages::subscriber::dedup::{DedupError, DedupGuard, GuardState};
 use rhio_core::messages::subscriber::intent::Stored;
@@ -22,7 +23,7 @@ use rhio_core::wire::{Batch, Floor, Frame, LogState, Slot};
 use super::error::SessionError;
 use super::peer::Peer;
 use super::recovery::Recovery;
-use super::session::{Acknowledged, RejectedRange, Session};
+use super::session::{RejectedRange, Session};
 use super::sink::Sink;
 use super::{dedup, early, peaks, rejections};
 use crate::base::MS;
@@ -31,6 +32,7 @@ use crate::exec::{Job, ended};
 use crate::invariant::Invariant;
 use crate::model::publish::Rejection;
 use crate::model::site::SKIPPED;
+use crate::model::writes::Incident;
 use crate::nats::{Lost, Request, Which};
 use crate::network::Wire;
 use crate::node::store::{descriptor_subject, source};
@@ -88,7 +90,8 @@ async fn recover(recovery: &Recovery<'_>, peer: &Peer<'_>, end: LocalSeq) -> Res
         point.floors.clear();
     }
     let filter = &source(log).filter;
-    let acknowledged = session.acknowledged(log.id(), end);
+    session.forget_refuted_acks(log, end).await?;
+    let acknowledged = session.acknowledged(log, end);
     point.floors.extend(acknowledged.as_ref().map(|kept| Floor { filter: filter.clone(), through: kept.through }));
     let mut guard = None;
     // Other runs make no requests for this, so that their seeds keep their runs.
@@ -97,6 +100,9 @@ async fn recover(recovery: &Recovery<'_>, peer: &Peer<'_>, end: LocalSeq) -> Res
         guard = dedup::compare(recovery, peer, &mut point).await?.filter(|_| !session.breaks(Broken::SkipGuard));
     }
     let ResumePoint { mut cursor, state_seq, mut found, floors, bygone } = point;
+    if found.presumed_start().is_some() {
+        session.cx.with(|w| w.history.writes[session.cx.node].record(w.now, Incident::HistoryPresumed));
+    }
     if bygone > 0 {
         session.cx.note(|| format!("has lost up to {bygone} records of earlier incarnations of the source"));
     }
@@ -366,9 +372,9 @@ impl<'a> Pull<'a> {
         if let Some(head) = self.applier.committed().filter(|_| self.session.nats.check().is_ok()) {
             self.acknowledge(head);
         }
-        let through = self.applier.durable().through.seq;
-        self.sink.committed(through);
-        self.session.retry.borrow_mut().acknowledged.take_if(|kept| kept.log == self.id && kept.through.seq <= through);
+        let through = self.applier.durable().through;
+        self.sink.committed(through.seq);
+        self.session.retry.borrow_mut().acknowledged.take_if(|(_, kept)| kept.is_covered_by(&self.sink.log, through));
         Ok(true)
     }
 
@@ -423,22 +429,20 @@ impl<'a> Pull<'a> {
     /// Keeps how far the destination has acknowledged the log, if the next session may rely on that.
     fn keep_acknowledged(&self, error: &SessionError) {
         let Session { destination, retry, .. } = self.session;
+        let log = &self.sink.log;
         let durable = self.applier.durable().through;
         let mut end = error.session_end(!self.applier.is_idle());
         if let Some((_, sent)) = self.accepted.filter(|_| self.writer.has_rejected_job()) {
             let acknowledged = self.writer.acknowledged().map_or(durable, |(through, _)| through);
-            rejections::add(&self.session, &self.sink.log, RejectedRange { acknowledged, sent });
+            rejections::add(&self.session, log, RejectedRange { acknowledged, sent });
             end = SessionEnd::Rejected;
         }
         let is_trusted = !destination.options.exclusive && destination.capabilities.trusts_acks_after(end);
-        if let Some((through, local)) = self.writer.acknowledged()
+        if let Some(kept) = Acknowledged::of(log, &self.writer, &self.applier)
             && (is_trusted || self.session.breaks(Broken::TrustLostAcks))
-            && durable.seq < through.seq
-            && self.session.acknowledged(self.id, local).is_none_or(|kept| kept.through.seq < through.seq)
+            && self.session.acknowledged(log, kept.local).is_none_or(|earlier| earlier.is_covered_by(log, kept.through))
         {
-            let losses = self.applier.pending_losses(through);
-            let kept = Acknowledged { log: self.id, store: self.session.store_id(), local, through, losses };
-            retry.borrow_mut().acknowledged = Some(kept);
+            retry.borrow_mut().acknowledged = Some((self.session.store_id(), kept));
         }
     }
 }

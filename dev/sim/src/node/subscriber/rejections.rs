@@ -6,11 +6,10 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::identity::source::precedes;
 
 use super::session::{RejectedRange, Session};
-use crate::model::site::REJECTED;
 use crate::nats::Lost;
 
 fn subject(session: &Session<'_>, log: &LogDescriptor) -> String {
-    format!("{REJECTED}.{}.{}", log.incarnation(), session.id)
+    format!("rejected.{}.{}", log.incarnation(), session.id)
 }
 
 /// Keeps a rejection until [`flush`] has stored it.

@@ -5,7 +5,8 @@ use std::cell::RefCell;
 use rhio_core::id::{LocalSeq, LogId, PublicKey};
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::record::Position;
-use rhio_core::messages::subscriber::applier::{FoundRecords, PendingLosses};
+use rhio_core::messages::subscriber::acknowledged::Acknowledged;
+use rhio_core::messages::subscriber::applier::FoundRecords;
 use rhio_core::messages::subscriber::dedup::Recheck;
 use rhio_core::messages::subscriber::intent::Intents;
 use rhio_core::messages::subscriber::write_strategy::OversizePolicy;
@@ -13,11 +14,12 @@ use rhio_core::messages::subscriber::writer::WriteHistory;
 use rhio_core::subject::Filter;
 use rhio_core::wire::Floor;
 
+use crate::base::ProcId;
 use crate::broken::Broken;
 use crate::config::Destination;
 use crate::exec::Cx;
 use crate::nats::{Lost, Nats, Request, Which};
-use crate::node::store::{copy_subject, position_of, source};
+use crate::node::store::{copy_subject, position_of, source, stored_message};
 
 /// One subscription on one connection to NATS.
 #[derive(Clone, Copy)]
@@ -40,24 +42,12 @@ pub struct Session<'a> {
 pub struct RetryState {
     pub history: WriteHistory,
     pub oversize: OversizePolicy,
-    pub acknowledged: Option<Acknowledged>,
+    pub acknowledged: Option<(StoreId, Acknowledged)>,
     /// A queue's last rejection and its state subject, until it is stored.
     pub rejection: Option<(String, RejectedRange)>,
     pub intents: IntentLog,
     /// The comparison that a log's guard has requested.
     pub recheck: Option<(LogId, Recheck)>,
-}
-
-/// Messages that the destination has acknowledged and no checkpoint covers.
-#[derive(Clone)]
-pub struct Acknowledged {
-    pub log: LogId,
-    pub store: StoreId,
-    /// The destination's last sequence then.
-    pub local: LocalSeq,
-    pub through: Position,
-    /// The messages up to there that were lost at the source.
-    pub losses: PendingLosses,
 }
 
 /// Acknowledgements hold while this stays the same.
@@ -87,6 +77,8 @@ pub struct IntentLog {
     pub state_seq: Option<u64>,
     /// The stored record has an open intent.
     pub is_stored_open: bool,
+    /// The last record that was taken over from another process.
+    pub adopted: Option<(ProcId, Intents)>,
     pub has_foreign_write: bool,
     /// Another client has written twice. The daemon forgets that after ten minutes, which is longer than any run.
     pub is_shared: bool,
@@ -110,10 +102,22 @@ impl Session<'_> {
     }
 
     /// What earlier sessions have seen acknowledged of a log, if that still holds for a stream that ends at `end`.
-    pub fn acknowledged(&self, log: LogId, end: LocalSeq) -> Option<Acknowledged> {
-        let kept = self.retry.borrow().acknowledged.clone()?;
-        let holds = kept.store == self.store_id() && kept.local <= end || self.breaks(Broken::TrustLostAcks);
-        (kept.log == log && holds).then_some(kept)
+    pub fn acknowledged(&self, log: &LogDescriptor, end: LocalSeq) -> Option<Acknowledged> {
+        let (store, kept) = self.retry.borrow().acknowledged.clone()?;
+        let holds = store == self.store_id() && kept.local <= end || self.breaks(Broken::TrustLostAcks);
+        (kept.applies_to(log) && holds).then_some(kept)
+    }
+
+    /// Forgets those acks if another client's message has taken the sequence of the last one.
+    pub async fn forget_refuted_acks(&self, log: &LogDescriptor, end: LocalSeq) -> Result<(), Lost> {
+        if let Some(kept) = self.acknowledged(log, end).filter(|_| !self.breaks(Broken::TrustLostAcks))
+            && let Some(last) = kept.last_ack
+            && let Some(message) = self.nats.messages(Request::Get(Which::Data, last.0)).await?.pop()
+            && kept.is_refuted_by(&stored_message(message))
+        {
+            self.retry.borrow_mut().acknowledged = None;
+        }
+        Ok(())
     }
 
     /// Scans the destination for a log's records after `after`, except those that `floors` cover. Also returns the first

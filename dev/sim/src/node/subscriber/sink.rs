@@ -9,7 +9,7 @@ use rhio_core::log::record::Position;
 use rhio_core::messages::headers::Condition;
 use rhio_core::messages::subscriber::applier::Outgoing;
 use rhio_core::messages::subscriber::burst::{BurstLimit, StreamEnd};
-use rhio_core::messages::subscriber::writer::{Ack, BurstKind, Destination, LeaderWait, Tally};
+use rhio_core::messages::subscriber::writer::{Ack, BurstKind, Destination, LeaderWait, ListedMessage, Tally};
 
 use super::burst::Burst;
 use super::error::SessionError;
@@ -19,7 +19,7 @@ use crate::broken::Broken;
 use crate::model::publish::{BatchPart, Publish, Rejection, Reply, ReplyTo};
 use crate::model::stream::MESSAGE_ID;
 use crate::nats::{Request, Response, Which};
-use crate::node::store::headers_of;
+use crate::node::store::{headers_of, position_of};
 
 /// How long records are sent one at a time after the server has declined a batch.
 const BATCH_BACKOFF: u64 = SECOND;
@@ -244,6 +244,23 @@ impl Destination for Sink<'_> {
     async fn has_changed(&mut self, _timeout: Duration) -> bool {
         let info = self.session.nats.try_info(Which::Data).await;
         info.is_some_and(|info| info.created != self.session.created) && !self.session.breaks(Broken::SkipCreated)
+    }
+
+    async fn list(&mut self, after: LocalSeq, end: LocalSeq) -> Result<Option<Vec<ListedMessage>>, SessionError> {
+        if self.session.breaks(Broken::TrustCount) {
+            return Ok(Some(Vec::new()));
+        }
+        let nats = self.session.nats;
+        if nats.await_leader(Which::Data).await? == LeaderWait::TimedOut {
+            return Ok(None);
+        }
+        let read =
+            nats.request(Request::Read { which: Which::Data, from: after.0 + 1, max: usize::MAX, subject: None });
+        let response = read.await;
+        nats.check()?;
+        let Ok(Response::Messages(messages, _)) = response else { return Ok(None) };
+        let listed = |message| ListedMessage { source: position_of(&self.log, message), local: LocalSeq(message.seq) };
+        Ok(Some(messages.iter().filter(|message| message.seq <= end.0).map(listed).collect()))
     }
 
     async fn find(&mut self, records: &[Outgoing], after: LocalSeq) -> Result<Vec<(Position, LocalSeq)>, SessionError> {

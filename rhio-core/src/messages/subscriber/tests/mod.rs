@@ -5,5 +5,5 @@ mod holes;
 mod listing;
 mod original;
 mod peaks;
-mod site;
+pub(super) mod site;
 mod twins;

@@ -155,6 +155,24 @@ impl<D: Destination> Bursts<'_, D> {
         count <= verdicts.len() && verdicts.iter().enumerate().all(|(index, verdict)| *verdict != contradiction(index))
     }
 
+    /// Whether a queue's sequences after `after`, up to `end`, count the first of `records`. Consumers may have removed
+    /// those, but a message that is left must be the one that the count expects there.
+    async fn is_counted(&mut self, records: &[Outgoing], after: LocalSeq, end: LocalSeq) -> Result<bool, D::Error> {
+        if !self.is_queue() || self.history.has_other_writers || end.0.saturating_sub(after.0) > records.len() as u64 {
+            return Ok(false);
+        }
+        let messages = loop {
+            match Box::pin(self.destination.list(after, end)).await? {
+                Some(messages) => break messages,
+                None => self.back_off().await?,
+            }
+        };
+        let index_of = |source| records.iter().position(|record| Some(record.position) == source);
+        self.history.has_other_writers = messages.iter().any(|message| index_of(message.source).is_none());
+        let expected = |index: usize| LocalSeq(after.0 + 1 + index as u64);
+        Ok(messages.iter().all(|message| index_of(message.source).map(expected) == Some(message.local)))
+    }
+
     /// The stream's end after the burst. `None` unless one leader was in charge throughout the probe.
     async fn probe_end(&mut self) -> Result<Option<StreamEnd>, D::Error> {
         if !self.writer.config.capabilities.acks {

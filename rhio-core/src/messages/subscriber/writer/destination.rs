@@ -97,6 +97,15 @@ pub struct Confirmed {
     pub has_new_leader: bool,
 }
 
+/// A message that the stream holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListedMessage {
+    /// Its sequence.
+    pub local: LocalSeq,
+    /// Its source position, if it is from the log's source stream.
+    pub source: Option<Position>,
+}
+
 /// A destination stream, on one connection that never reconnects. Every request must have a timeout.
 pub trait Destination {
     /// A failure that aborts the write.
@@ -169,6 +178,13 @@ pub trait Destination {
 
     /// Whether the stream's configuration or creation time is seen to have changed, within the timeout.
     fn has_changed(&mut self, timeout: Duration) -> impl Future<Output = bool>;
+
+    /// The messages of any subject after sequence `after`, up to `end`. `None` if the stream does not respond.
+    fn list(
+        &mut self,
+        after: LocalSeq,
+        end: LocalSeq,
+    ) -> impl Future<Output = Result<Option<Vec<ListedMessage>>, Self::Error>>;
 
     /// Scans the stream after sequence `after`, and returns [`FoundRecords::among`] these records.
     ///

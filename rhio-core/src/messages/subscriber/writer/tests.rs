@@ -190,6 +190,35 @@ fn records_that_a_queue_has_counted_are_acknowledged() {
     assert_eq!(driver.acknowledged(), Some(4));
 }
 
+/// No consumer takes the queue's messages.
+fn idle_queue(faults: &[(u64, Fault)]) -> Driver {
+    let mut driver = Driver::new(QUEUE, PLAIN, faults);
+    driver.stream.is_queue = false;
+    driver
+}
+
+#[test]
+fn another_clients_job_is_not_counted_for_a_dropped_one() {
+    for allows_batches in [false, true] {
+        let mut driver = idle_queue(&[(3, Fault::LeaderFails)]);
+        driver.stream.allows_batches = allows_batches;
+        driver.stream.failing_reads = 2;
+        driver.write(&[operation(1..=2)]).unwrap();
+        driver.stream.messages.push(None);
+        driver.write(&[operation(3..=5)]).unwrap();
+        assert_eq!(driver.stream.stored(), [1, 2, 3, 4, 5], "batches {allows_batches}");
+        assert!(driver.history.has_other_writers);
+    }
+}
+
+#[test]
+fn an_unacknowledged_job_is_not_counted_for_the_one_that_it_has_overtaken() {
+    let mut driver = idle_queue(&[(3, Fault::Dropped), (4, Fault::AcksLost)]);
+    assert_eq!(driver.write(&[operation(1..=5)]), Err(Failure::OutOfOrder));
+    assert_eq!(driver.acknowledged(), Some(2));
+    assert!(!driver.history.has_other_writers);
+}
+
 #[test]
 fn a_dropped_record_is_overtaken_only_in_a_plain_burst() {
     let faults = [(4, Fault::Dropped)];

@@ -98,6 +98,7 @@ impl<D: Destination> Bursts<'_, D> {
             match replies.last {
                 Some(last) if last > self.burst.before => {
                     self.writer.last_seq = last;
+                    self.writer.last_ack = Some(last);
                     self.writer.has_stored = true;
                 }
                 Some(_) if !replies.has_duplicates => return Err(WriteError::Recreated.into()),
@@ -140,9 +141,9 @@ impl<D: Destination> Bursts<'_, D> {
         has_ids: bool,
     ) -> Result<StoredPrefix, D::Error> {
         let growth = saturating_usize(end.0.saturating_sub(self.burst.before.0));
-        // Consumers may have removed the records, but without other writers the sequences count them.
-        let is_counted = self.is_queue() && !has_ids && !self.history.has_other_writers;
-        if growth == 0 || is_counted && self.may_be_prefix(growth) {
+        if growth == 0
+            || !has_ids && self.is_counted(burst, self.burst.before, end).await? && self.may_be_prefix(growth)
+        {
             return Ok(StoredPrefix { len: growth, last: (growth > 0).then_some(end) });
         }
         let found = self.destination.find(burst, self.burst.before).await?;

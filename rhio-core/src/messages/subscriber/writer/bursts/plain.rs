@@ -41,6 +41,7 @@ impl<D: Destination> Bursts<'_, D> {
         // The burst's earlier records may have sequences too, although their acks were lost.
         self.history.has_other_writers |= seq.0 > self.burst.before.0 + index as u64 + 1;
         self.writer.last_seq = self.writer.last_seq.max(seq);
+        self.writer.last_ack = self.writer.last_ack.max(Some(seq));
         self.writer.has_stored = true;
         self.progress_at = self.destination.now();
         if index == self.burst.acked {
@@ -98,9 +99,8 @@ impl<D: Destination> Target for Bursts<'_, D> {
         after: LocalSeq,
         end: LocalSeq,
     ) -> Result<Vec<(Position, LocalSeq)>, D::Error> {
-        let assigned = saturating_usize(end.0.saturating_sub(after.0));
-        if self.is_queue() && assigned <= records.len() && !self.history.has_other_writers {
-            // Consumers may have removed the records, but without other writers the sequences count them.
+        if self.is_counted(records, after, end).await? {
+            let assigned = saturating_usize(end.0.saturating_sub(after.0));
             if !self.may_be_prefix(self.burst.positions.len() - records.len() + assigned) {
                 return Err(OutOfOrder.into());
             }

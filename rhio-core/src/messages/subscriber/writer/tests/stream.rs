@@ -10,7 +10,8 @@ use crate::messages::subscriber::applier::Outgoing;
 use crate::messages::subscriber::burst::{BurstLimit, OutOfOrder, StreamEnd};
 use crate::messages::subscriber::intent::{Evidence, Intents, Origin, Resolution};
 use crate::messages::subscriber::writer::{
-    Ack, BurstKind, Confirmed, Destination, DestinationError, IntentStore, LeaderWait, Rejection, Tally, WriteError,
+    Ack, BurstKind, Confirmed, Destination, DestinationError, IntentStore, LeaderWait, ListedMessage, Rejection, Tally,
+    WriteError,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +68,8 @@ pub struct Stream {
     /// Consumers remove each message at once.
     pub is_queue: bool,
     pub is_leaderless: bool,
+    /// How many of the next lists get no response.
+    pub failing_reads: usize,
     pub faults: Vec<(u64, Fault)>,
     /// Every message that was stored; `None` for another client's.
     pub messages: Vec<Option<Position>>,
@@ -245,6 +248,16 @@ impl Destination for Stream {
 
     async fn has_changed(&mut self, _: Duration) -> bool {
         false
+    }
+
+    async fn list(&mut self, after: LocalSeq, end: LocalSeq) -> Result<Option<Vec<ListedMessage>>, Failure> {
+        if let Some(left) = self.failing_reads.checked_sub(1) {
+            self.failing_reads = left;
+            return Ok(None);
+        }
+        let all =
+            self.messages.iter().zip(1..).map(|(source, seq)| ListedMessage { local: LocalSeq(seq), source: *source });
+        Ok(Some(all.filter(|message| !self.is_queue && after < message.local && message.local <= end).collect()))
     }
 
     async fn find(&mut self, _: &[Outgoing], after: LocalSeq) -> Result<Vec<(Position, LocalSeq)>, Failure> {
