@@ -76,9 +76,9 @@ impl StreamCapabilities {
     /// How many jobs a queue can have stored ahead of one that it has dropped. Among so few, recovery cannot tell that job
     /// from a consumed one. Other streams consume nothing, and return 0.
     pub fn max_overtaking_jobs(self, options: WriteOptions, allows_batches: bool) -> usize {
-        if !self.is_queue || allows_batches || options.strict_order {
+        if !self.is_queue || allows_batches || options.strict_order || options.exclusive {
             0
-        } else if self.deletes && !options.is_idempotent() {
+        } else if self.deletes && !options.deduplicate {
             // They are the rest of one burst, and are deleted before the next.
             burst::MAX_RECORDS - 1
         } else {
@@ -266,6 +266,7 @@ mod tests {
         let plain = WriteOptions::default();
         assert_eq!(queue.max_overtaking_jobs(plain, true), 0);
         assert_eq!(queue.max_overtaking_jobs(WriteOptions { strict_order: true, ..plain }, false), 0);
+        assert_eq!(queue.max_overtaking_jobs(WriteOptions { exclusive: true, ..plain }, false), 0);
         assert_eq!(queue.max_overtaking_jobs(plain, false), 127);
         assert_eq!(queue.max_overtaking_jobs(WriteOptions { deduplicate: true, ..plain }, false), usize::MAX);
         assert_eq!(StreamCapabilities { deletes: false, ..queue }.max_overtaking_jobs(plain, false), usize::MAX);
