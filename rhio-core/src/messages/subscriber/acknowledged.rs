@@ -34,12 +34,12 @@ impl Acknowledged {
         message.source_header().is_none_or(|source| source.incarnation != self.log.incarnation().as_bytes())
     }
 
-    /// Whether a log can list these messages. An author that has lost their log signs them again in a later one.
+    /// Whether a log can list these messages. An author that has lost their log signs them again in another.
     pub fn applies_to(&self, log: &LogDescriptor) -> bool {
-        log.author == self.log.author && log.about == self.log.about && log.epoch >= self.log.epoch
+        log.author == self.log.author && log.about == self.log.about
     }
 
-    /// Whether a log has all of them up to a position. A later log may reuse their sequences for newer messages.
+    /// Whether a log has all of them up to a position. Another log may reuse their sequences for newer messages.
     pub fn is_covered_by(&self, log: &LogDescriptor, through: Position) -> bool {
         if *log == self.log {
             self.through.seq <= through.seq
@@ -62,8 +62,8 @@ mod tests {
     }
 
     #[test]
-    fn acks_apply_to_later_logs_of_the_same_stream() {
-        assert_eq!([4, 5, 6].map(|epoch| kept().applies_to(&descriptor(1, epoch, 1))), [false, true, true]);
+    fn acks_apply_to_every_log_of_the_same_stream() {
+        assert_eq!([4, 5, 6].map(|epoch| kept().applies_to(&descriptor(1, epoch, 1))), [true; 3]);
         assert!(!kept().applies_to(&descriptor(1, 6, 2)), "the stream was re-created");
         assert!(!kept().applies_to(&descriptor(2, 6, 1)), "another author");
     }
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_log_passes_acks_by_time() {
+    fn another_log_passes_acks_by_time() {
         let reused = Position { seq: SourceSeq(2), ..at(9) };
         let covers = |epoch| [at(6), at(7), reused].map(|to| kept().is_covered_by(&descriptor(1, epoch, 1), to));
         assert_eq!(covers(5), [false, true, false]);
