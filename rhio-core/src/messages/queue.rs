@@ -203,6 +203,12 @@ impl<A> AckLedger<A> {
         self.confirmed.extend(covered.map(|(_, (_, entry))| entry.ack));
     }
 
+    /// Whether a log before the one with this epoch lists a message. A subscriber that has finished such a log does not
+    /// acknowledge it again, so only a receipt may release the message until the next one is committed.
+    pub fn waits_in_closed_log(&self, epoch: u64) -> bool {
+        self.signed.values().next().is_some_and(|(offset, _)| offset.epoch < epoch)
+    }
+
     /// The messages that a subscriber has passed and that are not released, oldest first.
     pub fn stranded(&self, committed: &SubscriberAcks) -> impl Iterator<Item = Position> {
         let passed =

@@ -110,15 +110,17 @@ pub(super) struct StrandedCheck {
 
 impl StrandedCheck {
     /// Collects the permitted subscribers' receipts for the current (`live`) and closed logs of this stream, and finds
-    /// which of `oldest`, the first stranded messages, have left the queue. Reads nothing if `oldest` is empty.
+    /// which of `oldest`, the first stranded messages, have left the queue. Reads nothing if `oldest` is empty, unless a
+    /// message [waits in a closed log](AckLedger::waits_in_closed_log).
     pub async fn run(
         cx: &Context,
         publication: &Publication,
         live: &LiveLog,
         oldest: Vec<Position>,
+        waits_in_closed_log: bool,
     ) -> Result<Self, PublishError> {
         let mut check = Self::default();
-        if oldest.is_empty() {
+        if oldest.is_empty() && !waits_in_closed_log {
             return Ok(check);
         }
         let closed = publication.logs().borrow().closed.clone();

@@ -60,6 +60,7 @@ impl Session {
         let checkpoint = if prunes || self.ingest.is_checkpoint_stale() { self.ingest.take_checkpoint() } else { None };
         let drained = self.ingest.ledger.drained(self.ingest.signer.durable().through.time);
         let stranded = self.ingest.ledger.stranded(&live.committed().borrow()).take(MAX_STRANDED_READS).collect();
+        let waits_in_closed_log = self.ingest.ledger.waits_in_closed_log(live.descriptor.epoch);
         let cx = Arc::clone(&self.cx);
         let publication = Arc::clone(&self.publication);
         let release = self.release.clone();
@@ -100,7 +101,7 @@ impl Session {
             {
                 debug!(%error, "failed to store the scan position");
             }
-            Ok((bounds, counts, StrandedCheck::run(&cx, &publication, &live, stranded).await?))
+            Ok((bounds, counts, StrandedCheck::run(&cx, &publication, &live, stranded, waits_in_closed_log).await?))
         })
     }
 

@@ -97,6 +97,28 @@ async fn a_receipt_releases_stored_jobs_after_the_author_lost_its_state() {
     finish(a, b).await;
 }
 
+/// The subscriber has finished the closed log, and the new one stays empty.
+#[tokio::test]
+async fn a_receipt_releases_a_stored_job_whose_ack_was_lost_before_a_new_log() {
+    let (mut a, mut b) = queue().await;
+    [&mut a, &mut b].into_iter().for_each(common::expect_nats_outage);
+    a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:1");
+    start(&mut a, &mut b).await;
+    send(&a, 0..1).await;
+    a.rhio.wait_exit(SOON).await.expect("it dies");
+    a.rhio.remove_env("RHIO_FAILPOINTS");
+    b.rhio.terminate().await;
+    a.nats.kill();
+    a.nats.restart().await;
+    a.start().await;
+    a.rhio.wait_for_event("log_restarted_unconfirmed", SOON).await;
+    assert_eq!(a.stream_len("S").await, 1);
+    b.start().await;
+    assert_recovers(&a).await;
+    holds(&b, 0..1).await;
+    finish(a, b).await;
+}
+
 #[tokio::test]
 async fn a_purged_job_that_a_restore_brings_back_is_not_acknowledged() {
     let (mut a, mut b) = queue().await;
