@@ -73,6 +73,11 @@ impl SetAside {
         Ok(is_unchanged)
     }
 
+    /// Whether a delete has left the file or its record.
+    fn is_unfinished(&self) -> bool {
+        [&self.aside, &self.record].iter().any(|path| fs::symlink_metadata(path).is_ok())
+    }
+
     /// Finishes a delete that a crash has interrupted, if there is one.
     fn recover(&self, is_in_use: fn(&Path) -> bool) -> io::Result<()> {
         let outcome = fs::symlink_metadata(&self.aside).and_then(|_| match fs::read_link(&self.record) {
@@ -152,11 +157,11 @@ impl BucketDir {
     /// Like `stat`, but a file that is only set aside does not count as absent.
     pub(super) fn stat_or_recover(&self, key: &ObjectKey) -> Result<Option<Metadata>, BucketError> {
         let found = self.stat(key)?;
-        let aside = SetAside::of(&self.object(key)).aside;
-        if found.is_some() || self.blocking_symlink(key)?.is_some() || fs::symlink_metadata(&aside).is_err() {
+        let file = SetAside::of(&self.object(key));
+        if found.is_some() || self.blocking_symlink(key)?.is_some() || !file.is_unfinished() {
             return Ok(found);
         }
-        self.recover(&aside).map_err(|error| self.error("finish an interrupted delete", &error))?;
+        self.recover(&file.aside).map_err(|error| self.error("finish an interrupted delete", &error))?;
         self.stat(key)
     }
 }

@@ -82,6 +82,14 @@ async fn an_interrupted_delete_of_an_unchanged_file_is_finished() {
     assert_eq!(fs::read_dir(path(&fixture, "bucket")).unwrap().count(), 0);
 }
 
+#[tokio::test]
+async fn a_head_removes_the_record_of_a_delete_that_has_unlinked_its_file() {
+    let fixture = on_folder().await;
+    symlink("fingerprint", path(&fixture, "bucket/.rhio~checked~k")).unwrap();
+    assert!(fixture.bucket.head(&key("k")).await.unwrap().is_none());
+    assert_eq!(fs::read_dir(path(&fixture, "bucket")).unwrap().count(), 0);
+}
+
 fn set_time(path: &Path, time: SystemTime) {
     let file = fs::File::options().write(true).open(path).unwrap();
     file.set_times(FileTimes::new().set_modified(time)).unwrap();
