@@ -163,8 +163,9 @@ impl<D: Destination> Bursts<'_, D> {
         }
         let messages = loop {
             match Box::pin(self.destination.list(after, end)).await? {
-                Some(messages) => break messages,
-                None => self.back_off().await?,
+                // A deposed leader can lack messages, which would then look consumed.
+                Some(messages) if self.has_stable_leader().await? => break messages,
+                Some(_) | None => self.back_off().await?,
             }
         };
         let index_of = |source| records.iter().position(|record| Some(record.position) == source);

@@ -203,6 +203,7 @@ fn another_clients_job_is_not_counted_for_a_dropped_one() {
         let mut driver = idle_queue(&[(3, Fault::LeaderFails)]);
         driver.stream.allows_batches = allows_batches;
         driver.stream.failing_reads = 2;
+        driver.stream.stale_reads = 2;
         driver.write(&[operation(1..=2)]).unwrap();
         driver.stream.messages.push(None);
         driver.write(&[operation(3..=5)]).unwrap();

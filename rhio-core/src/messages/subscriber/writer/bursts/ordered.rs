@@ -141,6 +141,7 @@ impl<D: Destination> Bursts<'_, D> {
         has_ids: bool,
     ) -> Result<StoredPrefix, D::Error> {
         let growth = saturating_usize(end.0.saturating_sub(self.burst.before.0));
+        // More replies can arrive during the count, so they are checked after it.
         if growth == 0
             || !has_ids && self.is_counted(burst, self.burst.before, end).await? && self.may_be_prefix(growth)
         {

@@ -70,6 +70,8 @@ pub struct Stream {
     pub is_leaderless: bool,
     /// How many of the next lists get no response.
     pub failing_reads: usize,
+    /// How many of the next lists come from a leader that has no messages, and is deposed meanwhile.
+    pub stale_reads: usize,
     pub faults: Vec<(u64, Fault)>,
     /// Every message that was stored; `None` for another client's.
     pub messages: Vec<Option<Position>>,
@@ -83,6 +85,7 @@ pub struct Stream {
     is_full: bool,
     has_acked: bool,
     has_new_leader: bool,
+    has_unseen_election: bool,
 }
 
 impl Stream {
@@ -161,6 +164,9 @@ impl Destination for Stream {
     }
 
     async fn await_leader(&mut self) -> Result<LeaderWait, Failure> {
+        if std::mem::take(&mut self.has_unseen_election) {
+            return Ok(LeaderWait::Elected);
+        }
         Ok(if self.is_leaderless { LeaderWait::TimedOut } else { LeaderWait::Unchanged })
     }
 
@@ -254,6 +260,11 @@ impl Destination for Stream {
         if let Some(left) = self.failing_reads.checked_sub(1) {
             self.failing_reads = left;
             return Ok(None);
+        }
+        if let Some(left) = self.stale_reads.checked_sub(1) {
+            self.stale_reads = left;
+            self.has_unseen_election = true;
+            return Ok(Some(Vec::new()));
         }
         let all =
             self.messages.iter().zip(1..).map(|(source, seq)| ListedMessage { local: LocalSeq(seq), source: *source });
