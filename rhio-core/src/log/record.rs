@@ -69,6 +69,14 @@ pub struct Position {
     pub time: u64,
 }
 
+impl Position {
+    /// The watermark that covers the earlier messages of the stream, and not this one.
+    #[must_use]
+    pub fn just_before(self) -> Self {
+        Self { seq: SourceSeq(self.seq.0.saturating_sub(1)), time: self.time }
+    }
+}
+
 /// The parts of a record, sharing its buffer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordParts {

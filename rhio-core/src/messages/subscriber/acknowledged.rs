@@ -31,7 +31,7 @@ impl Acknowledged {
 
     /// Whether the message at [`last_ack`](Self::last_ack) shows that the destination has lost them.
     pub fn is_refuted_by(&self, message: &StoredMessage) -> bool {
-        message.source_header().is_none_or(|source| source.incarnation != self.log.incarnation().as_bytes())
+        message.position_in(&self.log.incarnation()).is_none()
     }
 
     /// Whether a log can list these messages. An author that has lost their log signs them again in another.

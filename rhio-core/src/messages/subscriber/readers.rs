@@ -37,6 +37,11 @@ impl StoredMessage {
         Some(SourceHeader { incarnation, position })
     }
 
+    /// The source position of a message that was replicated from this incarnation of a stream.
+    pub fn position_in(&self, incarnation: &str) -> Option<Position> {
+        self.source_header().filter(|source| source.incarnation == incarnation.as_bytes()).map(|source| source.position)
+    }
+
     /// A message from a backup or mirror has no header, and keeps its sequence and timestamp.
     pub fn source_position(&self) -> Position {
         let own = Position { seq: SourceSeq(self.local.0), time: self.time };

@@ -447,7 +447,7 @@ async fn stored_before<L: LocalStream>(
             return Ok(recorded);
         }
     }
-    Ok(Some(Position { seq: SourceSeq(first.seq.0.saturating_sub(1)), time: first.time }))
+    Ok(Some(first.just_before()))
 }
 
 /// Reconciles the logs of earlier stream incarnations with the destination, and returns how many records were rolled

@@ -118,7 +118,7 @@ impl Prober {
         };
         let filter = Filter::parse(std::str::from_utf8(&self.subjects.to_source(subject.as_bytes())?).ok()?).ok()?;
         // `floors` keeps the earlier chunks from being sent too. `held: None` skips the check for a diverged log.
-        let through = Position { seq: SourceSeq(position.seq.0.saturating_sub(1)), time: position.time };
+        let through = position.just_before();
         let want = Want::Messages { floors: vec![Floor { filter: filter.clone(), through }], filter };
         let (mut writer, mut reader) = stream::open(&connection).await.ok()?;
         writer.send(&Frame::Pull(Pull { log: self.log, next, held: None, want })).await.ok()?;

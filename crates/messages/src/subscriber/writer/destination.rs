@@ -230,8 +230,7 @@ impl Destination for NatsDestination<'_> {
                     return Ok(None);
                 }
             };
-            let source = message.source_header().filter(|source| source.incarnation == self.incarnation.as_bytes());
-            messages.push(ListedMessage { local: message.local, source: source.map(|source| source.position) });
+            messages.push(ListedMessage { local: message.local, source: message.position_in(&self.incarnation) });
         }
     }
 

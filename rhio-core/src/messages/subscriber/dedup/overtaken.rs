@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::io::{Io, Payloads, StreamState};
 use super::target::Target;
-use crate::id::{LocalSeq, SourceSeq};
+use crate::id::LocalSeq;
 use crate::log::operation::Head;
 use crate::log::record::Position;
 use crate::messages::identity::source::precedes;
@@ -119,7 +119,7 @@ impl Overtaken {
     /// Ends the watermarks before the record. The applier then reorders the later twins, as it does its own writes.
     pub fn apply(self, watermarks: &mut [Floor], found: &mut FoundRecords) {
         for watermark in watermarks.iter_mut().filter(|watermark| precedes(self.record, watermark.through)) {
-            watermark.through = just_before(self.record);
+            watermark.through = self.record.just_before();
         }
         found.prepend(&self.later);
     }
@@ -169,7 +169,7 @@ impl Tail {
         }
         let Some((first, last)) = self.gaps.front().zip(self.gaps.back()) else { return Ok(None) };
         let mut reader =
-            target.io.read_log(target.log, head, Payloads::Above(target.watermark(just_before(first.first))));
+            target.io.read_log(target.log, head, Payloads::Above(target.watermark(first.first.just_before())));
         while let Some(read) = reader.next(None).await? {
             if let Some((record, gap)) = self.first_wanted(target, &read, copied_until) {
                 return Ok(Some(Overtaken { record, later: gap.later(target, stream.last).await? }));
@@ -219,10 +219,6 @@ impl Tail {
             (!gap.may_have_copy(record.position, copied_until)).then_some((record.position, gap))
         })
     }
-}
-
-fn just_before(record: Position) -> Position {
-    Position { seq: SourceSeq(record.seq.0.saturating_sub(1)), time: record.time }
 }
 
 #[cfg(test)]
