@@ -173,13 +173,15 @@ impl NatsServer {
         }
     }
 
-    /// Copies the store. The server must be stopped, killed or paused, so that the copy is of one moment.
-    pub fn snapshot_store(&self) -> StoreCopy {
-        assert!(
-            self.process.as_ref().is_none_or(Process::is_paused),
-            "a store is copied while its server is stopped or paused"
-        );
-        StoreCopy::take(&self.store_path())
+    /// Copies the store as of one moment. A running server is paused meanwhile.
+    pub fn snapshot_store(&mut self) -> StoreCopy {
+        if self.process.as_ref().is_none_or(Process::is_paused) {
+            return StoreCopy::take(&self.store_path());
+        }
+        self.pause();
+        let copy = StoreCopy::take(&self.store_path());
+        self.resume();
+        copy
     }
 
     /// Rolls the store back to a copy, as if later writes had never reached the disk. The server must be down.

@@ -43,9 +43,7 @@ async fn a_restored_store_loses_later_writes() {
     let (mut server, client) = server_with_stream(NatsOptions::new()).await;
     create_stream(&client, "T", &["t.>"], json!({})).await.expect("the stream is created");
     Publisher::new(&client, &["s.a", "t.a"]).publish(20).await;
-    server.pause();
     let copy = server.snapshot_store();
-    server.resume();
     Publisher::new(&client, &["s.a", "t.a"]).publish(20).await;
 
     server.kill();

@@ -1,5 +1,7 @@
 //! A subscriber's position alone releases no job of a queue.
 
+use std::ops::Range;
+
 use common::admin::{backup, holds, restore, send};
 use common::queues::{assert_stranded, skip_at_a_replica};
 use common::{SOON, counted, delete_stream, finish, publish, start, stream, texts, wait_for_records};
@@ -35,6 +37,18 @@ async fn queue() -> (Cluster, Cluster) {
 async fn assert_recovers(a: &Cluster) {
     eventually!(SOON, "the queue to be empty", a.stream_len("S").await == 0);
     eventually!(SOON, "the report to end", a.rhio.get("/api/v1/publications").await.json()[0]["state"] == "active");
+}
+
+/// The author has crashed before it could release these jobs, which the subscriber has stored.
+async fn with_unreleased_jobs(jobs: Range<u32>) -> (Cluster, Cluster) {
+    let (mut a, mut b) = queue().await;
+    [&mut a, &mut b].into_iter().for_each(common::expect_nats_outage);
+    a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:1");
+    start(&mut a, &mut b).await;
+    send(&a, jobs).await;
+    a.rhio.wait_exit(SOON).await.expect("it dies");
+    a.rhio.remove_env("RHIO_FAILPOINTS");
+    (a, b)
 }
 
 #[tokio::test]
@@ -82,14 +96,8 @@ async fn a_job_that_only_a_new_log_lists_stays_although_the_subscriber_is_past_i
 
 #[tokio::test]
 async fn a_receipt_releases_stored_jobs_after_the_author_lost_its_state() {
-    let (mut a, mut b) = queue().await;
-    [&mut a, &mut b].into_iter().for_each(common::expect_nats_outage);
-    a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:1");
-    start(&mut a, &mut b).await;
-    send(&a, 0..5).await;
-    a.rhio.wait_exit(SOON).await.expect("it dies");
+    let (mut a, b) = with_unreleased_jobs(0..5).await;
     assert_eq!(a.stream_len("S").await, 5);
-    a.rhio.remove_env("RHIO_FAILPOINTS");
     delete_stream(&a, "RHIO").await;
     a.start().await;
     assert_recovers(&a).await;
@@ -100,13 +108,7 @@ async fn a_receipt_releases_stored_jobs_after_the_author_lost_its_state() {
 /// The subscriber has finished the closed log, and the new one stays empty.
 #[tokio::test]
 async fn a_receipt_releases_a_stored_job_whose_ack_was_lost_before_a_new_log() {
-    let (mut a, mut b) = queue().await;
-    [&mut a, &mut b].into_iter().for_each(common::expect_nats_outage);
-    a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:1");
-    start(&mut a, &mut b).await;
-    send(&a, 0..1).await;
-    a.rhio.wait_exit(SOON).await.expect("it dies");
-    a.rhio.remove_env("RHIO_FAILPOINTS");
+    let (mut a, mut b) = with_unreleased_jobs(0..1).await;
     b.rhio.terminate().await;
     a.nats.kill();
     a.nats.restart().await;

@@ -87,9 +87,7 @@ async fn recover_rejected_job(destination: Value, is_consumed: bool) {
     send(&a, &["1"]).await;
     start(&mut a, &mut b).await;
     wait_for_commits(&b, 1).await;
-    b.nats.pause();
     let checkpoint = b.nats.snapshot_store();
-    b.nats.resume();
     send(&a, &["2", "3", "4"]).await;
     wait_for_commits(&b, 4).await;
     let arrived = held(&b).await;
@@ -130,9 +128,7 @@ async fn consumed_jobs_before_a_backlog_are_not_repeated_after_a_lost_checkpoint
     send(&a, &["first"]).await;
     start(&mut a, &mut b).await;
     wait_for_commits(&b, 1).await;
-    b.nats.pause();
     let checkpoint = b.nats.snapshot_store();
-    b.nats.resume();
     a.publisher(&["s.x"]).await.publish(140).await;
     wait_for_commits(&b, 141).await;
     stream(&b, "S").await.purge().keep(130).await.unwrap();
@@ -155,9 +151,7 @@ async fn a_message_that_a_checkpoint_has_passed_is_not_written_again() {
     send(&a, &["first"]).await;
     start(&mut a, &mut b).await;
     wait_for_commits(&b, 1).await;
-    b.nats.pause();
     let checkpoint = b.nats.snapshot_store();
-    b.nats.resume();
     let missing: Vec<_> = (0..8).map(|digit| digit.to_string().repeat(900_000)).collect();
     for payload in &missing {
         publish(&a, "s.x", &[], payload.clone()).await;
@@ -269,9 +263,7 @@ async fn a_checkpoint_from_before_a_refill_hides_no_message() {
     let (mut a, mut b) = pair(NatsOptions::new(), json!({})).await;
     b.rhio.allow_event("destination_lost_messages");
     send(&b, &["old"]).await;
-    b.nats.pause();
     let before = b.nats.snapshot_store();
-    b.nats.resume();
     send(&a, &["1", "2"]).await;
     start(&mut a, &mut b).await;
     wait_for_commits(&b, 2).await;

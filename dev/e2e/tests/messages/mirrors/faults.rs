@@ -18,9 +18,7 @@ async fn kills_of_either_node_and_a_power_cut_at_the_standby_lose_nothing() {
     identical(&a, &b, "S").await;
     let load = a.publisher(&["s"]).await.run(50);
     ha::flows(&load, &b, "S").await;
-    b.nats.pause();
     let disk = b.nats.snapshot_store();
-    b.nats.resume();
 
     for site in [&mut a, &mut b] {
         site.rhio.kill();

@@ -171,9 +171,7 @@ async fn a_nats_restart_that_loses_the_catalogs_end_starts_an_epoch() {
     [&mut a, &mut b].into_iter().for_each(expect_nats_outage);
     start(&mut a, &mut b).await;
     sync(&a, &b, "kept").await;
-    a.nats.pause();
     let store = a.nats.snapshot_store();
-    a.nats.resume();
     sync(&a, &b, "lost").await;
     let signed = operations(&a).await;
 
@@ -202,9 +200,7 @@ async fn erase_a_second_process(has_own_epoch: bool) {
     b.rhio.terminate().await;
     let signed = operations(&a).await;
     a.rhio.pause();
-    a.nats.pause();
     let store = a.nats.snapshot_store();
-    a.nats.resume();
 
     if has_own_epoch {
         a.nats.restart().await;

@@ -25,14 +25,6 @@ pub enum Rhio {
 
 pub use Rhio::{Runs, Stopped};
 
-/// Copies the server's store.
-pub fn snapshot(cluster: &mut Cluster) -> StoreCopy {
-    cluster.nats.pause();
-    let copy = cluster.nats.snapshot_store();
-    cluster.nats.resume();
-    copy
-}
-
 /// Rolls the server's store back to `copy`.
 pub async fn cut(cluster: &mut Cluster, copy: &StoreCopy, what: What, rhio: Rhio) {
     if rhio == Stopped {

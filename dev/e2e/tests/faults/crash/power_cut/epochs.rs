@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use testkit::checker::Publisher;
 use testkit::{Cluster, StoreCopy};
 
-use super::cut::{Runs, State, Stopped, Whole, back, cut, expect_cuts, snapshot};
+use super::cut::{Runs, State, Stopped, Whole, back, cut, expect_cuts};
 use crate::crash::support::{SETTLED, settle, settle_commits};
 use common::replicating_pair;
 
@@ -41,7 +41,7 @@ async fn two_logs() -> TwoLogs {
     let mut publisher = a.publisher(&["s.a"]).await;
     publisher.publish(20).await;
     settle_commits(&a, &b).await;
-    let (early_a, early_b) = (snapshot(&mut a), snapshot(&mut b));
+    let (early_a, early_b) = (a.nats.snapshot_store(), b.nats.snapshot_store());
     publisher.publish(20).await;
     settle_commits(&a, &b).await;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use testkit::Cluster;
 use testkit::checker::Publisher;
 
-use super::cut::{Data, Rhio, Runs, State, Stopped, What, Whole, back, cut, expect_cuts, snapshot};
+use super::cut::{Data, Rhio, Runs, State, Stopped, What, Whole, back, cut, expect_cuts};
 use crate::crash::support::{assert_no_fork, settle, settle_against, settle_commits};
 use common::{delete_stream, replicating_pair};
 
@@ -41,7 +41,7 @@ async fn forgets(what: What, rhio: Rhio, payloads: Payloads) {
     let mut publisher = a.publisher(&["s.a", "s.b"]).await;
     more(&mut publisher, 50, payloads).await;
     settle_commits(&a, &b).await;
-    let copy = snapshot(&mut a);
+    let copy = a.nats.snapshot_store();
     more(&mut publisher, 60, payloads).await;
     settle_commits(&a, &b).await;
     cut(&mut a, &copy, what, rhio).await;
@@ -97,7 +97,7 @@ async fn forgets_under_load(what: What) {
     let mut publisher = a.publisher(&["s.a"]).await;
     publisher.publish(100).await;
     settle_commits(&a, &b).await;
-    let copy = snapshot(&mut a);
+    let copy = a.nats.snapshot_store();
     publisher.publish(60).await;
     settle_commits(&a, &b).await;
     let client = a.client().await;
@@ -118,7 +118,7 @@ async fn unreachable(what: What, rhio: Rhio, point: Option<&str>) {
     let mut publisher = a.publisher(&["s.a", "s.b"]).await;
     more(&mut publisher, 50, Unique).await;
     settle_commits(&a, &b).await;
-    let copy = snapshot(&mut a);
+    let copy = a.nats.snapshot_store();
     if let Some(point) = point {
         b.rhio.kill();
         b.rhio.set_env("RHIO_FAILPOINTS", point);
@@ -221,7 +221,7 @@ async fn an_open_publisher_that_loses_its_log_starts_another() {
     let mut publisher = a.publisher(&["s.a"]).await;
     more(&mut publisher, 30, Unique).await;
     settle_commits(&a, &b).await;
-    let copy = snapshot(&mut a);
+    let copy = a.nats.snapshot_store();
     more(&mut publisher, 30, Unique).await;
     settle_commits(&a, &b).await;
     cut(&mut a, &copy, State, Stopped).await;
@@ -236,7 +236,7 @@ async fn dies_during_recovery(point: &str) {
     let mut publisher = a.publisher(&["s.a"]).await;
     more(&mut publisher, 20, Unique).await;
     settle_commits(&a, &b).await;
-    let copy = snapshot(&mut a);
+    let copy = a.nats.snapshot_store();
     more(&mut publisher, 30, Unique).await;
     settle_commits(&a, &b).await;
     cut(&mut a, &copy, State, Stopped).await;
@@ -267,7 +267,7 @@ async fn a_subscriber_resumes_after_a_crash_following_log_recovery() {
     let mut publisher = a.publisher(&["s.a"]).await;
     more(&mut publisher, 20, Unique).await;
     settle_commits(&a, &b).await;
-    let copy = snapshot(&mut a);
+    let copy = a.nats.snapshot_store();
     more(&mut publisher, 30, Unique).await;
     settle_commits(&a, &b).await;
     b.rhio.kill();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use testkit::{Cluster, StoreCopy, eventually};
 
-use super::cut::{Data, Runs, State, Stopped, Whole, cut, expect_cuts, snapshot};
+use super::cut::{Data, Runs, State, Stopped, Whole, cut, expect_cuts};
 use crate::crash::support::assert_no_fork;
 use common::dice::{Dice, number};
 use common::{publish, replicating_pair};
@@ -21,7 +21,7 @@ impl Copies {
         if self.0.len() == COPIES {
             self.0.remove(0);
         }
-        self.0.push(snapshot(cluster));
+        self.0.push(cluster.nats.snapshot_store());
     }
 
     /// Picks a copy, and discards the later ones.

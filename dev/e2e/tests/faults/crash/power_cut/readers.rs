@@ -5,7 +5,7 @@ use std::time::Duration;
 use testkit::checker::{Publisher, Record};
 use testkit::{Cluster, link};
 
-use super::cut::{Rhio, Runs, State, Stopped, What, Whole, back, cut, expect_cuts, snapshot};
+use super::cut::{Rhio, Runs, State, Stopped, What, Whole, back, cut, expect_cuts};
 use crate::crash::support::{SETTLED, assert_no_fork, settle_commits};
 
 async fn trio() -> (Cluster, Cluster, Cluster) {
@@ -45,7 +45,7 @@ async fn one_is_ahead(what: What, rhio: Rhio, knowing_is_there: bool) {
     publisher.publish(50).await;
     settle_commits(&a, &b).await;
     settle_commits(&a, &c).await;
-    let copy = snapshot(&mut a);
+    let copy = a.nats.snapshot_store();
     c.rhio.kill();
     for _ in 0..12 {
         publisher.publish(5).await;
@@ -89,7 +89,7 @@ async fn a_late_subscriber_counts_the_losses_of_a_rollback() {
     publisher.publish(50).await;
     settle_commits(&a, &b).await;
     a.rhio.terminate().await;
-    let copy = snapshot(&mut a);
+    let copy = a.nats.snapshot_store();
     // One subscriber is unreachable, so a new log starts.
     a.nats.restart().await;
     a.start().await;

@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 use std::time::Duration;
 
-use super::cut::{Data, Rhio, Runs, State, Stopped, What, Whole, back, cut, expect_cuts, snapshot};
+use super::cut::{Data, Rhio, Runs, State, Stopped, What, Whole, back, cut, expect_cuts};
 use crate::crash::support::{SETTLED, assert_no_fork, expect_crashes, goes_on, settle, settle_commits};
 use common::{delete_stream, publish, replicating_pair, stream, wait_for_records};
 
@@ -15,7 +15,7 @@ async fn forgets(what: What, rhio: Rhio) {
     let mut publisher = a.publisher(&["s.a", "s.b"]).await;
     publisher.publish(100).await;
     settle_commits(&a, &b).await;
-    let copy = snapshot(&mut b);
+    let copy = b.nats.snapshot_store();
     for _ in 0..30 {
         publisher.publish(5).await;
     }
@@ -49,7 +49,7 @@ async fn forgets_twice(what: What, rhio: Rhio) {
     let mut publisher = a.publisher(&["s.a"]).await;
     publisher.publish(40).await;
     settle_commits(&a, &b).await;
-    let first = snapshot(&mut b);
+    let first = b.nats.snapshot_store();
     for n in 0..20 {
         publisher.publish(3).await;
         publish(&b, "s.local", &[], format!("first {n}")).await;
@@ -62,7 +62,7 @@ async fn forgets_twice(what: What, rhio: Rhio) {
     back(&mut b).await;
     publisher.publish(5).await;
     settle_commits(&a, &b).await;
-    let second = snapshot(&mut b);
+    let second = b.nats.snapshot_store();
     for n in 0..20 {
         publisher.publish(3).await;
         publish(&b, "s.local", &[], format!("third {n}")).await;
@@ -102,7 +102,7 @@ async fn dies_at(point: &str, left: u64) {
         publisher.publish(left).await;
         settle_commits(&a, &b).await;
     }
-    let copy = snapshot(&mut b);
+    let copy = b.nats.snapshot_store();
     for _ in 0..10 {
         publisher.publish(5).await;
     }
@@ -243,7 +243,7 @@ async fn evicted_messages_are_not_refilled_after_a_cut() {
     testkit::eventually!(SETTLED, "all to arrive", {
         check.against(&last(&publisher.acknowledged)).await.is_ok_and(|report| report.is_clean())
     });
-    let copy = snapshot(&mut b);
+    let copy = b.nats.snapshot_store();
     for _ in 0..30 {
         // Spaced out, to produce many operations.
         publisher.publish(5).await;
