@@ -229,11 +229,11 @@ impl Writer {
         self.config.capabilities.strategy(self.config.options, allows_batches)
     }
 
-    /// Whether small operations are collected in a [`Group`]. Pipelined records gain nothing from that, and a stream that
-    /// may forget a write needs a checkpoint after each operation.
+    /// Whether small operations are collected in a [`Group`]. Pipelined records gain nothing from that. A stream that may
+    /// forget a write needs a checkpoint after each operation, unless intents record its writes.
     pub fn groups_operations(&self, history: &WriteHistory, allows_batches: bool, now: u64) -> bool {
-        !self.config.capabilities.forgets_writes()
-            && self.strategy(history, allows_batches, now) == WriteStrategy::Bursts
+        let is_recoverable = !self.config.capabilities.forgets_writes() || self.config.effective_options().exclusive;
+        is_recoverable && self.strategy(history, allows_batches, now) == WriteStrategy::Bursts
     }
 
     /// Maximum records per burst. Half of a short ingest queue is left to applications.

@@ -10,7 +10,7 @@ use testkit::{PublishFault, eventually};
 use crate::nats::writes::{BATCH, DEFAULT, EXCLUSIVE, MIDDLE, Mode, Pair, cases};
 
 /// Publishes a batch with one operation for each message, while the subscriber is frozen.
-async fn replicate_singly(pair: &mut Pair, fault: Option<PublishFault>) {
+async fn publish_singly(pair: &mut Pair, fault: Option<PublishFault>) {
     let first = pair.published();
     pair.b.rhio.pause();
     for _ in 0..BATCH {
@@ -25,6 +25,10 @@ async fn replicate_singly(pair: &mut Pair, fault: Option<PublishFault>) {
         pair.proxy.on_publish(pair.publisher.acknowledged[first + MIDDLE].payload.clone(), fault);
     }
     pair.b.rhio.resume();
+}
+
+async fn replicate_singly(pair: &mut Pair, fault: Option<PublishFault>) {
+    publish_singly(pair, fault).await;
     wait_for_commits(&pair.b, pair.published() as u32).await;
     pair.until_fault().await;
 }
@@ -44,11 +48,27 @@ async fn each_message_names_its_operation(mode: Mode, fault: Option<PublishFault
 cases! {
     plain_bursts: each_message_names_its_operation(DEFAULT, None);
     exclusive_with_a_lost_message: each_message_names_its_operation(EXCLUSIVE, Some(PublishFault::Drop));
+    an_exclusive_stream_shares_intents: fewer_intents_than_operations("limits");
+    an_exclusive_queue_shares_intents: fewer_intents_than_operations("workqueue");
 }
 
 #[tokio::test]
-async fn an_exclusive_stream_needs_fewer_intents_than_operations() {
-    let mut pair = Pair::new(EXCLUSIVE, json!({})).await;
+async fn a_crash_within_a_group_repeats_no_consumed_job_of_an_exclusive_queue() {
+    let mut pair = Pair::new(EXCLUSIVE, json!({"retention": "workqueue"})).await;
+    pair.start().await;
+    pair.replicate(None).await;
+    publish_singly(&mut pair, Some(PublishFault::Blackhole)).await;
+    pair.until_fault().await;
+    pair.b.rhio.kill();
+    eventually!(SOON, "NATS to read what was in flight", pair.proxy.connections() == 0);
+    pair.consume().await;
+    assert_eq!(pair.consumed.len(), BATCH + MIDDLE);
+    pair.b.start().await;
+    pair.finish().await;
+}
+
+async fn fewer_intents_than_operations(retention: &str) {
+    let mut pair = Pair::new(EXCLUSIVE, json!({"retention": retention})).await;
     pair.start().await;
     pair.replicate(None).await;
     let before = state_writes(&pair).await;

@@ -330,9 +330,10 @@ fn a_group_neither_starts_with_a_stored_operation_nor_reorders() {
 }
 
 #[test]
-fn operations_are_grouped_only_for_bursts_into_a_stream_that_keeps_them() {
-    for (capabilities, is_grouped) in [(CLUSTERED, true), (LOSSLESS, false), (QUEUE, false)] {
-        let driver = Driver::new(capabilities, PLAIN, &[]);
+fn operations_are_grouped_only_for_bursts_that_recovery_can_find() {
+    let cases = [(CLUSTERED, PLAIN, true), (LOSSLESS, PLAIN, false), (QUEUE, PLAIN, false), (QUEUE, EXCLUSIVE, true)];
+    for (capabilities, options, is_grouped) in cases {
+        let driver = Driver::new(capabilities, options, &[]);
         assert_eq!(driver.writer.groups_operations(&driver.history, false, 0), is_grouped, "{capabilities}");
     }
 }
