@@ -1,28 +1,19 @@
 //! A subscription's destination bucket, with the caches and memory reserves that its write tasks share. It outlives
 //! connections to the author.
-//!
-//! [`Freshness`] keeps a process from replacing or deleting an object that a second process with the same node key has
-//! written for a later change. Without high availability, nothing stops both from running. Each process appends the
-//! author's log entries (the catalog) to the shared JetStream state stream before it applies them. So entries there
-//! that this process does not know reveal the other's writes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_blobs::bucket::{Bucket, Etag};
 use rhio_core::id::BlobHash;
-use rhio_core::log::operation::Operation;
 use rhio_core::object::ObjectKey;
-use rhio_nats::state::StateStore;
-use rhio_replication::logs::replica::LogReplicas;
 use rhio_replication::runtime::clock::now_millis;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
 
 use super::admission::Admission;
+use super::freshness::Freshness;
 use super::resume::ResumeStates;
 use crate::bucket::side_files::SideFiles;
 use crate::context::Context;
@@ -35,8 +26,6 @@ use crate::transfer::error::TransferError;
 
 /// The cache is cleared when it has this many entries.
 const MAX_CACHED_HASHES: usize = 20_000;
-/// How long this process may take to see the acknowledgement of its own append.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub struct Destination {
     pub cx: Arc<Context>,
@@ -117,7 +106,7 @@ impl Destination {
         if self.fence.is_some() {
             return Ok(());
         }
-        Box::pin(self.freshness.check(&self.cx.state, &self.subscription.catalog_copies)).await
+        Box::pin(self.freshness.check(&self.cx.state, &self.subscription)).await
     }
 }
 
@@ -171,47 +160,6 @@ impl Quota {
     /// The error to expect for an object of this size.
     pub fn expected_error(&self, size: u64) -> Option<String> {
         self.0.lock().as_ref().filter(|(limit, _)| size >= *limit).map(|(_, error)| error.clone())
-    }
-}
-
-/// The last successful check. Concurrent writers share one.
-#[derive(Default)]
-pub struct Freshness(tokio::sync::Mutex<Checked>);
-
-#[derive(Default)]
-struct Checked {
-    started: Option<Instant>,
-    /// The state stream's sequence of the catalog's last message.
-    seq: u64,
-}
-
-impl Freshness {
-    /// Forgets the sequence, which a re-created state stream uses again.
-    pub async fn reset(&self) {
-        *self.0.lock().await = Checked::default();
-    }
-
-    /// Fails if the stored catalog has entries that this process lacks. Call it between the HEAD and the conditional
-    /// write. If another writer's check has started since this call and has passed, that one counts.
-    pub async fn check(&self, state: &StateStore, catalogs: &LogReplicas) -> Result<(), TransferError> {
-        let requested = Instant::now();
-        let mut checked = self.0.lock().await;
-        let newest = catalogs.all().into_iter().max_by_key(|catalog| catalog.descriptor.epoch);
-        let Some(catalog) = newest.filter(|_| checked.started <= Some(requested)) else { return Ok(()) };
-        let started = Instant::now();
-        if state.first(&catalog.subject, checked.seq + 1).await?.is_some()
-            && let Some(last) = state.last(&catalog.subject).await?
-        {
-            let stored = last.operations(state)?.last().map(Operation::seq);
-            let mut end = catalog.end();
-            let is_known = async { end.wait_for(|end| end.head.map(|head| head.seq) >= stored).await.is_ok() };
-            if timeout(APPEND_TIMEOUT, is_known).await != Ok(true) {
-                return Err(TransferError::Retry("another process with this node's key has newer catalog entries"));
-            }
-            checked.seq = last.seq;
-        }
-        checked.started = Some(started);
-        Ok(())
     }
 }
 

@@ -183,6 +183,14 @@ fn an_author_takes_over_the_newer_epoch_that_its_subscriber_follows() {
     assert!(verdict.trace.iter().any(|line| line.contains("a reader has the newer catalog")), "the seed is stale");
 }
 
+/// Two processes follow a catalog, and only one has reached the epoch in which a deleted key is written again.
+#[test]
+fn a_process_in_an_earlier_epoch_deletes_no_later_version() {
+    let verdict = run(Scenario::Buckets, 1393, None, true);
+    assert!(verdict.problems.is_empty(), "{:?}", verdict.problems);
+    assert!(verdict.trace.iter().any(|line| line.contains("for k1 ends: Err(Conflict)")), "the seed is stale");
+}
+
 /// A power cut undoes a write that an intent records as stored, and an application's message takes its sequence.
 #[test]
 fn an_exclusive_stream_gets_a_lost_message_again_although_its_sequence_is_reused() {

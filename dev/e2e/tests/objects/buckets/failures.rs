@@ -11,9 +11,6 @@ use common::buckets::{
 };
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use common::{SOON, finish, start, waits_with};
-use rhio_core::log::catalog::CatalogEntry;
-use rhio_core::log::commit::Commit;
-use rhio_core::log::operation::Operation;
 use tempfile::TempDir;
 use testkit::{Cluster, LogEvent, S3Section, eventually};
 
@@ -298,34 +295,6 @@ async fn a_listing_that_fails_in_the_middle_deletes_nothing() {
     }
     assert_eq!(keys(&b, "inbox").await.len(), 1019);
     finish(a, b).await;
-}
-
-#[tokio::test]
-async fn a_delete_waits_while_a_second_process_has_stored_later_entries() {
-    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
-    let proxy = S3Proxy::of(&mut b).await;
-    for key in ["contested", "other"] {
-        put(&a, "out", key, key).await;
-    }
-    start(&mut a, &mut b).await;
-    wait_for_keys(&b, "inbox", &["contested", "other"]).await;
-    let is_head = |asked: &Asked| asked.method == "HEAD" && asked.path.ends_with("/contested");
-    proxy.set(move |asked| if is_head(asked) { Fate::Hold } else { Fate::Pass });
-    delete(&a, "out", "contested").await;
-    let (subject, last) = eventually!(SOON, "the delete to be stored", {
-        let record = common::records(&b, "RHIO").await.into_iter().rfind(|it| it.subject.contains(".ops.")).unwrap();
-        let last = Operation::read_stored(Commit::decode(record.payload).unwrap().operations.pop().unwrap()).unwrap();
-        matches!(last.entries(), [.., CatalogEntry::Delete(_)]).then_some((record.subject, last))
-    });
-
-    let next = Operation::sign(a.rhio.signing_key(), last.log(), Some(last.head()), 1, last.body().clone());
-    common::publish(&b, &subject, &[], Commit::own(next.raw().clone()).encode()).await;
-    let before = proxy.count(is_head);
-    proxy.heal();
-    eventually!(SOON, "the delete to be retried", {
-        assert!(get(&b, "inbox", "contested").await.is_some());
-        proxy.count(is_head) >= before + 2
-    });
 }
 
 /// Invalid listing responses, each with its expected error.

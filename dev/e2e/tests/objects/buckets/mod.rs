@@ -32,6 +32,7 @@ mod repair;
 mod replication;
 mod restore;
 mod retry;
+mod second_process;
 mod semantics;
 mod servers;
 mod sizes;

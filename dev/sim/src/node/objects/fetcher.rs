@@ -6,6 +6,7 @@ use std::rc::Rc;
 use rhio_core::id::{BlobHash, LogId, PublicKey};
 use rhio_core::log::catalog::Put;
 use rhio_core::log::commit::Commit;
+use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::{Outcome, PriorState, Task};
@@ -19,7 +20,7 @@ use crate::bucket::client::{self, Failed};
 use crate::exec::Cx;
 use crate::model::bucket::{Condition, Object, Version};
 use crate::network::Connection;
-use crate::node::store::catalog_copy_subject;
+use crate::node::store::{catalog_copy_subject, catalogs_of};
 
 /// What the tasks of a session share.
 #[derive(Clone)]
@@ -28,8 +29,15 @@ pub struct Fetcher {
     pub conn: Connection,
     pub author: PublicKey,
     pub broken: Option<Broken>,
-    /// The catalog, and how many of its entries this process has stored or loaded.
-    pub received: Rc<Cell<Option<(LogId, u64)>>>,
+    pub received: Rc<Cell<Option<Received>>>,
+}
+
+/// How much of its newest catalog a process has stored or loaded.
+#[derive(Clone, Copy)]
+pub struct Received {
+    pub log: LogId,
+    pub epoch: u64,
+    pub entries: u64,
 }
 
 /// Runs a decision of [`rhio_core::objects::writer::bucket`], and answers its checks from the object.
@@ -70,21 +78,20 @@ impl Fetcher {
         if client::exists(&self.cx, &self.conn, key).await? { Err(Failed::Conflict) } else { Ok(()) }
     }
 
-    /// Fails if the stored catalog has entries that this process lacks.
+    /// Fails if the stored catalogs have entries that this process lacks, in its epoch or a later one.
     fn check_freshness(&self) -> Result<(), Failed> {
-        let Some((log, received)) = self.received.get() else { return Ok(()) };
-        let subject = catalog_copy_subject(self.author, log);
-        let last = self.cx.with(|w| {
-            let commits = w.sites[self.cx.node].state.from(0).filter(|message| *message.subject == *subject);
-            commits.max_by_key(|message| message.seq).map(|message| message.payload.clone())
-        });
-        let last = last.and_then(|payload| Commit::decode(payload).expect("a commit").operations.pop());
-        let stored = last.map_or(0, |raw| Operation::read_stored(raw).expect("an operation").after().items);
-        if stored > received && self.broken != Some(Broken::SkipFreshnessCheck) {
-            Err(Failed::Conflict)
-        } else {
-            Ok(())
-        }
+        let Some(received) = self.received.get() else { return Ok(()) };
+        let state: Vec<_> = self.cx.with(|w| w.sites[self.cx.node].state.from(0).cloned().collect());
+        let stored_entries = |log| {
+            let subject = catalog_copy_subject(self.author, log);
+            let last = state.iter().rfind(|message| *message.subject == *subject);
+            let last = last.and_then(|last| Commit::decode(last.payload.clone()).expect("a commit").operations.pop());
+            last.map_or(0, |raw| Operation::read_stored(raw).expect("an operation").after().items)
+        };
+        let is_later = |log: &LogDescriptor| log.epoch > received.epoch && stored_entries(log.id()) > 0;
+        let is_stale =
+            stored_entries(received.log) > received.entries || catalogs_of(&state, self.author).iter().any(is_later);
+        if is_stale && self.broken != Some(Broken::SkipFreshnessCheck) { Err(Failed::Conflict) } else { Ok(()) }
     }
 
     /// Does a task. `here` is the key of another object of ours that has the same content.

@@ -15,7 +15,7 @@ use rhio_core::wire::{Frame, Interest, LogState, Pull};
 
 use super::BUCKET;
 use super::commits::{CatalogCommit, Unappended};
-use super::fetcher::Fetcher;
+use super::fetcher::{Fetcher, Received};
 use super::held::{Copied, Unread, recover, rule};
 use super::index::{IndexAccess, SaveTimer};
 use crate::base::{MS, NodeId, SECOND};
@@ -410,7 +410,9 @@ impl FollowRun {
 
     /// Takes note of what has ended. Returns whether anything has.
     fn finished(&mut self) -> bool {
-        self.fetcher.received.set(self.held.copy().map(|copy| (copy.log(), self.held.plan.received())));
+        let entries = self.held.plan.received();
+        let received = self.held.copy().map(|copy| Received { log: copy.log(), epoch: copy.descriptor.epoch, entries });
+        self.fetcher.received.set(received);
         let mut all = Vec::new();
         for (key, flight) in &mut self.in_flight {
             all.extend(ended(&mut flight.job).map(|outcome| (key.clone(), flight.task.clone(), outcome)));
