@@ -68,7 +68,8 @@ pub(crate) struct PathController {
 impl PathController {
     fn congestion_window(&self) -> u64 {
         match &self.library {
-            Some(library) => library.window(),
+            Some(library) if self.is_forced => library.window(),
+            Some(library) => library.window().max(self.estimator.floor()),
             None if self.send_state.is_relayed.load(Ordering::Relaxed) => {
                 self.estimator.window_from(RELAYED_INITIAL_WINDOW)
             }
@@ -168,7 +169,7 @@ impl Controller for PathController {
         // An ACK-only packet has no size here.
         if bytes > 0 {
             self.lost += 1;
-            self.estimator.on_loss(bytes.into());
+            self.estimator.on_loss(now, bytes.into());
         }
         if let Some(library) = &mut self.library {
             library.on_packet_lost(bytes, packet, now);
@@ -208,7 +209,10 @@ impl Controller for PathController {
         }
         let mut metrics = ControllerMetrics::default();
         metrics.congestion_window = self.congestion_window();
-        metrics.pacing_rate = self.estimator.pacing_rate().filter(|_| self.library.is_none());
+        metrics.pacing_rate = match self.library {
+            Some(_) => self.estimator.floor_pacing_rate(metrics.congestion_window),
+            None => self.estimator.pacing_rate(),
+        };
         metrics.bandwidth_estimate = Some(self.estimator.rate() as u64 * 8);
         metrics
     }
@@ -250,5 +254,19 @@ mod tests {
         used.on_end_acks(now, 0, true, None);
         used.on_end_acks(now, 0, true, None);
         assert_eq!(send_state.loss(), Some(0.25));
+    }
+
+    #[test]
+    fn the_floor_also_applies_to_the_librarys_window() {
+        let send_state = SendState::new(Arc::default(), Compression::Auto);
+        let now = Instant::now();
+        let factory = Arc::new(PathControllerFactory { send_state, forced: None, holds_pings: false });
+        let mut path = factory.build(now, 1200).into_any().downcast::<PathController>().unwrap();
+        path.library = Some(Arc::new(Bbr3Config::default().initial_window(4800).clone()).build(now, 1200));
+        assert_eq!(path.window(), 4800);
+        assert_eq!(path.metrics().pacing_rate, None);
+        path.estimator.on_ack(now + LOW_RTT / 2, now, 1200, false);
+        assert_eq!(path.window(), 120_000);
+        assert!(path.metrics().pacing_rate > Some(120_000 * 1000), "the window is sent within a millisecond");
     }
 }

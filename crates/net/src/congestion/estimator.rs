@@ -8,15 +8,18 @@
 //! startup the window doubles each round until the rate stops growing. The queue that this built is then drained. After
 //! that, one round in eight probes for bandwidth with a larger window, and the next compensates with a smaller one.
 //!
-//! When other flows build a queue (contention), the [`Probe`] of [`share`] sets the window instead.
+//! When other flows build a queue (contention), the [`Probe`] of [`share`] sets the window instead. On a short path, the
+//! window has a [`Floor`].
 
 #![expect(clippy::indexing_slicing, reason = "lengths are checked first, and the phase wraps around")]
 
+mod floor;
 mod share;
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use floor::Floor;
 use share::{MAX_OVERSHOOT, Probe};
 
 /// The initial window, in packets.
@@ -45,6 +48,8 @@ const CONTENDED_EARLY: f64 = 0.75;
 const EARLY_ROUNDS: u64 = 20;
 /// Pacing rate under contention, in windows per RTT. Below 1, so that the pacer spaces the packets, not bursts of ACKs.
 const PACING_GAIN: f64 = 0.95;
+/// A pacing rate that no link reaches, in bytes per second.
+const UNPACED: u64 = 1 << 40;
 /// Window of the maximum-bandwidth filter, in rounds.
 const RATE_WINDOW_ROUNDS: u64 = 10;
 /// A bandwidth sample is at most this multiple of the send rate. A relay's TCP connection holds everything back behind a
@@ -116,6 +121,7 @@ pub(crate) struct Estimator {
     probe: Option<Probe>,
     /// Probes follow this clock, so that connections probe together.
     clock: WallClock,
+    floor: Floor,
 }
 
 impl Estimator {
@@ -137,6 +143,7 @@ impl Estimator {
             target: 0.0,
             probe: None,
             clock,
+            floor: Floor::default(),
         }
     }
 
@@ -163,7 +170,8 @@ impl Estimator {
         self.clock.since_epoch + now.saturating_duration_since(self.clock.at)
     }
 
-    pub(crate) fn on_loss(&mut self, bytes: u64) {
+    pub(crate) fn on_loss(&mut self, now: Instant, bytes: u64) {
+        self.floor.on_loss(now);
         self.last_loss = Some(self.round);
         if (self.min_rtt() + OVERFLOW_QUEUE..LONG_RTT).contains(&self.smoothed_rtt) {
             self.last_overflow = Some(self.round);
@@ -179,6 +187,7 @@ impl Estimator {
         self.last_ack = Some((sent, app_limited));
         let rtt = now.saturating_duration_since(sent);
         self.smoothed_rtt = if self.rtts.is_empty() { rtt } else { (self.smoothed_rtt * 7 + rtt) / 8 };
+        self.floor.on_ack(now, rtt);
         let wall_clock = self.wall_clock(now);
         if let Some(probe) = &mut self.probe {
             probe.on_ack(wall_clock, bytes, app_limited);
@@ -223,8 +232,9 @@ impl Estimator {
             self.probe = (probe.owns_queue() || next.base() >= self.bdp()).then_some(next);
         }
         let min_rtt = self.min_rtt();
+        let drained = (self.bdp() * 1.05) as u64 + MIN_WINDOW * self.mtu;
         match self.stage {
-            Stage::Drain if in_flight as f64 <= self.bdp() * 1.05 + (MIN_WINDOW * self.mtu) as f64 => {
+            Stage::Drain if in_flight <= drained.max(self.floor()) => {
                 // Start at a random phase with a gain of 1.
                 self.stage = Stage::ProbeBandwidth(fastrand::usize(2..PHASES.len()), now);
             }
@@ -315,9 +325,22 @@ impl Estimator {
         self.rate() * time.as_secs_f64()
     }
 
-    /// Bytes per second to pace at under contention. The library's default sends bursts, and a full queue drops most of each.
+    /// Bytes per second; `None` for the library's default. Under contention that is too bursty: a full queue drops most
+    /// of each burst.
     pub(crate) fn pacing_rate(&self) -> Option<u64> {
-        self.probe.as_ref().map(|_| (PACING_GAIN * self.window() as f64 / self.smoothed_rtt.as_secs_f64()) as u64)
+        let window = self.window();
+        let even_rate = || (PACING_GAIN * window as f64 / self.smoothed_rtt.as_secs_f64()) as u64;
+        self.floor_pacing_rate(window).or_else(|| self.probe.is_some().then(even_rate))
+    }
+
+    /// A window at the floor is not paced. The pacer would send ten packets each time a busy host runs its timer.
+    pub(crate) fn floor_pacing_rate(&self, window: u64) -> Option<u64> {
+        (window <= self.floor()).then_some(UNPACED)
+    }
+
+    /// The smallest window on this path, in bytes; 0 unless the path is short.
+    pub(crate) fn floor(&self) -> u64 {
+        self.floor.packets() * self.mtu
     }
 
     /// The congestion window, in bytes.
@@ -333,7 +356,7 @@ impl Estimator {
             return initial;
         }
         if let Some(probe) = &self.probe {
-            return probe.window() as u64 + min;
+            return (probe.window() as u64 + min).max(self.floor());
         }
         let slack = self.slack();
         let window = match self.stage {
@@ -342,7 +365,7 @@ impl Estimator {
             Stage::Drain => self.bdp(),
             Stage::ProbeBandwidth(phase, _) => self.gain(phase) * self.bdp() + slack,
         };
-        window as u64 + min
+        (window as u64 + min).max(self.floor())
     }
 }
 

@@ -51,7 +51,7 @@ impl Sender {
                 estimate.on_ack(now, sent, PACKET, false);
                 estimate.on_end_acks(now, in_flight);
             }
-            Self::Own(estimate) => estimate.on_loss(PACKET),
+            Self::Own(estimate) => estimate.on_loss(now, PACKET),
             Self::Cubic { reduced: Some((at, _)), .. } if sent <= *at => {}
             Self::Cubic { window, max, reduced, reno, .. } if !arrived => {
                 *max = if *window < *max { 0.85 * *window } else { *window };
@@ -194,6 +194,33 @@ fn our_own_flows_do_not_fill_a_deep_queue() {
         println!("{outcome:?}");
         assert!(outcome.mean_queue < Duration::from_millis(max_queue), "{outcome:?}");
         assert!(outcome.shares.iter().sum::<f64>() > 0.95, "{outcome:?}");
+    }
+}
+
+#[test]
+fn a_busy_host_does_not_collapse_the_window_of_a_short_path() {
+    const SCHEDULING_DELAY: Duration = Duration::from_millis(90);
+    let mut now = Instant::now();
+    let mut estimator = Estimator::new(1452, WallClock { at: now, since_epoch: Duration::ZERO });
+    estimator.on_ack(now + Duration::from_millis(2), now, PACKET, true);
+    for round in 0..300 {
+        let packets = estimator.window() / PACKET;
+        assert!(packets >= 100, "round {round}: {packets} packets");
+        let sent = now;
+        now += SCHEDULING_DELAY;
+        estimator.on_ack(now, sent, 100 * PACKET, false);
+        estimator.on_end_acks(now, 0);
+    }
+}
+
+#[test]
+fn a_slow_short_path_has_little_loss_and_a_bounded_queue() {
+    for queue in [50, 1000] {
+        let link = Link { rate: 1.25e6, one_way: Duration::from_millis(1), ..shared(queue) };
+        let outcome = simulate(link, &[(true, 0)], 10..120);
+        println!("{queue} ms: {outcome:?}");
+        assert!(outcome.shares[0] > 0.95 && outcome.dropped < 0.05, "{queue} ms: {outcome:?}");
+        assert!(outcome.mean_queue < Duration::from_millis(200), "{queue} ms: {outcome:?}");
     }
 }
 
