@@ -46,13 +46,24 @@ pub struct Poll {
     pause: Duration,
     /// When the present attempt began.
     attempted: Instant,
+    /// The least that has been outstanding so far.
+    outstanding: Option<usize>,
 }
 
 impl Poll {
     /// Starts the clock.
     pub fn new(deadline: Duration) -> Self {
         let now = Instant::now();
-        Self { started: now, deadline, pause: FIRST_PAUSE, attempted: now }
+        Self { started: now, deadline, pause: FIRST_PAUSE, attempted: now, outstanding: None }
+    }
+
+    /// Starts the clock again if less is outstanding than ever before. The deadline then bounds a stall, and not the
+    /// machine's speed.
+    pub fn record_outstanding(&mut self, count: usize) {
+        if self.outstanding.is_some_and(|least| count < least) {
+            self.started = Instant::now();
+        }
+        self.outstanding = Some(self.outstanding.map_or(count, |least| least.min(count)));
     }
 
     /// Whether the deadline has passed.
@@ -133,6 +144,18 @@ mod tests {
         assert!(poll.next_pause() >= Duration::from_millis(400));
         poll.attempted -= Duration::from_secs(5);
         assert_eq!(poll.next_pause(), LONGEST_REST);
+    }
+
+    #[test]
+    fn only_a_new_low_of_outstanding_work_extends_the_deadline() {
+        let mut poll = Poll::new(Duration::from_secs(5));
+        poll.started -= Duration::from_secs(5);
+        for count in [10, 10, 12, 11] {
+            poll.record_outstanding(count);
+            assert!(poll.is_over(), "{count}");
+        }
+        poll.record_outstanding(9);
+        assert!(!poll.is_over());
     }
 
     #[tokio::test]

@@ -155,8 +155,8 @@ impl Check {
         Ok(compare_allowing(expected, &destination, &self.filter, &self.author, &self.added_headers))
     }
 
-    /// Waits until everything that the source holds has arrived; fails the test when it has not in time, or at once
-    /// when anything is wrong.
+    /// Waits until everything that the source holds has arrived; fails the test when it comes no closer within the
+    /// deadline, or at once when anything is wrong.
     pub async fn until_clean(&self, deadline: Duration) -> Report {
         self.wait(None, deadline).await
     }
@@ -177,6 +177,7 @@ impl Check {
                 Ok(report) if report.is_clean() => return report,
                 Ok(report) => {
                     assert!(report.is_clean_so_far(), "{report}");
+                    poll.record_outstanding(report.lost.count);
                     poll.check(&"everything to arrive", &report.to_string());
                 }
                 // A server may be restarting.

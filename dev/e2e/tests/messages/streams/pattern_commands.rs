@@ -6,7 +6,7 @@ use async_nats::jetstream::{self, consumer::PullConsumer, consumer::pull};
 use common::{SOON, finish, publish, start, wait_for_records};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
-use testkit::{Cluster, NatsOptions, eventually};
+use testkit::{Cluster, NatsOptions, Poll, eventually};
 
 mod all_or_nothing;
 mod coverage;
@@ -55,13 +55,20 @@ async fn add_stream(context: &jetstream::Context, index: usize) {
 }
 
 async fn wait_for_state(site: &Cluster, state: &str, count: usize) {
-    eventually!(if count > MANY { SLOW } else { SOON }, format!("{count} {state} at {}", site.rhio.name()), {
+    let what = format!("{count} {state} at {}", site.rhio.name());
+    let mut poll = Poll::new(if count > MANY { SLOW } else { SOON });
+    loop {
         // Paces the polls, because a large status is costly.
         tokio::time::sleep(Duration::from_millis(3 * count as u64)).await;
         let status = site.rhio.get("/api/v1/status").await.json();
         let found = status["subscriptions"].as_array().unwrap().iter().filter(|entry| entry["state"] == state).count();
-        if found == count { Ok(()) } else { Err(format!("{found}: {}", status["health"]["problems"])) }
-    });
+        if found == count {
+            return;
+        }
+        poll.record_outstanding(count.abs_diff(found));
+        poll.check(&what, &format!("{found}: {}", status["health"]["problems"]));
+        poll.pause().await;
+    }
 }
 
 /// Runs a command, whose output must be short. Returns its exit code and output.

@@ -1,7 +1,7 @@
 //! Messages of any size that the servers allow.
 
 use common::{SOON, finish, publish, records, replicating_pair, start, texts, wait_for_records};
-use testkit::{Cluster, LogEvent, NatsOptions, eventually, link};
+use testkit::{Cluster, LogEvent, NatsOptions, Poll, eventually, link};
 
 /// Bytes that rhio's own headers may add to a message.
 const HEADROOM: usize = 512;
@@ -201,8 +201,18 @@ async fn many_publications_with_a_backlog_share_their_memory() {
         a.publisher(&[&subject]).await.size(16 * 1024).publish(EACH).await;
     }
     start(&mut a, &mut b).await;
-    for number in 0..PUBLICATIONS {
-        eventually!(3 * SOON, "the backlog to arrive", b.stream_len(&format!("W{number}")).await == EACH);
+    let mut poll = Poll::new(SOON);
+    loop {
+        let mut outstanding = 0;
+        for number in 0..PUBLICATIONS {
+            outstanding += b.stream_len(&format!("W{number}")).await.abs_diff(EACH) as usize;
+        }
+        if outstanding == 0 {
+            break;
+        }
+        poll.record_outstanding(outstanding);
+        poll.check(&"the backlog to arrive", &format!("{outstanding} messages are outstanding"));
+        poll.pause().await;
     }
     let peaks = [&a, &b].map(|cluster| cluster.rhio.rss_peak_bytes() >> 20);
     assert!(peaks.iter().all(|peak| *peak < 256), "author and subscriber took {peaks:?} MiB");
