@@ -31,7 +31,8 @@ test-all: ## Runs test and test-extra
 
 # The pods come last: they have a cgroup of their own, so a background build would not yield the CPU to them.
 .PHONY: test-release
-test-release: ## Runs only the tests that are too slow for CI, on release binaries (needs root)
+test-release: ## Runs test-extra, and the tests that are too slow for CI on release binaries (needs root)
+	@scripts/test extra
 	@scripts/test release compat relays dist image
 
 .PHONY: test-dist

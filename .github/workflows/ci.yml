@@ -36,10 +36,28 @@ jobs:
         with:
           save-if: ${{ github.ref == 'refs/heads/main' }}
 
-      # As the runner's user: `make test-extra` uses sudo only to run test binaries that are already built. The runner's
-      # Chrome is named because Ubuntu's chromium package is only a stub for a snap.
       - name: Run .ci/run
-        run: RHIO_TEST_CHROMIUM=$(command -v google-chrome) bash .ci/run
+        run: bash .ci/run
+
+  # As the runner's user: both steps use sudo only to run what is already built.
+  extra:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    permissions:
+      contents: read
+    env:
+      CARGO_PROFILE_DEV_DEBUG: none
+    steps:
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/tools
+      - uses: Swatinem/rust-cache@6323deb102c322ba6fcbdcafc7e3dddab59af2b6 # v2.9.2
+        with:
+          save-if: ${{ github.ref == 'refs/heads/main' }}
+      # Ubuntu's chromium package is only a stub for a snap.
+      - run: RHIO_TEST_CHROMIUM=$(command -v google-chrome) make test-extra
+      - run: RHIO_BIN=$PWD/target/debug/rhio dev/kubernetes/run ci
 
   # Apart from the tests, because they ask the network for what is known today: a commit that passed may fail tomorrow.
   advisories:
