@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 /// A path is short if it has ever had a lower RTT than this.
 const SHORT_RTT: Duration = Duration::from_millis(5);
-/// The floor. It is 12 ms of data at 100 Mbit/s, and fits into Linux's default UDP receive buffer.
+/// The floor: 12 ms of data at 100 Mbit/s.
 const PACKETS: u64 = 100;
 /// A loss suspends the floor for this long, because the bottleneck's queue may be too shallow for it.
 const SUSPENSION: Duration = Duration::from_secs(5);
