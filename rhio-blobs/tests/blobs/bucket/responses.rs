@@ -56,6 +56,26 @@ async fn a_streamed_put_sends_content_md5_if_the_etag_is_known() {
     }
 }
 
+/// A DELETE without the condition could remove a version that is written after the HEAD.
+#[tokio::test]
+async fn a_denied_or_conflicting_delete_is_not_repeated_without_its_condition() {
+    for (status, code) in [(403, "AccessDenied"), (409, "ConditionalRequestConflict")] {
+        let object = "ETag: \"e\"\r\nLast-Modified: Tue, 15 Nov 1994 12:45:26 GMT\r\nContent-Length: 1\r\n";
+        let fake = FakeServer::start(move |request| match request.header("if-match") {
+            Some(_) => (status, String::new(), error(code)),
+            None if request.line.starts_with("HEAD") => (200, object.to_owned(), String::new()),
+            None => (204, String::new(), String::new()),
+        });
+        let fake = fake.await;
+        let bucket = bucket(&fake);
+        let failure = bucket.delete_version(&key("k"), &Etag("e".into())).await.unwrap_err();
+        assert!(failure.to_string().contains(code), "{failure}");
+        let mut deletes = fake.requests().into_iter().filter(|request| request.line.starts_with("DELETE"));
+        assert!(deletes.all(|request| request.header("if-match").is_some()), "{code}");
+        assert!(!bucket.behavior().rejects_conditional_delete, "{code}");
+    }
+}
+
 /// An object's entry in a listing.
 fn object(name: &str) -> String {
     format!(

@@ -81,6 +81,11 @@ impl ErrorResponse {
         self.is_throttling() || (by_code || matches!(self.status.as_u16(), 408 | 500 | 502 | 504)) && !self.is_quota()
     }
 
+    /// Whether a conditional request failed for a reason that says nothing about the server's support for conditions.
+    pub(crate) fn is_unrelated_to_condition(&self) -> bool {
+        self.is_transient() || matches!(self.code.as_str(), "AccessDenied" | "ConditionalRequestConflict")
+    }
+
     /// Whether a write would get this response if an earlier attempt of it had been applied.
     pub(crate) fn may_follow_own_write(&self) -> bool {
         self.is_precondition_failed()

@@ -6,6 +6,7 @@ use rhio_core::object::ObjectKey;
 
 use super::object_lock::explain_denial;
 use crate::bucket::s3::client::BucketClient;
+use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::s3::protocol::headers::is_derived_version;
 use crate::bucket::s3::protocol::request::{Request, quoted};
 use crate::bucket::s3::read::Reader;
@@ -30,6 +31,7 @@ async fn send_delete(client: &BucketClient, key: &ObjectKey, condition: &Conditi
 
 pub(crate) async fn delete_if_match(client: &BucketClient, key: &ObjectKey, version: &Etag) -> Result<(), BucketError> {
     let condition = Condition::Is(version.clone());
+    let mut failure = None;
     // If the server sends no ETags, the version is derived from size and time, and cannot be used in `If-Match`.
     if !is_derived_version(version) {
         let etag = if client.detected.behavior().requires_unquoted_etags { version.0.clone() } else { quoted(version) };
@@ -42,10 +44,14 @@ pub(crate) async fn delete_if_match(client: &BucketClient, key: &ObjectKey, vers
         if response.status().is_server_error() && response.status() != StatusCode::NOT_IMPLEMENTED {
             return Err(client.read_error(response).await.into_error());
         }
+        failure = Some(client.read_error(response).await);
     }
     // The server may reject or misjudge `If-Match`, so check with a HEAD. Another version is kept, without an error.
     match Reader::new(client).stat(key).await? {
         Some(current) if current.etag == *version => {
+            if let Some(failure) = failure.filter(ErrorResponse::is_unrelated_to_condition) {
+                return Err(explain_denial(client, key, failure.into_error()).await);
+            }
             send_delete(client, key, &condition).await?;
             client.detected.behavior().rejects_conditional_delete = true;
             Ok(())
