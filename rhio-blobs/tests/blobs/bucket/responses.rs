@@ -1,7 +1,7 @@
 //! Unusual server responses, from a scripted server.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use rhio_blobs::bucket::s3::{S3Bucket, S3Server};
 use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Labels, Skipped, Unfit};
@@ -56,23 +56,71 @@ async fn a_streamed_put_sends_content_md5_if_the_etag_is_known() {
     }
 }
 
+/// A server whose object has the ETag `e`, and that fails the first `times` conditional DELETEs. An empty `code` is a
+/// proxy's response.
+async fn failing_conditional_deletes(status: u16, code: &'static str, times: usize) -> FakeServer {
+    let object = "ETag: \"e\"\r\nLast-Modified: Tue, 15 Nov 1994 12:45:26 GMT\r\nContent-Length: 1\r\n";
+    let failed = AtomicUsize::new(0);
+    FakeServer::start(move |request| match request.header("if-match") {
+        Some(_) if failed.fetch_add(1, Ordering::Relaxed) < times => {
+            (status, String::new(), if code.is_empty() { String::new() } else { error(code) })
+        }
+        None if request.line.starts_with("HEAD") => (200, object.to_owned(), String::new()),
+        _ => (204, String::new(), String::new()),
+    })
+    .await
+}
+
+fn unconditional_deletes(fake: &FakeServer) -> usize {
+    let requests = fake.requests();
+    requests.iter().filter(|request| request.line.starts_with("DELETE") && request.header("if-match").is_none()).count()
+}
+
 /// A DELETE without the condition could remove a version that is written after the HEAD.
 #[tokio::test]
-async fn a_denied_or_conflicting_delete_is_not_repeated_without_its_condition() {
-    for (status, code) in [(403, "AccessDenied"), (409, "ConditionalRequestConflict")] {
-        let object = "ETag: \"e\"\r\nLast-Modified: Tue, 15 Nov 1994 12:45:26 GMT\r\nContent-Length: 1\r\n";
-        let fake = FakeServer::start(move |request| match request.header("if-match") {
-            Some(_) => (status, String::new(), error(code)),
-            None if request.line.starts_with("HEAD") => (200, object.to_owned(), String::new()),
-            None => (204, String::new(), String::new()),
-        });
-        let fake = fake.await;
+async fn a_delete_that_fails_for_another_reason_keeps_its_condition() {
+    for (status, code) in [
+        (400, "ExpiredToken"),
+        (400, "AuthorizationHeaderMalformed"),
+        (401, ""),
+        (403, ""),
+        (403, "AccessDenied"),
+        (403, "RequestTimeTooSkewed"),
+        (403, "SignatureDoesNotMatch"),
+        (404, "NoSuchKey"),
+        (409, "ConditionalRequestConflict"),
+        (507, "InsufficientStorage"),
+    ] {
+        let fake = failing_conditional_deletes(status, code, usize::MAX).await;
         let bucket = bucket(&fake);
         let failure = bucket.delete_version(&key("k"), &Etag("e".into())).await.unwrap_err();
-        assert!(failure.to_string().contains(code), "{failure}");
-        let mut deletes = fake.requests().into_iter().filter(|request| request.line.starts_with("DELETE"));
-        assert!(deletes.all(|request| request.header("if-match").is_some()), "{code}");
-        assert!(!bucket.behavior().rejects_conditional_delete, "{code}");
+        assert!(failure.to_string().contains(&status.to_string()), "{failure}");
+        assert_eq!(unconditional_deletes(&fake), 0, "{status} {code}");
+        assert!(!bucket.behavior().rejects_conditional_delete, "{status} {code}");
+    }
+}
+
+#[tokio::test]
+async fn a_delete_keeps_its_condition_after_a_single_generic_400() {
+    for code in ["", "InvalidRequest"] {
+        let fake = failing_conditional_deletes(400, code, 1).await;
+        bucket(&fake).delete_version(&key("k"), &Etag("e".into())).await.unwrap();
+        assert_eq!((fake.requests().len(), unconditional_deletes(&fake)), (2, 0), "{code}");
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_rejects_if_match_gets_a_delete_of_the_expected_version_only() {
+    for (status, code) in
+        [(400, "InvalidArgument"), (400, "NotImplemented"), (412, "PreconditionFailed"), (501, "NotImplemented")]
+    {
+        let fake = failing_conditional_deletes(status, code, usize::MAX).await;
+        let bucket = bucket(&fake);
+        bucket.delete_version(&key("k"), &Etag("older".into())).await.unwrap();
+        assert_eq!(unconditional_deletes(&fake), 0, "{status} {code}");
+        bucket.delete_version(&key("k"), &Etag("e".into())).await.unwrap();
+        assert_eq!(unconditional_deletes(&fake), 1, "{status} {code}");
+        assert!(bucket.behavior().rejects_conditional_delete, "{status} {code}");
     }
 }
 

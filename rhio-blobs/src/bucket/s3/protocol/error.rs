@@ -34,6 +34,10 @@ impl ErrorResponse {
         matches!(&*self.code, "InvalidArgument" | "InvalidRequest" | "BadRequest" | "")
     }
 
+    pub(crate) fn is_generic_400(&self) -> bool {
+        self.status == StatusCode::BAD_REQUEST && self.is_generic()
+    }
+
     /// Whether a quota, a spending cap or the disk is exhausted.
     pub(crate) fn is_quota(&self) -> bool {
         let by_code = matches!(
@@ -79,11 +83,6 @@ impl ErrorResponse {
             "InternalError" | "RequestTimeout" | "OperationAborted" | "IncompleteBody" | "ClientDisconnect"
         );
         self.is_throttling() || (by_code || matches!(self.status.as_u16(), 408 | 500 | 502 | 504)) && !self.is_quota()
-    }
-
-    /// Whether a conditional request failed for a reason that says nothing about the server's support for conditions.
-    pub(crate) fn is_unrelated_to_condition(&self) -> bool {
-        self.is_transient() || matches!(self.code.as_str(), "AccessDenied" | "ConditionalRequestConflict")
     }
 
     /// Whether a write would get this response if an earlier attempt of it had been applied.

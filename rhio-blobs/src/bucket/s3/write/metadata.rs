@@ -97,8 +97,7 @@ impl<'a> Metadata<'a> {
         let has_tags = self.attributes.contains_key(TAGS_ATTRIBUTE);
         let is_expected =
             has_tags && detected.has_warned(AttributeGroup::Tags.description()) && !rejection.is_bare_400();
-        let is_generic = rejection.status == StatusCode::BAD_REQUEST && rejection.is_generic();
-        !is_expected && (is_generic || has_tags && rejection.is_code("AccessDenied"))
+        !is_expected && (rejection.is_generic_400() || has_tags && rejection.is_code("AccessDenied"))
     }
 
     /// Omits the next group that may have caused the rejection. Returns whether there was one.

@@ -45,7 +45,7 @@ impl Header {
 
     /// Whether this header may have caused the rejection. Conditions and `Content-MD5` protect data, so a 400 with a
     /// generic code, such as `InvalidArgument`, is not enough to drop them.
-    fn may_cause(self, rejection: &ErrorResponse) -> bool {
+    pub(super) fn may_cause(self, rejection: &ErrorResponse) -> bool {
         let is_generic = rejection.is_generic();
         let message = rejection.message.to_ascii_lowercase();
         let is_unsupported = message.contains(self.name()) && message.contains("support");
