@@ -123,6 +123,17 @@ macro_rules! eventually {
     }};
 }
 
+/// Waits until `attempt` counts no outstanding work. `stall` bounds the time without progress. `attempt` also describes
+/// what it has seen, for the failure message.
+pub async fn until_drained(stall: Duration, what: &str, mut attempt: impl AsyncFnMut() -> (usize, String)) {
+    let mut poll = Poll::new(stall);
+    while let (outstanding @ 1.., seen) = attempt().await {
+        poll.record_outstanding(outstanding);
+        poll.check(&what, &format!("{outstanding} outstanding: {seen}"));
+        poll.pause().await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -32,7 +32,7 @@ mod weed;
 
 pub use chromium::{Chromium, Look, Page, find_chromium};
 pub use cluster::{Cluster, create_stream, link};
-pub use eventually::{Poll, Verdict};
+pub use eventually::{Poll, Verdict, until_drained};
 pub use gate::Gate;
 pub use generated::check_generated;
 pub use iroh_relay::IrohRelay;

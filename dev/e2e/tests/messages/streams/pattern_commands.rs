@@ -6,7 +6,7 @@ use async_nats::jetstream::{self, consumer::PullConsumer, consumer::pull};
 use common::{SOON, finish, publish, start, wait_for_records};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
-use testkit::{Cluster, NatsOptions, Poll, eventually};
+use testkit::{Cluster, NatsOptions, eventually, until_drained};
 
 mod all_or_nothing;
 mod coverage;
@@ -56,19 +56,14 @@ async fn add_stream(context: &jetstream::Context, index: usize) {
 
 async fn wait_for_state(site: &Cluster, state: &str, count: usize) {
     let what = format!("{count} {state} at {}", site.rhio.name());
-    let mut poll = Poll::new(if count > MANY { SLOW } else { SOON });
-    loop {
+    until_drained(if count > MANY { SLOW } else { SOON }, &what, async || {
         // Paces the polls, because a large status is costly.
         tokio::time::sleep(Duration::from_millis(3 * count as u64)).await;
         let status = site.rhio.get("/api/v1/status").await.json();
         let found = status["subscriptions"].as_array().unwrap().iter().filter(|entry| entry["state"] == state).count();
-        if found == count {
-            return;
-        }
-        poll.record_outstanding(count.abs_diff(found));
-        poll.check(&what, &format!("{found}: {}", status["health"]["problems"]));
-        poll.pause().await;
-    }
+        (count.abs_diff(found), status["health"]["problems"].to_string())
+    })
+    .await;
 }
 
 /// Runs a command, whose output must be short. Returns its exit code and output.

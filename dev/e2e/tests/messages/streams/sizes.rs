@@ -1,7 +1,7 @@
 //! Messages of any size that the servers allow.
 
 use common::{SOON, finish, publish, records, replicating_pair, start, texts, wait_for_records};
-use testkit::{Cluster, LogEvent, NatsOptions, Poll, eventually, link};
+use testkit::{Cluster, LogEvent, NatsOptions, eventually, link, until_drained};
 
 /// Bytes that rhio's own headers may add to a message.
 const HEADROOM: usize = 512;
@@ -201,19 +201,14 @@ async fn many_publications_with_a_backlog_share_their_memory() {
         a.publisher(&[&subject]).await.size(16 * 1024).publish(EACH).await;
     }
     start(&mut a, &mut b).await;
-    let mut poll = Poll::new(SOON);
-    loop {
-        let mut outstanding = 0;
+    until_drained(SOON, "the backlog to arrive", async || {
+        let mut lengths = Vec::new();
         for number in 0..PUBLICATIONS {
-            outstanding += b.stream_len(&format!("W{number}")).await.abs_diff(EACH) as usize;
+            lengths.push(b.stream_len(&format!("W{number}")).await);
         }
-        if outstanding == 0 {
-            break;
-        }
-        poll.record_outstanding(outstanding);
-        poll.check(&"the backlog to arrive", &format!("{outstanding} messages are outstanding"));
-        poll.pause().await;
-    }
+        (lengths.iter().map(|length| length.abs_diff(EACH) as usize).sum(), format!("stream lengths {lengths:?}"))
+    })
+    .await;
     let peaks = [&a, &b].map(|cluster| cluster.rhio.rss_peak_bytes() >> 20);
     assert!(peaks.iter().all(|peak| *peak < 256), "author and subscriber took {peaks:?} MiB");
     println!("author and subscriber took {peaks:?} MiB");
