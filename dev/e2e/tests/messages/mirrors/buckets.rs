@@ -599,8 +599,9 @@ async fn a_standby_is_not_ready_while_the_primary_withholds_a_bucket() {
     let mut withholding = sections(&b, true);
     withholding["publish"]["s3_buckets"] = json!([{"bucket": "secret", "allow": []}, {"bucket": "*"}]);
     entries::configure(&mut a, &[&b], &withholding);
-    a.rhio.restart().await;
+    a.rhio.terminate().await;
     a.create_bucket("secret").await;
+    a.rhio.start().await;
     b.rhio.allow_event("standby-incomplete");
     refusal(&b, &["promote", "--all", "--dry-run"], "secret").await;
     let site = b.rhio.get("/api/v1/status").await.json()["site"].take();
