@@ -94,6 +94,7 @@ async fn a_delete_that_fails_for_another_reason_keeps_its_condition() {
         let fake = failing_conditional_deletes(status, code, usize::MAX).await;
         let bucket = bucket(&fake);
         let failure = bucket.delete_version(&key("k"), &Etag("e".into())).await.unwrap_err();
+        assert!(failure.to_string().contains(code), "{failure}");
         assert!(failure.to_string().contains(&status.to_string()), "{failure}");
         assert_eq!(unconditional_deletes(&fake), 0, "{status} {code}");
         assert!(!bucket.behavior().rejects_conditional_delete, "{status} {code}");
