@@ -9,6 +9,7 @@ mod error;
 mod freshness;
 pub mod mirror;
 pub mod moves;
+mod open_ports;
 pub mod origin;
 pub mod publication;
 pub mod publisher;

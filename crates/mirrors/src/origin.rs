@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rhio_core::id::PublicKey;
 use rhio_core::mirrors::feed::Feed;
-use rhio_core::mirrors::names;
+use rhio_core::mirrors::names::{self, Subjects};
 use rhio_nats::connection::protocol::encode::Publish;
 use rhio_nats::mirror::leaf::{Connector, Event, Events, Leaf, LeafError};
 use rhio_replication::runtime::supervisor::BoxedTask;
@@ -20,6 +19,8 @@ use serde_json::{Value, json};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info};
+
+use crate::open_ports;
 
 /// The server replaces a consumer that is silent for 10 s.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,12 +52,15 @@ struct Slot {
     stream: String,
     /// The subject of its requests.
     requests: String,
+    inbox_prefix: String,
+    /// The JetStream domain of the mirror, if it is known to have one.
+    domain: Mutex<Option<String>>,
     line: watch::Sender<Line>,
 }
 
 pub struct Origin {
     connector: Option<Connector>,
-    /// By [`names::inbox_prefix`].
+    /// By their inbox prefix.
     slots: Mutex<BTreeMap<String, Arc<Slot>>>,
     slots_changed: Notify,
     wake_requested: Notify,
@@ -66,7 +70,7 @@ pub struct Origin {
 pub(crate) struct Attachment {
     origin: Arc<Origin>,
     slot: Arc<Slot>,
-    pub author: PublicKey,
+    pub subjects: Subjects,
 }
 
 impl Attachment {
@@ -76,6 +80,10 @@ impl Attachment {
 
     pub fn line(&self) -> &watch::Sender<Line> {
         &self.slot.line
+    }
+
+    pub fn set_domain(&self, domain: Option<String>) {
+        *self.slot.domain.lock() = domain;
     }
 
     /// Makes the server request another consumer.
@@ -109,22 +117,27 @@ impl Origin {
         Self { connector, slots: Mutex::default(), slots_changed: Notify::new(), wake_requested: Notify::new() }
     }
 
-    /// `author` is the one in the mirror's configuration.
-    pub(crate) fn attach(self: &Arc<Self>, author: PublicKey, stream: &str) -> Attachment {
+    /// `subjects` are those in the mirror's configuration, and `domain` is its JetStream domain.
+    pub(crate) fn attach(self: &Arc<Self>, subjects: Subjects, stream: &str, domain: Option<String>) -> Attachment {
         let unset = || Diagnostic::new(ErrorCode::LeafUnreachable, "nats.leaf_endpoint is not set");
         let line = watch::Sender::new(Line { failure: self.connector.is_none().then(unset), ..Line::default() });
-        let slot =
-            Arc::new(Slot { stream: stream.to_owned(), requests: names::consumer_requests(&author, stream), line });
-        self.slots.lock().insert(names::inbox_prefix(stream), Arc::clone(&slot));
+        let slot = Arc::new(Slot {
+            stream: stream.to_owned(),
+            requests: subjects.consumer_requests(stream),
+            inbox_prefix: subjects.inbox_prefix(stream),
+            domain: Mutex::new(domain),
+            line,
+        });
+        self.slots.lock().insert(slot.inbox_prefix.clone(), Arc::clone(&slot));
         self.slots_changed.notify_one();
-        Attachment { origin: Arc::clone(self), slot, author }
+        Attachment { origin: Arc::clone(self), slot, subjects }
     }
 
     /// Connects once a mirror is attached, and reconnects without end.
     pub fn run(self: Arc<Self>) -> BoxedTask {
         Box::pin(async move {
             let Some(connector) = &self.connector else { return };
-            tokio::join!(self.stay_connected(connector), self.wake_servers(connector));
+            tokio::join!(self.stay_connected(connector), self.wake_servers(connector), open_ports::report(connector));
         })
     }
 
@@ -144,8 +157,10 @@ impl Origin {
             }
             let Err(error) = self.serve(connector, &mut failing_since).await;
             debug!(%error, "the leaf node connection failed");
+            let is_refused_again = failing_since.is_some() && error.is_from_server();
             let failing_for = failing_since.get_or_insert_with(Instant::now).elapsed();
-            let is_outage = matches!(ErrorCode::from(&error), ErrorCode::LeafUnreachable | ErrorCode::NatsLost);
+            let is_outage = !is_refused_again
+                && matches!(ErrorCode::from(&error), ErrorCode::LeafUnreachable | ErrorCode::NatsLost);
             let failure = (!is_outage || failing_for >= GRACE).then(|| Diagnostic::from(&error));
             for slot in self.slots() {
                 slot.line.send_modify(|line| {
@@ -233,7 +248,7 @@ impl Connection<'_> {
                 line.leaf = Some(self.leaf.clone());
                 line.failure = None;
             });
-            if let Some(inbox) = self.inboxes.get(&names::inbox_prefix(&slot.stream)) {
+            if let Some(inbox) = self.inboxes.get(&slot.inbox_prefix) {
                 self.reset_if_unknown(&slot, inbox).await?;
             }
         }
@@ -287,12 +302,11 @@ impl Connection<'_> {
     }
 
     async fn respond(&self, subject: &str, reply: &str, payload: &[u8]) -> Result<(), LeafError> {
-        let slot = subject.rsplit('.').next().and_then(|stream| self.origin.slot(&names::inbox_prefix(stream)));
-        let slot = slot.filter(|slot| slot.requests == subject && names::is_server_reply(reply));
-        let Some((slot, request)) =
-            slot.and_then(|slot| ConsumerRequest::read(payload, &slot.stream).map(|it| (slot, it)))
+        let request = ConsumerRequest::read(payload).filter(|_| names::is_server_reply(reply));
+        let slot = request.as_ref().and_then(|request| self.origin.slot(names::prefix_of_inbox(&request.inbox)?));
+        let Some((slot, request)) = slot.zip(request).filter(|(slot, it)| slot.requests == subject && it.is_from(slot))
         else {
-            debug!(subject, "ignored a request that is not from the mirror's server");
+            debug!(subject, reply, "ignored a request that is not from the mirror's server");
             return Ok(());
         };
         let id = fastrand::u64(..);
@@ -312,19 +326,30 @@ struct ConsumerRequest {
     inbox: String,
     /// The mirror's last sequence.
     stored: u64,
+    /// The mirror's name and JetStream domain, if the server states them.
+    stream: Option<String>,
+    domain: Option<String>,
 }
 
 impl ConsumerRequest {
-    /// `None` unless it is for the whole stream, and for the inbox that only this stream's mirror has.
-    fn read(payload: &[u8], stream: &str) -> Option<Self> {
+    fn read(payload: &[u8]) -> Option<Self> {
         let request: Value = serde_json::from_slice(payload).ok()?;
         let config = request.get("config")?;
-        let inbox = config.get("deliver_subject")?.as_str()?;
-        let requester = config.get("metadata").and_then(|metadata| metadata.get("_nats.mirror.stream"));
-        let is_own = names::prefix_of_inbox(inbox)? == names::inbox_prefix(stream)
-            && requester.is_none_or(|requester| requester == stream);
+        let stated = |key: &str| Some(config.get("metadata")?.get(key)?.as_str()?.to_owned());
         let start = config.get("opt_start_seq").and_then(Value::as_u64).unwrap_or_default();
-        is_own.then(|| Self { inbox: inbox.to_owned(), stored: start.saturating_sub(1) })
+        Some(Self {
+            inbox: config.get("deliver_subject")?.as_str()?.to_owned(),
+            stored: start.saturating_sub(1),
+            stream: stated("_nats.mirror.stream"),
+            domain: stated("_nats.mirror.domain"),
+        })
+    }
+
+    /// A mirror in another domain has the same subjects if they name no subscriber, or if it was restored from this one.
+    fn is_from(&self, slot: &Slot) -> bool {
+        let own_domain = slot.domain.lock();
+        let is_elsewhere = self.domain.is_some() && own_domain.is_some() && self.domain != *own_domain;
+        !is_elsewhere && self.stream.as_ref().is_none_or(|stream| *stream == slot.stream)
     }
 }
 

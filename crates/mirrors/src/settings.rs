@@ -5,9 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use rhio_core::id::PublicKey;
 use rhio_core::mirrors::capacity::Limits;
-use rhio_core::mirrors::names;
+use rhio_core::mirrors::names::Subjects;
 use rhio_core::mirrors::removals::Retention;
 use rhio_core::settings::streams::StreamSetting;
 use rhio_nats::jetstream::settings::{application_metadata, is_unset};
@@ -53,8 +52,14 @@ pub fn may_evict(source: &Description) -> bool {
 }
 
 /// The configuration of a new mirror.
-pub fn initial(stream: &str, author: &PublicKey, source: &Description, replicas: u64, overrides: &Overrides) -> Config {
-    let mut config = base(stream, author, source, replicas);
+pub fn initial(
+    stream: &str,
+    subjects: &Subjects,
+    source: &Description,
+    replicas: u64,
+    overrides: &Overrides,
+) -> Config {
+    let mut config = base(stream, subjects, source, replicas);
     config.insert("retention".to_owned(), retention_policy(source).into());
     config.extend(followed(source, overrides));
     config.extend(overrides.get("num_replicas").map(|replicas| ("num_replicas".to_owned(), json!(replicas))));
@@ -67,14 +72,14 @@ pub fn initial(stream: &str, author: &PublicKey, source: &Description, replicas:
 }
 
 /// The configuration of a mirror that keeps the messages of `original`, and lets none of them expire.
-pub fn kept(stream: &str, me: &PublicKey, original: &Description) -> Config {
-    let mut config = base(stream, me, original, original.replicas());
+pub fn kept(stream: &str, subjects: &Subjects, original: &Description) -> Config {
+    let mut config = base(stream, subjects, original, original.replicas());
     config.extend(["max_bytes", "compression"].iter().filter_map(|key| entry(&original.config, key)));
     config
 }
 
-fn base(stream: &str, author: &PublicKey, source: &Description, replicas: u64) -> Config {
-    let external = json!({ "api": names::origin(author), "deliver": names::inbox_prefix(stream) });
+fn base(stream: &str, subjects: &Subjects, source: &Description, replicas: u64) -> Config {
+    let external = json!({ "api": subjects.origin(), "deliver": subjects.inbox_prefix(stream) });
     let entries = [
         ("name", json!(stream)),
         ("mirror", json!({ "name": stream, "external": external })),
@@ -169,8 +174,8 @@ mod tests {
     }
 
     fn mirror_of(source: &Description) -> Description {
-        let author = SigningKey::from_bytes(&[1; 32]).verifying_key().into();
-        stream(initial("S", &author, source, 3, &Overrides::new()).into())
+        let key = SigningKey::from_bytes(&[1; 32]).verifying_key().into();
+        stream(initial("S", &Subjects::new(key, key), source, 3, &Overrides::new()).into())
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rhio_core::id::PublicKey;
-use rhio_core::mirrors::names;
+use rhio_core::mirrors::names::Subjects;
 use rhio_core::patterns::{LocalStream, StreamKind};
 use rhio_core::readiness::settings::StreamSettings;
 use rhio_core::subject::Filter;
@@ -87,7 +87,12 @@ impl Info {
 
 /// The author of a stream with this configuration, if it is a mirror that rhio feeds.
 pub fn mirror_author(config: &Map<String, Value>) -> Option<PublicKey> {
-    names::author_of(config.get("mirror")?.get("external")?.get("api")?.as_str()?)
+    mirror_subjects(config).map(|subjects| subjects.author)
+}
+
+/// The subjects over which such a mirror is fed.
+pub fn mirror_subjects(config: &Map<String, Value>) -> Option<Subjects> {
+    Subjects::parse(config.get("mirror")?.get("external")?.get("api")?.as_str()?)
 }
 
 /// Much cheaper than [`streams`], for which a cluster queries the leader of every stream.

@@ -215,7 +215,7 @@ impl Pair {
         let started = Instant::now();
         let origin = match (&self.rhios, self.destination) {
             (Some(_), Destination::Copy) => return self.start_replication().await.map(|()| started),
-            (Some(_), Destination::Mirror) => "$RHIO_MIRROR.*.CONSUMER.CREATE.>",
+            (Some(_), Destination::Mirror) => "$RHIO_MIRROR.>",
             (None, _) => "$JS.a.API.CONSUMER.CREATE.>",
         };
         // NATS sleeps before it asks for the consumer of a new source or mirror. That is not work.

@@ -18,36 +18,60 @@ const GATEWAY_PREFIX: &str = "_GR_.";
 const MAX_KEPT_STEM: usize = 200;
 const KEPT_SUFFIX_LEN: usize = 8;
 
-/// A mirror's `external.api`.
-pub fn origin(author: &PublicKey) -> String {
-    format!("{ORIGIN_PREFIX}{author}")
+/// The subjects of one mirror. Leaf nodes carry them to other sites, so they name the subscriber.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Subjects {
+    pub author: PublicKey,
+    /// The node that created the mirror. 0.6 did not record it.
+    subscriber: Option<PublicKey>,
 }
 
-/// The author in a mirror's `external.api`; `None` if rhio is not its origin.
-pub fn author_of(origin: &str) -> Option<PublicKey> {
-    origin.strip_prefix(ORIGIN_PREFIX)?.parse().ok()
+impl Subjects {
+    pub fn new(author: PublicKey, subscriber: PublicKey) -> Self {
+        Self { author, subscriber: Some(subscriber) }
+    }
+
+    /// Reads a mirror's `external.api`; `None` if rhio is not its origin.
+    pub fn parse(origin: &str) -> Option<Self> {
+        let keys = origin.strip_prefix(ORIGIN_PREFIX)?;
+        match keys.split_once('.') {
+            Some((author, subscriber)) => Some(Self::new(author.parse().ok()?, subscriber.parse().ok()?)),
+            None => Some(Self { author: keys.parse().ok()?, subscriber: None }),
+        }
+    }
+
+    /// The mirror's `external.api`.
+    pub fn origin(&self) -> String {
+        match &self.subscriber {
+            Some(subscriber) => format!("{ORIGIN_PREFIX}{}.{subscriber}", self.author),
+            None => format!("{ORIGIN_PREFIX}{}", self.author),
+        }
+    }
+
+    /// The subject on which the mirror requests its consumer.
+    pub fn consumer_requests(&self, stream: &str) -> String {
+        format!("{}.CONSUMER.CREATE.{stream}", self.origin())
+    }
+
+    /// The mirror's `external.deliver`. It lets a new process recognise the inbox that its predecessor was feeding.
+    pub fn inbox_prefix(&self, stream: &str) -> String {
+        let owner = self.subscriber.map(|subscriber| format!("{subscriber} ")).unwrap_or_default();
+        format!("{INBOX_PREFIX}{}", &blake3::hash(format!("{owner}{stream}").as_bytes()).to_hex()[..16])
+    }
 }
 
-/// The subject on which a mirror requests its consumer.
-pub fn consumer_requests(author: &PublicKey, stream: &str) -> String {
-    format!("{}.CONSUMER.CREATE.{stream}", origin(author))
-}
-
-/// A mirror's `external.deliver`. It lets a new process recognise the inbox that its predecessor was feeding.
-pub fn inbox_prefix(stream: &str) -> String {
-    format!("{INBOX_PREFIX}{}", &blake3::hash(stream.as_bytes()).to_hex()[..16])
-}
-
-/// The [`inbox_prefix`] of a mirror's inbox; `None` for any other subject.
+/// The [`Subjects::inbox_prefix`] of a mirror's inbox; `None` for any other subject.
 pub fn prefix_of_inbox(inbox: &str) -> Option<&str> {
     let (prefix, unique) = inbox.rsplit_once(".M.")?;
     (prefix.starts_with(INBOX_PREFIX) && is_token(unique)).then_some(prefix)
 }
 
-/// Whether a response to this subject goes to the server, and not to a client's inbox.
+/// Whether a response to this subject goes to the server, and not to a client's inbox. Since NATS 2.16, further tokens
+/// precede the random one, among them the stream's name.
 pub fn is_server_reply(subject: &str) -> bool {
     let routed = subject.strip_prefix(GATEWAY_PREFIX).and_then(|rest| rest.splitn(3, '.').nth(2));
-    routed.unwrap_or(subject).strip_prefix(REPLY_PREFIX).is_some_and(is_token)
+    let tokens = routed.unwrap_or(subject).strip_prefix(REPLY_PREFIX);
+    tokens.and_then(|tokens| tokens.rsplit('.').next()).is_some_and(is_token)
 }
 
 fn is_token(text: &str) -> bool {
@@ -75,17 +99,41 @@ fn kept_stem(stream: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use p2panda_core::SigningKey;
+
     use super::*;
     use crate::settings::streams::is_jetstream_name;
 
+    fn key(seed: u8) -> PublicKey {
+        SigningKey::from_bytes(&[seed; 32]).verifying_key().into()
+    }
+
+    #[test]
+    fn each_subscriber_has_its_own_subjects() {
+        let [one, other] = [2, 3].map(|subscriber| Subjects::new(key(1), key(subscriber)));
+        assert_ne!(one.consumer_requests("S"), other.consumer_requests("S"));
+        assert_ne!(one.inbox_prefix("S"), other.inbox_prefix("S"));
+        assert_eq!(Subjects::parse(&one.origin()), Some(one));
+        assert_eq!(Subjects::parse(&format!("{}.more", one.origin())), None);
+    }
+
+    #[test]
+    fn a_mirror_without_a_subscriber_keeps_its_subjects() {
+        let origin = format!("$RHIO_MIRROR.{}", key(1));
+        let subjects = Subjects::parse(&origin).unwrap();
+        assert_eq!(subjects.consumer_requests("S"), format!("{origin}.CONSUMER.CREATE.S"));
+        assert_eq!(subjects.inbox_prefix("S"), format!("$JS.M.rhio.{}", &blake3::hash(b"S").to_hex()[..16]));
+    }
+
     #[test]
     fn only_the_servers_own_inboxes_are_recognised() {
-        let prefix = inbox_prefix("S");
+        let prefix = Subjects::new(key(1), key(2)).inbox_prefix("S");
         assert_eq!(prefix_of_inbox(&format!("{prefix}.M.a1")), Some(prefix.as_str()));
         for other in ["_INBOX.M.a", "$JS.M.a1", &format!("{prefix}.M.>"), &format!("{prefix}.M.a.b"), &prefix] {
             assert_eq!(prefix_of_inbox(other), None, "{other}");
         }
         assert!(is_server_reply("$JSC.R.a1") && is_server_reply("_GR_.c.s.$JSC.R.a1"));
+        assert!(is_server_reply("$JSC.R._.szMpdrwD.KV_größe-1.JS_MIRROR_x.a1"));
         assert!(!is_server_reply("_INBOX.a1") && !is_server_reply("_GR_.c.s._INBOX.a") && !is_server_reply("$JSC.R."));
     }
 

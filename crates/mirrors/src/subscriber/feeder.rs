@@ -131,12 +131,12 @@ impl<'a> Feeder<'a> {
             headers: &[&headers],
             payload: &parts.payload,
         };
-        leaf.send(&delivery).await.map_err(|error| match error {
-            LeafError::Write(error @ WriteError::TooLarge { .. }) => {
-                Error::failed(ErrorCode::MessageTooLarge, format!("cannot mirror message {seq}: {error}"))
+        match leaf.send(&delivery).await {
+            Err(LeafError::Write(WriteError::TooLarge { len, max })) => {
+                return Err(Box::pin(self.too_large(&leaf, seq, len, max)).await);
             }
-            error => error.into(),
-        })?;
+            sent => sent?,
+        }
         if self.in_flight.is_empty() {
             self.progress_at = Instant::now();
         }
@@ -145,6 +145,21 @@ impl<'a> Feeder<'a> {
         self.in_flight_usage = self.in_flight_usage.plus(usage);
         self.sent = seq;
         Ok(())
+    }
+
+    /// A leaf node connection keeps the limit with which it began, so a raised one takes a new connection.
+    async fn too_large(&self, leaf: &Leaf, seq: u64, len: usize, max: u64) -> Error {
+        let current = leaf.current_max_payload(&self.cx.client).await;
+        if current.is_some_and(|current| len as u64 <= current) {
+            leaf.close().await;
+            return Error::Restart("max_payload was raised");
+        }
+        let message = format!(
+            "cannot mirror message {seq}: it has {len} bytes with its headers, and the max_payload of this site's NATS \
+             server or account is {}",
+            current.unwrap_or(max)
+        );
+        Error::failed(ErrorCode::MessageTooLarge, message)
     }
 
     /// Assigns the message to the open consumer, and writes its reply subject. `None` if there is no such consumer.

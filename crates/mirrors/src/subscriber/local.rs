@@ -1,7 +1,8 @@
 //! Reads, creates and updates the local stream of a mirror.
 
 use rhio_core::id::PublicKey;
-use rhio_nats::listing::mirror_author;
+use rhio_core::mirrors::names::Subjects;
+use rhio_nats::listing::{mirror_author, mirror_subjects};
 use rhio_nats::mirror::stream::{self, Description};
 use rhio_replication::status::ErrorCode;
 use tracing::info;
@@ -31,11 +32,17 @@ pub fn author(stream: &Description) -> Option<PublicKey> {
     mirror_author(&stream.config)
 }
 
+/// The subjects in the stream's configuration, or else those of a new mirror of this author.
+pub fn subjects(cx: &Context, stream: Option<&Description>, author: PublicKey) -> Subjects {
+    let stored = stream.and_then(|stream| mirror_subjects(&stream.config));
+    stored.unwrap_or_else(|| Subjects::new(author, cx.replication.me))
+}
+
 /// Creates the mirror, by default with the replicas of the state stream.
 pub async fn create(cx: &Context, mirror: &Mirror, source: &Description) -> Result<(), Error> {
     let name = &mirror.stream;
     let replicas = stream::describe(&cx.client, cx.replication.state.name()).await?.replicas();
-    let config = settings::initial(name, &mirror.author, source, replicas, &mirror.overrides);
+    let config = settings::initial(name, &subjects(cx, None, mirror.author), source, replicas, &mirror.overrides);
     cx.require_lease()?;
     if let Err(error) = stream::create(&cx.client, name, &config).await {
         return Err(Error::failed(

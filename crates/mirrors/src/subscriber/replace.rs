@@ -56,13 +56,13 @@ pub async fn run(cx: &Context, mirror: &Mirror, unfollowed: &[ConsumerSnapshot])
 }
 
 async fn keep(cx: &Context, mirror: &Mirror, original: &Description, kept: &str) -> Result<(), Error> {
-    let me = cx.replication.me;
     let existing = local::find(cx, kept).await?;
     if existing.as_ref().is_none_or(|copy| local::author(copy).is_some()) {
-        let attachment = cx.origin.attach(existing.as_ref().and_then(local::author).unwrap_or(me), kept);
+        let subjects = local::subjects(cx, existing.as_ref(), cx.replication.me);
+        let attachment = cx.origin.attach(subjects, kept, original.domain.clone());
         feeder::connected(&attachment).await?;
         if existing.is_none() {
-            stream::create(&cx.client, kept, &settings::kept(kept, &me, original)).await?;
+            stream::create(&cx.client, kept, &settings::kept(kept, &subjects, original)).await?;
         }
         let mut feeder = Feeder::open(cx, &attachment).await?;
         copy(cx, mirror, original, &mut feeder).await?;

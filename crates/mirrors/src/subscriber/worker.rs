@@ -137,9 +137,13 @@ impl MirrorWorker {
 
     /// Answers the requests of this stream, or of the mirror that will be created.
     fn attach(&mut self, local: Option<&Description>) -> &Attachment {
-        let author = local.and_then(local::author).unwrap_or(self.mirror.author);
-        self.attachment.take_if(|attachment| attachment.author != author);
-        self.attachment.get_or_insert_with(|| self.cx.origin.attach(author, &self.mirror.stream))
+        let subjects = local::subjects(&self.cx, local, self.mirror.author);
+        let domain = local.and_then(|local| local.domain.clone());
+        self.attachment.take_if(|attachment| attachment.subjects != subjects);
+        if let Some(attachment) = &self.attachment {
+            attachment.set_domain(domain.clone());
+        }
+        self.attachment.get_or_insert_with(|| self.cx.origin.attach(subjects, &self.mirror.stream, domain))
     }
 
     async fn replicate(&mut self, local: Option<Description>, requests: Requests) -> Result<!, Error> {

@@ -241,8 +241,13 @@ impl WriteHalf {
     /// Queues a message after all earlier ones, and waits while the queue is full. Nothing is sent if it fails or is
     /// cancelled.
     pub async fn publish(&self, message: &Publish<'_>) -> Result<(), WriteError> {
-        let len = message.size();
         let max = self.shared.info.borrow().max_payload;
+        self.publish_within(message, max).await
+    }
+
+    /// Like [`publish`](Self::publish), with another `max_payload` than the server's `INFO` has. 0 is no limit.
+    pub(crate) async fn publish_within(&self, message: &Publish<'_>, max: u64) -> Result<(), WriteError> {
+        let len = message.size();
         if max > 0 && len as u64 > max {
             return Err(WriteError::TooLarge { len, max });
         }
@@ -331,6 +336,10 @@ impl WriteHalf {
     /// Cancelled when the connection closes.
     pub fn lost(&self) -> &CancellationToken {
         &self.shared.lost
+    }
+
+    pub(crate) fn close(&self) {
+        self.shared.close(Lost::ClosedLocally);
     }
 
     pub fn close_reason(&self) -> Option<Lost> {

@@ -90,7 +90,7 @@ fn captures_nothing(config: &Config) -> bool {
     let name = config.get("name").and_then(Value::as_str).unwrap_or_default();
     let origin = config.get("mirror").and_then(|mirror| mirror.pointer("/external/api")?.as_str());
     // The metadata of rhio's mirrors comes from a peer.
-    is_mirror(config) && origin.and_then(names::author_of).is_none()
+    is_mirror(config) && origin.and_then(names::Subjects::parse).is_none()
         || config.get("subjects") == Some(&unused_subjects(name))
 }
 

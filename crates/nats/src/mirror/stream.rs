@@ -28,6 +28,8 @@ pub struct Description {
     pub config: Config,
     pub consumers: u64,
     pub is_clustered: bool,
+    /// Its JetStream domain.
+    pub domain: Option<String>,
 }
 
 impl Description {
@@ -74,6 +76,7 @@ struct Info {
     created: String,
     state: State,
     cluster: Option<ClusterInfo>,
+    domain: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -100,7 +103,13 @@ impl Info {
             bytes: self.state.bytes,
         };
         let is_clustered = self.cluster.is_some_and(|cluster| cluster.name.is_some());
-        Description { state, config: self.config, consumers: self.state.consumer_count, is_clustered }
+        Description {
+            state,
+            config: self.config,
+            consumers: self.state.consumer_count,
+            is_clustered,
+            domain: self.domain,
+        }
     }
 }
 

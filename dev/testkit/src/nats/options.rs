@@ -142,6 +142,11 @@ impl NatsOptions {
         self
     }
 
+    /// Turns on the feature flags that are on by default in NATS 2.16.
+    pub fn flags_of_2_16(self) -> Self {
+        self.config(&feature_flags(["js_ack_fc_v2", "js_api_reply_v2", "js_snapshot_sources"]))
+    }
+
     /// Text to append to the `jetstream` section of the server's configuration file.
     pub fn jetstream(mut self, text: &str) -> Self {
         self.jetstream.push_str(text);
@@ -205,7 +210,15 @@ impl NatsOptions {
             Login::Token(token) => line(format!("authorization {{ token: \"{token}\" }}")),
             Login::Nkey { public, .. } => line(format!("authorization {{ users: [ {{ nkey: \"{public}\" }} ] }}")),
         }
+        if let Some(flags) = std::env::var("RHIO_TEST_NATS_FLAGS").ok().filter(|flags| !flags.is_empty()) {
+            line(feature_flags(flags.split_whitespace()));
+        }
         out.push_str(&self.config);
         out
     }
+}
+
+fn feature_flags<'a>(flags: impl IntoIterator<Item = &'a str>) -> String {
+    let settings: Vec<_> = flags.into_iter().map(|flag| format!("{flag}: true")).collect();
+    format!("feature_flags {{ {} }}", settings.join(", "))
 }

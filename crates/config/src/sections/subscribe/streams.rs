@@ -80,8 +80,8 @@ const MIRROR_OVERRIDES: [&str; 3] = ["compression", "description", "num_replicas
 
 fn check_mirror(table: &Table, create: &CreateStream, writes: Option<WriteOptions>, context: &Context) {
     if !context.has_leaf_endpoint {
-        let message = "needs \"nats.leaf_endpoint\"; add `leafnodes { port: 7422 }` to the configuration of each NATS \
-                       server at this site, and set \"nats.leaf_endpoint\" to those ports";
+        let message = "needs \"nats.leaf_endpoint\"; add a `leafnodes { ... }` block with a login to each NATS server \
+                       at this site (docs/guides/mirrors.md), and set \"nats.leaf_endpoint\" to those ports";
         MIRROR.problem(table, message.into());
     }
     if writes != Some(WriteOptions::default()) {

@@ -1,5 +1,7 @@
 //! Parses the server's `INFO`.
 
+use std::net::IpAddr;
+
 use serde::Deserialize;
 
 /// The server sends it first on a connection, and again when something changes.
@@ -10,6 +12,8 @@ pub struct ServerInfo {
     pub server_id: String,
     pub server_name: String,
     pub version: String,
+    /// The address at which this port listens, or the one that the server advertises for it.
+    pub host: String,
     pub cluster: Option<String>,
     pub domain: Option<String>,
     /// The limit for headers and payload together, in bytes; 0 if there is none.
@@ -19,14 +23,18 @@ pub struct ServerInfo {
     pub client_id: u64,
     pub auth_required: bool,
     pub tls_required: bool,
+    /// A client certificate is required.
+    pub tls_verify: bool,
     /// TLS is optional.
     pub tls_available: bool,
     /// The challenge that an nkey signs.
     pub nonce: Option<String>,
     /// The client addresses of the cluster's servers.
     pub connect_urls: Option<Vec<String>>,
-    /// The leaf node addresses of the cluster's servers. Only a leaf node port sends them.
+    /// The leaf node addresses of the cluster's servers. Only a leaf node port sends them, unless it has `no_advertise`.
     pub leafnode_urls: Option<Vec<String>>,
+    /// The server responds to `CONNECT` with an `INFO`. Only a leaf node port does.
+    pub info_on_connect: bool,
     /// The server is about to shut down, and its clients should move.
     #[serde(rename = "ldm")]
     pub lame_duck: bool,
@@ -36,11 +44,28 @@ impl ServerInfo {
     pub fn read(json: &[u8]) -> Option<Self> {
         serde_json::from_slice(json).ok()
     }
+
+    pub fn is_leaf_port(&self) -> bool {
+        self.info_on_connect || self.leafnode_urls.is_some()
+    }
+
+    /// Whether only the server's own host can reach this port.
+    pub fn is_loopback(&self) -> bool {
+        let address = self.host.trim_matches(['[', ']']).parse::<IpAddr>();
+        address.map_or_else(|_| self.host.eq_ignore_ascii_case("localhost"), |ip| ip.to_canonical().is_loopback())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_port_on_all_addresses_is_not_on_loopback() {
+        let is_loopback = |host: &str| ServerInfo { host: host.to_owned(), ..ServerInfo::default() }.is_loopback();
+        assert!(["127.0.0.1", "127.0.1.1", "::1", "[::1]", "localhost"].into_iter().all(is_loopback));
+        assert!(!["0.0.0.0", "::", "10.0.0.1", "nats.example.org", ""].into_iter().any(is_loopback));
+    }
 
     #[test]
     fn unknown_fields_are_ignored_and_malformed_json_is_rejected() {

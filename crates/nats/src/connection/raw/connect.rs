@@ -40,8 +40,6 @@ const MAX_ADDRESSES: usize = 8;
 const SEARCH_ROUNDS: usize = 4;
 /// The timeout for each of `INFO`, the TLS handshake, the WebSocket upgrade and the response to `CONNECT`.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The server release that a leaf node connection claims to be, for a port with a `min_version`.
-const LEAF_VERSION: &str = "2.14.0";
 const FIRST_OPERATION: &str = "INFO";
 const SLOW_HANDSHAKE: &str = "TLS handshake timed out";
 
@@ -313,7 +311,7 @@ async fn connect_to(
 ) -> Result<(WriteHalf, ReadHalf), EndpointFailure> {
     let is_required = servers.tls.is_some() || endpoint.tls;
     let (mut session, info) = open(servers, endpoint, dialer, is_required).await?;
-    if servers.dialect == Dialect::Leaf && info.leafnode_urls.is_none() {
+    if servers.dialect == Dialect::Leaf && !info.is_leaf_port() {
         return Err(EndpointFailure::Unreachable("it is a port for clients, not for leaf nodes".into()));
     }
     // Discovers servers before the login, which may fail.
@@ -438,7 +436,8 @@ async fn log_in(
             out.connect(&client);
             out.ping();
         }
-        Dialect::Leaf => out.connect(&ClientInfo { lang: "", version: LEAF_VERSION, no_responders: false, ..client }),
+        // A port with a `min_version` admits the server's own.
+        Dialect::Leaf => out.connect(&ClientInfo { lang: "", version: &info.version, no_responders: false, ..client }),
     }
     session.send(&mut out).await?;
     let responded = async {

@@ -137,7 +137,7 @@ error_codes! {
         "raise max_control_line on the destination NATS servers";
     MessageTooLarge: "message-too-large" =>
         "A message exceeds the size limit of the destination stream or server.",
-        "raise max_payload on all destination NATS servers, and max_msg_size on the stream";
+        "raise max_payload on all destination NATS servers and in the account's limits, and max_msg_size on the stream";
     StreamReadOnly: "stream-read-only" =>
         "The destination stream is sealed, a mirror or a counter.",
         "subscribe into another stream; sealed, mirror and counter streams do not accept replicated messages";
@@ -191,11 +191,11 @@ error_codes! {
 
     LeafUnreachable: "leaf-unreachable" =>
         "No leaf node port of this site's NATS accepts a connection.",
-        "add `leafnodes { port: 7422 }` to each NATS server's configuration and restart it; set 'nats.leaf_endpoint' to \
-         those ports (docs/guides/mirrors.md)";
+        "add a `leafnodes { ... }` block with a port and a login to each NATS server's configuration, and restart it; set \
+         'nats.leaf_endpoint' to those ports (docs/guides/mirrors.md)";
     LeafAccount: "leaf-account" =>
         "The leaf node connection is in another account than rhio's other connections.",
-        "remove 'authorization' from the server's 'leafnodes' block, or give it the 'account' of rhio's user; check that \
+        "give the 'authorization' in the server's 'leafnodes' block the 'account' of rhio's user; check that \
          'nats.leaf_endpoint' leads to the servers of 'nats.endpoint'";
     StreamNotMirror: "stream-not-mirror" =>
         "A local stream has the name of a mirror's source, but is not its mirror.",
