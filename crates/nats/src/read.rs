@@ -21,6 +21,7 @@ use crate::jetstream::{self, ErrorKind};
 
 pub mod durable;
 pub(crate) mod limits;
+pub(crate) mod listings;
 mod ordered;
 pub(crate) mod puller;
 pub mod range;

@@ -72,7 +72,7 @@ impl StreamWait {
             let source = open(cx, stream).await?;
             let mut extent = source.extent();
             let mut holes = Vec::new();
-            if (1..=MAX_LISTED_HOLES).contains(&extent.holes()) {
+            if (1..=MAX_LISTED_HOLES).contains(&extent.holes()) && source.can_list_holes() {
                 (extent, holes) = source.holes().await?;
             }
             let first = extent.first;

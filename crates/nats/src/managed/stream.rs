@@ -21,9 +21,10 @@ use crate::jetstream::stream_info::StreamSummary;
 use crate::jetstream::wire::{GetRequest, LastRequest};
 use crate::jetstream::{JetStream, RawRequests, Stream};
 use crate::leader::Retries;
+use crate::read::listings::{scan_subjects, subjects_fit};
 use crate::read::scan::Scan;
 use crate::read::single::{await_leader, checkout};
-use crate::read::{Content, ScannedMessage, Start, StreamReader};
+use crate::read::{Content, ReadError, ScannedMessage, Start, StreamReader};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCOUNT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -191,13 +192,24 @@ impl ManagedStream {
         Some(limit.saturating_sub(account.storage) / replicas)
     }
 
-    /// The sorted subjects that have a message and match a filter. Fails if more match than one response holds.
+    /// The sorted subjects that have a message and match a filter. Fails if over 100,000 match, which is one response's most.
     pub async fn subjects(&self, filter: &str) -> Result<Vec<String>, Error> {
-        let described = self.describe(Some(filter), Retries::start()).await?;
-        if described.total > described.state.subjects.len() {
+        const MAX_SUBJECTS: usize = 100_000;
+        let failed = |error: ReadError| Error::from(error).on(self.name());
+        let (subjects, is_complete) = if subjects_fit(&self.client, self.name(), filter).await.map_err(failed)? {
+            let described = self.describe(Some(filter), Retries::start()).await?;
+            let is_complete = described.total <= described.state.subjects.len();
+            (described.state.subjects, is_complete)
+        } else {
+            let scanning = Box::pin(scan_subjects(&self.client, self.name(), filter, MAX_SUBJECTS + 1));
+            let scanned = scanning.await.map_err(failed)?;
+            let is_complete = scanned.len() <= MAX_SUBJECTS;
+            (scanned, is_complete)
+        };
+        if !is_complete {
             return Err(Error::new(ServerFault::Other, format!("too many subjects match '{filter}'")).on(self.name()));
         }
-        Ok(described.state.subjects.into_keys().collect())
+        Ok(subjects.into_keys().collect())
     }
 
     /// Reads messages, pipelined. The results are in the order of the lookups.

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::stream::{self, Description};
 use crate::client::Client;
 use crate::jetstream::wire::GetRequest;
+use crate::read::listings::holes_fit;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::single::get_lossy;
 use crate::read::{Content, ReadError, ScannedMessage};
@@ -22,7 +23,7 @@ const MAX_DIGESTS: usize = 16_384;
 /// The server is asked for its list of holes if it has at most this many, or a few for each message.
 const FEW_HOLES: u64 = 50_000;
 const HOLES_PER_MESSAGE: u64 = 8;
-/// The most holes in that list. Each takes about ten bytes.
+/// The most holes in that list, however large `max_payload` is.
 const MAX_HOLES: u64 = 500_000;
 
 /// The messages from the requested sequence up to `through`.
@@ -46,7 +47,8 @@ pub struct Digest {
 pub async fn sequences(client: &Client, stream: &str, from: u64) -> Result<Page<Ranges>, ReadError> {
     let described = stream::describe(client, stream).await?;
     let state = described.state;
-    if state.holes() <= state.messages.saturating_mul(HOLES_PER_MESSAGE).clamp(FEW_HOLES, MAX_HOLES) {
+    let are_few = state.holes() <= state.messages.saturating_mul(HOLES_PER_MESSAGE).clamp(FEW_HOLES, MAX_HOLES);
+    if are_few && holes_fit(client, &described.config, state.holes(), state.last) {
         let (described, all) = stream::describe_sequences(client, stream).await?;
         let mut items = all.within(from..u64::MAX);
         let first_left_out = items.iter().nth(MAX_RANGES).map(|range| range.start);

@@ -21,6 +21,7 @@ use crate::jetstream::subjects::replaces;
 use crate::jetstream::types::{RetentionPolicy, StreamInfo, unix_nanos};
 use crate::jetstream::wire::GetRequest;
 use crate::leader;
+use crate::read::listings::holes_fit;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::single::get_lossy;
 use crate::read::{Content, ScannedMessage};
@@ -63,6 +64,12 @@ impl SourceStream {
     /// Its extent when it was opened.
     pub fn extent(&self) -> Extent {
         extent(self.stream.cached_info())
+    }
+
+    /// Whether NATS can send the response to [`Self::holes`], judging by its extent when it was opened.
+    pub fn can_list_holes(&self) -> bool {
+        let extent = self.extent();
+        holes_fit(&self.client, &self.stream.cached_info().config, extent.holes(), extent.last)
     }
 
     /// Its current extent, and the sequences within it that hold no message. The response grows with their number.

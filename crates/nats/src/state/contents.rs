@@ -10,6 +10,7 @@ use super::subject::{StatePattern, StateSubject};
 use crate::client::Client;
 use crate::jetstream::{Detail, Error};
 use crate::leader;
+use crate::read::listings::subjects_fit;
 
 const MAX_SUBJECTS: usize = 500_000;
 const MAX_CONCURRENT_REQUESTS: usize = 16;
@@ -30,6 +31,9 @@ pub async fn read(client: &Client, state_stream: &str, node: PublicKey) -> Resul
         state => &state?,
     };
     let filter = StatePattern::Everything.of(node);
+    if !subjects_fit(client, state_stream, &filter).await.map_err(Error::other)? {
+        return Ok(None);
+    }
     let listed = Box::pin(leader::details(state, Detail::Subjects(&filter))).await?.into_subjects();
     let listed: Vec<_> = listed.take(MAX_SUBJECTS + 1).try_collect().await?;
     if listed.len() > MAX_SUBJECTS {

@@ -29,6 +29,7 @@ use crate::jetstream::types::{DiscardPolicy, ErrorCode, StreamConfig, StreamMess
 use crate::jetstream::{self, Appender, Detail, Error, JetStream, Stream};
 use crate::leader;
 use crate::leader::gate::require_leader;
+use crate::read::listings::{scan_subjects, subjects_fit};
 use crate::read::range::{BinarySubjects, Range, RangeReader};
 use crate::read::{ReadError, ScannedMessage};
 
@@ -181,6 +182,10 @@ impl StateStream {
         &self,
         filter: &str,
     ) -> Result<BoxStream<'static, Result<(String, u64), jetstream::Error>>, StateError> {
+        if !subjects_fit(&self.client, self.stream.name(), filter).await? {
+            let scanned = Box::pin(scan_subjects(&self.client, self.stream.name(), filter, usize::MAX)).await?;
+            return Ok(futures_util::stream::iter(scanned).map(Ok).boxed());
+        }
         let details = Box::pin(leader::details(&self.stream, Detail::Subjects(filter))).await;
         Ok(details.map_err(|error| self.failed(error))?.into_subjects())
     }

@@ -9,6 +9,7 @@ use crate::client::Client;
 use crate::jetstream::stream_info::StreamSummary;
 use crate::jetstream::wire::GetRequest;
 use crate::read::ScannedMessage;
+use crate::read::listings::{scan_subjects, subjects_fit};
 use crate::read::single::{checkout, get_lossy, last_over};
 use crate::sink::error::SinkError;
 
@@ -18,6 +19,10 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 impl Client {
     /// The subjects under a filter that have messages. Stops after the page that reaches `limit`.
     pub async fn stored_subjects(&self, stream: &str, filter: &Filter, limit: usize) -> Result<Vec<String>, SinkError> {
+        if !subjects_fit(self, stream, filter.as_str()).await? {
+            let scanned = Box::pin(scan_subjects(self, stream, filter.as_str(), limit)).await?;
+            return Ok(scanned.into_keys().collect());
+        }
         let mut subjects = Vec::new();
         loop {
             let page = subject_page(self, stream, filter.as_str(), subjects.len()).await?;

@@ -11,7 +11,7 @@ mod groups;
 mod history;
 mod idle;
 mod kinds;
-mod leaves;
+pub mod leaves;
 mod limits;
 mod losses;
 mod mqtt;
