@@ -95,6 +95,12 @@ nats:
       token: token
       nkey: nkey
       credsFile: user.creds
+  leaf:
+    # An existing Secret, if the leaf node port has a user of its own. It holds config.nats.leaf_endpoint with that login,
+    # such as nats://rhio-leaf:PASSWORD@nats:7422. Empty: the port gets the credentials above.
+    existingSecret: ""
+    # The key in the Secret.
+    key: endpoint
   tls:
     # An existing Secret with the server's CA certificate and, if NATS requires one, a client certificate.
     existingSecret: ""

@@ -232,6 +232,11 @@ spec:
                         minLength: 1
                         nullable: true
                         type: string
+                      leafEndpointSecret:
+                        description: Secret whose `endpoint` is `leafEndpoint` with a login, if that port has a user of its own.
+                        minLength: 1
+                        nullable: true
+                        type: string
                       stateReplicas:
                         description: >-
                           Replicas of rhio's state stream, if rhio creates it. The default is 3 where

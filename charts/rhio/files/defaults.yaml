@@ -20,6 +20,7 @@ nats:
     existingSecret: ''
     method: userPassword
     keys: {username: username, password: password, token: token, nkey: nkey, credsFile: user.creds}
+  leaf: {existingSecret: '', key: endpoint}
   tls:
     existingSecret: ''
     keys: {ca: ca.crt, cert: '', key: ''}

@@ -334,10 +334,13 @@ cannot start a second active process. The one that is running keeps its configur
 {{- fail "config.http_bind_address is a loopback address, so the probes would fail. Remove it, and restrict access with networkPolicy.httpFrom." }}
 {{- end }}
 {{- $nats := get $config "nats" | default dict }}
-{{- range $key := list "endpoint" "leaf_endpoint" }}
+{{- range $key, $values := dict "endpoint" "auth" "leaf_endpoint" "leaf" }}
 {{- if contains "@" (get $nats $key | default "" | toString) }}
-{{- fail (printf "config.nats.%s contains credentials, which the ConfigMap would expose. Store them in a Secret and set nats.auth.existingSecret." $key) }}
+{{- fail (printf "config.nats.%s contains credentials, which the ConfigMap would expose. Store them in a Secret and set nats.%s.existingSecret." $key $values) }}
 {{- end }}
+{{- end }}
+{{- if and (.Values.nats.leaf).existingSecret (not (get $nats "leaf_endpoint")) }}
+{{- fail "nats.leaf.existingSecret needs config.nats.leaf_endpoint: set it to the same addresses, without the login." }}
 {{- end }}
 {{- $s3 := get $config "s3" | default dict }}
 {{- if contains "@" (get $s3 "endpoint" | default "" | toString) }}

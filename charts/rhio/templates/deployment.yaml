@@ -106,6 +106,13 @@ spec:
             - name: {{ $name | quote }}
               value: {{ quote $value }}
             {{- end }}
+            {{- with (.Values.nats.leaf).existingSecret }}
+            - name: RHIO_NATS__LEAF_ENDPOINT
+              valueFrom:
+                secretKeyRef:
+                  name: {{ quote . }}
+                  key: {{ $.Values.nats.leaf.key | default "endpoint" | quote }}
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

@@ -242,6 +242,9 @@ pub struct Nats {
     /// Leaf node ports of the same servers. Only subscriptions with `mirror` need them.
     #[schemars(length(min = 1))]
     pub leaf_endpoint: Option<String>,
+    /// Secret whose `endpoint` is `leafEndpoint` with a login, if that port has a user of its own.
+    #[schemars(length(min = 1))]
+    pub leaf_endpoint_secret: Option<String>,
     /// Secret with `username` and `password`, `token`, `nkey`, or `creds` (a credentials file).
     pub credentials_secret: Option<String>,
     /// Secret with `ca.crt`, and `tls.crt` and `tls.key` for a client certificate.

@@ -212,6 +212,10 @@ impl<'a> Workload<'a> {
         ports.extend(self.s3_port("containerPort"));
         let mut variables = environment(&self.spec.configuration);
         variables.extend(index_space::variable(self.spec));
+        variables.extend(self.spec.configuration.nats.leaf_endpoint_secret.as_ref().map(|secret| {
+            let source = json!({"secretKeyRef": {"name": secret, "key": "endpoint"}});
+            json!({"name": "RHIO_NATS__LEAF_ENDPOINT", "valueFrom": source})
+        }));
         json!({
             "name": "rhio",
             "image": self.image.0,

@@ -30,6 +30,16 @@ fn the_stateful_set_has_only_fields_that_kubernetes_knows() {
 }
 
 #[test]
+fn the_leaf_ports_own_login_comes_from_its_secret() {
+    let mut spec = service();
+    spec.configuration.nats.leaf_endpoint_secret = Some("leaf".into());
+    let manifest = stateful_set(&spec);
+    let variables = manifest["spec"]["template"]["spec"]["containers"][0]["env"].as_array().unwrap();
+    let source = json!({"secretKeyRef": {"name": "leaf", "key": "endpoint"}});
+    assert!(variables.contains(&json!({"name": "RHIO_NATS__LEAF_ENDPOINT", "valueFrom": source})), "{variables:?}");
+}
+
+#[test]
 fn only_the_readiness_probe_waits_for_the_indexes() {
     let manifest = stateful_set(&service());
     let container = &manifest["spec"]["template"]["spec"]["containers"][0];

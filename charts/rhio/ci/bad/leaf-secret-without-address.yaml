@@ -1,0 +1,4 @@
+# expected: needs config.nats.leaf_endpoint
+nats:
+  leaf:
+    existingSecret: leaf
