@@ -85,6 +85,6 @@ fn describe(candidate: &Candidate, node: String) -> Value {
         "local": candidate.local.is_some(),
         "local_bucket": local_bucket,
         "local_key": local_key,
-        "path": format!("/api/v1/content/{}", candidate.hash),
+        "path": format!("/api/v1/content/{}?unvalidated=true", candidate.hash),
     })
 }

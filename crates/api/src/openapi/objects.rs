@@ -29,7 +29,10 @@ pub fn catalog(generator: &mut SchemaGenerator) -> Description {
 }
 
 pub fn download_by_hash() -> Description {
-    download([path("hash", "The BLAKE3 hash, 64 hex digits.")])
+    download([
+        path("hash", "The BLAKE3 hash, 64 hex digits."),
+        query("unvalidated", "`true` also reads an object that `require: valid` holds back, to vote on it."),
+    ])
 }
 
 pub fn download_by_path() -> Description {
@@ -54,7 +57,7 @@ fn download(object: impl IntoIterator<Item = Value>) -> Description {
         .response("304", json!({ "description": "If-None-Match lists the ETag." }))
         .failures(&[
             ("400", "The path is invalid."),
-            ("403", "The author refuses this node."),
+            ("403", "The author refuses this node, or `require: valid` holds the object back."),
             ("404", "No catalog of this node lists the object."),
             ("409", "The author cannot read the object."),
             ("412", "If-Match does not list the ETag."),

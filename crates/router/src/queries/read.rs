@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_objects::reader::{CacheStats, RequestedObject};
+use rhio_objects::validation::Verdict;
 use rhio_replication::runtime::timeouts::RESPONSE_TIMEOUT;
 
 use super::catalog::CatalogObject;
@@ -16,8 +17,18 @@ use crate::Router;
 impl Router {
     /// Streams a range of an object from the local bucket or from peers, verified against its hash. Returns once the
     /// first bytes are verified, which includes the time that a peer needs to rehash the object. Dropping the stream
-    /// cancels the read.
+    /// cancels the read. Refuses an object that `require: valid` holds back.
     pub async fn read(
+        &self,
+        object: &CatalogObject,
+        range: Range<u64>,
+    ) -> Result<BoxStream<'static, Result<Bytes, CommandError>>, CommandError> {
+        self.require_valid(object).await?;
+        self.read_unvalidated(object, range).await
+    }
+
+    /// Like [`read`](Self::read), whatever the object's verdict, for those who vote on it.
+    pub async fn read_unvalidated(
         &self,
         object: &CatalogObject,
         range: Range<u64>,
@@ -34,9 +45,39 @@ impl Router {
         if object.is_local {
             return self.read(object, range).await;
         }
+        self.require_valid(object).await?;
         let wanted = wanted(object, &range)?;
         self.read_ahead(&wanted, &range);
         self.reads.open_cached(&self.contexts.objects, wanted, range).await
+    }
+
+    /// Fails for an object that is not stored here, if a subscription with `require: valid` covers it and its verdict
+    /// is not known to be valid.
+    async fn require_valid(&self, object: &CatalogObject) -> Result<(), CommandError> {
+        let cx = &self.contexts.objects;
+        let key = &object.key;
+        let Some(hash) = object.hash.filter(|_| !object.is_local) else { return Ok(()) };
+        let is_screened = cx.registry.subscriptions().iter().any(|entry| {
+            entry.requires_valid
+                && entry.author == object.author
+                && entry.remote == object.bucket
+                && key.as_str().starts_with(entry.keys.prefix.as_str())
+        });
+        if !is_screened {
+            return Ok(());
+        }
+        let unknown = |why: &str| CommandError::unavailable(format!("the verdict on '{key}' is unavailable: {why}"));
+        let source = cx.validation.verdicts.borrow().clone();
+        let source = source.ok_or_else(|| unknown("validation has not started"))?;
+        let found = tokio::time::timeout(RESPONSE_TIMEOUT, source.verdicts(vec![hash])).await;
+        let found = found.map_err(|_| unknown("timed out"))?.map_err(|why| unknown(&why))?;
+        let why = match found.first() {
+            Some(Verdict::Valid) => return Ok(()),
+            Some(Verdict::Invalid) => "it was voted invalid",
+            Some(Verdict::Undecided) | None => "it has no verdict yet",
+        };
+        let reason = format!("'{key}' is held back by require: valid, because {why} (rhio votes {hash})");
+        Err(CommandError::new(ErrorKind::Forbidden, reason))
     }
 
     pub fn is_author_online(&self, object: &CatalogObject) -> bool {

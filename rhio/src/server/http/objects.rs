@@ -73,14 +73,23 @@ fn parse_hash(text: &str, error: &str) -> Result<BlobHash, CommandError> {
     text.to_ascii_lowercase().parse().map_err(|_| CommandError::invalid(error))
 }
 
+/// Other parameters are ignored, because download tools add their own.
+#[derive(Default, Deserialize)]
+pub struct Download {
+    /// Also read an object that `require: valid` holds back.
+    #[serde(default)]
+    unvalidated: bool,
+}
+
 pub async fn content_by_hash(
     State(overview): Shared,
     path: TryPath<String>,
+    query: TryQuery<Download>,
     method: Method,
     headers: HeaderMap,
 ) -> HttpResult {
     let hash = parse_hash(&path?.0, "expected a hash of 64 hex digits, or NODE/BUCKET/KEY")?;
-    Ok(content(&overview, ObjectRef::Hash(hash), &method, &headers).await?)
+    Ok(content(&overview, ObjectRef::Hash(hash), query?.0, &method, &headers).await?)
 }
 
 pub async fn content_by_path(
@@ -90,12 +99,13 @@ pub async fn content_by_path(
     headers: HeaderMap,
 ) -> HttpResult {
     let Path((node, bucket, key)) = path?;
-    Ok(content(&overview, ObjectRef::Path { node, bucket, key }, &method, &headers).await?)
+    Ok(content(&overview, ObjectRef::Path { node, bucket, key }, Download::default(), &method, &headers).await?)
 }
 
 async fn content(
     overview: &Overview,
     reference: ObjectRef,
+    download: Download,
     method: &Method,
     headers: &HeaderMap,
 ) -> Result<Response, CommandError> {
@@ -138,8 +148,13 @@ async fn content(
     let body = if method == Method::HEAD {
         Body::empty()
     } else {
+        let bytes = if download.unvalidated {
+            router.read_unvalidated(&object, range).await?
+        } else {
+            router.read(&object, range).await?
+        };
         // An error aborts the connection short of Content-Length.
-        Body::from_stream(router.read(&object, range).await?.map_err(|error| {
+        Body::from_stream(bytes.map_err(|error| {
             debug!(status = error.kind.status(), error = error.reason, "aborted a download");
             io::Error::other(error.reason)
         }))

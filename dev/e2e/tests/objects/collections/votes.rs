@@ -133,6 +133,29 @@ async fn a_majority_releases_held_objects() {
     finish([a]).await;
 }
 
+#[tokio::test]
+async fn a_held_object_is_read_only_to_vote_on_it() {
+    let mut all = voters(json!({})).await;
+    start(&mut all).await;
+    let [a, b, c] = all;
+    put(&a, "out", "data", "first").await;
+    let by_hash = format!("/content/{}", hash("first"));
+    for (undecided, invalid, code) in [(1, 0, "awaiting-verdict"), (0, 1, "object-invalid")] {
+        wait_until_held(&b, undecided, invalid, code).await;
+        let got = b.rhio.cli(&["get", "a/out/data", "-o", "copy"]).await;
+        assert!(String::from_utf8_lossy(&got.stderr).contains("held back"), "{got:?}");
+        assert!(!got.status.success() && !b.rhio.folder().join("copy").exists(), "{got:?}");
+        for path in ["/content/a/out/data", &by_hash] {
+            assert_eq!(b.send("GET", path, Value::Null).await.status, 403, "{path}");
+        }
+        assert_eq!(b.send("GET", &format!("{by_hash}?unvalidated=true"), Value::Null).await.body, "first");
+        tokio::join!(vote(&a, "first", "invalid"), vote(&c, "first", "invalid"));
+    }
+    tokio::join!(vote(&a, "first", "valid"), vote(&c, "first", "valid"));
+    eventually!(SOON, "the content", b.send("GET", &by_hash, Value::Null).await.body == "first");
+    finish([a, b, c]).await;
+}
+
 /// A site's validator, which records its requests.
 struct Validator {
     client: async_nats::Client,
@@ -221,7 +244,7 @@ async fn validators_vote_once_and_their_failures_are_no_votes() {
     let mut expected = json!({
         "hash": hash("bad"), "node": "a", "author": a.rhio.public_key(), "bucket": "out", "key": "bad", "size": 3,
         "content_type": null, "local": false, "local_bucket": null, "local_key": null,
-        "path": format!("/api/v1/content/{}", hash("bad")),
+        "path": format!("/api/v1/content/{}?unvalidated=true", hash("bad")),
     });
     assert_eq!(at_b.wait_for("bad", 1).await.0, expected);
     assert_eq!(b.send("GET", &format!("/content/{}", hash("bad")), Value::Null).await.body, "bad");
