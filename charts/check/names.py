@@ -31,7 +31,7 @@ EVERY_OBJECT = {
     "s3Gateway": {"existingSecret": "keys"},
     "service": {"type": "LoadBalancer"},
     "networkPolicy": {"enabled": True, "httpFrom": [{"podSelector": {}}]},
-    "relay": {"enabled": True, "nodes": ["a" * 64]},
+    "relay": {"enabled": True, "nodes": ["a" * 64], "urls": ["https://relay.example.org"]},
     "podDisruptionBudget": {"enabled": True},
     "serviceMonitor": {"enabled": True},
     "prometheusRule": {"enabled": True},

@@ -68,13 +68,13 @@ privateKey:
   # The key in the Secret.
   key: private-key
 
-# The bearer token of the HTTP routes that change something. Without a token they are disabled.
+# The API's bearer token. Everything but probes and /metrics needs it; config.api.require_token: false opens reads and NATS commands.
 api:
-  # An existing Secret. Empty: use config.api.
+  # An existing Secret. Empty: use config.api, or else have a hook create the Secret <name>-api-token.
   existingSecret: ""
   # The key in the Secret.
   key: token
-  # Require the token for reads and NATS requests too. Probes and /metrics stay open.
+  # Require the token for imports and collections over NATS too.
   requireToken: false
   tls:
     # An existing kubernetes.io/tls Secret for <name>-http.<namespace>.svc. Empty: use config.api.tls, or plain HTTP.
@@ -338,7 +338,7 @@ relay:
   # Every URL under which nodes list the relay. Behind an ingress, nodes bind their login to it.
   urls: []
   # Refuse logins that another relay could have obtained from a node. Needs a certificate or urls.
-  requireBoundLogin: false
+  requireBoundLogin: true
   # Also admit the nodes that one of relay.nodes has invited.
   admitInvited: false
   # Rate limit per node, such as 10Mbit/s. Empty: no limit.

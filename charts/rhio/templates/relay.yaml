@@ -9,8 +9,9 @@
 {{- with $relay.urls }}
 {{- $_ := set $settings "urls" . }}
 {{- end }}
-{{- if $relay.requireBoundLogin }}
-{{- $_ := set $settings "require_bound_login" $relay.requireBoundLogin }}
+{{- $_ := set $settings "require_bound_login" (ne (toString $relay.requireBoundLogin) "false") }}
+{{- if and $settings.require_bound_login (not (or $settings.tls $settings.urls)) }}
+{{- fail "relay.urls is required without relay.tls.existingSecret: list the URLs under which nodes reach the relay." }}
 {{- end }}
 {{- if $relay.admitInvited }}
 {{- $_ := set $settings "admit_invited" $relay.admitInvited }}

@@ -45,6 +45,8 @@ use state::RelayState;
 const CONFIG_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a relay that [admits nobody](rhio_config::Relay::admits_nobody).
+pub const RELAY_REMEDY: &str = "list the URLs that nodes use for this relay in relay.urls, or set relay.tls";
 
 /// Runs a relay until it receives a stop signal. Only an error at startup ends it.
 pub async fn run(loaded: Loaded, overrides: Overrides, mut signals: Signals) -> Result<()> {
@@ -77,6 +79,11 @@ pub async fn run(loaded: Loaded, overrides: Overrides, mut signals: Signals) -> 
 }
 
 fn start(config: &Config, stop: &CancellationToken, tasks: &TaskTracker) -> Result<Arc<RelayState>> {
+    if config.relay.admits_nobody() {
+        return Err(anyhow!(
+            "no node could log in, because a login is bound to the relay's TLS session or URL; {RELAY_REMEDY}"
+        ));
+    }
     let metrics = Metrics::new()?;
     let id = ring::rand::generate(&SystemRandom::new()).map_err(|_| anyhow!("failed to generate a random id"))?;
     let state = Arc::new(RelayState::new(u64::from_be_bytes(id.expose()), config, metrics.clone()));

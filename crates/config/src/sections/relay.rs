@@ -23,8 +23,8 @@ keys! {
     /// The URLs under which nodes list this relay, for [bound logins](../guides/discovery-and-relays.md#logins) through
     /// a TLS proxy.
     URLS: Key = raw("relay.urls", &values::RELAY_URLS);
-    /// Refuse logins that another relay could have obtained from a node.
-    REQUIRE_BOUND_LOGIN: Key<bool> = key("relay.require_bound_login", &values::BOOLEAN).default("false").needs_value();
+    /// Refuse logins that another relay could have obtained from a node. Needs `relay.tls` or `relay.urls`.
+    REQUIRE_BOUND_LOGIN: Key<bool> = key("relay.require_bound_login", &values::BOOLEAN).default("true").needs_value();
     /// Also admit the nodes that a node in `nodes` has [invited](../guides/discovery-and-relays.md#invited-nodes).
     ADMIT_INVITED: Key<bool> = key("relay.admit_invited", &values::BOOLEAN).grants_access().default("false");
     /// UDP port for address discovery. `0` disables it.
@@ -52,6 +52,13 @@ pub struct Relay {
     pub max_rate: Option<u64>,
 }
 
+impl Relay {
+    /// Whether it requires bound logins, and has neither a TLS session nor a URL to bind them to.
+    pub fn admits_nobody(&self) -> bool {
+        self.require_bound_login && self.tls.is_none() && self.urls.is_empty()
+    }
+}
+
 pub fn decode(root: &Table) -> Relay {
     let table = SECTION.section_or_empty(root);
     let bind_port = BIND_PORT.value(&table);
@@ -61,8 +68,10 @@ pub fn decode(root: &Table) -> Relay {
     let urls = URLS.items(&table);
     let can_bind_logins = tls.is_some() || !urls.is_empty();
     let urls = urls.iter().filter_map(|item| values::RELAY_URL.parse_item(item)).collect();
-    let require_bound_login = REQUIRE_BOUND_LOGIN.value(&table);
-    if require_bound_login && !can_bind_logins {
+    let configured = REQUIRE_BOUND_LOGIN.configured(&table);
+    let require_bound_login = configured.or_else(|| REQUIRE_BOUND_LOGIN.default_value()).unwrap_or(true);
+    // The default is checked when a relay starts, because a node's configuration has it too.
+    if configured == Some(true) && !can_bind_logins {
         REQUIRE_BOUND_LOGIN.problem(&table, "needs relay.tls or relay.urls; without them no node can log in".into());
     }
     let relay = Relay {

@@ -130,7 +130,11 @@ async fn a_metered_node_keeps_an_idle_relayed_link_to_0_5() {
 async fn a_released_node_logs_in_to_a_current_relay_and_with_tls_its_login_is_bound() {
     for (scheme, logins) in [("https", ["tls", "tls"]), ("http", ["unbound", "url"])] {
         let mut sites = Sites::new(scheme, Some(V0_2)).await;
-        let settings = if scheme == "https" { sites.tls_setting() } else { format!("urls: [{:?}]", sites.url) };
+        let settings = if scheme == "https" {
+            sites.tls_setting()
+        } else {
+            format!("urls: [{:?}], require_bound_login: false", sites.url)
+        };
         let relay = sites.start_relay(Rhio::builder("relay"), &settings).await;
         sites.replicate().await;
         for (cluster, login) in [&sites.a, &sites.b].into_iter().zip(logins) {

@@ -44,7 +44,8 @@ impl Relay {
             rhio.port(),
             nodes.join(", "),
             port.port(),
-            certificates.map(tls).unwrap_or_default()
+            // Without TLS, nodes reach it through middleboxes, whose URLs it cannot know.
+            certificates.map_or_else(|| ", require_bound_login: false".to_owned(), tls)
         ));
         rhio.start().await;
         Self { rhio, port }

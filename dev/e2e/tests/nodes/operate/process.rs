@@ -37,7 +37,11 @@ fn spawn(rhio: &Rhio, arguments: &[&str]) -> Child {
 /// A relay that has not started.
 fn relay(port: &PortLease) -> Rhio {
     let mut rhio = Rhio::builder("relay").build();
-    let text = format!("log_format: json\nhttp_bind_port: {}\nrelay: {{bind_port: {}}}\n", rhio.port(), port.port());
+    let text = format!(
+        "log_format: json\nhttp_bind_port: {}\nrelay: {{bind_port: {}, urls: ['https://relay.example']}}\n",
+        rhio.port(),
+        port.port()
+    );
     rhio.write_config_text(&text);
     rhio
 }

@@ -38,9 +38,14 @@ impl Relay {
     fn list(&mut self, nodes: &[&SigningKey]) {
         let nodes: Vec<_> =
             nodes.iter().map(|key| format!("{{ public_key: \"{}\" }}", key.verifying_key().to_hex())).collect();
+        let urls = if self.tls.contains("tls:") || self.tls.contains("urls:") {
+            String::new()
+        } else {
+            format!(", urls: [{:?}]", self.url())
+        };
         self.rhio.write_config_text(&format!(
             "log_format: json\nhttp_bind_address: \"127.0.0.1\"\nhttp_bind_port: {}\nnodes: [{}]\n\
-             relay: {{ bind_port: {}, address_port: 0{} }}\n",
+             relay: {{ bind_port: {}, address_port: 0{}{urls} }}\n",
             self.rhio.port(),
             nodes.join(", "),
             self.port.port(),

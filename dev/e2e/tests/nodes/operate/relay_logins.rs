@@ -100,7 +100,7 @@ async fn finish_with_one_login(relay: Relay) {
 async fn a_relay_with_tls_refuses_a_login_that_came_through_another_relay() {
     let (key, files) = (SigningKey::generate(), Certificates::new());
     let ca = files.file("ca.pem");
-    let mut relay = Relay::start(&[&key], tls_setting(&files) + ", require_bound_login: true").await;
+    let mut relay = Relay::start(&[&key], tls_setting(&files)).await;
     relay.rhio.allow_event("relay_login_unbound");
     let dishonest = Proxy::bind("https").await.start(&relay, Some(&files), false);
     let _victim = node_at(&dishonest, &key, Some(&ca)).await;
@@ -115,7 +115,7 @@ async fn a_relay_with_tls_refuses_a_login_that_came_through_another_relay() {
 #[tokio::test]
 async fn a_relay_behind_an_ingress_accepts_only_logins_for_its_urls() {
     let (key, ingress) = (SigningKey::generate(), Proxy::bind("http").await);
-    let settings = format!(", urls: [\"https://other.example\", \"{}\"], require_bound_login: true", ingress.url);
+    let settings = format!(", urls: [\"https://other.example\", \"{}\"]", ingress.url);
     for (downgrade, code) in [(false, "relay_login_url_mismatch"), (true, "relay_login_unbound")] {
         let mut relay = Relay::start(&[&key], settings.clone()).await;
         relay.rhio.allow_event(code);
@@ -138,7 +138,7 @@ async fn a_relay_behind_an_ingress_accepts_only_logins_for_its_urls() {
 async fn where_unbound_logins_are_allowed_they_do_not_displace_a_bound_one() {
     let (key, peer_key, files) = (SigningKey::generate(), SigningKey::generate(), Certificates::new());
     let ca = files.file("ca.pem");
-    let relay = Relay::start(&[&key, &peer_key], tls_setting(&files)).await;
+    let relay = Relay::start(&[&key, &peer_key], tls_setting(&files) + ", require_bound_login: false").await;
     let url = format!("https://localhost:{}", relay.port.port());
     let (_node, mut incoming) = node_at(&url, &key, Some(&ca)).await;
     wait_for_login(&relay, "tls").await;
@@ -156,4 +156,15 @@ async fn where_unbound_logins_are_allowed_they_do_not_displace_a_bound_one() {
     assert_eq!(relay.rhio.logs().iter().filter(bound).count(), 2, "a bound connection was evicted");
     peer.close(Duration::from_secs(1)).await;
     relay.rhio.finish().await;
+}
+
+#[tokio::test]
+async fn a_relay_that_cannot_bind_a_login_names_what_it_lacks() {
+    let port = testkit::PortLease::take();
+    let text = format!("log_format: json\nhttp_bind_port: 0\nrelay: {{ bind_port: {} }}\n", port.port());
+    let mut relay =
+        testkit::Rhio::builder("relay").argument("relay").ready_log("relay_running").config_yaml(&text).build();
+    relay.allow_text("relay.urls");
+    let refusal = relay.try_start().await.expect_err("it accepts unbound logins");
+    assert!(refusal.to_string().contains("relay.urls"), "{refusal}");
 }
