@@ -41,11 +41,11 @@
 # Format of /health: "rhio", or "original" for clients of the original rhio. ?format= overrides it.
 #health_format: "rhio"
 
-# Bearer token of the HTTP routes that change something or return content. Without it they are disabled.
+# Bearer token of the HTTP and NATS APIs. Without it, only the rhio command with the node's key can use them.
 #api:
 #  token: 'secret'
   # Or token_file: "/etc/rhio/api-token"
-  # Require it for status, listings and NATS requests too. Probes and /metrics stay open.
+  # true: imports and collections over NATS need it too. false: the status, listings and NATS commands need none.
 #  require_token: true
   # Serve HTTPS on http_bind_port. Both files are re-read when they change.
 #  tls:
@@ -150,7 +150,7 @@
   # Every URL under which nodes list this relay. Behind a proxy that terminates TLS, nodes bind their login to it.
 #  urls: ["https://relay.example.org:9443"]
 
-  # Refuse logins that another relay could have obtained from a node. Needs "tls" or "urls". Default: false.
+  # Refuse logins that another relay could have obtained from a node. Needs "tls" or "urls". Default: true.
 #  require_bound_login: true
 
   # Also admit the nodes that a node in "nodes" has invited. Default: false.

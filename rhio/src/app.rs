@@ -66,7 +66,7 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals:
     let port = Port::bind(config, &key).await?;
     let outboards = OutboardStore::open_bounded(&config.blobs_dir, config.blobs_max_size)
         .with_context(|| format!("cannot use 'blobs_dir' {}", config.blobs_dir.display()))?;
-    let overview = observe(config, me, &port)?;
+    let overview = observe(config, &key, &port)?;
     let indexes = IndexDir::new(&config.blobs_dir, me, config.bind_port, config.index_max_size, &overview.metrics);
     let network_id = config.network_id.clone();
     let host = Host { key, network_id, outboards, indexes: indexes.clone(), overview: Arc::clone(&overview) };
@@ -113,12 +113,12 @@ async fn serve(
 }
 
 /// The node's status, with a check for everything that it needs.
-fn observe(config: &Config, me: PublicKey, port: &Port) -> Result<Arc<Overview>> {
+fn observe(config: &Config, key: &SigningKey, port: &Port) -> Result<Arc<Overview>> {
     let listens: Vec<String> = port.sockets().iter().map(ToString::to_string).collect();
     for socket in &listens {
         info!(code = "udp_listening", %socket, "listening for peers on UDP");
     }
-    let overview = Overview::new(me, config.network_id.clone(), listens.clone(), Arc::new(Metrics::new()?));
+    let overview = Overview::new(key, config.network_id.clone(), listens.clone(), Arc::new(Metrics::new()?));
     overview.configure(config);
     overview.checks.name(Subject::Network, listens.join(", "));
     summary::expect(&overview.checks, config);

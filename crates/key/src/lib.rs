@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 
 use p2panda_core::SigningKey;
 use rhio_core::id::PublicKey;
+use rhio_core::secret::Secret;
 use rhio_core::shell::operand;
 use thiserror::Error;
 
@@ -130,6 +131,12 @@ pub fn generate(path: &Path) -> Result<Identity, IdentityError> {
 
 fn check_path(path: &Path) -> io::Result<()> {
     redact::check_path(path).map_err(|why| io::Error::new(io::ErrorKind::InvalidInput, format!("the path {why}")))
+}
+
+/// The bearer token that opens a node's status, and nothing else, to the holders of its key. Unlike the API token, it
+/// may be sent to a server that has not proved who it is.
+pub fn status_token(key: &SigningKey) -> Secret {
+    Secret::new(hex::encode(blake3::derive_key("rhio status token v1", key.as_bytes())))
 }
 
 fn parse(bytes: &[u8]) -> Result<SigningKey, String> {

@@ -24,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Selects a daemon's executable and site. The defaults are the daemon under test, and loopback.
 pub fn place(builder: RhioBuilder, binary: Option<&Path>, site: Option<&Site>) -> RhioBuilder {
     // `binary` alone would let it listen on all addresses.
-    let builder = binary.into_iter().fold(builder, RhioBuilder::binary).env("RHIO_BIND_ADDRESS", "127.0.0.1");
+    let builder =
+        binary.into_iter().fold(builder, RhioBuilder::binary).env("RHIO_BIND_ADDRESS", "127.0.0.1").open_api();
     site.into_iter().fold(builder, RhioBuilder::at).allow_any_log()
 }
 

@@ -31,9 +31,9 @@ pub enum Command {
         /// This node's name in its status and dashboard
         #[arg(long, value_parser = name)]
         name: Option<String>,
-        /// Also write an API token, and require it for all but probes and metrics
-        #[arg(long)]
-        secure: bool,
+        /// Require the API token for imports and collections over NATS too; false writes no token and opens the API, for a lab
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        secure: Option<bool>,
     },
     /// Generate a private key and print its public key
     Keygen {

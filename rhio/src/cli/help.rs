@@ -49,7 +49,7 @@ Values:
   URL                http://host:port, https://host:port or host:port
 
 Examples:
-  rhio init --secure --name berlin          write a config.yaml, a private key and an API token
+  rhio init --name berlin                   write a config.yaml, a private key and an API token
   rhio check                                check the configuration and its dependencies
   rhio                                      run the daemon
   rhio status --watch                       show the daemon's status until Ctrl-C
@@ -145,8 +145,8 @@ It needs no NATS, S3 or private key, only a TCP port that every node can reach:
 
 On each node, set network.relays: [\"https://relay.example.org:9443\"]. Without tls the relay serves
 plain HTTP, for use behind an ingress that terminates TLS. With tls it also reports each node's
-public address on UDP port 7842, for NAT traversal. Set relay.require_bound_login, and behind an
-ingress relay.urls, so that no other relay can log in as one of the nodes.
+public address on UDP port 7842, for NAT traversal. Behind an ingress, list the relay's URLs in
+relay.urls: a login is bound to one of them, so that no other relay can log in as one of the nodes.
 
 Changes to nodes, relay.max_rate and the certificate files take effect without a restart.
 /livez, /readyz and /metrics are served on http_bind_port.

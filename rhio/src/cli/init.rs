@@ -1,4 +1,4 @@
-//! `rhio init`: writes a first configuration file, a private key and, with `--secure`, an API token.
+//! `rhio init`: writes a first configuration file, a private key and an API token.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -55,8 +55,9 @@ enum Failure {
     File(String),
 }
 
-/// Writes the configuration and, unless there is one, a key. Prints the public key and the next steps.
-pub fn run(overrides: &Overrides, name: Option<String>, secure: bool, json: bool) -> ExitCode {
+/// Writes the configuration and, unless there is one, a key. Prints the public key and the next steps. `secure` is the
+/// value of `api.require_token`.
+pub fn run(overrides: &Overrides, name: Option<String>, secure: Option<bool>, json: bool) -> ExitCode {
     let file = overrides.config.clone().unwrap_or_else(|| rhio_config::FILE_NAME.into());
     let (identity, token_file) = match create(&file, overrides, name.as_deref(), secure) {
         Ok(created) => created,
@@ -90,14 +91,15 @@ fn create(
     file: &Path,
     overrides: &Overrides,
     name: Option<&str>,
-    secure: bool,
+    secure: Option<bool>,
 ) -> Result<(NodeKey, Option<PathBuf>), Failure> {
     let invalid = |error: String| Failure::Invalid(vec![error]);
     if let Some(Err(why)) = name.map(check_name) {
         return Err(invalid(format!("--name: the name {why}")));
     }
-    if overrides.token_file.is_some() && !secure {
-        return Err(invalid("--token-file needs --secure".into()));
+    let has_token = secure != Some(false);
+    if overrides.token_file.is_some() && !has_token {
+        return Err(invalid("--secure=false writes no token; remove it or --token-file".into()));
     }
     let token_path = overrides.token_file.clone().unwrap_or_else(|| file.with_file_name(TOKEN_FILE));
     // The loader would read the token, which may not exist yet.
@@ -107,7 +109,7 @@ fn create(
     }
     let environment = rhio_config::environment();
     let key_file = rhio_config::default_key_file(file.parent().unwrap_or(Path::new("")), &environment);
-    let beside = text(name, &file.with_file_name(key_file), None, overrides);
+    let beside = text(name, &file.with_file_name(key_file), "", overrides);
     let loaded = rhio_config::load_text(&beside, Some(file.to_owned()), overrides, &environment, Path::new(""))
         .map_err(|error| Failure::Invalid(error.problems().iter().map(ToString::to_string).collect()))?;
     // rhio would generate a second identity if a relative path were resolved from another working directory.
@@ -115,22 +117,22 @@ fn create(
     if key == absolute(file)? {
         return Err(invalid("the private key and the configuration need different paths".into()));
     }
-    let token_file = secure.then(|| absolute(&token_path)).transpose()?;
+    let token_file = has_token.then(|| absolute(&token_path)).transpose()?;
     if token_file.as_ref().is_some_and(|path| *path == key || absolute(file).is_ok_and(|file| file == *path)) {
         let name = token_path.file_name().unwrap_or_default().display();
-        return Err(invalid(format!("--secure writes {name}; the key and the configuration need other paths")));
+        return Err(invalid(format!("the API token goes into {name}; the key and the configuration need other paths")));
     }
     let config = Config { private_key_path: key.clone(), ..loaded.config };
     let identity = node_key::load_or_generate(&config).map_err(|error| Failure::File(error.to_string()))?;
     if let Some(path) = &token_file {
         ensure_token(path).map_err(|error| Failure::File(format!("cannot write {}: {error}", path.display())))?;
     }
-    write_new(file, &text(name, &key, token_file.as_deref(), overrides), 0o666).map_err(|error| {
-        match error.kind() {
+    write_new(file, &text(name, &key, &api_section(token_file.as_deref(), secure), overrides), 0o666).map_err(
+        |error| match error.kind() {
             io::ErrorKind::AlreadyExists if file.exists() => exists(file),
             _ => Failure::File(format!("cannot write {}: {error}", file.display())),
-        }
-    })?;
+        },
+    )?;
     Ok((identity, token_file))
 }
 
@@ -167,7 +169,7 @@ fn write_new(file: &Path, text: &str, mode: u32) -> io::Result<()> {
 }
 
 /// The file's content. A JSON value is valid YAML.
-fn text(name: Option<&str>, key: &Path, token_file: Option<&Path>, overrides: &Overrides) -> String {
+fn text(name: Option<&str>, key: &Path, api: &str, overrides: &Overrides) -> String {
     let setting = |comment: &str, key: &str, value: Value, example: Value| match value {
         Value::Null => format!("\n# {comment}\n#{key}: {example}\n"),
         value => format!("\n# {comment}\n{key}: {value}\n"),
@@ -197,18 +199,24 @@ fn text(name: Option<&str>, key: &Path, token_file: Option<&Path>, overrides: &O
         ),
         setting("Cache for the hash trees of large objects.", "blobs_dir", json!(blobs_dir), json!(DEFAULT_BLOBS_DIR)),
         setting("ERROR, WARN, INFO, DEBUG or TRACE.", "log_level", json!(log_level), json!("INFO")),
-        token_file.map(api_section).unwrap_or_default(),
+        api.to_owned(),
         EXAMPLES.to_owned(),
     ]
     .concat()
 }
 
-fn api_section(token_file: &Path) -> String {
+fn api_section(token_file: Option<&Path>, secure: Option<bool>) -> String {
+    let Some(token_file) = token_file else {
+        return "\n# For a lab: anyone may read the status over HTTP, and any NATS user may run commands.\n\
+                api:\n  require_token: false\n"
+            .to_owned();
+    };
+    let comment = if secure == Some(true) { "" } else { "#" };
     format!(
-        "\n# HTTP and NATS requests need this token, except for probes and metrics. Add a certificate for HTTPS.\n\
+        "\n# The API needs this token, except for probes and metrics. Add a certificate for HTTPS.\n\
          api:\n  \
          token_file: {}\n  \
-         require_token: true\n  \
+         {comment}require_token: true   # for imports and collections over NATS too\n  \
          #tls: {{ cert: \"/etc/rhio/tls.crt\", key: \"/etc/rhio/tls.key\" }}\n",
         json!(token_file.to_string_lossy())
     )

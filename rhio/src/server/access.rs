@@ -38,7 +38,7 @@ impl Access {
             Self::Granted => return None,
             Self::Disabled => (
                 CHALLENGE,
-                "commands over HTTP are disabled, as are downloads and uploads; set api.token or api.token_file to turn them on",
+                "this request is disabled, because the node has no API token; set api.token or api.token_file, or use the rhio command with the node's key",
             ),
             Self::Missing => (
                 CHALLENGE,

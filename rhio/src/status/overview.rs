@@ -42,6 +42,8 @@ pub const MAX_COMMANDS: usize = 16;
 /// The node's shared state. It exists from the start of the process, before there is a router.
 pub struct Overview {
     me: PublicKey,
+    /// See [`rhio_key::status_token`].
+    pub status_token: Secret,
     network_id: String,
     listens: Vec<String>,
     pub started: SystemTime,
@@ -87,15 +89,18 @@ struct Configured {
     name: Option<String>,
     api_token: Option<Secret>,
     require_token: bool,
+    is_strict: bool,
+    has_import_dirs: bool,
     health_format: HealthFormat,
     s3_gateway: Option<Arc<S3Gateway>>,
     redundancy: Redundancy,
 }
 
 impl Overview {
-    pub fn new(me: PublicKey, network_id: String, listens: Vec<String>, metrics: Arc<Metrics>) -> Self {
+    pub fn new(key: &SigningKey, network_id: String, listens: Vec<String>, metrics: Arc<Metrics>) -> Self {
         Self {
-            me,
+            me: PublicKey::from(key.verifying_key()),
+            status_token: rhio_key::status_token(key),
             network_id,
             listens,
             started: SystemTime::now(),
@@ -123,6 +128,8 @@ impl Overview {
             name: config.name.clone(),
             api_token: config.api_token.clone(),
             require_token: config.api_require_token,
+            is_strict: config.api_is_strict,
+            has_import_dirs: !config.import.dirs.is_empty(),
             health_format: config.health_format,
             s3_gateway: config.s3_gateway.clone().map(Arc::new),
             redundancy: Redundancy::new(config),
@@ -147,6 +154,17 @@ impl Overview {
     /// Whether status, listings and NATS requests need the token too.
     pub fn requires_token(&self) -> bool {
         self.configured().require_token
+    }
+
+    /// Whether collections over NATS, and the names in the original's `/health`, need the token too.
+    pub fn is_strict(&self) -> bool {
+        self.configured().is_strict
+    }
+
+    /// Whether `rhio.import` needs the token.
+    pub fn import_requires_token(&self) -> bool {
+        let configured = self.configured();
+        configured.is_strict || configured.require_token && !configured.has_import_dirs
     }
 
     /// The format of `/health` for a request that names none.

@@ -34,7 +34,7 @@ pub fn document() -> Value {
         "info": {
             "title": "rhio",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "Status, commands, objects and collections of a rhio node. Commands, downloads, uploads and entities require a bearer token; with api.require_token, so do status and listings. Unknown values are null."
+            "description": "Status, commands, objects and collections of a rhio node. Commands, downloads, uploads and entities require a bearer token; so do status and listings, unless api.require_token is false. Unknown values are null."
         },
         "paths": paths,
         "components": { "schemas": generator.take_definitions(true), "securitySchemes": { "bearer": bearer } },

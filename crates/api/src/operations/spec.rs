@@ -5,13 +5,13 @@ use schemars::{Schema, SchemaGenerator};
 
 /// Who may call an operation.
 ///
-/// Without `api.require_token`, rhio checks no credentials over NATS, and the server's subject permissions decide. With
-/// it, every subject needs the token.
+/// Over NATS, every subject needs the token, except by default those of imports and collections. With
+/// `api.require_token: false`, the server's subject permissions alone decide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessRule {
     /// A probe, the metrics or a static file. It never needs the token.
     Open,
-    /// It reads only status and metadata, and needs the token with `api.require_token`.
+    /// It reads only status and metadata, and needs the token unless `api.require_token` is false.
     Metadata,
     /// It changes something or discloses content. HTTP requires the bearer token, and refuses it if none is configured.
     Protected,

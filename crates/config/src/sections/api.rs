@@ -12,14 +12,14 @@ use crate::{secrets, values};
 keys! {
     pub KEYS;
     SECTION: Key = raw("api", &values::SECTION);
-    /// Bearer token of the [HTTP](http-api.md) routes that change something or return content. Without it they are
-    /// disabled.
+    /// Bearer token of the [HTTP](http-api.md) and [NATS](nats-api.md) APIs. Without it, what needs a token is open only
+    /// to the `rhio` command with the node's key.
     TOKEN: Key = raw("api.token", &values::SECRET);
     /// [File](#secret-files) with the token.
     TOKEN_FILE: Key = raw("api.token_file", &values::PATH);
-    /// [Require the token](../guides/securing.md) for status, listings and NATS requests too. Probes and `/metrics`
-    /// stay open.
-    REQUIRE_TOKEN: Key<bool> = key("api.require_token", &values::BOOLEAN).default("false").needs_value();
+    /// [Require the token](../guides/securing.md) for status, listings and NATS commands too. Probes and `/metrics`
+    /// stay open. So do imports and collections over NATS, unless this key is set to `true`.
+    REQUIRE_TOKEN: Key<bool> = key("api.require_token", &values::BOOLEAN).default("true").needs_value();
     /// Serve HTTPS instead of HTTP on `http_bind_port`. Both files are re-read when they change.
     TLS: Key = raw("api.tls", &values::SECTION).needs_value();
     /// PEM file with the certificate chain.
@@ -32,21 +32,30 @@ pub struct Api {
     pub token: Option<Secret>,
     pub token_file: Option<PathBuf>,
     pub require_token: bool,
+    pub is_strict: bool,
     pub tls: Option<TlsFiles>,
 }
 
 pub fn decode(root: &Table) -> Api {
     let table = SECTION.section_or_empty(root);
     let token = secrets::either(&table, &TOKEN, &TOKEN_FILE);
-    let require_token = REQUIRE_TOKEN.value(&table);
-    if require_token && token.is_none() {
+    let configured = REQUIRE_TOKEN.configured(&table);
+    let is_strict = configured == Some(true);
+    if is_strict && token.is_none() {
         REQUIRE_TOKEN.problem(&table, "needs api.token or api.token_file".into());
     }
+    let require_token = configured.or_else(|| REQUIRE_TOKEN.default_value()).unwrap_or(true);
     let tls = TLS.section(&table).and_then(|table| tls_files(table, &TLS_CERT, &TLS_KEY));
     table.done();
     let expected = "a bearer token, such as the output of `openssl rand -hex 32`";
     let token_file = token.as_ref().and_then(secrets::Given::path);
-    Api { token_file, token: token.and_then(|token| token.parse(expected, bearer_token)), require_token, tls }
+    Api {
+        token_file,
+        token: token.and_then(|token| token.parse(expected, bearer_token)),
+        require_token,
+        is_strict,
+        tls,
+    }
 }
 
 /// The token in an `api.token_file`, if it has a valid one.

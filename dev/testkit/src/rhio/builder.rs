@@ -35,6 +35,7 @@ pub struct RhioBuilder {
     key: SigningKey,
     config: RhioConfig,
     text: Option<String>,
+    is_api_open: bool,
     env: BTreeMap<String, String>,
     arguments: Vec<String>,
     ready_log: String,
@@ -58,6 +59,7 @@ impl RhioBuilder {
             key: SigningKey::generate(),
             config,
             text: None,
+            is_api_open: true,
             env: BTreeMap::from([(BIND_ADDRESS.into(), "127.0.0.1".into())]),
             arguments: Vec::new(),
             ready_log: READY_LOG.into(),
@@ -75,6 +77,7 @@ impl RhioBuilder {
             key: rhio.key.clone(),
             config: RhioConfig { blobs_dir: None, ..rhio.config.clone() },
             text: None,
+            is_api_open: rhio.is_api_open,
             env: rhio.env.clone(),
             arguments: rhio.arguments.clone(),
             ready_log: rhio.ready_log.clone(),
@@ -84,11 +87,18 @@ impl RhioBuilder {
     }
 
     /// Runs this executable instead of [`find_rhio`]'s. Released versions have no `bind_address`, so it listens on all
-    /// addresses, and belongs in a network namespace.
+    /// addresses, and belongs in a network namespace. They have no `api.require_token` either: see [`open_api`](Self::open_api).
     pub fn binary(mut self, path: impl AsRef<Path>) -> Self {
         self.env.remove(BIND_ADDRESS);
         self.binary = Some(path.as_ref().to_path_buf());
         self.debug_binary = None;
+        self.is_api_open = false;
+        self
+    }
+
+    /// Opens the API of a [`binary`](Self::binary) that knows `api.require_token`.
+    pub fn open_api(mut self) -> Self {
+        self.is_api_open = true;
         self
     }
 
@@ -229,6 +239,7 @@ impl RhioBuilder {
             port,
             config: self.config,
             text: self.text,
+            is_api_open: self.is_api_open,
             env: self.env,
             arguments: self.arguments,
             ready_log: self.ready_log,

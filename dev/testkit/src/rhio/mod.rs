@@ -5,6 +5,7 @@ mod config;
 mod event;
 mod http;
 mod log;
+mod open_api;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -55,6 +56,9 @@ pub fn built_rhio() -> anyhow::Result<PathBuf> {
 
 /// A rhio with a key, a port and a folder of its own, which it keeps over restarts.
 ///
+/// Its API is open without a token, unless the test sets `api.require_token` or calls
+/// [`use_default_access`](Self::use_default_access).
+///
 /// When the test is over, [`finish`](Self::finish) or dropping it fails the test if the log holds a warning or an error
 /// that the test did not [allow](Self::allow_event). A panic always fails it, and so does an exit that the test neither
 /// caused nor [waited for](Self::wait_exit).
@@ -71,6 +75,7 @@ pub struct Rhio {
     pub config: RhioConfig,
     /// When set, the `config.yaml` is this text and `config` is ignored.
     text: Option<String>,
+    is_api_open: bool,
     env: BTreeMap<String, String>,
     arguments: Vec<String>,
     ready_log: String,
@@ -166,6 +171,9 @@ impl Rhio {
         command.env("HOME", self.folder.path()).env("AWS_EC2_METADATA_DISABLED", "true");
         // Lowers the multipart threshold, so that tests need no huge objects. A release build ignores it.
         command.env("RHIO_TEST_LARGEST_PUT", (8 << 20).to_string());
+        if self.is_api_open && self.text.as_deref().is_some_and(|text| !open_api::is_stated(text)) {
+            command.env(open_api::VARIABLE, "false");
+        }
         command.envs(&self.env);
         crate::process::remove_inherited_proxies(&mut command);
         command
@@ -257,10 +265,20 @@ impl Rhio {
         self.env.remove(name);
     }
 
+    /// Leaves `api.require_token` to rhio's default.
+    pub fn use_default_access(&mut self) {
+        self.is_api_open = false;
+        self.write_config();
+    }
+
     /// Writes `config.yaml` atomically.
     fn write_config(&self) {
         let key_file = self.key_path().to_string_lossy().into_owned();
-        let text = self.text.clone().unwrap_or_else(|| self.config.render(&key_file));
+        let text = match &self.text {
+            Some(text) => text.clone(),
+            None if self.is_api_open => open_api::add_to(&self.config.render(&key_file)),
+            None => self.config.render(&key_file),
+        };
         let (path, beside) = (self.config_path(), self.folder.path().join("config.yaml.new"));
         fs::write(&beside, text)
             .and_then(|()| fs::rename(&beside, &path))

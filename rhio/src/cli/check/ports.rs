@@ -13,9 +13,12 @@ use rhio_net::udp::{RECOMMENDED_BUFFER_SIZE, granted_buffer_sizes};
 use super::environment::Environment;
 use super::{CheckResult, Item, Plan};
 use crate::certificate;
-use crate::cli::client::reply::StatusError;
+use crate::cli::client::http::Http;
+use crate::cli::client::nats::status;
+use crate::cli::client::reply::{StatusError, StatusReply};
 use crate::cli::render::numbers::bytes;
 use crate::node_key::KeyError;
+use crate::relay::RELAY_REMEDY;
 use crate::server::http::{BindError, bind};
 
 pub(super) fn plan(plan: &mut Plan, env: &Environment) {
@@ -131,13 +134,46 @@ async fn http(env: &Environment) -> CheckResult {
 }
 
 pub(super) fn plan_api(plan: &mut Plan, config: &Config) {
+    plan.add(Item::single("api", "API access", ""), |env| async move { api(&env).await });
+    if config.relay != Config::default().relay && config.relay.admits_nobody() {
+        let result = CheckResult::fail("has neither relay.tls nor relay.urls, so it does not start", RELAY_REMEDY);
+        plan.known(Item::single("relay_logins", "rhio relay", ""), result);
+    }
+}
+
+async fn api(env: &Environment) -> CheckResult {
+    let config = &env.config;
+    let access = if config.api_require_token && is_daemon_open(env).await { closing(config) } else { exposure(config) };
     let result = match config.http_bind_port {
-        0 if config.s3_gateway.is_none() => exposure(config),
-        _ => exposure(config).and(encryption(config)),
+        0 if config.s3_gateway.is_none() => access,
+        _ => access.and(encryption(config)),
     };
     let secrets = config.api_token_file.iter().chain(config.api_tls.iter().map(|files| &files.key));
-    let result = secrets.filter_map(|path| permissions(path)).fold(result, CheckResult::and);
-    plan.known(Item::single("api", "API access", ""), result);
+    secrets.filter_map(|path| permissions(path)).fold(result, CheckResult::and)
+}
+
+/// Whether this node's daemon runs, and shows its status without a token.
+async fn is_daemon_open(env: &Environment) -> bool {
+    let is_ours = |reply: &StatusReply| env.me().map_or_else(|| reply.matches(&env.config), |me| reply.is_of(me));
+    if env.http().await.as_ref().is_ok_and(is_ours) {
+        let Ok(http) = Http::local(&env.config) else { return false };
+        return http.is_open().await;
+    }
+    if env.daemon().await.is_none() {
+        return false;
+    }
+    let Ok(client) = env.nats().await else { return false };
+    status(client, env.me()).await.as_ref().is_ok_and(is_ours)
+}
+
+/// The step before an upgrade or a restart that closes the API.
+fn closing(config: &Config) -> CheckResult {
+    let token = if config.api_token.is_some() { "" } else { "set api.token_file, and " };
+    CheckResult::warn(
+        "the running daemon is open without a token; once it is upgraded or restarted, the dashboard, the status, listings \
+         and NATS commands need one",
+        format!("{token}give the token to the clients of these first; api.require_token: false keeps them open"),
+    )
 }
 
 /// Only advice, because containers often mount secrets this way.
@@ -151,10 +187,22 @@ fn is_loopback(config: &Config) -> bool {
     config.http_bind_address.is_some_and(|address| address.is_loopback())
 }
 
-/// The default is valid on a trusted network, so it gets advice and no warning.
+/// An open API is a stated choice, so it gets advice and no warning.
 fn exposure(config: &Config) -> CheckResult {
     if config.api_require_token {
-        return CheckResult::ok("the token is required, except for probes and /metrics");
+        let required = match config.api_token {
+            Some(_) => CheckResult::ok("the token is required, except for probes and /metrics"),
+            None => CheckResult::advice(
+                "closed, except for probes, /metrics and the rhio command",
+                "set api.token_file for the dashboard and other clients",
+            ),
+        };
+        let has_open_subjects = !config.import.dirs.is_empty() || !config.collections.is_empty();
+        if config.api_is_strict || !has_open_subjects {
+            return required;
+        }
+        let remedy = "api.require_token: true requires the token for them too";
+        return required.and(CheckResult::advice("NATS permissions alone protect imports and collections", remedy));
     }
     let nats = "any NATS user that may publish to rhio.> can add peers and run commands";
     let who = if is_loopback(config) { "any local user" } else { "anyone who reaches it" };
@@ -162,8 +210,7 @@ fn exposure(config: &Config) -> CheckResult {
         0 => format!(", so {nats}"),
         port => format!(", so HTTP port {port} exposes status and object keys to {who}, and {nats}"),
     };
-    let token = if config.api_token.is_some() { "" } else { "api.token_file and " };
-    let remedy = format!("set {token}api.require_token, as `rhio init --secure` does");
+    let remedy = "remove api.require_token: false";
     CheckResult::advice(format!("open without a token{exposed}"), remedy).aside(exposed).advice_aside()
 }
 

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::reply::{COMMAND_TIMEOUT, MAX_RESPONSE_LEN, STATUS_TIMEOUT, StatusError, StatusReply, decode_outcome};
 use crate::error_chain::root_cause;
+use crate::node_key;
 use crate::server::request::Request;
 
 const PATH: &str = HttpOp::Status.path();
@@ -56,7 +57,7 @@ impl Http {
         Ok(Self { client, url, name, token: config.api_token.clone(), trust })
     }
 
-    /// The node of this configuration, on this machine.
+    /// The node of this configuration, on this machine. Without an API token, its key opens the status.
     pub fn local(config: &Config) -> Result<Self, StatusError> {
         let address = match config.http_bind_address {
             // A node that listens on all addresses is reached on loopback.
@@ -66,7 +67,9 @@ impl Http {
             Some(address) => address,
         };
         let scheme = if config.api_tls.is_some() { "https" } else { "http" };
-        Self::new(&format!("{scheme}://{}", SocketAddr::new(address, config.http_bind_port)), config)
+        let http = Self::new(&format!("{scheme}://{}", SocketAddr::new(address, config.http_bind_port)), config)?;
+        let from_key = || node_key::load(config).ok().map(|identity| rhio_key::status_token(&identity.key));
+        Ok(Self { token: http.token.or_else(from_key), ..http })
     }
 
     /// Requests the status. The token is sent only if the node asks for it, because it displaces a proxy's credentials.
@@ -76,6 +79,11 @@ impl Http {
             (Err(StatusError::Unauthorized(_)), Some(headers)) => self.status_with(headers).await,
             (outcome, _) => outcome,
         }
+    }
+
+    /// Whether the node shows its status to a client without a token.
+    pub(crate) async fn is_open(&self) -> bool {
+        self.status_with(HeaderMap::new()).await.is_ok()
     }
 
     /// Keeps a slow name server from using up a request's timeout. The request reports a failure.

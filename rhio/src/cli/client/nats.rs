@@ -1,5 +1,5 @@
-//! Requests to the NATS service: the status, and commands. With `api.require_token` they use the tunnel, so that the
-//! token never crosses NATS.
+//! Requests to the NATS service: the status, and commands. Unless `api.require_token` is false they use the tunnel, so that
+//! the token never crosses NATS.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -77,7 +77,7 @@ pub async fn status(client: &Client, wanted: Option<PublicKey>) -> Result<Status
     }
     found.ok_or_else(|| match wanted {
         Some(_) => no_response("only other nodes reply"),
-        None => no_response("the nodes that reply have api.require_token; pass the node's key with --private-key-path"),
+        None => no_response("the nodes that reply require a token; pass the node's key with --private-key-path"),
     })
 }
 
@@ -92,7 +92,8 @@ pub async fn leader_status(
     wanted: Option<PublicKey>,
     config: &Config,
 ) -> Result<StatusReply, StatusError> {
-    if config.api_require_token {
+    // Without the key, only a node that requires no token can respond.
+    if config.api_require_token && node_key::load(config).is_ok() {
         return Tunnel::status(client, config).await;
     }
     let deadline = Instant::now() + HANDOVER;

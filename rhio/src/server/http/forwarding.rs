@@ -20,6 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::debug;
 
+use super::authorized::check_token;
 use super::collections::IDEMPOTENCY_KEY;
 use super::error::refusal;
 use super::limits::{BODY_TIMEOUT, BodyRead, read_body_within};
@@ -161,7 +162,7 @@ pub async fn layer(State(forwarding): State<Arc<Forwarding>>, request: Request, 
     let access = match path {
         // The original format is built from the leader's status. The outer layer redacts the result.
         HEALTH if requires_token => Access::Granted,
-        _ => Access::check(overview.api_token().as_ref(), request.headers()),
+        _ => check_token(overview, &request),
     };
     let class = Class::of(request.method(), request.uri());
     let needs_token = requires_token || matches!(class, Class::Command | Class::Transfer | Class::Collection);

@@ -93,7 +93,9 @@ pub async fn serve(
 impl Server {
     async fn accept(self: Arc<Self>, collection: Arc<str>, mut requests: Requests) {
         while let Some(request) = requests.next().await {
-            if let Some(reason) = denial(&self.overview, &request) {
+            if self.overview.is_strict()
+                && let Some(reason) = denial(&self.overview, &request)
+            {
                 refuse(&request, &Error::new(UNAUTHORIZED, reason)).await;
                 continue;
             }

@@ -93,7 +93,11 @@ async fn serve(
     let imports = Arc::new(Semaphore::new(MAX_IMPORTS));
     while let Some((handler, request)) = requests.next().await {
         let found = handler.map_or_else(|| Handler::of_node_subject(request.subject()), Ok);
-        if let Some(reason) = denial(overview, &request) {
+        let needs_token = match found {
+            Ok(Handler::Op(NatsOp::Import)) => overview.import_requires_token(),
+            _ => overview.requires_token(),
+        };
+        if needs_token && let Some(reason) = denial(overview, &request) {
             if matches!(found, Ok(Handler::Op(NatsOp::Status))) {
                 reply_identity(&request, overview).await;
             } else if let Err(error) = request.respond_error(UNAUTHORIZED, reason.to_owned()).await {
@@ -134,11 +138,8 @@ async fn serve(
     Ok(())
 }
 
-/// Applies `api.require_token`: why the request is refused, if it is. The check precedes dispatch, so it covers every subject.
+/// Why a request that needs the token is refused, if it is.
 fn denial(overview: &Overview, request: &Request) -> Option<&'static str> {
-    if !overview.requires_token() {
-        return None;
-    }
     let access = Access::check_header(overview.api_token().as_ref(), request.header("Authorization"));
     access.denial().map(|(_, reason)| reason)
 }

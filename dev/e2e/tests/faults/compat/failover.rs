@@ -45,7 +45,7 @@ async fn an_old_node_refuses_to_move_one_consumer(version: Version) {
     }
     app::declare(&primary).await;
     start(&mut primary, &mut standby).await;
-    for (site, command, role) in [(&primary, "demote", "local"), (&standby, "promote", "following")] {
+    for (site, command, role) in [(&mut primary, "demote", "local"), (&mut standby, "promote", "following")] {
         runbook::wait_for_role(&site.rhio, role, None).await;
         install(site, Version::Current);
         for transport in ["--nats".to_owned(), format!("--url={}", site.rhio.http_url())] {

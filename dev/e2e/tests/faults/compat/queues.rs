@@ -49,7 +49,7 @@ async fn two_subscribers_drain_it_although_the_author_missed_their_acknowledgeme
         subscriber.subscribe(subject, "S", &a);
         expect_restarts(subscriber);
     }
-    install(&a, Version::CurrentWithFailPoints);
+    install(&mut a, Version::CurrentWithFailPoints);
     a.rhio.set_env("RHIO_FAILPOINTS", "applied-heard:2");
     tokio::join!(a.start(), b.start(), c.start());
     a.publisher(&["s.b", "s.c"]).await.publish(100).await;

@@ -109,7 +109,7 @@ pub async fn cluster(name: &str, kind: Kind, version: Version) -> Cluster {
     ] {
         cluster.rhio.allow_text(text);
     }
-    install(&cluster, version);
+    install(&mut cluster, version);
     cluster
 }
 
@@ -125,7 +125,12 @@ pub async fn switch(cluster: &mut Cluster, version: Version) {
 }
 
 /// Replaces the executable, and so the CLI. A running daemon keeps its version.
-pub fn install(cluster: &Cluster, version: Version) {
+pub fn install(cluster: &mut Cluster, version: Version) {
+    // Released versions are open by default, and the early ones refuse the variable.
+    match version {
+        Version::Current | Version::CurrentWithFailPoints => cluster.rhio.set_env("RHIO_API__REQUIRE_TOKEN", "false"),
+        _ => cluster.rhio.remove_env("RHIO_API__REQUIRE_TOKEN"),
+    }
     let (link, next) = (cluster.rhio.folder().join("rhio"), cluster.rhio.folder().join("rhio.new"));
     std::os::unix::fs::symlink(version.binary(), &next).unwrap();
     std::fs::rename(next, link).unwrap();

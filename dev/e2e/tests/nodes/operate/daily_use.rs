@@ -143,7 +143,8 @@ async fn a_secret_that_the_daemon_may_not_read_is_a_problem() {
     fs::write(&launcher, script).unwrap();
     fs::set_permissions(&launcher, Permissions::from_mode(0o755)).unwrap();
     fs::write(&secret, "sesame").unwrap();
-    let mut a = Cluster::with("a", NatsOptions::new().password("u", "sesame"), |rhio| rhio.binary(&launcher)).await;
+    let mut a =
+        Cluster::with("a", NatsOptions::new().password("u", "sesame"), |rhio| rhio.binary(&launcher).open_api()).await;
     a.rhio.config.nats_lines = format!("  credentials: {{ username: u, password_file: {secret:?} }}");
     a.rhio.allow_events(["config_empty", "config_reload_failed"]);
     a.start().await;

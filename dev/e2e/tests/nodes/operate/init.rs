@@ -39,19 +39,29 @@ fn it_writes_a_valid_file_and_a_private_key_and_overwrites_neither() {
 }
 
 #[test]
-fn secure_writes_a_private_token_and_never_prints_or_replaces_it() {
+fn it_writes_a_private_token_and_never_prints_or_replaces_it() {
     let folder = tempfile::tempdir().unwrap();
     let (file, token_file) = (folder.path().join("config.yaml"), folder.path().join("api-token.txt"));
-    let made = rhio(folder.path(), &["init", "--secure"]);
+    let made = rhio(folder.path(), &["init"]);
     let token = fs::read_to_string(&token_file).unwrap();
     assert_eq!(token_file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     assert!(token.trim().len() == 64 && !(out(&made) + &err(&made)).contains(token.trim()));
+    let config = load(&fs::read_to_string(&file).unwrap());
+    assert!(config.api_require_token && !config.api_is_strict && config.api_token.is_some());
 
     fs::remove_file(&file).unwrap();
     assert!(rhio(folder.path(), &["init", "--secure"]).status.success());
     let config = load(&fs::read_to_string(&file).unwrap());
-    assert!(config.api_require_token);
+    assert!(config.api_require_token && config.api_is_strict);
     assert_eq!(config.api_token.unwrap().expose(), token.trim());
+}
+
+#[test]
+fn a_lab_gets_an_open_api_and_no_token() {
+    let folder = tempfile::tempdir().unwrap();
+    assert!(rhio(folder.path(), &["init", "--secure=false"]).status.success());
+    let config = load(&fs::read_to_string(folder.path().join("config.yaml")).unwrap());
+    assert!(!config.api_require_token && !folder.path().join("api-token.txt").exists());
 }
 
 #[test]
@@ -86,9 +96,12 @@ async fn the_node_runs_from_another_directory_and_keeps_its_identity_after_a_kil
     let made = rhio(folder.path(), &["-p", "0", "--http-bind-port", &http, "init", "--name", "berlin", "--json"]);
     let made: Value = serde_json::from_slice(&made.stdout).unwrap();
     node.write_config_text(&fs::read_to_string(folder.path().join("config.yaml")).unwrap());
+    node.use_default_access();
+    let token = fs::read_to_string(folder.path().join("api-token.txt")).unwrap();
     for _ in 0..2 {
         node.start().await;
-        let status = node.get("/api/v1/status").await.json();
+        assert_eq!(node.get("/api/v1/status").await.status, 401);
+        let status = node.request("GET", "/api/v1/status", Some(token.trim()), "").await.json();
         assert_eq!((&status["public_key"], &status["name"]), (&made["public_key"], &made["name"]));
         node.kill();
     }

@@ -9,6 +9,7 @@ mod config_limits;
 mod credentials;
 mod daily_use;
 mod dashboard;
+mod default_access;
 mod effective_config;
 mod escaping;
 mod false_success;

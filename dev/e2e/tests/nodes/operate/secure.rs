@@ -24,6 +24,7 @@ const STATUS: &str = "/api/v1/status";
 /// A node that requires [`TOKEN`], with a bucket and a collection. It has not started.
 pub async fn secured(certificates: Option<&Certificates>) -> Cluster {
     let mut a = Cluster::with_folder("a").await;
+    a.rhio.use_default_access();
     a.create_bucket("payroll").await;
     a.publish_bucket("payroll");
     set_token(&a, TOKEN);
@@ -57,7 +58,7 @@ async fn is_served(rhio: &Rhio, trust: &Trust) -> bool {
 }
 
 /// The reply's error code or 200, and its payload.
-async fn request(client: &async_nats::Client, subject: &str, token: Option<&str>) -> (u16, Value) {
+pub async fn request(client: &async_nats::Client, subject: &str, token: Option<&str>) -> (u16, Value) {
     let mut headers = async_nats::HeaderMap::new();
     if let Some(token) = token {
         headers.insert("Authorization", format!("Bearer {token}").as_str());

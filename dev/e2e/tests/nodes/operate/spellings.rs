@@ -97,9 +97,9 @@ async fn a_token_file_reaches_a_node_without_its_configuration() {
 fn init_writes_the_token_to_the_given_file() {
     let folder = tempfile::tempdir().unwrap();
     let run = |line: &str| rhio(folder.path(), &words(line));
-    for line in ["init --token-file mine", "init --secure --token-file config.yaml"] {
+    for line in ["init --secure=false --token-file mine", "init --token-file config.yaml"] {
         assert_eq!(run(line).status.code(), Some(2), "{line}");
     }
-    assert!(run("init --secure --token-file mine").status.success());
+    assert!(run("init --token-file mine").status.success());
     assert!(out(&run("config")).contains("/mine\""));
 }

@@ -12,7 +12,7 @@ async function ask(path) {
   } catch (error) {
     throw new Error(error.name === "TimeoutError" ? `request timed out after ${TIME_LIMIT / 1000} s` : "connection failed");
   }
-  if (wantsToken(answer)) throw new Unauthorized();
+  if (wantsToken(answer)) throw new Unauthorized((await answer.json().catch(() => null))?.error ?? "");
   if (!answer.ok) throw new Error(`HTTP status ${answer.status}`);
   try {
     return await answer.json();
@@ -87,7 +87,7 @@ async function poll() {
     if (error instanceof Unauthorized) {
       // Polling resumes with the next token.
       Object.assign(contact, { failedSince: null, busy: false });
-      signIn();
+      signIn(error.message);
       return;
     }
     contact.failedSince ??= performance.now();
@@ -106,9 +106,10 @@ function schedule(pause) {
   if (!document.hidden) contact.timer = setTimeout(poll, pause);
 }
 
-/** The node requires the token for its status, or the token was rotated. */
-function signIn() {
-  const error = token.get() === null ? "" : "The node refused this token.";
+/** The node requires the token for its status, or the token was rotated. A node without a token says how to set one. */
+function signIn(refusal) {
+  const error = refusal.includes("api.token_file") ? `The node says: ${refusal}.`
+    : token.get() === null ? "" : "The node refused this token.";
   token.set(null);
   text(byId("verdict-text"), "This node requires its API token");
   show(byId("site"), false);
