@@ -35,7 +35,26 @@ def secret_files(pod: Any) -> dict[str, str]:
     return {each["name"]: files[each["value"]] for each in container["env"] if each["value"] in files}
 
 
+def check_generated_token(chart: Chart) -> None:
+    def made(found: Any) -> list[str]:
+        pods = [item["spec"]["template"]["spec"] for item in found if item["kind"] == "Job"]
+        return [pod["containers"][0]["args"][2] for pod in pods if pod["containers"][0]["name"] == "keygen"]
+
+    name = "link-rhio-api-token"
+    for values in ("", "privateKey.existingSecret=key", "api.requireToken=true"):
+        found = render(chart, *filter(None, [values]))
+        check(name in made(found) and name in only(found, "Role")["rules"][0]["resourceNames"], f"{values}: no token")
+        check(secret_files(daemon(found)) == {"RHIO_API__TOKEN_FILE": f"{name}/token"}, f"{values}: it is not used")
+        check("token" not in str(only(found, "ConfigMap", "link-rhio")), "the ConfigMap names a file older pods lack")
+    check(secret_files(only(render(chart), "Pod")["spec"]) == {"RHIO_API__TOKEN_FILE": f"{name}/token"}, "helm test")
+    own = ("api.existingSecret=a", "config.api.token=a", "extraEnv[0].name=RHIO_API__TOKEN,extraEnv[0].value=a")
+    for values in own:
+        check(name not in made(render(chart, values)), f"a token is made beside {values}")
+    say("a hook makes the API token, unless the values have one")
+
+
 def check_all(chart: Chart, custom: Any) -> None:
+    check_generated_token(chart)
     plain, secured = render(chart), render(chart, TOKEN, TLS)
     objects.validate(secured, KUBERNETES[-1], custom, "secured")
     objects.restricted(secured, "secured")

@@ -99,7 +99,7 @@ def reused_values(chart: Chart, work: Path) -> None:
         deployment = only(objects, "Deployment")
         found = (deployment["spec"]["replicas"], deployment["spec"]["strategy"], toleration_seconds(deployment))
         check(found == (1, ROLLING, [10, 10]), f"with the values of {version}: {found}")
-        check(sum(item["kind"] == "Job" for item in objects) == 2, f"the values of {version} turn a hook off")
+        check(sum(item["kind"] == "Job" for item in objects) == 3, f"the values of {version} turn a hook off")
     say("the values of released charts get the new defaults")
 
 

@@ -163,6 +163,9 @@ def data_of(objects, name, existing):
     for item in objects:
         if item["metadata"]["name"] == name and item["kind"] == "Secret":
             return {key: base64.b64decode(text).decode() for key, text in item["data"].items()}
+    # The chart's Job creates the token.
+    if name.endswith("-api-token"):
+        return {"token": "made-by-the-hook"}
     raise Failed(f"there is no Secret {name}")
 
 
@@ -201,6 +204,8 @@ class Pod:
                     # The group of 0440 is Kubernetes' way to let a user who is not root read; here it is the user.
                     file.chmod(0o400)
 
+        if token := self.environment.get("RHIO_API__TOKEN_FILE"):
+            self.environment["RHIO_API__TOKEN_FILE"] = str(home / "pod" / token.lstrip("/"))
         self.config_file = mounts["/etc/rhio"] / "config.yaml"
         self.config = yaml.safe_load(self.config_file.read_text())
         # Paths of the container are elsewhere on this machine. Nothing else of the file is touched.
@@ -262,6 +267,7 @@ class Pod:
                 if self.http_port:
                     for path in ("/livez", "/readyz", "/metrics"):
                         wait(f"{path} answers 200", lambda path=path: self.answers(path), alive)
+                    check(not self.answers("/api/v1/status"), "the status is open without the token")
                 yield child
                 child.send_signal(signal.SIGTERM)
                 check(child.wait(timeout=PATIENCE) == 0, f"ended with {child.returncode} on SIGTERM")

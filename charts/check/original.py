@@ -66,7 +66,8 @@ def layout(chart: Chart) -> None:
         check(only(objects, "Deployment")["spec"]["selector"]["matchLabels"] == SELECTOR, f"the selector with {values}")
         check(key_secret(objects) == ("link-key", "secretKey"), f"the key with {values}")
         check(all(item["kind"] != "Secret" for item in objects), f"{values} would overwrite the stored key")
-        check(only(objects, "Role")["rules"][0]["resourceNames"] == ["link-key"], f"{values} leaves the key to pruning")
+        retained = only(objects, "Role")["rules"][0]["resourceNames"]
+        check(retained == ["link-key", "link-rhio-api-token"], f"{values} leaves the key to pruning")
 
     long = "a" * 63
     objects = chart.render_all("--values", DEFAULTS, "--set", f"fullnameOverride={long}")

@@ -180,8 +180,8 @@ spec:
                       requireToken:
                         default: false
                         description: >-
-                          Requires the token for reads and NATS requests too. Needs both Secrets. A
-                          change restarts the pods.
+                          Requires the token for imports and collections over NATS too. A change
+                          restarts the pods.
                         type: boolean
                       tlsSecret:
                         description: >-
@@ -190,7 +190,9 @@ spec:
                         nullable: true
                         type: string
                       tokenSecret:
-                        description: Secret whose entry `token` is the API's bearer token.
+                        description: >-
+                          Secret whose entry `token` is the API's bearer token. Without it, the
+                          operator makes one.
                         nullable: true
                         type: string
                     type: object

@@ -20,6 +20,19 @@ and whose probes use the old scheme.
 {{- end }}
 {{- end }}
 
+{{/*
+The name of the Secret that a hook fills with a token, or nothing if the values may have one. rhio refuses two variables with a
+token, and extraEnvFrom can hold any.
+*/}}
+{{- define "rhio.api.generatedSecret" -}}
+{{- $config := .Values.config.api | default dict }}
+{{- $isGiven := or (.Values.api | default dict).existingSecret $config.token $config.token_file .Values.extraEnvFrom }}
+{{- range .Values.extraEnv }}
+{{- $isGiven = or $isGiven (has .name (list "RHIO_API" "RHIO_API__TOKEN" "RHIO_API__TOKEN_FILE")) }}
+{{- end }}
+{{- if not $isGiven }}{{ include "rhio.fullname" . }}-api-token{{ end }}
+{{- end }}
+
 {{/* The token's "secret", "key" and "path", or nothing unless the chart mounts it. */}}
 {{- define "rhio.api.token" -}}
 {{- range $volume, $source := include "rhio.secretFiles" . | fromYaml }}
@@ -31,6 +44,11 @@ and whose probes use the old scheme.
 
 {{/* "true" if reads need the token. */}}
 {{- define "rhio.api.requiresToken" -}}
+{{- if or (include "rhio.api.isStrict" .) (ne (toString (.Values.config.api | default dict).require_token) "false") }}true{{ end }}
+{{- end }}
+
+{{/* "true" if the values require the token in so many words. */}}
+{{- define "rhio.api.isStrict" -}}
 {{- if or (.Values.api | default dict).requireToken (.Values.config.api | default dict).require_token }}true{{ end }}
 {{- end }}
 
@@ -47,6 +65,8 @@ and whose probes use the old scheme.
 {{- end }}
 {{- if (.Values.api | default dict).requireToken }}
 {{- $_ := set $env "RHIO_API__REQUIRE_TOKEN" "true" }}
+{{- end }}
+{{- if or (.Values.api | default dict).requireToken (include "rhio.api.generatedSecret" .) }}
 {{- $_ := set $env "RHIO_API__TOKEN_FILE" (include "rhio.api.token" . | fromYaml).path }}
 {{- end }}
 {{- toYaml $env }}
@@ -63,12 +83,12 @@ and whose probes use the old scheme.
 {{- toYaml $probe }}
 {{- end }}
 
-{{/* "true" if the pod of `helm test` can read the status. It sends the token only to a server that it has verified. */}}
+{{/* "true" if the pod of `helm test` can read the status. With "rhio.api.isStrict", it sends the token only over TLS. */}}
 {{- define "rhio.api.isTestable" -}}
-{{- $needsToken := include "rhio.api.requiresToken" . }}
-{{- if (include "rhio.api.tlsValues" . | fromYaml).secret }}
-{{- if or (not $needsToken) (include "rhio.api.token" .) }}true{{ end }}
-{{- else if not (or $needsToken (include "rhio.api.tls" .)) }}true{{ end }}
+{{- if or (not (include "rhio.api.requiresToken" .)) (include "rhio.api.token" .) }}
+{{- if (include "rhio.api.tlsValues" . | fromYaml).secret }}true
+{{- else if not (or (include "rhio.api.isStrict" .) (include "rhio.api.tls" .)) }}true{{ end }}
+{{- end }}
 {{- end }}
 
 {{- define "rhio.api.check" -}}

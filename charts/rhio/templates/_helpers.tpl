@@ -196,6 +196,9 @@ key of config.yaml. Volume NAME is mounted at /etc/rhio-NAME.
 {{- $keys := dict "token_file" ($api.key | default "token") }}
 {{- $_ := set $volumes "api-token" (dict "secret" $api.existingSecret "keys" (dict "api" $keys)) }}
 {{- end }}
+{{- with include "rhio.api.generatedSecret" . }}
+{{- $_ := set $volumes "api-token" (dict "secret" . "keys" (dict "api" (dict "token_file" "token"))) }}
+{{- end }}
 {{- if and .Values.config.s3_gateway (.Values.s3Gateway).existingSecret }}
 {{- $gateway := include "rhio.s3Gateway.values" . | fromYaml }}
 {{- $keys := dict "access_key_file" $gateway.keys.accessKey "secret_key_file" $gateway.keys.secretKey }}
@@ -249,6 +252,8 @@ cannot start a second active process. The one that is running keeps its configur
 {{- if (.Values.api | default dict).requireToken }}
 {{- /* See "rhio.api.env". */}}
 {{- $api = omit $api "token_file" "require_token" }}
+{{- else if include "rhio.api.generatedSecret" . }}
+{{- $api = omit $api "token_file" }}
 {{- end }}
 {{- $config = omit $config "api" }}
 {{- if $api }}

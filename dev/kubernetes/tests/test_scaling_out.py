@@ -57,13 +57,16 @@ class Node:
         self.release.deploy({"config": {**config, "config_revision": revision}})
         self.site.namespace.refresh_volumes()
         self.pod = self.release.leader()
-        wait_for(f"the configuration of {self.name}", lambda: json.loads(self.status())["config_revision"] == revision)
+        wait_for(f"the configuration of {self.name}", lambda: json.loads(self.readiness())["config_revision"] == revision)
 
     def join(self, author: Node) -> None:
         self.rhio("join", author.rhio("invite", "--name", self.name), "--name", author.name)
 
-    def status(self) -> str:
-        return self.release.http_get(self.pod, "/api/v1/status")
+    def health(self) -> str:
+        return self.release.http_get(self.pod, "/health")
+
+    def readiness(self) -> str:
+        return self.release.http_get(self.pod, "/readyz")
 
     def received_bytes(self) -> float:
         metrics = self.release.http_get(self.pod, "/metrics")
@@ -164,7 +167,7 @@ def test_a_share_is_split_off_under_load_and_then_stands_alone(cluster: Cluster)
     for node in nodes:
         assert node.release.is_leader(node.pod)
         key = node.rhio("id")
-        assert json.loads(node.site.nats.request(f"rhio.node.{key}.status", ""))["name"] == node.name
+        assert json.loads(node.site.nats.request(f"rhio.node.{key}.status", ""))["public_key"] == key
     with pytest.raises(Failure, match="not published"):
         berlin_south.rhio("wait", STREAM, "--node", hamburg_south.name, "--timeout", "30s")
 
@@ -174,7 +177,7 @@ def test_a_share_is_split_off_under_load_and_then_stands_alone(cluster: Cluster)
         wait_for_equal_objects(berlin, hamburg)
 
         delete(berlin, *many)
-        wait_for("the held deletes", lambda: "deletes-held" in hamburg_south.status())
+        wait_for("the held deletes", lambda: "deletes-held" in hamburg_south.health())
         delete(berlin, "north/0")
         wait_for("the other share's delete", lambda: "north/0" not in hamburg.s3.modification_times(BUCKET))
         assert set(many) & set(hamburg.s3.modification_times(BUCKET))

@@ -1,3 +1,4 @@
 # expected: api.requireToken needs a token
 api:
   requireToken: true
+extraEnvFrom: [{ secretRef: { name: other } }]

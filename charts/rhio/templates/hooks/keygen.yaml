@@ -1,8 +1,17 @@
 {{- include "rhio.translateValues" . }}
-{{- /* Creates the private key in the cluster, unless it exists. The Secret belongs to no manifest, so nothing replaces it. */}}
+{{- /*
+Creates the private key and the API token in the cluster, unless they exist. Both are 32 random bytes. Their Secrets belong to no
+manifest, so nothing replaces them.
+*/}}
+{{- $jobs := dict }}
 {{- if not (or .Values.privateKey.existingSecret .Values.secretKey) }}
+{{- $_ := set $jobs "key" (dict "secret" (include "rhio.privateKeySecret" .) "key" .Values.privateKey.key) }}
+{{- end }}
+{{- with include "rhio.api.generatedSecret" . }}
+{{- $_ := set $jobs "token" (dict "secret" . "key" "token") }}
+{{- end }}
+{{- if $jobs }}
 {{- $name := printf "%s-keygen" (include "rhio.fullname" .) }}
-{{- $secret := include "rhio.privateKeySecret" . }}
 {{- $hook := dict "root" . "component" "keygen" "weight" -2 }}
 apiVersion: v1
 kind: ServiceAccount
@@ -19,7 +28,10 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: ["secrets"]
-    resourceNames: [{{ quote $secret }}]
+    resourceNames:
+      {{- range $job := $jobs }}
+      - {{ quote $job.secret }}
+      {{- end }}
     verbs: ["create", "patch"]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -55,8 +67,10 @@ spec:
         - port: 53
           protocol: UDP
 {{- end }}
+{{- range $jobName, $job := $jobs }}
 ---
 {{- $pod := dict "serviceAccountName" $name "automountServiceAccountToken" true }}
-{{- $container := dict "args" (list "keygen" "--kubernetes-secret" $secret (printf "--kubernetes-secret-key=%s" .Values.privateKey.key)) }}
-{{- include "rhio.hookJob" (dict "root" . "component" "keygen" "name" "key" "weight" 0 "retries" 1 "pod" $pod "container" $container) }}
+{{- $container := dict "args" (list "keygen" "--kubernetes-secret" $job.secret (printf "--kubernetes-secret-key=%s" $job.key)) }}
+{{- include "rhio.hookJob" (dict "root" $ "component" "keygen" "name" $jobName "weight" 0 "retries" 1 "pod" $pod "container" $container) }}
+{{- end }}
 {{- end }}

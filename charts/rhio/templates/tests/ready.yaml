@@ -11,9 +11,9 @@
 {{- with $tls.ca }}
 {{- $_ := set $files "ca" (dict "variable" "SSL_CERT_FILE" "secret" $tls.secret "key" .) }}
 {{- end }}
+{{- end }}
 {{- if include "rhio.api.requiresToken" . }}
 {{- $_ := set $files "token" (set (include "rhio.api.token" . | fromYaml) "variable" "RHIO_API__TOKEN_FILE") }}
-{{- end }}
 {{- end }}
 {{- $container := dict "args" (list "status" "--url" (printf "%s:%d" $origin (int .Values.httpService.port))) }}
 {{- range $volume, $file := $files }}

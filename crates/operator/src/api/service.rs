@@ -199,11 +199,11 @@ impl Configuration {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ApiAccess {
-    /// Secret whose entry `token` is the API's bearer token.
+    /// Secret whose entry `token` is the API's bearer token. Without it, the operator makes one.
     pub token_secret: Option<String>,
     /// Secret with `tls.crt` and `tls.key` for the HTTP port. Adding or removing it restarts the pods.
     pub tls_secret: Option<String>,
-    /// Requires the token for reads and NATS requests too. Needs both Secrets. A change restarts the pods.
+    /// Requires the token for imports and collections over NATS too. A change restarts the pods.
     #[serde(default)]
     pub require_token: bool,
 }

@@ -1,4 +1,5 @@
-//! Requests to the pods' HTTP port. The token is sent only over TLS, to a pod with the service's certificate.
+//! Requests to the pods' HTTP port. The API token is sent only over TLS, to a pod with the service's certificate. A pod
+//! without TLS gets a token that opens only its status.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -65,7 +66,8 @@ impl Daemons {
             let body = if pod.has_tls {
                 fetch_verified(&format!("https://{address}{path}"), keyring).await?
             } else {
-                fetch(self.plain.get(format!("http://{address}{path}"))).await?
+                let request = self.plain.get(format!("http://{address}{path}"));
+                fetch(keyring.status_token().into_iter().fold(request, RequestBuilder::bearer_auth)).await?
             };
             serde_json::from_slice::<T>(&body).context("unexpected response")
         };

@@ -92,7 +92,7 @@ impl Replicas {
     pub async fn report(&mut self, replicas: &[Replica]) -> Option<Arc<Report>> {
         let leader = self.last_report.as_ref().and_then(|(_, report)| report.leader.as_ref());
         let answering = replicas.iter().filter(|replica| replica.revision.is_some()).map(|replica| &replica.pod);
-        // During a rollout, a pod without TLS gets no token, which its leader may require.
+        // During a rollout, a pod without TLS may run a version that accepts only the API token, which it is not sent.
         let report = match answering.min_by_key(|pod| (!pod.has_tls, Some(&pod.name) != leader)) {
             Some(pod) => self.daemons.report(pod, &self.keyring).await.map(Arc::new),
             None => None,

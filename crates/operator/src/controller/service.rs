@@ -101,7 +101,7 @@ impl Service {
 
         let pods = shared.cache.pods(&names::stateful_set(&resource.name));
         // The copy is what the pods run with, also while the service is invalid or paused.
-        if pods.iter().any(|pod| pod.has_tls)
+        if !pods.is_empty()
             && let Ok(mounted) = shared.objects.secret(&names::secret(&resource.name)).await
         {
             self.replicas.use_credentials(&mounted);
@@ -180,7 +180,8 @@ impl Service {
         let private_key = read_private_key(objects, &settings.private_key_secret, &public_key).await?;
         let sources = self.volumes.get(resource, workload.volumes()).await?;
         workload.volumes().check_sources(sources, workload.replicas())?;
-        let credentials = read_credentials(objects, settings, workload.volumes(), sources).await?;
+        let mut credentials = read_credentials(objects, settings, workload.volumes(), sources).await?;
+        credentials.ensure_api_token(&private_key);
         let restart_digest = config::check(settings, &credentials, workload.volumes())?;
 
         objects.apply(ObjectKind::Service, &workload.service()).await?;

@@ -80,7 +80,7 @@ fn node(index: usize, node: &Node) -> (Value, Result<Vec<String>, Problem>) {
 /// Checks the service's own settings and credentials with the daemon's rules. Returns a digest of the keys in `extraConfig`
 /// that a reload cannot apply, if it has any. Fails on what the daemon would refuse, and on what would expose a secret.
 pub fn check(service: &Configuration, credentials: &Credentials, volumes: &Volumes) -> Result<Option<String>, Problem> {
-    check_logins(service, credentials)?;
+    check_logins(service)?;
     let Extra { settings, folders, refusal, .. } = Extra::of(service);
     refusal.map_or(Ok(()), Err)?;
     for (field, path) in &folders {
@@ -103,7 +103,7 @@ pub fn check(service: &Configuration, credentials: &Credentials, volumes: &Volum
     Ok(restart_digest(&loaded, &settings.into(), credentials))
 }
 
-fn check_logins(service: &Configuration, credentials: &Credentials) -> Result<(), Problem> {
+fn check_logins(service: &Configuration) -> Result<(), Problem> {
     let endpoints = [
         ("nats.endpoint", Some(&service.nats.endpoint)),
         ("nats.leafEndpoint", service.nats.leaf_endpoint.as_ref()),
@@ -113,12 +113,6 @@ fn check_logins(service: &Configuration, credentials: &Credentials) -> Result<()
         return Err(Problem::invalid(format!(
             "spec.configuration.{field}: credentials in the URL would end up in a ConfigMap; use credentialsSecret"
         )));
-    }
-    if service.requires_token() && !(service.has_api_tls() && credentials.files().any(|(key, _)| key == API_TOKEN)) {
-        return Err(Problem::invalid(
-            "spec.configuration.api.requireToken: needs tokenSecret and tlsSecret; the operator sends the token only \
-             to a pod whose certificate it has verified",
-        ));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use p2panda_core::SigningKey;
-use rhio_config::Role;
+use rhio_config::{Role, Secret};
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -124,6 +124,13 @@ impl Credentials {
         self.insert(key, content).map_err(|why| Problem::new("InvalidVolume", format!("the file in {key} {why}")))
     }
 
+    /// Adds an API token, unless `api.tokenSecret` has given one. It is derived from the private key, whose holder has
+    /// the whole API anyway, so it is the same in every reconciliation and after a restore.
+    pub fn ensure_api_token(&mut self, private_key: &[u8]) {
+        let token = blake3::derive_key("rhio-operator API token v1", private_key.trim_ascii());
+        self.0.entry(API_TOKEN).or_insert_with(|| hex::encode(token).into_bytes());
+    }
+
     /// Checks the files that the daemon parses only after it has loaded its configuration.
     fn insert(&mut self, key: &'static str, content: &[u8]) -> Result<(), &'static str> {
         if is_ca_file(key) && !is_ca_bundle(content) {
@@ -175,12 +182,22 @@ fn key_pair(secret: &SecretData) -> Option<CertifiedKey> {
 
 /// The public key of the private key in the Secret `name`.
 pub fn public_key(name: &str, secret: &SecretData) -> Result<String, Problem> {
-    let mut key = [0; 32];
-    match secret.get(PRIVATE_KEY_ENTRY).map(|text| hex::decode_to_slice(text.trim_ascii(), &mut key)) {
-        Some(Ok(())) => Ok(SigningKey::from_bytes(&key).verifying_key().to_hex()),
-        _ => Err(Problem::new(
+    match secret.get(PRIVATE_KEY_ENTRY).and_then(|text| signing_key(text)) {
+        Some(key) => Ok(key.verifying_key().to_hex()),
+        None => Err(Problem::new(
             "InvalidSecret",
             format!("Secret \"{name}\" needs the entry {PRIVATE_KEY_ENTRY} with 64 hex digits"),
         )),
     }
+}
+
+/// The token that opens only the status of the node with this private key.
+pub(super) fn status_token(private_key: &[u8]) -> Option<Secret> {
+    signing_key(private_key).map(|key| rhio_key::status_token(&key))
+}
+
+fn signing_key(text: &[u8]) -> Option<SigningKey> {
+    let mut key = [0; 32];
+    hex::decode_to_slice(text.trim_ascii(), &mut key).ok()?;
+    Some(SigningKey::from_bytes(&key))
 }

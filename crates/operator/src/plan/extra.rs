@@ -18,7 +18,6 @@ const OPERATOR: &str = "the operator controls this key";
 /// The keys that the service's `extraConfig` cannot set, and why.
 const OWNED: &[(&str, &str)] = &[
     ("access", "use spec.configuration.access"),
-    ("api.require_token", "use spec.configuration.api.requireToken"),
     ("api.tls", "use spec.configuration.api.tlsSecret"),
     ("api.token", "use spec.configuration.api.tokenSecret"),
     ("api.token_file", "use spec.configuration.api.tokenSecret"),

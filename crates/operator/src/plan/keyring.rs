@@ -4,7 +4,10 @@
 
 use std::time::{Duration, Instant};
 
-use super::credentials::{API_CERT, API_TOKEN, SecretData};
+use rhio_config::Secret;
+
+use super::credentials::{API_CERT, API_TOKEN, SecretData, status_token};
+use super::names::KEY_FILE;
 
 const MAX_VERSIONS: usize = 4;
 /// A pod serves a new certificate some seconds after it reports the new revision.
@@ -22,11 +25,13 @@ pub struct Keyring {
     /// Newest first.
     versions: Vec<Version>,
     settled_since: Option<Instant>,
+    status_token: Option<Secret>,
 }
 
 impl Keyring {
     /// Records the content of the Secret that the pods mount.
     pub fn update(&mut self, mounted: &SecretData) {
+        self.status_token = mounted.get(KEY_FILE).and_then(|key| status_token(key));
         let Some(certificate) = mounted.get(API_CERT).cloned() else { return };
         let token = mounted.get(API_TOKEN).map(|token| String::from_utf8_lossy(token).trim().to_owned());
         let version = Version { certificate, token };
@@ -43,6 +48,11 @@ impl Keyring {
         if self.settled_since.is_some_and(|since| now.duration_since(since) >= RETIRE_AFTER) {
             self.versions.truncate(1);
         }
+    }
+
+    /// The token for a pod without TLS. It opens only the status.
+    pub fn status_token(&self) -> Option<&str> {
+        self.status_token.as_ref().map(Secret::expose)
     }
 
     /// Pairs of a PEM certificate to verify and a token to send, in the order to try. No token is paired with a

@@ -70,12 +70,28 @@ fn only_nats_and_s3_credentials_that_parse_are_copied() {
 }
 
 #[test]
-fn requiring_the_token_needs_a_token_and_tls() {
-    for given in ["tokenSecret", "tlsSecret"] {
-        let spec = with_api(json!({given: "a", "requireToken": true}));
-        let problem = config::check(&spec.configuration, &Credentials::default(), &Volumes::default()).unwrap_err();
-        assert!(problem.message.starts_with("spec.configuration.api.requireToken"), "{problem}");
-    }
+fn a_service_without_a_token_secret_gets_a_stable_token_of_its_own() {
+    let token = |mut credentials: Credentials, key: &str| {
+        credentials.ensure_api_token(key.repeat(64).as_bytes());
+        let settings = with_api(json!({"requireToken": true})).configuration;
+        config::check(&settings, &credentials, &Volumes::default()).unwrap();
+        credentials.files().find(|(name, _)| *name == "api.token_file").unwrap().1.to_vec()
+    };
+    let made = token(Credentials::default(), "a");
+    assert!(made.len() == 64 && made != "a".repeat(64).as_bytes());
+    assert_eq!(token(Credentials::default(), "a"), made);
+    assert_ne!(token(Credentials::default(), "b"), made);
+    let mut given = Credentials::default();
+    given.add(Purpose::ApiToken, "s", &secret(&[("token", "mine")])).unwrap();
+    assert_eq!(token(given, "a"), b"mine");
+}
+
+#[test]
+fn a_pod_without_tls_is_polled_with_the_status_token() {
+    let mut keyring = Keyring::default();
+    keyring.update(&secret(&[("private-key", &"01".repeat(32)), ("api.token_file", "whole")]));
+    let expected = rhio_key::status_token(&p2panda_core::SigningKey::from_bytes(&[1; 32]));
+    assert_eq!(keyring.status_token(), Some(expected.expose()));
 }
 
 #[test]
