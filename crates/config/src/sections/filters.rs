@@ -4,6 +4,7 @@ use rhio_core::object::MAX_KEY_LEN;
 use rhio_core::settings::router::{ConsumerPatterns, KeyPatterns};
 use serde_json::json;
 
+use super::glob_mistakes;
 use crate::reader::Item;
 use crate::types::{Custom, Text, Type, array_of, extended};
 use crate::values;
@@ -13,12 +14,11 @@ const MAX_BACKUP_PREFIX_LEN: usize = 512;
 
 pub const PREFIX: Custom<String> = Custom {
     expected: "a key prefix such as \"team/\"",
-    parse: |item, expected| prefix(item, expected, "it also matches longer names"),
+    parse: |item, expected| item.parse(expected, selecting_prefix),
     schema: || json!({"type": "string", "maxLength": MAX_KEY_LEN - 1, "pattern": "^([^/].*)?$"}),
 };
 
-pub const LOCAL_PREFIX: Custom<String> =
-    Custom { parse: |item, expected| prefix(item, expected, "keys are appended to it directly"), ..PREFIX };
+pub const LOCAL_PREFIX: Custom<String> = Custom { parse: local_prefix, ..PREFIX };
 
 pub const BACKUP_PREFIX: Text<String> = Text {
     expected: "a folder of at most 512 bytes, such as \".old/\"",
@@ -48,13 +48,28 @@ const CONSUMER_PATTERN: Text<String> = Text {
     schema: || json!({"type": "string", "pattern": r"^[^\s.>/\\]+$", "maxLength": 255}),
 };
 
-/// `without_slash` is the effect of a prefix that does not end in '/'.
-fn prefix(item: &Item, expected: &str, without_slash: &str) -> Option<String> {
+/// A final `*` states that the prefix ends within a name, and is not part of it.
+fn selecting_prefix(text: &str) -> Result<String, &'static str> {
+    let partial = text.strip_suffix('*').filter(|start| !start.is_empty() && !start.ends_with('/'));
+    let prefix = partial.unwrap_or(text);
+    let is_list = prefix.contains("/,") || prefix.contains("/ ") || (prefix.contains('{') && prefix.contains(','));
+    match prefix {
+        _ if prefix.contains('*') || is_list => Err("is one literal prefix, and takes no pattern or list"),
+        _ if prefix.trim() != prefix => Err("starts or ends with white space"),
+        _ if partial.is_none() && !prefix.is_empty() && !prefix.ends_with(['/', '-', '_', '.', '=']) => {
+            check_prefix(prefix)
+                .and(Err("also matches longer names; end it in '/' for a folder, or in '*' for those too"))
+        }
+        _ => check_prefix(prefix),
+    }
+}
+
+fn local_prefix(item: &Item, expected: &str) -> Option<String> {
     let prefix = item.parse(expected, check_prefix)?;
     if prefix.contains('*') {
-        item.warning("is matched literally, so its '*' is no wildcard");
+        item.warning("is used literally, so its '*' is no wildcard");
     } else if !prefix.is_empty() && !prefix.ends_with('/') {
-        item.warning(&format!("does not end in '/', so {without_slash}; add a '/' for a folder"));
+        item.warning("does not end in '/', so keys are appended to it directly; add a '/' for a folder");
     }
     Some(prefix)
 }
@@ -71,7 +86,10 @@ fn check_prefix(text: &str) -> Result<String, &'static str> {
 }
 
 fn patterns(list: &Item, expected: &str) -> Option<KeyPatterns> {
-    let check = |text: &str| KeyPatterns::new(&[text.to_owned()]).map(|_| text.to_owned());
+    let check = |text: &str| {
+        KeyPatterns::new(&[text.to_owned()]).map_err(|error| error.to_string())?;
+        glob_mistakes::find(text).map_or_else(|| Ok(text.to_owned()), |mistake| Err(mistake.to_owned()))
+    };
     let pattern = |item: &Item| item.parse("a pattern such as \"*.tmp\" or \"logs/**\"", check);
     let patterns: Vec<_> = list.list(expected).iter().filter_map(pattern).collect();
     KeyPatterns::new(&patterns).inspect_err(|error| list.problem(error.to_string())).ok()

@@ -9,6 +9,7 @@ pub mod collections;
 mod context;
 mod filters;
 mod forwarding;
+mod glob_mistakes;
 mod import;
 mod nats;
 pub mod network;

@@ -11,6 +11,7 @@ use crate::types::{Raw, Text, Type, array_of, extended};
 use crate::values;
 
 const MAX_EXCLUDES: usize = 256;
+const LITERAL: &str = "is matched literally except for '*'; it takes no list, regular expression or variable";
 
 pub const STREAM: Text<String> = Text {
     expected: "a stream name or a pattern such as \"orders-*\"; the stream of a KV bucket is \"KV_\" and its name",
@@ -67,14 +68,31 @@ pub fn selector(
 
 fn stream(item: &Item) -> Option<String> {
     let pattern = STREAM.parse_item(item)?;
-    if pattern.contains(['?', '[', '{', '|', ',', '^']) {
-        item.warning("is matched literally except for '*'; it takes no list, regular expression or variable");
+    match has_foreign_syntax(&pattern) {
+        true if is_pattern(&pattern) => return reject_syntax(item, &pattern),
+        // A stream may have such a name, and the status reports a missing one.
+        true => item.warning(LITERAL),
+        false => {}
     }
     Some(pattern)
 }
 
+/// Whether it looks like a list, a negation, a glob or a regular expression.
+fn has_foreign_syntax(pattern: &str) -> bool {
+    pattern.contains(['?', '[', '{', '(', '|', ',', ';', '^', '"', '\''])
+        || pattern.starts_with('!')
+        || pattern.ends_with('$')
+}
+
+fn reject_syntax(item: &Item, pattern: &str) -> Option<String> {
+    item.reject(format!("\"{pattern}\" {LITERAL}, expected one name, with '*' in place of any special character"))
+}
+
 fn exclusion(item: &Item, pattern: Option<&str>) -> Option<String> {
-    let excluded = stream(item)?;
+    let excluded = STREAM.parse_item(item)?;
+    if has_foreign_syntax(&excluded) {
+        return reject_syntax(item, &excluded);
+    }
     let pattern = pattern?;
     if matches(&excluded, pattern) {
         return item.reject(format!("\"{excluded}\" excludes all of \"{pattern}\", expected a narrower pattern"));

@@ -38,17 +38,60 @@ fn prefixes_and_patterns_are_checked() {
 }
 
 #[test]
-fn a_filter_that_probably_publishes_too_much_gets_a_warning() {
-    let warnings = |keys: &str| {
-        load_with(&format!("{{s3: {{}}, publish: {{s3_buckets: [{{bucket: b, {keys}}}]}}}}"), &[]).unwrap().warnings
-    };
+fn a_filter_that_probably_publishes_too_much_is_refused() {
+    let publish = |keys: &str| format!("{{s3: {{}}, publish: {{s3_buckets: [{{bucket: b, {keys}}}]}}}}");
+    let warnings = |keys: &str| load_with(&publish(keys), &[]).unwrap().warnings;
     assert_eq!(warnings("prefix: team/, exclude: [private/, team/private/, '*/tmp', '**/a/b', /team]"), [""; 0]);
-    for (keys, warning) in [
+    for (keys, prefix) in [("prefix: team*", "team"), ("prefix: 2024-", "2024-")] {
+        assert_eq!(load(&publish(keys)).publish.s3_buckets[0].filter.prefix, prefix);
+    }
+    for (keys, problem) in [
         ("prefix: team", "also matches longer names"),
+        ("prefix: team/*", "takes no pattern"),
+        ("prefix: '{a,b}/'", "takes no pattern"),
+        ("prefix: 'a/, b/'", "takes no pattern"),
         ("prefix: team/, exclude: [/private/]", "matches no key with the prefix"),
         ("prefix: team/, exclude: [private/*.pem]", "matches no key with the prefix"),
     ] {
-        assert!(matches!(&warnings(keys)[..], [one] if one.contains(warning)), "{:?}", warnings(keys));
+        assert_problem(&publish(keys), "config.yaml:1: publish.s3_buckets[0].", &[problem]);
+    }
+}
+
+#[test]
+fn a_pattern_in_the_syntax_of_another_tool_is_refused() {
+    let publish = |key: &str, pattern: &str| {
+        format!("{{s3: {{}}, publish: {{s3_buckets: [{{bucket: b, {key}: [{pattern:?}]}}]}}}}")
+    };
+    for key in ["include", "exclude", "commit_markers"] {
+        for (pattern, words) in [
+            ("./private/", "path segment"),
+            ("a/../b", "path segment"),
+            ("s3://b/private/", "path segment"),
+            ("~/private", "path segment"),
+            ("*.{key,pem}", "braces"),
+            ("*.key, private/", "several patterns"),
+            ("*.key private/", "several patterns"),
+            ("private/ secret/", "several patterns"),
+            ("private *.key", "several patterns"),
+            ("- private/", "several patterns"),
+            ("*.key\nprivate/\n", "several lines"),
+            ("private\\keys", "backslash"),
+            ("^private", "regular expression"),
+            ("[^a]*", "regular expression"),
+        ] {
+            let place = format!("config.yaml:1: publish.s3_buckets[0].{key}[0]: ");
+            assert_problem(&publish(key, pattern), &place, &[words]);
+        }
+    }
+    for (pattern, key) in [
+        ("System Volume Information/", "System Volume Information/a"),
+        ("$RECYCLE.BIN/", "$RECYCLE.BIN/a"),
+        ("~$*", "d/~$a.docx"),
+        ("#recycle", "#recycle/a"),
+        ("Smith[,] J/", "Smith, J/a"),
+        ("v1.2[ ][{]a[}]", "v1.2 {a}"),
+    ] {
+        assert!(!load(&publish("exclude", pattern)).publish.s3_buckets[0].filter.admits(key), "{pattern}");
     }
 }
 

@@ -101,6 +101,9 @@ fn the_loader_and_the_schema_refuse_invalid_stream_entries() {
 fn reserved_empty_and_repeated_selections_are_refused() {
     for (entries, expected) in [
         ("RHIO", "state stream"),
+        ("{match: '*', exclude: ['a,b']}", "is matched literally"),
+        ("{match: '*', exclude: ['test-?']}", "is matched literally"),
+        ("'{a,b}-*'", "is matched literally"),
         ("{match: 'ab*', exclude: ['a*']}", "excludes all of \"ab*\""),
         ("{match: '*', allow: ['edge-*']}", "only a subscription's \"node\""),
         ("'a*', {match: 'a*', allow: [berlin]}", "[1]: selects the same as publish.streams[0]"),

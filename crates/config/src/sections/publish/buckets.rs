@@ -75,12 +75,13 @@ fn filter(table: &Table) -> KeyFilter {
     let filter =
         KeyFilter { prefix, include: include.unwrap_or_default(), exclude: EXCLUDE.value(table), has_moves: false };
     let prefix = &filter.prefix;
-    for (name, patterns) in [("include", &filter.include), ("exclude", &filter.exclude)] {
+    for (key, patterns) in [(&INCLUDE, &filter.include), (&EXCLUDE, &filter.exclude)] {
         for pattern in patterns.outside(prefix) {
-            table.warning(&format!(
-                "the {name} pattern {pattern:?} matches no key with the prefix {prefix:?}; a pattern with a '/' starts at \
-                 the bucket's root, so begin it with the prefix"
-            ));
+            let message = format!(
+                "{pattern:?} matches no key with the prefix {prefix:?}, because a pattern with a '/' starts at the \
+                 bucket's root, expected one that begins with the prefix"
+            );
+            key.problem(table, message);
         }
     }
     filter

@@ -11,6 +11,7 @@ mod discovery;
 mod false_health;
 mod fan_out;
 mod faulty_replicas;
+mod filters;
 mod forks;
 mod forwarding;
 mod join;
