@@ -71,7 +71,8 @@
 # "text", or "json" for one object per line. Logs go to standard error.
 #log_format: "text"
 
-# Who may read a publication that has no "allow" list: "known" (the peers in "nodes") or "open" (any node with this network id).
+# Who may read a publication that has no "allow" list: "known" (every linked peer) or "open" (any node with this network id).
+# Default: the node's only peer. A node with several peers needs this key, or "allow" in every publication.
 #access: "known"
 
 # Replicas forward an author's data to other subscribers while the author is unreachable.

@@ -166,7 +166,7 @@ spec:
                 description: The daemon's settings.
                 properties:
                   access:
-                    description: "Who may read a publication without `allow`: `known` (linked peers; the default) or `open` (any node of the network)."
+                    description: "Who may read a publication without `allow`: `known` (linked peers) or `open` (any node of the network). Unset: the only peer."
                     enum:
                     - known
                     - open

@@ -5,7 +5,7 @@
 //! one starts. The forwarding grant tells replicas who may read the logs.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use lineage::Lineage;
 use live_log::LiveLog;
@@ -66,6 +66,8 @@ pub struct Publication {
     pub readership: Readership,
     /// The maximum number of subscribers that this node serves itself, if replicas can serve the rest.
     max_direct: AtomicU32,
+    /// The stream is another node's copy, and only a wildcard selects it.
+    is_standby_copy: AtomicBool,
     /// Sends further subscribers to nodes that forward the logs.
     pub redirects: Redirector,
     /// The authors of the replicated messages in the source stream. Those messages are not published again.
@@ -89,6 +91,7 @@ impl Publication {
             consumers: Mutex::default(),
             readership: Readership::new(readers),
             max_direct: AtomicU32::new(DEFAULT_MAX_DIRECT),
+            is_standby_copy: AtomicBool::new(false),
             redirects: Redirector::default(),
             foreign_authors: ForeignAuthors::default(),
             status,
@@ -124,6 +127,14 @@ impl Publication {
 
     pub fn max_direct(&self) -> u32 {
         self.max_direct.load(Ordering::Relaxed)
+    }
+
+    pub fn set_standby_copy(&self, is_standby_copy: bool) {
+        self.is_standby_copy.store(is_standby_copy, Ordering::Relaxed);
+    }
+
+    pub fn is_standby_copy(&self) -> bool {
+        self.is_standby_copy.load(Ordering::Relaxed)
     }
 
     pub fn set_signatures(&self, signatures: Signatures) {

@@ -98,8 +98,9 @@ impl Router {
         let gate = RosterGate::default();
         let (contexts, inbound) = resources::build_contexts(resources, &settings, &tasks, &gate);
         let reconciler = Arc::new(Reconciler::new(contexts.clone(), settings.clone(), tasks.clone(), gate.clone()));
+        let blobs_dir = contexts.objects.store.outboards.dir();
         let membership =
-            Arc::new(Membership::new(Arc::clone(&contexts.replication), Arc::clone(&reconciler), &settings));
+            Arc::new(Membership::new(Arc::clone(&contexts.replication), Arc::clone(&reconciler), &settings, blobs_dir));
         contexts.replication.links.set_inviter(Arc::<Membership>::downgrade(&membership));
         let peer_requests = PeerRequests::new(contexts.clone());
         let router = Self {

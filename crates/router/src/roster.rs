@@ -81,7 +81,33 @@ pub enum Removed {
     Invite,
 }
 
+/// What lets a node in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Credential {
+    /// A joined peer's key.
+    Peer(PublicKey),
+    /// An invite's digest.
+    Invite(String),
+}
+
 impl Roster {
+    pub fn credentials(&self) -> Vec<Credential> {
+        let invites = self.invites.iter().map(|invite| Credential::Invite(invite.digest.clone()));
+        self.peers.iter().map(|peer| Credential::Peer(peer.public_key)).chain(invites).collect()
+    }
+
+    pub fn revoke(&mut self, credential: &Credential) {
+        match credential {
+            Credential::Peer(key) => self.peers.retain(|peer| peer.public_key != *key),
+            Credential::Invite(digest) => self.invites.retain(|invite| invite.digest != *digest),
+        }
+    }
+
+    pub fn drop_expired_invites(&mut self, now: u64) {
+        self.invites.retain(|invite| now < invite.expires);
+    }
+
     /// The configured nodes, followed by the joined peers. The configuration wins where both describe a node.
     pub fn nodes(&self, configured: &[Node]) -> Vec<Node> {
         let mut nodes = configured.to_vec();
@@ -112,8 +138,9 @@ impl Roster {
     pub fn prune(&mut self, configured: &[Node], now: u64) {
         self.peers.retain(|peer| !peer.has_left(configured));
         self.peers.iter_mut().for_each(|peer| peer.is_adopted |= peer.is_named_in(configured));
+        self.drop_expired_invites(now);
         let is_peer = |key| self.peers.iter().any(|peer| peer.public_key == key);
-        self.invites.retain(|invite| now < invite.expires && invite.used_by.is_none_or(is_peer));
+        self.invites.retain(|invite| invite.used_by.is_none_or(is_peer));
     }
 
     /// The name and expiry of each invite that can still be used.

@@ -68,6 +68,11 @@ pub fn in_order_of(source: &[Filter], subjects: &[Filter]) -> Vec<Filter> {
     ordered
 }
 
+/// Whether a copy of this name can capture only what is meant for a KV bucket or object store.
+pub fn is_store(stream: &str) -> bool {
+    !store_subjects(stream).is_empty()
+}
+
 /// The subjects that clients expect of a KV bucket or object store; empty for another stream.
 fn store_subjects(stream: &str) -> Vec<Filter> {
     let subjects = match stream.split_once('_') {

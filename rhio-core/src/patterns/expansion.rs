@@ -27,6 +27,9 @@ pub struct Expansion {
     pub mirrors: BTreeMap<String, SubscribeMirror>,
     /// The local streams that refuse producers.
     pub demoted: BTreeSet<String>,
+    /// The copies that only a wildcard publishes. Their author has chosen their subjects, so what they capture here is
+    /// withheld until a promotion.
+    pub standby_copies: BTreeSet<String>,
     pub reports: Vec<Report>,
     /// The peers whose listings are needed.
     pub authors: BTreeSet<PublicKey>,

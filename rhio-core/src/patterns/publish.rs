@@ -7,7 +7,8 @@ use super::facts::{Context, Input, LocalStream, Record, StreamKind};
 use super::listing::{MAX_SOURCES, MAX_SUBJECT_BYTES, MAX_SUBJECTS, Source, SourceKind, subject_bytes};
 use super::mirrors;
 use super::report::{Outcome, Reason, Report};
-use crate::peers::access::Readers;
+use crate::messages::capture::is_store;
+use crate::peers::access::{Access, Readers};
 use crate::settings::patterns::{is_bucket_name, matches};
 use crate::settings::router::{PeerRef, PublishBucket, PublishStreams, PublishSubject, SharedConsumers};
 use crate::settings::streams::is_jetstream_name;
@@ -29,6 +30,10 @@ pub fn streams(cx: &Context, expansion: &mut Expansion) {
             if cx.facts.is_rhio_state(name) && !selector.is_exact() {
                 continue;
             }
+            if let Some(excluded) = selector.near_exclusion(name) {
+                report.add(None, name, withhold(cx, name, excluded));
+                continue;
+            }
             if entry.mirror {
                 let outcome = mirrors::publish(cx, expansion, entry, &report, name, stream);
                 report.add(None, name, outcome);
@@ -48,15 +53,31 @@ pub fn streams(cx: &Context, expansion: &mut Expansion) {
             };
             expansion.whole_streams.insert(name.clone(), source);
             let outcome = add_stream(cx, &mut expansion.entries.publish.nats_subjects, entry, &report, name);
+            if outcome == Outcome::Matched && copies.contains_key(name) && !is_store(name) && !is_named(cx, name) {
+                expansion.standby_copies.insert(name.clone());
+            }
             report.add(None, name, outcome);
         }
         if selector.is_exact() && report.matches.is_empty() && report.missing.is_empty() {
             report.add(None, &selector.pattern, Outcome::Refused(Reason::Missing));
         }
-        report.check_excludes(selector);
         expansion.reports.push(report);
     }
     warn_of_other_readers(cx, expansion);
+}
+
+/// Whether an entry publishes the stream by its exact name.
+fn is_named(cx: &Context, name: &str) -> bool {
+    cx.configured.publish.streams.iter().any(|entry| entry.selector.pattern == name)
+}
+
+/// The outcome for a stream that `exclude` was probably meant to name. Only an entry with its exact name publishes it.
+fn withhold(cx: &Context, name: &str, excluded: &str) -> Outcome {
+    if is_named(cx, name) {
+        Outcome::Skipped(Reason::OtherEntry)
+    } else {
+        Outcome::Refused(Reason::NearlyExcluded(excluded.to_owned()))
+    }
 }
 
 /// Entries add readers, so an empty `allow` list does not close a stream that another entry publishes.
@@ -142,10 +163,14 @@ fn add_stream(
 fn union(cx: &Context, one: Option<&[PeerRef]>, other: Option<&[PeerRef]>) -> Option<Vec<PeerRef>> {
     match (one, other) {
         (Some(one), Some(other)) => Some([one, other].concat()),
-        (Some(list), None) | (None, Some(list)) if !cx.configured.is_open => {
-            Some(cx.nodes.iter().map(|node| PeerRef::Key(node.public_key)).chain(list.iter().cloned()).collect())
-        }
-        _ => None,
+        (Some(list), None) | (None, Some(list)) => match cx.configured.access {
+            Access::Open => None,
+            Access::Known => {
+                Some(cx.nodes.iter().map(|node| PeerRef::Key(node.public_key)).chain(list.iter().cloned()).collect())
+            }
+            Access::OnlyPeer | Access::Original => Some(list.to_vec()),
+        },
+        (None, None) => None,
     }
 }
 

@@ -9,7 +9,7 @@ use super::facts::{Author, Input};
 use super::listing::{Cause, SourceKind};
 use crate::id::PublicKey;
 use crate::readiness::settings::Differences;
-use crate::settings::patterns::{Selector, is_pattern, matches};
+use crate::settings::patterns::{Selector, is_pattern};
 use crate::settings::router::{ConsumerPatterns, PeerRef};
 use crate::subject::Filter;
 
@@ -84,6 +84,11 @@ pub enum Reason {
     Omitted(Cause),
     #[error("a bucket's name may have only ASCII letters, digits, '.', '-' and '_'; rename it")]
     BucketName,
+    #[error(
+        "'exclude' has '{0}', which resembles it; add the stream's exact name to 'exclude', or publish it in an entry of \
+         its own"
+    )]
+    NearlyExcluded(String),
     #[error("the local stream is offline")]
     Offline,
     #[error("no stream has this name")]
@@ -216,11 +221,10 @@ impl Report {
         self.matches.push(Match { source: source.to_owned(), node, author: author.map(|author| author.key), outcome });
     }
 
-    /// Warns of an `exclude` that has the name of a selected KV bucket or object store, and not that of its stream.
+    /// Warns of a subscription's `exclude` that was probably meant to name a selected stream.
     pub(super) fn check_excludes(&mut self, selector: &Selector) {
         for Match { source, .. } in self.matches.iter().filter(|found| found.outcome == Outcome::Matched) {
-            let Some(store) = source.strip_prefix("KV_").or_else(|| source.strip_prefix("OBJ_")) else { continue };
-            if let Some(excluded) = selector.exclude.iter().find(|excluded| matches(excluded, store)) {
+            if let Some(excluded) = selector.near_exclusion(source) {
                 self.warnings.push(format!(
                     "'{source}' is replicated although 'exclude' has '{excluded}'; 'exclude' takes the name of its stream"
                 ));

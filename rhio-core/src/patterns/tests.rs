@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 
 use super::listing::Cause;
 use super::*;
+use crate::peers::access::Access;
 use crate::settings::router::{PeerRef, PublishStreams, Selector, SubscribeStreams};
 use crate::subject::Filter;
 
@@ -35,7 +36,11 @@ impl Site {
         };
         Self {
             me: key(number),
-            configured: DesiredEntries { nodes: (1..=3).map(node).collect(), ..Default::default() },
+            configured: DesiredEntries {
+                nodes: (1..=3).map(node).collect(),
+                access: Access::Known,
+                ..Default::default()
+            },
             facts,
         }
     }

@@ -4,6 +4,27 @@ use std::collections::BTreeSet;
 
 use crate::id::PublicKey;
 
+/// Who may read a publication without an `allow` list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Access {
+    /// The node's peer, if it has only one. It admits nobody until the peers have been counted.
+    #[default]
+    OnlyPeer,
+    /// Likewise, but the nodes that the file lists count as one peer. The original rhio has no other access list.
+    Original,
+    /// Every configured or joined peer.
+    Known,
+    /// Any node with the same network id.
+    Open,
+}
+
+impl Access {
+    /// Whether the operator has chosen it.
+    pub fn is_stated(self) -> bool {
+        matches!(self, Self::Known | Self::Open)
+    }
+}
+
 /// The nodes that may read a publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Readers {
@@ -24,12 +45,13 @@ impl Readers {
         }
     }
 
-    /// The rule for one publication: its `allow` list if it has one, else any node if `open`, else the `known` nodes.
-    pub fn of(open: bool, known: &BTreeSet<PublicKey>, allow: Option<&[PublicKey]>) -> Self {
-        match allow {
-            Some(keys) => Self::Listed(keys.iter().copied().collect()),
-            None if open => Self::Anyone,
-            None => Self::Listed(known.clone()),
+    /// The rule for one publication: its `allow` list if it has one, else as `access` says.
+    pub fn of(access: Access, known: &BTreeSet<PublicKey>, allow: Option<&[PublicKey]>) -> Self {
+        match (allow, access) {
+            (Some(keys), _) => Self::Listed(keys.iter().copied().collect()),
+            (None, Access::Open) => Self::Anyone,
+            (None, Access::Known) => Self::Listed(known.clone()),
+            (None, Access::OnlyPeer | Access::Original) => Self::Listed(BTreeSet::new()),
         }
     }
 
@@ -53,11 +75,12 @@ mod tests {
     #[test]
     fn an_allow_list_overrides_the_node_default() {
         let known = BTreeSet::from([key(1)]);
-        assert!(Readers::of(false, &known, None).admit(&key(1)));
-        assert!(!Readers::of(false, &known, None).admit(&key(2)));
-        assert!(Readers::of(true, &known, None).admit(&key(2)));
-        assert!(!Readers::of(true, &known, Some(&[key(3)])).admit(&key(1)));
-        assert!(Readers::of(false, &known, Some(&[key(3)])).admit(&key(3)));
-        assert!(!Readers::of(true, &known, Some(&[])).admit(&key(1)));
+        assert!(!Readers::of(Access::OnlyPeer, &known, None).admit(&key(1)));
+        assert!(Readers::of(Access::Known, &known, None).admit(&key(1)));
+        assert!(!Readers::of(Access::Known, &known, None).admit(&key(2)));
+        assert!(Readers::of(Access::Open, &known, None).admit(&key(2)));
+        assert!(!Readers::of(Access::Open, &known, Some(&[key(3)])).admit(&key(1)));
+        assert!(Readers::of(Access::Known, &known, Some(&[key(3)])).admit(&key(3)));
+        assert!(!Readers::of(Access::Open, &known, Some(&[])).admit(&key(1)));
     }
 }

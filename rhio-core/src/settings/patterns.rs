@@ -17,6 +17,16 @@ impl Selector {
         matches(&self.pattern, name) && !self.exclude.iter().any(|excluded| matches(excluded, name))
     }
 
+    /// The `exclude` that misses a selected stream only by its case, or because it names the stream's KV bucket or
+    /// object store.
+    pub fn near_exclusion(&self, name: &str) -> Option<&str> {
+        let store = name.strip_prefix("KV_").or_else(|| name.strip_prefix("OBJ_"));
+        let is_near = |excluded: &&str| {
+            store.into_iter().chain([name]).any(|name| matches(&excluded.to_lowercase(), &name.to_lowercase()))
+        };
+        self.exclude.iter().map(String::as_str).find(is_near).filter(|_| !self.is_exact())
+    }
+
     /// Whether it names one stream.
     pub fn is_exact(&self) -> bool {
         !is_pattern(&self.pattern)

@@ -17,7 +17,7 @@ pub use crate::messages::subscriber::start::Start;
 pub use crate::messages::subscriber::write_strategy::WriteOptions;
 pub use crate::objects::keys::{KeyFilter, KeyPatterns};
 pub use crate::objects::subscriber::transfer_plan::Deletes;
-use crate::peers::access::Readers;
+use crate::peers::access::{Access, Readers};
 use crate::secret::Secret;
 use crate::subject::Filter;
 
@@ -55,8 +55,7 @@ pub struct DesiredEntries {
     /// This node's own name.
     pub name: Option<String>,
     pub nodes: Vec<Node>,
-    /// Whether any node may read a publication without an `allow` list.
-    pub is_open: bool,
+    pub access: Access,
     pub publish: Publish,
     pub subscribe: Subscribe,
     /// Streams whose missing messages a layer above recovers from other peers. A loss there does not degrade health.
@@ -68,7 +67,7 @@ impl DesiredEntries {
     pub fn readers(&self, nodes: &[Node], allow: Option<&[PeerRef]>) -> Readers {
         let allow: Option<Vec<PublicKey>> =
             allow.map(|peers| peers.iter().filter_map(|peer| peer.resolve(nodes)).collect());
-        Readers::of(self.is_open, &nodes.iter().map(|node| node.public_key).collect(), allow.as_deref())
+        Readers::of(self.access, &nodes.iter().map(|node| node.public_key).collect(), allow.as_deref())
     }
 
     pub fn has_stream_patterns(&self) -> bool {

@@ -104,6 +104,7 @@ Checks, by their name in --json:
                          tested
   dns                    listed only if a name took over 2 s to resolve
   node                   the peer is connected to the daemon, or accepts a connection from this key
+  access                 listed only if an entry needs 'allow', because there are several peers
   publication,
   subscription           listed only while the running daemon reports it as waiting
   daemon                 each other health problem of the running daemon

@@ -4,6 +4,7 @@ use std::net::{AddrParseError, IpAddr, Ipv6Addr};
 use std::path::PathBuf;
 
 use rhio_core::id::PublicKey;
+pub use rhio_core::peers::access::Access;
 use rhio_core::secret::Secret;
 use rhio_core::settings::nats::{Leaf, Nats};
 use rhio_core::settings::router::{
@@ -21,7 +22,7 @@ use super::{TlsFiles, api, forwarding, import, nats, nodes, obsolete, publish, s
 use crate::key::{Key, key, keys, raw};
 use crate::key_info::Role;
 use crate::logging::{LogFilter, LogFilterError, LogFormat};
-use crate::original::{DEFAULT_PRIVATE_KEY_PATH, KeyVariable};
+use crate::original::{self, DEFAULT_PRIVATE_KEY_PATH, KeyVariable};
 use crate::reader::{Notes, Table};
 use crate::types::{Choice, Custom, Integer, Text};
 use crate::values;
@@ -63,8 +64,8 @@ keys! {
     /// `text`, or `json` for one object per line.
     LOG_FORMAT: Key<LogFormat> = key("log_format", &LOG_FORMATS).default("text");
     /// Who may read a publication without `allow`: `known` (linked peers) or `open` (any node with this
-    /// `network_id`).
-    ACCESS: Key<Access> = key("access", &Choice(&[("known", Access::Known), ("open", Access::Open)])).default("known");
+    /// `network_id`). Unset: the node's [only peer](../design/security.md#access-control), and nobody if it has several.
+    ACCESS: Key<Access> = key("access", &Choice(&[("known", Access::Known), ("open", Access::Open)]));
 }
 
 keys! {
@@ -155,7 +156,7 @@ pub fn decode(table: Table) -> Config {
         key_variable: KeyVariable::Unset,
         log_level: LOG_LEVEL.value(&table),
         log_format: LOG_FORMAT.value(&table),
-        access: ACCESS.value(&table),
+        access: ACCESS.get(&table).unwrap_or_default(),
         forwarding: forwarding::decode(&table),
         blobs_dir: BLOBS_DIR.configured(&table).unwrap_or_else(|| table.notes().default_path(DEFAULT_BLOBS_DIR)),
         blobs_max_size,
@@ -176,6 +177,9 @@ pub fn decode(table: Table) -> Config {
     };
     decode_entries(&table, &mut config);
     config.s3_gateway = s3_gateway::decode(&table, config.http_bind_port);
+    if !config.access.is_stated() && original::is_original_file(&table, &config.nodes, &config.publish) {
+        config.access = Access::Original;
+    }
     obsolete::warn(&table);
     table.done();
     config
@@ -291,7 +295,7 @@ impl Config {
             repaired_streams: Vec::new(),
             name: self.name.clone(),
             nodes: self.nodes.clone(),
-            is_open: self.access == Access::Open,
+            access: self.access,
             publish: self.publish.clone(),
             subscribe: self.subscribe.clone(),
         }
@@ -387,16 +391,6 @@ pub enum HealthFormat {
     Rhio,
     /// That of the original rhio.
     Original,
-}
-
-/// Who may read what has no `allow` list of its own.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Access {
-    /// The nodes listed under `nodes`.
-    #[default]
-    Known,
-    /// Any node with the same network id.
-    Open,
 }
 
 const HEALTH_FORMATS: Choice<HealthFormat> =

@@ -16,7 +16,7 @@ fn nothing_at_all_gives_the_defaults() {
     assert_eq!(config.private_key_path, PathBuf::from("private-key.txt"));
     assert_eq!(config.nats.endpoint[0].to_string(), "localhost:4222");
     assert_eq!((config.nats.state.stream.as_str(), config.nats.state.replicas), ("RHIO", 0));
-    assert_eq!(config.access, Access::Known);
+    assert_eq!(config.access, Access::OnlyPeer);
     let folder = tempfile::tempdir().unwrap();
     let loaded = rhio_config::load_from(&Overrides::default(), &Environment::new(), folder.path()).unwrap();
     assert_eq!(

@@ -193,8 +193,10 @@ impl<'a> Promotion<'a> {
         Box::pin(async move {
             self.is_released = true;
             progress.phase("activating the consumers", None);
+            let is_standby_copy = decision::is_standby_copy(self.cx, &self.subscription.stream);
             if let Some(decision) = self.decision.take()
-                && (decision.is_empty() || Box::pin(self.lock_and_commit(&decision)).await.is_ok())
+                && ((decision.is_empty() && !is_standby_copy)
+                    || Box::pin(self.lock_and_commit(&decision)).await.is_ok())
             {
                 return Ok(());
             }

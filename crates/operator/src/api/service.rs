@@ -165,7 +165,7 @@ pub struct Configuration {
     /// Secret whose entry `secretKey` is the private key, as 64 hex digits.
     #[schemars(length(min = 1))]
     pub private_key_secret: String,
-    /// Who may read a publication without `allow`: `known` (linked peers; the default) or `open` (any node of the network).
+    /// Who may read a publication without `allow`: `known` (linked peers) or `open` (any node of the network). Unset: the only peer.
     pub access: Option<Access>,
     /// Known peers.
     #[serde(default)]

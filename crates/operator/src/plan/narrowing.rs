@@ -16,9 +16,13 @@ pub(super) fn narrow(running: &Value, wanted: &Value) -> Value {
     let mut config = running.clone();
     let nodes = items(running, "/nodes").filter(|node| is_known(wanted, &key_of(node)));
     set(&mut config, "nodes", nodes.cloned().collect());
-    if is_open(running) && !is_open(wanted) {
-        set(&mut config, "access", "known".into());
+    match (wanted.get("access"), &mut config) {
+        (None, Value::Object(config)) => drop(config.remove("access")),
+        (Some(_), config) if is_open(running) && !is_open(wanted) => set(config, "access", "known".into()),
+        _ => {}
     }
+    // A node that remains in both must not become the only peer.
+    let loses_peers = (needs_allow(running) || needs_allow(wanted)) && !needs_allow(&config);
     let is_same_network = running.get("network_id") == wanted.get("network_id");
     let has_validation = is_same_network && wanted.get("validation").is_some_and(Value::is_object);
     for list in LISTS {
@@ -39,6 +43,9 @@ pub(super) fn narrow(running: &Value, wanted: &Value) -> Value {
                 if let Some(allow) = common_readers(before, Readers { config: wanted, entry: successor }, &config) {
                     set(&mut entry, "allow", allow.into());
                 }
+            }
+            if loses_peers && list.section == "publish" && entry.get("allow").is_none() {
+                set(&mut entry, "allow", json!([]));
             }
             Some(entry)
         });
@@ -165,6 +172,7 @@ impl<'a> Readers<'a> {
         match self.allow() {
             Some(mut allow) => allow.any(|reader| resolve(self.config, reader) == peer),
             // A name that is no node's can only be a joined peer's, and those are known.
+            None if needs_allow(self.config) => false,
             None => is_open(self.config) || is_known(self.config, peer) || !is_key(peer),
         }
     }
@@ -202,6 +210,11 @@ fn resolve(config: &Value, reader: &str) -> String {
 
 fn is_open(config: &Value) -> bool {
     config.get("access").is_some_and(|access| access == "open")
+}
+
+/// Whether an entry without `allow` admits nobody.
+fn needs_allow(config: &Value) -> bool {
+    config.get("access").is_none() && items(config, "/nodes").count() > 1
 }
 
 fn is_known(config: &Value, key: &str) -> bool {

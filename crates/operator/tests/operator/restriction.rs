@@ -77,10 +77,7 @@ fn removals_apply_while_the_service_is_invalid_or_malformed() {
         assert_eq!(restricted(&before, &json!({"nats": nats, "access": "open"}), &all), content(&before));
 
         let config = restricted(&before, &json!({"nats": nats, "nodes": []}), &all);
-        assert_eq!(
-            [&config["nodes"], &config["access"], &config["subscribe"]],
-            [&json!([]), &json!("known"), &nothing]
-        );
+        assert_eq!([&config["nodes"], &config["access"], &config["subscribe"]], [&json!([]), &Value::Null, &nothing]);
         assert_eq!(config["publish"], content(&before)["publish"]);
 
         let edited = [stream("a", 0, &["s.a"]), bucket("a/b/"), subscription(true)];
@@ -99,6 +96,21 @@ fn nothing_is_widened() {
     let wider = json!({"access": "open", "nodes": [{"name": "berlin", "publicKey": PEER}, {"publicKey": OTHER}]});
     let resources = [publication(&Value::Null), stream("new", 0, &["t"]), subscription(false)];
     assert_eq!(restricted(&before, &wider, &resources), content(&before));
+}
+
+#[test]
+fn a_node_that_remains_does_not_become_the_only_peer() {
+    let with = |key: &str| json!({"nodes": [{"name": "berlin", "publicKey": PEER}, {"publicKey": key}]});
+    let resources = [publication(&Value::Null)];
+    let config = restricted(&applied(&json!({}), &resources), &with(OTHER), &resources);
+    assert_eq!(config["publish"]["nats_subjects"][0]["allow"], json!([]));
+}
+
+#[test]
+fn the_nodes_of_the_original_operator_may_read() {
+    let nodes = json!({"nodes": [{"publicKey": PEER}, {"publicKey": OTHER}]});
+    assert_eq!(content(&applied(&nodes, &[publication(&Value::Null)]))["access"], "known");
+    assert_eq!(content(&applied(&nodes, &[publication(&json!([PEER]))]))["access"], Value::Null);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! `rhio invite` creates a single-use token at the inviter. `rhio join` presents it from another node, and each then
 //! stores the other in its [roster](crate::roster).
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -22,6 +23,7 @@ use rhio_replication::runtime::clock::now_millis;
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
+use super::second_peer::Peers;
 use super::store::RosterStore;
 use crate::reconcile::Reconciler;
 use crate::reply::Reply;
@@ -60,9 +62,10 @@ fn check_size(roster: &Roster) -> Result<(), CommandError> {
 }
 
 impl Membership {
-    pub fn new(cx: Arc<Context>, reconciler: Arc<Reconciler>, settings: &Settings) -> Self {
+    pub fn new(cx: Arc<Context>, reconciler: Arc<Reconciler>, settings: &Settings, blobs_dir: &Path) -> Self {
+        let revocations = blobs_dir.join(format!("revoked-{}.json", cx.me));
         Self {
-            store: RosterStore::new(Arc::clone(&cx.state), Arc::clone(&reconciler)),
+            store: RosterStore::new(Arc::clone(&cx.state), Arc::clone(&reconciler), revocations),
             cx,
             reconciler,
             network: Token::network_check(&settings.network_id),
@@ -76,6 +79,26 @@ impl Membership {
         change: impl FnOnce(&mut Roster, &[Node]) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
         self.store.update(change).await.map_err(state_error)?
+    }
+
+    /// Applies a change that adds a peer or an invite. The roster must not be stored if it fails.
+    fn add<T>(
+        &self,
+        roster: &mut Roster,
+        change: impl FnOnce(&mut Roster) -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
+        let before = self.peers(roster);
+        let outcome = change(roster)?;
+        self.check_readers(&before, roster)?;
+        check_size(roster).map(|()| outcome)
+    }
+
+    fn peers(&self, roster: &Roster) -> Peers {
+        self.reconciler.with_configured(|configured| Peers::of(roster, configured, self.cx.me))
+    }
+
+    fn check_readers(&self, before: &Peers, changed: &Roster) -> Result<(), CommandError> {
+        self.reconciler.with_configured(|configured| before.check(changed, configured, self.cx.me))
     }
 
     pub async fn invite(
@@ -109,8 +132,7 @@ impl Membership {
         let text =
             token.encode().map_err(|error| CommandError::invalid(format!("cannot create the token: {error}")))?;
         self.update(|roster, nodes| {
-            roster.invite(nodes, name, token.proof().digest(), token.expires)?;
-            check_size(roster)
+            self.add(roster, |roster| roster.invite(nodes, name, token.proof().digest(), token.expires))
         })
         .await?;
         info!(code = "peer_invited", peer_name = name, ttl_seconds = ttl.as_secs(), "created an invite");
@@ -133,9 +155,11 @@ impl Membership {
             ));
         }
         let add = |roster: &mut Roster, nodes: &[Node], endpoints: &[NodeEndpoint]| {
-            roster.check_join(nodes, name, inviter, &digest)?;
-            roster.join(name, inviter, digest.clone(), endpoints);
-            check_size(roster)
+            self.add(roster, |roster| {
+                roster.check_join(nodes, name, inviter, &digest)?;
+                roster.join(name, inviter, digest.clone(), endpoints);
+                Ok(())
+            })
         };
         let _joining = self.joining.lock().await;
         // A dry run, so that the token is not spent on a join that this node would refuse.
@@ -178,7 +202,14 @@ impl Membership {
         if target.parse::<PublicKey>().is_err() {
             check_peer_name(target)?;
         }
-        let Removed::Peer { name, key } = self.update(|roster, nodes| roster.remove(nodes, target)).await? else {
+        let removed = self.update(|roster, nodes| roster.remove(nodes, target)).await?;
+        if let Some(failure) = self.store.unsaved_revocations() {
+            return Err(CommandError::unavailable(format!(
+                "removed '{target}', but a power cut in the next minutes can undo that: {failure}; {}",
+                failure.remedy()
+            )));
+        }
+        let Removed::Peer { name, key } = removed else {
             info!(code = "peer_invite_revoked", peer_name = target, "revoked an invite");
             return Ok(Reply::Text(format!("revoked the invite for '{target}'")));
         };
@@ -198,8 +229,7 @@ impl Membership {
         let missing = || CommandError::not_found(format!("the state stream has no joined peers under key {previous}"));
         let from = stored.ok_or_else(missing)?;
         let inherit = |roster: &mut Roster, nodes: &[Node]| {
-            let names = roster.inherit(nodes, self.cx.me, &from);
-            check_size(roster).map(|()| names)
+            self.add(roster, |roster| Ok(roster.inherit(nodes, self.cx.me, &from)))
         };
         let names = self.update(inherit).await?.join(", ");
         if names.is_empty() {
@@ -214,7 +244,16 @@ impl Membership {
         if peer == self.cx.me || !self.reconciler.with_roster(|roster| roster.has_invite(digest)) {
             return Err(Verdict::Invalid);
         }
-        self.store.update(|roster, nodes| roster.redeem(nodes, peer, digest)).await.unwrap_or_else(|error| {
+        // The configuration may have changed since the invite.
+        let redeem = |roster: &mut Roster, nodes: &[Node]| {
+            let before = self.peers(roster);
+            let name = roster.redeem(nodes, peer, digest)?;
+            self.check_readers(&before, roster).map(|()| name).map_err(|error| {
+                warn!(code = "peer_join_needs_allow", peer = %peer, reason = error.reason, "refused a join request");
+                Verdict::Unavailable
+            })
+        };
+        self.store.update(redeem).await.unwrap_or_else(|error| {
             warn!(code = "peer_join_failed", peer = %peer, %error, "failed to store a joining peer; repeat `rhio join`");
             Err(Verdict::Unavailable)
         })

@@ -3,6 +3,8 @@
 
 pub mod gossip;
 mod invites;
+mod revocations;
+mod second_peer;
 mod store;
 
 pub use invites::Membership;

@@ -1,8 +1,10 @@
 //! Stores the [roster](crate::roster) in the state stream.
 //!
 //! A change is passed to the [`Reconciler`], which puts it into effect, only once it is durable. A background task
-//! loads the roster at startup, and writes it again from memory if the stream has lost it.
+//! loads the roster at startup, and writes it again from memory if the stream has lost it. What a change takes away is
+//! first added to the [revocations](super::revocations).
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +15,10 @@ use rhio_nats::state::{SharedRecord, StateError, StateStore};
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::supervisor::backoff;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OnceCell};
 use tracing::{debug, warn};
 
+use super::revocations::Revocations;
 use crate::reconcile::Reconciler;
 use crate::roster::Roster;
 
@@ -31,17 +34,57 @@ pub struct RosterStore {
     /// Notified when a write starts, because one that fails may still have been stored.
     written: Notify,
     failure: Mutex<Option<Diagnostic>>,
+    revocations: OnceCell<Mutex<Revocations>>,
+    revocations_file: PathBuf,
+    /// Why that file lacks the latest revocations. Each sync tries again.
+    unsaved: Mutex<Option<Diagnostic>>,
 }
 
 impl RosterStore {
-    pub fn new(state: Arc<StateStore>, reconciler: Arc<Reconciler>) -> Self {
+    pub fn new(state: Arc<StateStore>, reconciler: Arc<Reconciler>, revocations_file: PathBuf) -> Self {
         let record = SharedRecord::new(StateSubject::Peers);
-        Self { state, reconciler, record, written: Notify::new(), failure: Mutex::default() }
+        Self {
+            state,
+            reconciler,
+            record,
+            written: Notify::new(),
+            failure: Mutex::default(),
+            revocations: OnceCell::new(),
+            revocations_file,
+            unsaved: Mutex::default(),
+        }
     }
 
-    /// Why the roster is not in sync with the state stream.
+    /// Why the roster is not in sync with the state stream, or its revocations are not on disk.
     pub fn failure(&self) -> Option<Diagnostic> {
-        self.failure.lock().clone()
+        let failure = self.failure.lock().clone();
+        failure.or_else(|| self.unsaved_revocations())
+    }
+
+    pub fn unsaved_revocations(&self) -> Option<Diagnostic> {
+        self.unsaved.lock().clone()
+    }
+
+    /// Like any file in `blobs_dir`, a damaged one is replaced.
+    async fn read_revocations(&self) -> Mutex<Revocations> {
+        let read = Revocations::read(self.revocations_file.clone()).await;
+        Mutex::new(read.unwrap_or_else(|error| {
+            warn!(
+                code = "peer_revocations_unreadable",
+                file = %self.revocations_file.display(),
+                %error,
+                "failed to read the removed peers; check in `rhio peers` that a power cut has brought none back"
+            );
+            Revocations::default()
+        }))
+    }
+
+    async fn write_revocations(&self, revocations: &Mutex<Revocations>) {
+        let latest = revocations.lock().clone();
+        let written = latest.write(self.revocations_file.clone()).await;
+        *self.unsaved.lock() = written.err().map(|error| {
+            Diagnostic::new(ErrorCode::BlobsDir, format!("cannot write {}: {error}", self.revocations_file.display()))
+        });
     }
 
     /// Applies `change`, which also gets the configured peers, to the latest roster. Nothing is stored if it fails.
@@ -49,20 +92,29 @@ impl RosterStore {
         &self,
         change: impl FnOnce(&mut Roster, &[Node]) -> Result<T, E>,
     ) -> Result<Result<T, E>, StateError> {
+        let revocations = self.revocations.get_or_init(|| self.read_revocations()).await;
         let (mut record, stored) = self.record.lock(&self.state).await?;
         let stored = stored.unwrap_or_default();
         let known = self.reconciler.with_roster(Roster::clone);
         let is_lost = stored.version < known.version;
         let mut roster = if is_lost { known } else { stored.clone() };
+        let is_rolled_back = revocations.lock().apply(&mut roster);
         // The peers are in effect even if the write below fails, for example on a full stream.
         self.reconciler.set_roster(roster.clone());
 
         let configured = self.reconciler.with_configured(|configured| configured.nodes.clone());
+        roster.drop_expired_invites(now_millis());
+        let credentials = roster.credentials();
         roster.prune(&configured, now_millis());
         let outcome = change(&mut roster, &configured);
         roster.prune(&configured, now_millis());
-        if outcome.is_ok() && roster != stored {
-            roster.version = roster.version.saturating_add(1);
+        let is_change = outcome.is_ok() && roster != stored;
+        roster.version = roster.version.max(revocations.lock().version()).saturating_add(1);
+        let is_revocation = is_change && revocations.lock().record(&credentials, &roster);
+        if is_revocation || self.unsaved_revocations().is_some() {
+            self.write_revocations(revocations).await;
+        }
+        if is_change {
             self.written.notify_one();
             record.write(&roster).await?;
             self.reconciler.set_roster(roster);
@@ -70,6 +122,12 @@ impl RosterStore {
                 warn!(
                     code = "peers_restored",
                     "the state stream lost the joined peers; stored them again from memory, no action needed"
+                );
+            }
+            if is_rolled_back {
+                warn!(
+                    code = "peer_revocations_repeated",
+                    "the state stream lost the removal of a peer or an invite; removed it again, no action needed"
                 );
             }
         }

@@ -12,7 +12,7 @@ use rhio_core::id::PublicKey;
 use rhio_core::patterns::{self, Expansion, Facts, Input, Listing};
 use rhio_core::settings::router::{DesiredEntries, Node, Settings};
 use rhio_replication::runtime::clock::now_millis;
-use rhio_replication::status::diagnostic::Diagnostic;
+use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -209,7 +209,12 @@ impl Reconciler {
     fn apply(&self, state: &mut State, load: &RosterLoad) {
         let me = self.contexts.replication.me;
         let nodes = state.roster.nodes(&state.configured.nodes);
-        let expansion = Arc::new(patterns::expand(&state.configured, &nodes, me, &state.facts));
+        // Without the joined peers, a configured one may only seem to be the only peer. None is served while `Pending`.
+        let configured = match load {
+            RosterLoad::Failed(_) => state.configured.clone(),
+            RosterLoad::Pending | RosterLoad::Done => state.configured.for_peers(&nodes, Some(me)),
+        };
+        let expansion = Arc::new(patterns::expand(&configured, &nodes, me, &state.facts));
         let Resolved { desired, blocked, mut conditions } = names::resolve(&expansion.entries, &state.roster, me);
         self.nodes.send_if_modified(|current| std::mem::replace(current, nodes) != *current);
         let role = site_role::publish(&self.contexts, &expansion);
@@ -220,6 +225,11 @@ impl Reconciler {
         self.gate.set(load.clone());
         let known = reports::Known { failures: &state.failures, facts: &state.facts, nodes: &desired.nodes, role };
         conditions.extend(expansion.reports.iter().flat_map(|report| reports::conditions(report, known)));
+        conditions.extend(configured.entries_without_readers().map(|entries| {
+            let message =
+                format!("no peer may read {entries}, because 'allow' is missing and this node has several peers");
+            ("'publish'".to_owned(), Diagnostic::new(ErrorCode::AllowMissing, message))
+        }));
 
         // Until the roster is loaded, an unknown name may belong to a joined peer, so it is not reported as an error.
         if *load != RosterLoad::Done {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use rhio_core::id::PublicKey;
 use rhio_core::messages::subscriber::overlap::{self, SubscriptionScope};
 use rhio_core::patterns::Expansion;
+use rhio_core::peers::access::Access;
 use rhio_core::peers::grant::Offer;
 use rhio_core::settings::router::{
     DesiredEntries, MoveRule, PeerRef, PublishBucket, PublishSubject, Settings, SubscribeBucket, SubscribeSubject,
@@ -41,7 +42,7 @@ pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, expansion: &Arc<
     // The more tasks poll NATS, the longer each may wait between two polls of an idle stream.
     let copies = desired.publish.nats_subjects.len() + desired.subscribe.nats_subjects.len();
     contexts.messages.client.set_pollers(copies + expansion.published_mirrors.len() + expansion.mirrors.len());
-    reconcile_messages(&contexts.messages, tasks, gate, desired);
+    reconcile_messages(&contexts.messages, tasks, gate, desired, &expansion.standby_copies);
     mirrors::apply(&contexts.mirrors, tasks, &desired.nodes, expansion);
     // Set before any publisher starts, and whether or not the author has joined, so that replicated objects, and their
     // backups under a subscription's `backup_prefix`, are not mistaken for local ones.
@@ -73,7 +74,7 @@ fn directory(desired: &DesiredEntries, settings: &Settings, me: PublicKey) -> Di
     Directory {
         nodes: nodes.iter().map(|node| (node.public_key, node.endpoints.clone())).collect(),
         names: nodes.iter().filter_map(|node| Some((node.public_key, node.name.clone()?))).collect(),
-        admits_any_node: desired.is_open,
+        admits_any_node: desired.access == Access::Open,
         subscribers: subjects.chain(buckets).flatten().flatten().filter_map(|peer| peer.resolve(nodes)).collect(),
         authors: authors.chain(members).filter_map(|peer| peer.resolve(nodes)).collect(),
         dials_known_peers: settings.discovery,
@@ -129,12 +130,14 @@ fn reconcile_messages(
     tasks: &Tasks,
     gate: &RosterGate,
     desired: &DesiredEntries,
+    standby_copies: &BTreeSet<String>,
 ) {
     // `repaired_streams` belong to collections: document stores that fetch lost messages from their other members.
     let update = |running: &Publication, entry: &PublishSubject| {
         running.set_max_direct(entry.max_direct);
         running.set_readers(desired.readers(&desired.nodes, entry.allow.as_deref()));
         running.set_signatures(entry.signatures);
+        running.set_standby_copy(entry.pattern.is_some() && standby_copies.contains(&entry.stream));
         running.set_consumers(entry.consumers.clone());
         running.status.set_collection(desired.repaired_streams.contains(&entry.stream));
         running.status.set_label(entry.name.clone());

@@ -47,6 +47,8 @@ impl RhioBuilder {
     pub(super) fn new(name: &str) -> Self {
         let config = RhioConfig {
             network_id: format!("testkit-{}", std::process::id()),
+            // Most tests have several peers, and are not about who may read.
+            access: Some("known".into()),
             log_format: "json".into(),
             log_level: std::env::var(LOG_LEVEL).ok(),
             nats_endpoint: "127.0.0.1:4222".into(),

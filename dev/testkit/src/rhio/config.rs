@@ -15,7 +15,7 @@ pub struct RhioConfig {
     pub bind_port: u16,
     /// HTTP port; 0 is off.
     pub http_bind_port: u16,
-    /// `known` or `open`; `None` leaves it out.
+    /// `known` or `open`; `None` leaves it out, as does a line for it in `extra`. The builder sets `known`.
     pub access: Option<String>,
     /// Log level or filter; `None` leaves it out.
     pub log_level: Option<String>,
@@ -217,7 +217,9 @@ impl RhioConfig {
             line(format!("log_level: {}", quoted(level)));
         }
         line(format!("log_format: {}", quoted(&self.log_format)));
-        if let Some(access) = &self.access {
+        if let Some(access) = &self.access
+            && !self.extra.lines().any(|line| line.starts_with("access:"))
+        {
             line(format!("access: {}", quoted(access)));
         }
         line(format!("\nnats:\n  endpoint: {}", quoted(&self.nats_endpoint)));

@@ -19,6 +19,9 @@ pub struct Ownership {
     /// The stream's creation time, for which the local sequences are valid.
     pub created: u64,
     pub entries: BTreeMap<String, Entry>,
+    /// A promotion has covered the stream, which may have no consumers.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_promoted: bool,
 }
 
 /// A consumer that rhio has created, demoted, or seen at both sites.
@@ -77,11 +80,17 @@ impl Ownership {
     /// Forgets the local sequences of an earlier stream of this name.
     pub fn set_created(&mut self, created: u64) {
         if std::mem::replace(&mut self.created, created) != created {
+            self.was_promoted = false;
             for entry in self.entries.values_mut() {
                 entry.base = 0;
                 entry.promoted_at = 0;
             }
         }
+    }
+
+    /// Whether applications have been moved to this stream.
+    pub fn has_promotion(&self) -> bool {
+        self.was_promoted || self.entries.values().any(|entry| entry.is_promoted)
     }
 
     /// The role of a local consumer. `is_paused` says that rhio has paused it.

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use rhio_api::model::NodeStatus;
-use rhio_config::Config;
+use rhio_api::model::{NodeStatus, Peer};
+use rhio_config::{Config, Node};
 use rhio_core::id::PublicKey;
 use rhio_nats::client::Client;
 use rhio_nats::client::connect::{ConnectError, ConnectSettings, connect};
@@ -102,6 +102,19 @@ impl Environment {
             own_status(&reply)
         };
         self.daemon.get_or_init(|| request).await.as_ref()
+    }
+
+    /// The configured peers, and the joined ones if a daemon runs.
+    pub async fn peers(&self) -> Vec<Node> {
+        let node = |peer: &Peer| {
+            let public_key = peer.public_key.parse().ok()?;
+            Some(Node { name: peer.name.clone(), public_key, endpoints: Vec::new(), max_rate: None })
+        };
+        let peers = self.daemon().await.into_iter().flat_map(|status| &status.peers);
+        let joined = peers.filter(|peer| peer.joined).filter_map(node);
+        let listed = &self.config.nodes;
+        let unlisted = joined.filter(|node| listed.iter().all(|other| other.public_key != node.public_key));
+        listed.iter().cloned().chain(unlisted).filter(|node| Some(node.public_key) != self.me()).collect()
     }
 
     /// An endpoint with this node's key on a port of its own, for dialling peers.

@@ -18,6 +18,7 @@ mod peers;
 mod permissions;
 mod ports;
 mod queue_storage;
+mod readers;
 mod relays;
 mod s3_gateway;
 mod sizing;
@@ -95,6 +96,7 @@ pub async fn run(loaded: Loaded, verbose: bool, json: bool) -> ExitCode {
     let reported = tokio::spawn(async move {
         let (mut findings, stale) = tokio::join!(peers::joined(&shared), stale_state::check(&shared));
         findings.extend(stale);
+        findings.extend(readers::check(&shared).await);
         if let Some(status) = shared.daemon().await {
             findings.extend(daemon::blocked_entries(status));
             findings.extend(daemon::problems(status));
@@ -138,6 +140,7 @@ pub fn run_offline(loaded: Loaded, json: bool) -> ExitCode {
     let mut results = local::configuration(&loaded.config, loaded.file.as_deref(), &loaded.warnings);
     results.extend(collections::offline(&loaded.config));
     results.extend(peers::offline(&loaded.config));
+    results.extend(readers::offline(&loaded.config));
     print_all(results, json);
     ExitCode::SUCCESS
 }

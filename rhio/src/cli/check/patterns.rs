@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use p2panda_core::SigningKey;
-use rhio_api::model::{MatchState, Peer};
-use rhio_config::{Node, SubscribeSubject};
-use rhio_core::patterns::{Expansion, Facts, Input, LocalStream, Outcome, Reason, Report, expand};
-use rhio_core::settings::patterns::{is_pattern, matches};
+use rhio_api::model::MatchState;
+use rhio_config::{Config, Node, SubscribeSubject};
+use rhio_core::patterns::{Expansion, Facts, Input, LocalStream, Outcome, PUBLISH_STREAMS, Reason, Report, expand};
+use rhio_core::settings::patterns::{is_pattern, matches, overlap};
 use rhio_router::{Diagnostic, ErrorCode};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
@@ -46,7 +46,7 @@ pub(super) fn plan(plan: &mut Plan, env: &Environment) {
 
 fn expand_with(env: &Environment, nodes: &[Node], facts: &Facts) -> Expansion {
     let me = env.me().unwrap_or_else(|| SigningKey::from_bytes(&[0; 32]).verifying_key().into());
-    expand(&env.config.desired(), nodes, me, facts)
+    expand(&env.config.desired().for_peers(nodes, env.me()), nodes, me, facts)
 }
 
 async fn list_and_expand(env: &Environment) -> Expanded {
@@ -56,7 +56,7 @@ async fn list_and_expand(env: &Environment) -> Expanded {
     let (streams, buckets, nodes) = tokio::join!(
         OptionFuture::from(lists_streams.then(|| Box::pin(list_streams(env)))),
         OptionFuture::from(lists_buckets.then(|| Box::pin(buckets::names(config.s3.as_ref())))),
-        Box::pin(nodes(env)),
+        Box::pin(env.peers()),
     );
     let mut failures = Vec::new();
     let facts = Facts {
@@ -78,18 +78,6 @@ async fn list_streams(env: &Environment) -> Result<BTreeMap<String, LocalStream>
     }
 }
 
-async fn nodes(env: &Environment) -> Vec<Node> {
-    let node = |peer: &Peer| {
-        let public_key = peer.public_key.parse().ok()?;
-        Some(Node { name: peer.name.clone(), public_key, endpoints: Vec::new(), max_rate: None })
-    };
-    let peers = env.daemon().await.into_iter().flat_map(|status| &status.peers);
-    let joined = peers.filter(|peer| peer.joined).filter_map(node);
-    let listed = &env.config.nodes;
-    let unlisted = joined.filter(|node| listed.iter().all(|other| other.public_key != node.public_key));
-    listed.iter().cloned().chain(unlisted).filter(|node| Some(node.public_key) != env.me()).collect()
-}
-
 async fn check(env: &Environment, expanded: &Expanded, report: &Report) -> CheckResult {
     let from = report.node.as_ref().map(|node| format!(" from '{node}'")).unwrap_or_default();
     let about = CheckResult::ok(format!("{} selects '{}'{from}", report.section, report.selects));
@@ -103,6 +91,7 @@ async fn check(env: &Environment, expanded: &Expanded, report: &Report) -> Check
             let is_match = |outcome: &Outcome| matches!(outcome, Outcome::Matched | Outcome::Skipped(Reason::Standby));
             let matched = report.matches.iter().filter(|one| is_match(&one.outcome));
             results.push(matching(matched.map(|one| &one.source).collect(), "name", "nothing"));
+            results.extend(withheld_writes(&env.config, report));
         }
         Some(node) if is_pattern(node) => {
             let names = expanded.nodes.iter().filter_map(|node| node.name.as_ref());
@@ -124,6 +113,21 @@ async fn check(env: &Environment, expanded: &Expanded, report: &Report) -> Check
         results.push(CheckResult { detail: format!("stream '{}' of {}", entry.stream, result.detail), ..result });
     }
     results.into_iter().fold(about, CheckResult::and)
+}
+
+/// Explains a wildcard that also selects the copies of other nodes' streams.
+fn withheld_writes(config: &Config, report: &Report) -> Option<CheckResult> {
+    let is_wildcard = report.section == PUBLISH_STREAMS && !report.is_mirror && is_pattern(&report.selects);
+    let mut copying = config.subscribe.streams.iter().filter(|entry| is_wildcard && !entry.mirror);
+    let entry = copying.find(|entry| overlap(&entry.selector.pattern, &report.selects))?;
+    let detail = "local writes into a copy are published only after its promotion";
+    let remedy = "to write to a stream at both sites, add an entry with its exact name to 'publish.streams'";
+    // A subscription without `consumers` cannot be promoted.
+    Some(if entry.consumers.is_empty() {
+        CheckResult::warn(detail, remedy)
+    } else {
+        CheckResult::advice(detail, remedy)
+    })
 }
 
 /// An empty match is no evidence that the pattern is right.

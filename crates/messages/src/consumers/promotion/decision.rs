@@ -8,6 +8,7 @@ use rhio_core::messages::consumers::roles::{ConsumerAtSite, Role};
 use rhio_nats::consumers::{Change, ConsumerSnapshot, Mode};
 
 use super::verdict::{Action, ConsumerCheck};
+use crate::Context;
 use crate::consumer_state::RoundCache;
 use crate::consumers::destination::Destination;
 use crate::consumers::outcome::SourceConsumer;
@@ -112,6 +113,7 @@ impl Decision {
         if !promoted.is_empty() {
             changes.promoted = promoted.iter().map(|name| (*name).to_owned()).collect();
         }
+        destination.ownership.was_promoted |= is_standby_copy(destination.cx, &destination.subscription.stream);
         destination.save().await?;
         changes.is_stored = true;
         round::resume(destination, promoted.clone()).await?;
@@ -131,6 +133,11 @@ impl Changes {
         let parts: Vec<_> = parts.map(|(verb, names)| format!("{verb} '{}'", names.join("', '"))).collect();
         (!parts.is_empty()).then(|| format!("it {}", parts.join(" and ")))
     }
+}
+
+/// Whether the stream's local writes wait for a promotion, which must then be stored even if it moves no consumer.
+pub fn is_standby_copy(cx: &Context, stream: &str) -> bool {
+    cx.registry.publications_of(stream).iter().any(|publication| publication.is_standby_copy())
 }
 
 /// The source's own consumers in the snapshot, or `only` one of them.

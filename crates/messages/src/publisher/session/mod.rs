@@ -11,6 +11,7 @@
 mod open;
 mod poll;
 mod release;
+mod standby_copy;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +39,7 @@ use rhio_replication::status::{Absence, Count};
 use tokio::time::{Instant, timeout};
 
 use self::release::Handover;
+use self::standby_copy::LocalWrites;
 use super::error::{PublishError, is_full};
 use super::failback;
 use super::queue::{QueueLookup, StrandedCheck};
@@ -85,6 +87,7 @@ pub(super) struct Session {
     is_stalled: bool,
     /// Set while a work queue is handed over to local workers, which waits for the signed jobs. Nothing more is signed.
     release: Option<Arc<Handover>>,
+    local_writes: LocalWrites,
 }
 
 impl Session {
@@ -200,7 +203,9 @@ impl Session {
     /// Whether unsigned messages are read and dropped. A signed message is acknowledged through its redelivery, which
     /// can be behind more of them than the signer buffers. They stay queued, and the next session reads them again.
     fn skips_unsigned(&self) -> bool {
-        self.release.is_some() || self.rejected_append.as_ref().is_some_and(|it| it.rejections >= SKIP_AFTER_REJECTIONS)
+        self.release.is_some()
+            || self.local_writes.is_withheld()
+            || self.rejected_append.as_ref().is_some_and(|it| it.rejections >= SKIP_AFTER_REJECTIONS)
     }
 
     fn sign(&mut self) {
@@ -297,6 +302,16 @@ impl Session {
 
     async fn take(&mut self, delivered: Delivered, signatures: Signatures, now: u64) -> Result<(), PublishError> {
         let Delivered { position, record, stamped, is_signed, lost_before: gone, ack, .. } = delivered;
+        if self.local_writes == LocalWrites::Unseen
+            && let Ok(Some(record)) = &record
+        {
+            let withholds = Box::pin(standby_copy::withholds(&self.cx, &self.publication)).await?;
+            self.local_writes = if withholds {
+                LocalWrites::Withheld(record.subject().escape_ascii().to_string())
+            } else {
+                LocalWrites::Published
+            };
+        }
         // Earlier logs may have signed more than this one.
         let is_signed_earlier = self.release.as_ref().is_some_and(|release| position.seq <= release.signed);
         if self.skips_unsigned() && position.seq > self.ingest.signer.durable().through.seq && !is_signed_earlier {

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use super::Session;
 use super::release::Handover;
+use super::standby_copy::LocalWrites;
 use crate::context::Context;
 use crate::publication::live_log::LiveLog;
 use crate::publication::{Logs, Publication};
@@ -106,6 +107,7 @@ impl Session {
         live.set_pending(follower.pending, false);
         live.set_read_through(after.seq);
         let now = Instant::now();
+        let has_published = tail.total.items > 0 || closed.iter().any(|log| log.total.items > 0);
         let session = Self {
             cx: Arc::clone(cx),
             publication: Arc::clone(publication),
@@ -124,6 +126,7 @@ impl Session {
             pruned_at: now,
             is_stalled: false,
             release,
+            local_writes: if has_published { LocalWrites::Published } else { LocalWrites::Unseen },
         };
         publication.set_logs(Logs { closed, live: Some(live), lineage });
         publication.status.set_active();

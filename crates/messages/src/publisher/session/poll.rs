@@ -22,7 +22,7 @@ use rhio_replication::status::diagnostic::Diagnostic;
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::Session;
+use super::{Session, standby_copy};
 use crate::publication::live_log::LiveLog;
 use crate::publisher::error::PublishError;
 use crate::publisher::pruning::prune_log;
@@ -64,7 +64,12 @@ impl Session {
         let cx = Arc::clone(&self.cx);
         let publication = Arc::clone(&self.publication);
         let release = self.release.clone();
+        let is_withheld = self.local_writes.is_withheld();
         Box::pin(async move {
+            // The next session reads the withheld messages again.
+            if is_withheld && !Box::pin(standby_copy::withholds(&cx, &publication)).await? {
+                return Err(RecoveryCause::Start.into());
+            }
             // A work queue is being handed over to local workers. The session restarts once no signed job is left.
             if let Some(release) = release
                 && !Box::pin(release.is_waiting(&state, &publication, &live.source)).await?
@@ -114,6 +119,7 @@ impl Session {
             && counts.ack_pending == 0
             && !self.is_stalled
             && self.release.is_none()
+            && !self.local_writes.is_withheld()
             && !(is_estimating && self.live.source.info().has_short_retention())
     }
 
@@ -133,7 +139,8 @@ impl Session {
         let stranded =
             self.ingest.ledger.poll_stranded(&self.live.committed().borrow(), now).map(queue::diagnose_stranded);
         let full = self.rejected_append.as_ref().map(|rejected_append| Diagnostic::from(&rejected_append.error));
-        let stall = full.or(self.ingest.ledger.stall(now).map(queue::diagnose)).or(stranded);
+        let stall =
+            full.or(self.ingest.ledger.stall(now).map(queue::diagnose)).or(stranded).or(self.local_writes.diagnose());
         let was_stalled = std::mem::replace(&mut self.is_stalled, stall.is_some());
         match stall {
             Some(stall) => self.publication.status.set_waiting(stall),

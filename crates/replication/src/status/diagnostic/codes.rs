@@ -315,6 +315,16 @@ error_codes! {
     PeerNameConflict: "peer-name-conflict" =>
         "A joined peer is ignored because 'nodes' gives its name to another key.",
         "rename the entry in 'nodes', or remove the joined peer with 'rhio peers remove NAME'";
+    AllowMissing: "allow-missing" =>
+        "An entry without 'allow' admits nobody, because the node has several peers.",
+        "add `allow: [NAME]` with its readers to each such entry, or add the line `access: known` to let every peer read \
+         them; no restart is needed";
+    CopyWritesWithheld: "copy-writes-withheld" =>
+        "Another node's copy has captured messages at this site, and a pattern with '*' publishes them only after a \
+         promotion.",
+        "if applications write to this stream at both sites, add an entry with its exact name to 'publish.streams'; if it \
+         captures the subjects of a local service, add it to the subscription's 'exclude' and delete the copy \
+         (docs/guides/patterns.md)";
     PeerKeyDuplicated: "peer-key-duplicated" =>
         "Several running nodes use one peer's key, as clones of a disk image do.",
         "give each node a key of its own and link it under that key (docs/guides/linking.md); instances of one node need \

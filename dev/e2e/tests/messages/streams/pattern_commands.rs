@@ -11,6 +11,7 @@ use testkit::{Cluster, NatsOptions, eventually, until_drained};
 mod all_or_nothing;
 mod coverage;
 mod inventory;
+mod local_writes;
 
 const TOKEN: &str = "api: { token: sesame-0123456789 }\n";
 const CONSUMERS: &str = "consumers: ['*']";
@@ -52,6 +53,11 @@ async fn add_stream(context: &jetstream::Context, index: usize) {
     for payload in ["1", "2"] {
         context.publish(subject.clone(), payload.into()).await.unwrap().await.unwrap();
     }
+}
+
+async fn add_app(context: &jetstream::Context, index: usize) {
+    let config = pull::Config { durable_name: Some("app".into()), ..Default::default() };
+    context.create_consumer_on_stream(config, format!("S{index}")).await.unwrap();
 }
 
 async fn wait_for_state(site: &Cluster, state: &str, count: usize) {
@@ -112,8 +118,7 @@ async fn failover_sites(streams: usize) -> (Cluster, Cluster) {
     let (mut a, mut b) = sites(streams, CONSUMERS, NatsOptions::new()).await;
     let context = context(&a).await;
     for index in with_consumer(streams) {
-        let config = pull::Config { durable_name: Some("app".into()), ..Default::default() };
-        context.create_consumer_on_stream(config, format!("S{index}")).await.unwrap();
+        add_app(&context, index).await;
     }
     consume(&a, streams, "1").await;
     start(&mut a, &mut b).await;

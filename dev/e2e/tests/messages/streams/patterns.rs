@@ -179,11 +179,15 @@ async fn the_same_entries_at_both_sites_neither_echo_nor_restore_a_deleted_strea
     let (mut a, mut b) = sites().await;
     configure(&mut b, PUBLISH_ALL);
     subscribe_all(&mut a, &b);
+    b.rhio.allow_event("copy-writes-withheld");
     a.create_stream("S", &["s"]).await;
     publish(&a, "s", &[], "1").await;
     start(&mut a, &mut b).await;
     holds(&b, "S", &["1"]).await;
     publish(&b, "s", &[], "2").await;
+    b.rhio.wait_for_event("copy-writes-withheld", SOON).await;
+    b.rhio.rewrite_config(|config| config.extra = config.extra.replace("[{ match: '*' }]", "[{ match: '*' }, S]"));
+    b.rhio.reload();
     holds(&a, "S", &["1", "2"]).await;
     publish(&a, "s", &[], "3").await;
     holds(&b, "S", &["1", "2", "3"]).await;

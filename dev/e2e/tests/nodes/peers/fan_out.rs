@@ -455,7 +455,7 @@ async fn no_reader_is_redirected_to_one_that_does_not_forward() {
 async fn a_reader_that_cannot_reach_its_replica_falls_back_to_the_author() {
     // An open author does not introduce replicas that are not open themselves.
     let [mut a, mut b, mut c] = bucket_crowd(|a, b, c| {
-        a.rhio.rewrite_config(|config| config.extra = "access: open".into());
+        a.rhio.rewrite_config(|config| config.access = Some("open".into()));
         for reader in [b, c] {
             let author = a.rhio.as_node();
             reader.rhio.rewrite_config(|config| config.nodes.push(author));

@@ -15,6 +15,8 @@ use rhio_net::stream;
 use serde_json::{Value, json};
 use testkit::{Cluster, LogEvent, eventually};
 
+mod defaults;
+
 const NOT_JOINED: &str = "peer-not-joined";
 const REFUSALS: [&str; 4] = ["peer_unknown", "peer_join_refused", "peer_rejected_this_node", "peer-refuses-us"];
 

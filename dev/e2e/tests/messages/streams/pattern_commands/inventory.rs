@@ -4,7 +4,7 @@ use async_nats::jetstream::consumer::pull;
 use async_nats::jetstream::{kv, object_store};
 use common::admin::{api, info};
 use common::buckets::{delete, put, wait_for_object};
-use common::entries::{configure, finding, findings, wait_for_match, wait_for_pattern};
+use common::entries::{configure, finding, findings, wait_for_match};
 use common::{SOON, delete_stream, finish, publish, start, update_stream};
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
@@ -306,16 +306,25 @@ async fn a_subscription_by_subject_needs_the_settings_that_change_a_write() {
 }
 
 #[tokio::test]
-async fn an_exclude_with_the_name_of_a_kv_bucket_is_reported() {
+async fn an_exclude_with_the_name_of_a_kv_bucket_withholds_it() {
     let (mut a, mut b) = sites().await;
     configure(&mut a, &[&b], &json!({ "publish": { "streams": [{ "match": "*", "exclude": ["secrets"] }] } }));
     configure(&mut b, &[&a], &json!({ "subscribe": { "streams": [{ "node": "a", "match": "*" }] } }));
+    a.rhio.allow_event("pattern-refused");
+    a.create_stream("SECRETS", &["secrets"]).await;
     context(&a).await.create_key_value(kv::Config { bucket: "secrets".into(), ..Default::default() }).await.unwrap();
-    let warning = "'KV_secrets' is replicated although 'exclude' has 'secrets'";
-    finding(&findings(&a).await, "publish_pattern", "warn", warning);
+    finding(&findings(&a).await, "publish_pattern", "fail", "'exclude' has 'secrets'");
     start(&mut a, &mut b).await;
-    wait_for_pattern(&a, "publish.streams", |pattern| pattern["warnings"].to_string().contains(warning)).await;
-    assert!(run(&a, "status").await.1.contains("'KV_secrets'"));
+    wait_for_match(&b, "subscribe.streams", "S0", Some("matched")).await;
+    for stream in ["KV_secrets", "SECRETS"] {
+        wait_for_match(&a, "publish.streams", stream, Some("refused")).await;
+        assert!(context(&b).await.get_stream(stream).await.is_err(), "{stream}");
+    }
+
+    let entries = json!([{ "match": "*", "exclude": ["secrets"] }, "SECRETS"]);
+    configure(&mut a, &[&b], &json!({ "publish": { "streams": entries } }));
+    a.rhio.reload();
+    wait_for_match(&b, "subscribe.streams", "SECRETS", Some("matched")).await;
     finish(a, b).await;
 }
 

@@ -1,0 +1,83 @@
+//! Keeps the latest revocations in a local file. NATS acknowledges a write before it syncs it, so a power cut can bring
+//! back an earlier [roster](crate::roster). The file only ever takes access away, so an outdated one admits nobody.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::roster::{Credential, Roster};
+
+/// More than a roster can hold.
+const MAX_REVOCATIONS: usize = 2048;
+const DISK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revocations(Vec<Revocation>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Revocation {
+    credential: Credential,
+    /// The first version of the roster without it. A later version that has it has admitted it again.
+    version: u64,
+}
+
+impl Revocations {
+    /// Adds what `after` lacks. Returns whether there is any.
+    pub fn record(&mut self, before: &[Credential], after: &Roster) -> bool {
+        let kept = after.credentials();
+        let revoked: Vec<_> = before.iter().filter(|credential| !kept.contains(credential)).collect();
+        self.0.retain(|earlier| !revoked.contains(&&earlier.credential));
+        self.0.extend(revoked.iter().map(|it| Revocation { credential: (*it).clone(), version: after.version }));
+        self.0.drain(..self.0.len().saturating_sub(MAX_REVOCATIONS));
+        !revoked.is_empty()
+    }
+
+    /// Repeats the revocations that a roster is too old to have. Returns whether it has changed.
+    pub fn apply(&self, roster: &mut Roster) -> bool {
+        let before = roster.clone();
+        for lost in self.0.iter().filter(|revocation| revocation.version > before.version) {
+            roster.revoke(&lost.credential);
+        }
+        *roster != before
+    }
+
+    /// The next roster must have a higher one, or a peer that joins again would count as revoked.
+    pub fn version(&self) -> u64 {
+        self.0.iter().map(|revocation| revocation.version).max().unwrap_or_default()
+    }
+
+    pub async fn read(path: PathBuf) -> io::Result<Self> {
+        match on_disk(move || fs::read(path)).await {
+            Ok(json) => Ok(serde_json::from_slice(&json)?),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns once the file would survive a power cut.
+    pub async fn write(&self, path: PathBuf) -> io::Result<()> {
+        let json = serde_json::to_vec(self)?;
+        on_disk(move || replace(&path, &json)).await
+    }
+}
+
+async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    timeout(DISK_TIMEOUT, spawn_blocking(work)).await??
+}
+
+fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    let folder = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    fs::create_dir_all(folder)?;
+    let temporary = path.with_extension("tmp");
+    let mut file = File::create(&temporary)?;
+    file.write_all(content)?;
+    file.sync_all()?;
+    fs::rename(temporary, path)?;
+    File::open(folder)?.sync_all()
+}
