@@ -343,6 +343,8 @@
 #        nodes: ["hamburg"]
 #        copies: 1
 #        min_age: "1h"
+      # States that no application writes a key while rhio writes or moves it, for a server without conditional requests.
+#      exclusive: false
       # Keys that are published only after the data written before them. Default: the markers of Spark, Delta and Iceberg.
 #      commit_markers: ["_SUCCESS", "*.done"]
 #      allow: ["hamburg"]
@@ -395,6 +397,8 @@
 #      deletes: "keep"
       # Edits and deletes of copies reach the originals. Set it at both sites, without "local_prefix".
 #      mirror: false
+      # States that no application writes a key while rhio writes or deletes it, for a server without conditional requests.
+#      exclusive: false
       # Replicates only the author's keys with this prefix.
 #      prefix: "team/a/"
       # Stores each object under this prefix, followed by its whole key. Lets several subscriptions share a bucket.

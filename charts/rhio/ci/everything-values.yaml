@@ -84,6 +84,7 @@ config:
         local_prefix: hamburg/
         backup_prefix: .old/
         overwrites: hold
+        exclusive: true
         commit_markers: []
         require: valid
         delta: false

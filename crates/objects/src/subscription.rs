@@ -78,6 +78,8 @@ pub struct BucketSubscription {
     /// A mass overwrite waits for confirmation (`overwrites: hold`).
     guards_overwrites: bool,
     pub mirror: Option<MirrorState>,
+    /// A change restarts the worker, which then retries the objects that wait for it.
+    exclusive: bool,
     /// Only content that the nodes have voted valid is stored (`require: valid`).
     pub requires_valid: bool,
     /// New versions reuse the unchanged blocks of stored ones.
@@ -168,6 +170,7 @@ impl BucketSubscription {
             deletes: entry.deletes,
             guards_overwrites: entry.holds_overwrites,
             mirror: entry.mirror.then(MirrorState::default),
+            exclusive: entry.exclusive,
             requires_valid: entry.requires_valid,
             delta: entry.delta,
             commit_markers: entry.commit_markers.clone(),
@@ -203,6 +206,7 @@ impl BucketSubscription {
             && self.delta == entry.delta
             && self.deletes == entry.deletes
             && self.guards_overwrites == entry.holds_overwrites
+            && self.exclusive == entry.exclusive
             && self.requires_valid == entry.requires_valid
             && self.commit_markers == entry.commit_markers
     }

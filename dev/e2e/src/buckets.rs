@@ -49,6 +49,10 @@ pub async fn pair_of(source: Kind, destination: Kind, deletes: Option<&str>) -> 
     tokio::join!(a.create_bucket("out"), b.create_bucket("inbox"));
     a.publish_bucket("out");
     b.subscribe_bucket_with("out", "inbox", &a, deletes);
+    // MinIO has no conditional DELETE.
+    if destination == Kind::Minio && deletes == Some("follow") {
+        b.declare_exclusive();
+    }
     (a, b)
 }
 

@@ -6,7 +6,7 @@ mod provider;
 mod response;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use md5::Digest as _;
@@ -20,6 +20,9 @@ use tokio::task::JoinSet;
 pub use archive::encrypted_archive;
 pub use provider::Provider;
 pub use response::Response;
+
+/// The name of the object with which rhio tests conditional requests.
+const CONDITIONS_PROBE: &str = ".rhio-probe-bucket-conditions";
 
 /// The parts of a request that rules match on.
 #[derive(Clone, Debug)]
@@ -216,6 +219,7 @@ struct State {
     /// Each forwarded request shares it.
     server: RwLock<()>,
     stuck: AtomicUsize,
+    includes_probes: AtomicBool,
 }
 
 /// The proxy. It ends when dropped.
@@ -238,6 +242,7 @@ impl S3Proxy {
             unanswered: AtomicUsize::new(0),
             server: RwLock::default(),
             stuck: AtomicUsize::new(0),
+            includes_probes: AtomicBool::new(false),
         });
         let (shared, mut tasks) = (Arc::clone(&state), JoinSet::new());
         tasks.spawn(async move {
@@ -282,8 +287,14 @@ impl S3Proxy {
         *self.state.rule.lock() = Box::new(rule);
     }
 
+    /// Applies the rule to rhio's probes of conditional requests too, and records them. By default they only pass.
+    pub fn include_probes(&self) {
+        self.state.includes_probes.store(true, Ordering::SeqCst);
+    }
+
     /// From now on the server behaves like this provider.
     pub fn emulate(&self, provider: Provider) {
+        self.include_probes();
         self.set(provider.rule());
     }
 
@@ -427,6 +438,10 @@ impl Request {
 /// Serves one request and closes the connection: connections are not what is tested.
 async fn serve(state: &State, mut client: TcpStream) -> std::io::Result<()> {
     let Some(mut request) = Request::read(&mut client).await? else { return Ok(()) };
+    let is_probe = [&request.asked.path, &request.asked.query].iter().any(|text| text.contains(CONDITIONS_PROBE));
+    if is_probe && !state.includes_probes.load(Ordering::SeqCst) {
+        return pass(state, &mut request, &mut client).await;
+    }
     let mut fate = (state.rule.lock())(&request.asked);
     state.seen.lock().push(request.asked.clone());
     while matches!(fate, Fate::Hold) {

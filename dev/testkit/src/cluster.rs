@@ -213,6 +213,13 @@ impl Cluster {
         self.rhio.rewrite_config(|config| config.subscribe_buckets.push(entry));
     }
 
+    /// Sets `exclusive: true` on the bucket subscription that was added last.
+    pub fn declare_exclusive(&mut self) {
+        self.rhio.rewrite_config(|config| {
+            config.subscribe_bucket_options.push((config.subscribe_buckets.len() - 1, "exclusive: true".into()));
+        });
+    }
+
     /// A check that compares this cluster's stream, as the source, with another's.
     pub async fn check(&self, source: &str, filter: &str, to: &Cluster, destination: &str) -> Check {
         let subscriptions = to.rhio.config.subscribe.iter().filter(|entry| entry.stream == destination);

@@ -59,6 +59,17 @@ pub enum BucketError {
     /// Object Lock currently prevents a change of the existing object.
     #[error("the existing object is locked against changes: {0}")]
     Retained(String),
+    /// Nothing would enforce the request's condition, so it was not sent.
+    #[error(
+        "{reason}, so rhio could destroy an application's concurrent write; if no application writes a key while rhio \
+         does, set 'exclusive: true' on the entry of bucket '{bucket}'"
+    )]
+    Unconditional {
+        /// The bucket's name.
+        bucket: String,
+        /// What the server lacks.
+        reason: String,
+    },
     /// A single PUT or copy cannot write the object. A multipart upload may succeed.
     #[error("cannot write the object in a single request, a multipart upload is needed: {0}")]
     NotAtOnce(String),
@@ -270,7 +281,7 @@ impl Labels {
     }
 }
 
-/// The precondition of a write. Servers without conditional writes ignore it, so check with [`Bucket::head`] first.
+/// The precondition of a write. Unless [`Bucket::check_condition`] says that it is enforced, check with [`Bucket::head`] first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// Any existing object is replaced.
@@ -279,6 +290,19 @@ pub enum Condition {
     Absent,
     /// The existing object has this version.
     Is(Etag),
+}
+
+/// A request that changes an object, and that can have a [`Condition`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum WriteKind {
+    /// [`Bucket::put`].
+    Put,
+    /// [`Bucket::copy`].
+    Copy,
+    /// [`Bucket::complete`].
+    CompleteUpload,
+    /// [`Bucket::delete_version`].
+    Delete,
 }
 
 /// A multipart upload.
@@ -608,6 +632,12 @@ pub trait Bucket: Send + Sync + fmt::Debug {
     /// bucket would accept both but list only one. This may take several requests.
     async fn check_nested(&self, _: &ObjectKey) -> Result<(), BucketError> {
         Ok(())
+    }
+
+    /// Whether the bucket enforces the condition of this request, which may take a probe. Fails with
+    /// [`BucketError::Unconditional`] if it would refuse the request. A bucket that may ignore conditions overrides this.
+    async fn check_condition(&self, _: &ObjectKey, _: WriteKind, condition: &Condition) -> Result<bool, BucketError> {
+        Ok(*condition != Condition::None)
     }
 
     /// Whether a listing contains exactly this key. An object found under an unlisted key belongs to another key.

@@ -189,6 +189,8 @@ pub struct PublishBucket {
     pub max_direct: u32,
     /// When its originals are deleted. `None`: never.
     pub moves: Option<MoveRule>,
+    /// No application writes a key while rhio writes or moves it.
+    pub exclusive: bool,
 }
 
 /// An original is deleted once `copies` of `nodes` store it, and it is older than `min_age`.
@@ -269,6 +271,8 @@ pub struct SubscribeBucket {
     pub holds_overwrites: bool,
     /// Edits and deletes of copies reach the originals, in both directions.
     pub mirror: bool,
+    /// No application writes a key while rhio writes or deletes it.
+    pub exclusive: bool,
     /// Only the author's keys that start with it are replicated.
     pub prefix: String,
     /// The local key is this, followed by the author's whole key.

@@ -428,7 +428,8 @@ pub struct MoveProgress {
     pub waiting_bytes: u64,
     /// The named nodes that are not connected, or lack some of those.
     pub waiting_for: Vec<String>,
-    /// `false` if the server has no conditional DELETE. Absent before the first delete.
+    /// `false` if originals wait because the server has no conditional DELETE. Absent before the first delete, and with
+    /// `exclusive`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conditional_deletes: Option<bool>,
 }

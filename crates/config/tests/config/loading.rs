@@ -150,7 +150,8 @@ subscribe:
             commit_markers: None,
             allow: None,
             max_direct: 8,
-            moves: None
+            moves: None,
+            exclusive: false,
         }
     );
     assert_eq!(config.publish.s3_buckets[1].allow.as_ref().unwrap()[0].to_string(), KEY_B);

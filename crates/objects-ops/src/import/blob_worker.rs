@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rhio_api::{CommandError, ErrorKind};
-use rhio_blobs::bucket::{Condition, Labels};
+use rhio_blobs::bucket::{Condition, Labels, WriteKind};
 use rhio_core::object::{Attributes, ObjectKey};
 use rhio_core::settings::router::Import;
 use rhio_replication::runtime::clock::now_millis;
@@ -22,6 +22,7 @@ use super::blob_download;
 use super::origin_probe::PassedProbes;
 use super::target::{self, ImportTarget};
 use rhio_objects::blob_requests::BlobRequest;
+use rhio_objects::bucket::capabilities;
 use rhio_objects::context::Context;
 use rhio_objects::events;
 use rhio_objects::store::transfers::Direction;
@@ -197,6 +198,13 @@ async fn fetch(
         probes.require(cx, &*target.bucket, &key, size, &labels).await?;
     }
     // An application may write the key during the download.
+    let kind = if size <= capabilities(&*target.bucket).buffered_part_size(size) {
+        WriteKind::Put
+    } else {
+        WriteKind::CompleteUpload
+    };
+    let checked = target.bucket.check_condition(&key, kind, &Condition::Absent).await;
+    checked.map_err(|error| CommandError::unavailable(error.to_string()))?;
     let is_conditional = cx.blob_requests.attempts(&request.hash) < CONDITIONAL_ATTEMPTS;
     let condition = if is_conditional { Condition::Absent } else { Condition::None };
     let storing = target::store(cx, target, &key, source, &labels, &condition, &progress);

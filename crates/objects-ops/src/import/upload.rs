@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::stream;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_blobs::bucket::{
-    BodyError, Bucket, BucketError, Condition, Content, Etag, Labels, Object, Part, Upload, Written,
+    BodyError, Bucket, BucketError, Condition, Content, Etag, Labels, Object, Part, Upload, WriteKind, Written,
 };
 use rhio_blobs::hashing::Hashed;
 use rhio_blobs::outboard::OutboardDraft;
@@ -60,6 +60,7 @@ pub async fn store(
         }
         first = Some(content);
     }
+    bucket.check_condition(key, WriteKind::CompleteUpload, condition).await.map_err(write_error)?;
     let mut upload = CheckpointedUpload::import(cx, &**bucket, key, size.unwrap_or(NOMINAL_SIZE), labels)
         .await
         .map_err(|error| CommandError::unavailable(error.to_string()))?;
@@ -109,8 +110,10 @@ pub async fn store(
 }
 
 pub fn write_error(error: BucketError) -> CommandError {
-    let kind =
-        if matches!(error, BucketError::Unsuitable(_)) { ErrorKind::InvalidRequest } else { ErrorKind::Unavailable };
+    let kind = match error {
+        BucketError::Unsuitable(_) | BucketError::Unconditional { .. } => ErrorKind::InvalidRequest,
+        _ => ErrorKind::Unavailable,
+    };
     CommandError::new(kind, format!("failed to write the object: {error}"))
 }
 

@@ -93,7 +93,9 @@ impl Mover<'_> {
     }
 
     fn report(&self, error: Option<&anyhow::Error>) {
-        let diagnostic = error.map(|error| Diagnostic::new(ErrorCode::MoveBlocked, format!("{error:#}")));
+        let is_unconditional = self.publication.moves.report.lock().has_conditional_deletes == Some(false);
+        let code = if is_unconditional { ErrorCode::S3Unconditional } else { ErrorCode::MoveBlocked };
+        let diagnostic = error.map(|error| Diagnostic::new(code, format!("{error:#}")));
         let before = std::mem::replace(&mut self.publication.moves.report.lock().error, diagnostic.clone());
         if let Some(diagnostic) = diagnostic.filter(|_| before.is_none()) {
             self.publication.status.report_error(&diagnostic);

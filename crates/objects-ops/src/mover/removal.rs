@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use futures_util::{StreamExt, stream};
-use rhio_blobs::bucket::{Bucket, Etag, Object};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Etag, Object, WriteKind};
 use rhio_core::log::catalog::Put;
-use rhio_core::object::ObjectKey;
 use tokio::time::Instant;
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::evidence::Confirmed;
 use rhio_objects::bucket::is_denied_by_policy;
@@ -20,6 +19,9 @@ const MAX_CONCURRENT: usize = 16;
 pub async fn remove(cx: &Context, publication: &Arc<BucketPublication>, confirmed: Confirmed) -> Result<()> {
     let Confirmed { puts, expires } = confirmed;
     let bucket = cx.store.find_source(publication.bucket.name()).map_err(|error| anyhow::anyhow!("{error}"))?;
+    if let Some(put) = puts.first() {
+        check_condition(publication, &*bucket, put).await?;
+    }
     // The guards keep a listing from publishing a marked object again before it is deleted.
     let guarded = puts.into_iter().filter_map(|put| Some((publication.begin_import(&put.key)?, put)));
     let (guards, puts): (Vec<_>, Vec<_>) = guarded.unzip();
@@ -30,7 +32,7 @@ pub async fn remove(cx: &Context, publication: &Arc<BucketPublication>, confirme
     failpoint::hit("move-marked");
     let mut deletes = Vec::new();
     for put in &released {
-        deletes.push(Box::pin(delete(publication, &*bucket, put, expires)));
+        deletes.push(Box::pin(delete(&*bucket, put, expires)));
     }
     let outcomes: Vec<_> = stream::iter(deletes).buffered(MAX_CONCURRENT).collect().await;
     drop(guards);
@@ -48,8 +50,20 @@ pub async fn remove(cx: &Context, publication: &Arc<BucketPublication>, confirme
     failed.map_or(Ok(()), |(put, error)| Err(error).context(format!("failed to delete the original '{}'", put.key)))
 }
 
-/// Returns whether it has deleted the version. Some servers ignore `If-Match`, so a HEAD comes immediately before.
-async fn delete(publication: &BucketPublication, bucket: &dyn Bucket, put: &Put, expires: Instant) -> Result<bool> {
+/// Fails before any original is marked, if the bucket would refuse to delete it.
+async fn check_condition(publication: &BucketPublication, bucket: &dyn Bucket, put: &Put) -> Result<()> {
+    let checked = bucket.check_condition(&put.key, WriteKind::Delete, &Condition::Is(Etag(put.etag.clone()))).await;
+    publication.moves.report.lock().has_conditional_deletes = match checked {
+        Ok(true) => Some(true),
+        Err(BucketError::Unconditional { .. }) => Some(false),
+        Ok(false) | Err(_) => None,
+    };
+    checked.map(drop).with_context(|| format!("failed to delete the original '{}'", put.key))
+}
+
+/// Returns whether it has deleted the version. With `exclusive`, the server may ignore `If-Match`, so a HEAD comes
+/// immediately before.
+async fn delete(bucket: &dyn Bucket, put: &Put, expires: Instant) -> Result<bool> {
     let found = match bucket.describe(&put.key).await {
         Err(error) if is_denied_by_policy(&error) => bucket.head(&put.key).await?,
         described => described?,
@@ -58,38 +72,11 @@ async fn delete(publication: &BucketPublication, bucket: &dyn Bucket, put: &Put,
     ensure!(object.attributes == put.attributes, "its metadata or tags differ from the published ones");
     ensure!(Instant::now() < expires, "the nodes' confirmation has expired");
     failpoint::hit("move-checked");
-    let is_known = publication.moves.report.lock().has_conditional_deletes.is_some();
-    if !is_known && ignores_condition(bucket, &put.key).await? {
-        record_condition(publication, false);
-        return Ok(true);
-    }
     bucket.delete_version(&put.key, &object.etag).await?;
-    record_condition(publication, !bucket.behavior().rejects_conditional_delete);
     failpoint::hit("move-deleted");
     let left = bucket.head(&put.key).await?;
     ensure!(!left.as_ref().is_some_and(|it| is_version(it, put)), "it still exists");
     Ok(left.is_none())
-}
-
-/// Deletes with a version that the object does not have. If that takes effect, it has deleted what was due anyway.
-async fn ignores_condition(bucket: &dyn Bucket, key: &ObjectKey) -> Result<bool> {
-    bucket.delete_version(key, &Etag("0".repeat(32))).await?;
-    Ok(bucket.head(key).await?.is_none())
-}
-
-/// One unconditional delete outweighs any number of conditional ones.
-fn record_condition(publication: &BucketPublication, is_conditional: bool) {
-    let mut report = publication.moves.report.lock();
-    let before = report.has_conditional_deletes.unwrap_or(true);
-    report.has_conditional_deletes = Some(before && is_conditional);
-    if before && !is_conditional {
-        warn!(
-            parent: publication.status.span(),
-            code = "move_unconditional",
-            "the S3 server has no conditional DELETE, so a key that is rewritten while it moves can lose that write; \
-             use a new key for each object"
-        );
-    }
 }
 
 /// A HEAD has whole seconds, where a listing may have more.

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use rhio_blobs::bucket::{
     BodyError, Bucket, BucketError, Changes, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page,
-    Part, ServerBehavior, Upload, Written,
+    Part, ServerBehavior, Upload, WriteKind, Written,
 };
 use rhio_blobs::hashing::crc::CrcVerifier;
 use rhio_core::object::ObjectKey;
@@ -263,6 +263,15 @@ impl Bucket for FencedBucket {
 
     async fn check_key(&self, key: &ObjectKey, size: u64) -> Result<(), BucketError> {
         self.as_leader(self.inner.check_key(key, size)).await
+    }
+
+    async fn check_condition(
+        &self,
+        key: &ObjectKey,
+        kind: WriteKind,
+        condition: &Condition,
+    ) -> Result<bool, BucketError> {
+        self.as_leader(self.inner.check_condition(key, kind, condition)).await
     }
 
     async fn check_nested(&self, key: &ObjectKey) -> Result<(), BucketError> {

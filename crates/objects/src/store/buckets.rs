@@ -1,6 +1,8 @@
 //! Creates the client for the node's own storage from the `s3` section, and opens buckets by name. The storage is an S3
 //! server, a directory with one folder for each bucket, or absent.
 
+mod exclusive;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -9,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use rhio_blobs::bucket::folder::{FolderBucket, FolderRoot, root};
-use rhio_blobs::bucket::s3::{S3Config, S3Credentials, S3Login, S3Server, S3Stats, WriteOptions};
+use rhio_blobs::bucket::s3::{ConditionGuard, S3Config, S3Credentials, S3Login, S3Server, S3Stats, WriteOptions};
 use rhio_blobs::bucket::{Bucket, BucketError};
 use rhio_core::settings::router;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
@@ -17,17 +19,26 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+pub use exclusive::ExclusiveScopes;
+
 /// The timeout for listing all buckets, and for a file system that hangs.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The local buckets. Clones share one client, which can outlive a router.
 #[derive(Clone, Debug)]
-pub struct Buckets(Option<Backend>);
+pub struct Buckets(Option<Backend>, Arc<ExclusiveScopes>);
 
 #[derive(Clone, Debug)]
 enum Backend {
-    Server(S3Server, WriteOptions),
+    Server(S3Server, Writes),
     Folder(FolderRoot),
+}
+
+/// What applies to the writes to every bucket of a server.
+#[derive(Clone, Debug)]
+struct Writes {
+    options: WriteOptions,
+    guard: Arc<ConditionGuard>,
 }
 
 /// The part of a bucket that a publication or subscription needs.
@@ -42,11 +53,21 @@ pub struct BucketUse {
 impl Buckets {
     /// Creates the client without sending a request. Fails as [`server`] does.
     pub fn open(s3: Option<&router::S3>) -> Result<Self> {
+        let exclusive = Arc::new(ExclusiveScopes::default());
         let backend = |s3: &router::S3| match &s3.endpoint {
             router::S3Endpoint::Folder(path) => Ok(Backend::Folder(FolderRoot::open(path))),
-            router::S3Endpoint::Server(endpoint) => Ok(Backend::Server(server(s3, endpoint)?, write_options(s3))),
+            router::S3Endpoint::Server(endpoint) => {
+                let guard = Arc::new(ConditionGuard::new(Arc::<ExclusiveScopes>::clone(&exclusive)));
+                Ok(Backend::Server(server(s3, endpoint)?, Writes { options: write_options(s3), guard }))
+            }
         };
-        s3.map(backend).transpose().map(Self)
+        let backend: Result<_> = s3.map(backend).transpose();
+        Ok(Self(backend?, exclusive))
+    }
+
+    /// The keys that are changed even if the server enforces no condition.
+    pub fn exclusive(&self) -> &ExclusiveScopes {
+        &self.1
     }
 
     pub(crate) fn are_folders(&self) -> bool {
@@ -105,9 +126,9 @@ impl Buckets {
     pub fn find_in(&self, name: &str, prefix: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
         Ok(match &self.0 {
             None => return Err(no_s3()),
-            Some(Backend::Server(server, options)) => {
+            Some(Backend::Server(server, Writes { options, guard })) => {
                 let bucket = server.bucket(name).map_err(|error| invalid(&error))?;
-                Arc::new(bucket.with_options(options.clone()).with_prefix(prefix))
+                Arc::new(bucket.with_options(options.clone()).with_prefix(prefix).with_guard(Arc::clone(guard)))
             }
             Some(Backend::Folder(root)) => {
                 Arc::new(root.bucket(name).map_err(|error| invalid(&error))?.with_prefix(prefix))

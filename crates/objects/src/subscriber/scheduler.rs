@@ -513,7 +513,7 @@ fn refusal(cause: ErrorCode) -> Option<Refusal> {
     match cause {
         ErrorCode::BucketFull => Some(Refusal::Full),
         ErrorCode::S3Permission | ErrorCode::S3Refuses => Some(Refusal::Forbidden),
-        ErrorCode::ObjectRetained => Some(Refusal::Retained),
+        ErrorCode::ObjectRetained | ErrorCode::S3Unconditional => Some(Refusal::Retained),
         _ => None,
     }
 }

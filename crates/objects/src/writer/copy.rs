@@ -8,6 +8,7 @@ use rhio_core::object::ObjectKey;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use super::backup::Copier;
 use super::destination::Destination;
 use super::inspect::Inspection;
 use super::{adoption, verify};
@@ -34,14 +35,22 @@ pub async fn from_key(
         return Ok(None);
     }
     verify::precondition(bucket, &put.key, condition).await?;
-    match bucket.copy((from, &source.etag), &put.key, labels, condition).await {
+    let copied = match bucket.copy((from, &source.etag), &put.key, labels, condition).await {
+        // The server enforces no condition on a copy, so the content passes through this node.
+        Err(BucketError::Unconditional { .. }) => {
+            let copier = Copier { destination, bucket, from, object: &source, to: &put.key, labels: labels.clone() };
+            Box::pin(copier.run(condition)).await
+        }
+        copied => copied.map_err(TransferError::from),
+    };
+    match copied {
         Ok(written) => {
             let etag = verify::unless_checksummed(destination, put, written).await?;
             let span = destination.subscription.status.span();
             debug!(parent: span, key = %put.key, %from, "copied the object from a local key with the same content");
             Ok(Some(etag))
         }
-        Err(error @ BucketError::Conflict) => Err(error.into()),
+        Err(error @ TransferError::Bucket(BucketError::Conflict)) => Err(error),
         Err(_) => Ok(None),
     }
 }

@@ -45,8 +45,6 @@ pub struct Destination {
     pub quota: Quota,
     pub admission: Admission,
     pub resume_states: ResumeStates,
-    /// Held by the one write that is sent twice to test whether the server enforces `If-None-Match`.
-    pub put_probe: tokio::sync::Mutex<()>,
     /// Permits for large and for small writes, in that order, for when others have taken the shared memory budget.
     pub reserved: [Arc<Semaphore>; 2],
     /// The same for objects that were just written, so that they do not wait for a backlog's memory.
@@ -85,7 +83,6 @@ impl Destination {
             quota: Default::default(),
             admission: Default::default(),
             resume_states: Default::default(),
-            put_probe: Default::default(),
             reserved,
             reserved_live,
             missing_at: Default::default(),

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rhio_blobs::bucket::{BucketError, Condition, Content, Etag, Labels, Object, Written};
+use rhio_blobs::bucket::{BucketError, Condition, Content, Etag, Labels, Object, WriteKind, Written};
 use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey, TAGS_ATTRIBUTE};
@@ -345,6 +345,11 @@ impl<'a> ObjectWriter<'a> {
         let Fetcher { destination, put, stop, .. } = self.content;
         let subscription = &destination.subscription;
         let span = destination.subscription.status.span();
+        // A bucket that would refuse the write does so before the download.
+        let is_enforced = destination.bucket().check_condition(&put.key, WriteKind::Put, &condition).await?;
+        if condition == Condition::Absent {
+            subscription.snapshot.lock().detected.conditional_put = Some(is_enforced);
+        }
         if let Some(from) = self.copy_from {
             match copy::from_key(destination, from, put, &self.labels, &condition, stop).await {
                 Ok(Some(etag)) => return Ok(etag),
@@ -373,14 +378,18 @@ impl<'a> ObjectWriter<'a> {
         // The source keeps replacing a volatile object. One open request outlasts that, but later parts would be gone.
         let is_streamed = self.content.is_volatile && put.size <= subscription.capabilities().max_put;
         let needs_parts = subscription.capabilities().needs_multipart_for(precondition(&condition), put.size);
-        let single = if !is_streamed && (needs_parts || self.prefers_parts().await?) {
+        let single = if !is_streamed
+            && (needs_parts || self.prefers_parts().await?)
+            && !self.avoids_parts(&condition).await?
+        {
             Err(BucketError::NotAtOnce("the object is too large for a single PUT".to_owned()).into())
         } else {
-            self.content.pipe(0..put.size, &meter, |content| self.single_put(content, &condition)).await
+            self.content.pipe(0..put.size, &meter, |content| self.single_put(content, &condition, is_enforced)).await
         };
         let etag = match single {
             Err(TransferError::Bucket(BucketError::NotAtOnce(reason))) => {
                 debug!(parent: span, key = %put.key, reason, "using a multipart upload");
+                destination.bucket().check_condition(&put.key, WriteKind::CompleteUpload, &condition).await?;
                 let uploaded = multipart::upload(&self.content, &self.labels, &condition, &meter).await;
                 record_rate();
                 uploaded?
@@ -411,43 +420,40 @@ impl<'a> ObjectWriter<'a> {
             || Box::pin(checkpoint::exists(&destination.cx, destination.bucket(), &put.key)).await?)
     }
 
-    /// Sends one PUT, with its precondition in a header (`by_condition`), checked by a HEAD (`by_head`), or both. The
-    /// first small new object probes `If-None-Match`: it is written twice, and the second write must fail.
-    async fn single_put(&self, content: Content, condition: &Condition) -> Result<Written<Etag>, BucketError> {
+    /// Whether the object goes in a single PUT, because the server enforces no condition on a multipart upload.
+    async fn avoids_parts(&self, condition: &Condition) -> Result<bool, BucketError> {
+        let Fetcher { destination, put, .. } = self.content;
+        let bucket = destination.bucket();
+        match bucket.check_condition(&put.key, WriteKind::CompleteUpload, condition).await {
+            Err(BucketError::Unconditional { .. }) if put.size <= bucket.limits().max_put => Ok(true),
+            checked => checked.map(|_| false),
+        }
+    }
+
+    /// Sends one PUT, with its precondition in a header (`by_condition`), checked by a HEAD (`by_head`), or both. A HEAD
+    /// never takes the place of a condition that the bucket enforces.
+    async fn single_put(
+        &self,
+        content: Content,
+        condition: &Condition,
+        is_enforced: bool,
+    ) -> Result<Written<Etag>, BucketError> {
         let Fetcher { destination, put, .. } = self.content;
         let subscription = &destination.subscription;
         let Enforcement { by_condition, by_head } =
-            subscription.capabilities().enforcement(precondition(condition), put.size);
-        let expected = by_head.then_some(if *condition == Condition::None { &Condition::Absent } else { condition });
+            match subscription.capabilities().enforcement(precondition(condition), put.size) {
+                Enforcement { by_condition: false, .. } if is_enforced => {
+                    Enforcement { by_condition: true, by_head: false }
+                }
+                enforcement => enforcement,
+            };
         let sent = if by_condition { condition } else { &Condition::None };
         let send = |content| destination.bucket().put(&put.key, content, &self.labels, sent);
-        let send_checked = |content| async move {
-            match expected {
-                Some(expected) => verify::before_commit(&subscription.bucket, &put.key, expected, content, send).await,
-                None => send(content).await,
-            }
-        };
-        let probes = || *condition == Condition::Absent && subscription.capabilities().probes_conditional_put(put.size);
-        let Some(_probing) = probes().then(|| destination.put_probe.try_lock().ok()).flatten() else {
-            return send_checked(content).await;
-        };
-        let bytes = content.collect().await?;
-        let first = send_checked(Content::from_bytes(bytes.clone())).await?;
-        if !probes() {
-            return Ok(first);
+        if !by_head {
+            return send(content).await;
         }
-        match send(Content::from_bytes(bytes)).await {
-            Err(BucketError::Conflict) => subscription.snapshot.lock().detected.conditional_put = Some(true),
-            Ok(second) => {
-                let span = subscription.status.span();
-                debug!(parent: span, "bucket ignores If-None-Match; sending a HEAD before each write");
-                subscription.snapshot.lock().detected.conditional_put = Some(false);
-                return Ok(second);
-            }
-            // The next object probes again.
-            Err(_) => {}
-        }
-        Ok(first)
+        let expected = if *condition == Condition::None { &Condition::Absent } else { condition };
+        verify::before_commit(&subscription.bucket, &put.key, expected, content, send).await
     }
 }
 

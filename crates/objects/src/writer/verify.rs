@@ -55,7 +55,9 @@ pub async fn by_reading(destination: &Destination, put: &Put, object: Object) ->
     if bucket.head(&put.key).await?.is_some_and(|now| now.etag == object.etag && now.origin == object.origin) {
         match bucket.delete_version(&put.key, &object.etag).await {
             // The retry overwrites it.
-            Err(error @ (BucketError::Forbidden { .. } | BucketError::Retained(_))) => {
+            Err(
+                error @ (BucketError::Forbidden { .. } | BucketError::Retained(_) | BucketError::Unconditional { .. }),
+            ) => {
                 let span = destination.subscription.status.span();
                 debug!(parent: span, key = %put.key, %error, "failed to delete a corrupt object");
             }

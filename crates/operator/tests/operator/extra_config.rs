@@ -65,7 +65,7 @@ fn relays_imports_collections_and_shards_reach_the_daemon() {
     }));
     spec.configuration.nodes[0].extra_config = Some(json!({"max_rate": "2MB/s"}));
     check(&spec).unwrap();
-    let sharded = json!({"shard": {"among": ["berlin", "self"], "copies": 1}, "delta": true});
+    let sharded = json!({"shard": {"among": ["berlin", "self"], "copies": 1}, "delta": true, "exclusive": true});
     let buckets = json!([
         {"remoteBucket": "a", "localBucket": "a", "backupPrefix": ".old/", "extraConfig": sharded},
         {"remoteBucket": "b", "extraConfig": {"fetch": "on_demand"}},
@@ -81,7 +81,7 @@ fn relays_imports_collections_and_shards_reach_the_daemon() {
     assert_eq!((loaded.nats.domain.as_deref(), loaded.nodes[0].max_rate), (Some("hub"), Some(2_000_000)));
     assert_eq!(loaded.collections[0].schema, Some(schema));
     let buckets = &loaded.subscribe.s3_buckets;
-    assert!(matches!(buckets[0].fetch, Fetch::Shard { .. }) && buckets[0].delta);
+    assert!(matches!(buckets[0].fetch, Fetch::Shard { .. }) && buckets[0].delta && buckets[0].exclusive);
     assert!(buckets[1].local_bucket.is_none() && !buckets[1].delta);
     assert_eq!(buckets[0].backup_prefix.as_deref(), Some(".old/"));
 }

@@ -125,6 +125,7 @@ impl From<&BucketError> for ErrorCode {
             BucketError::Archived(_) => Self::ObjectArchived,
             BucketError::Unsuitable(_) => Self::ObjectUnsuitable,
             BucketError::Retained(_) => Self::ObjectRetained,
+            BucketError::Unconditional { .. } => Self::S3Unconditional,
             BucketError::Full { .. } => Self::BucketFull,
             BucketError::NotKept(_) => Self::ObjectLostAfterWrite,
             BucketError::Body(_) => Self::ContentFailed,

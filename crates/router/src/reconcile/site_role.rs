@@ -13,6 +13,7 @@ use crate::contexts::Contexts;
 pub(super) fn publish(contexts: &Contexts, expansion: &Expansion) -> SiteRole {
     let roles = &contexts.mirrors.roles;
     let role = derive(expansion, roles.is_loaded().then(|| roles.all()).as_deref());
+    contexts.objects.store.buckets().exclusive().set_role(role);
     contexts.objects.registry.set_role(role);
     role
 }

@@ -51,6 +51,8 @@ pub fn apply(reconciler: &Reconciler, desired: &DesiredEntries, expansion: &Arc<
     contexts.objects.store.set_destinations(destinations.collect());
     let backups = subscribed.filter_map(SubscribeBucket::backups);
     contexts.objects.store.set_backups(backups.collect());
+    let exclusive = contexts.objects.store.buckets().exclusive();
+    exclusive.set_entries(&expansion.entries.publish.s3_buckets, &expansion.entries.subscribe.s3_buckets);
     contexts.objects.store.set_mirrored(site_role::mirrored_buckets(expansion));
     // Until the publications are set, a watch must not take a missing one for a refusal.
     contexts.objects.registry.set_patterns(published_patterns(desired));

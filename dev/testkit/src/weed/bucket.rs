@@ -148,6 +148,13 @@ impl Bucket {
         self.done(self.request(Method::DELETE, Some(key), &[("versionId", &newest)], &[]), key).await;
     }
 
+    /// Whether a key with this prefix has a version or a delete marker.
+    pub async fn has_versions(&self, prefix: &str) -> bool {
+        let query = [("prefix", prefix), ("versions", "")];
+        let text = self.done(self.request(Method::GET, None, &query, &[]), "versions").await;
+        text.contains("<Version>") || text.contains("<DeleteMarker>")
+    }
+
     /// Copies an object on the server, with CopyObject.
     pub async fn copy(&self, from: &str, to: &str) {
         let from = format!("/{}/{}", self.name, encoded(from));

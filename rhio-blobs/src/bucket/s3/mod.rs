@@ -15,7 +15,8 @@
 //! - `list`: paginated listings;
 //! - `buckets`: ListBuckets and CreateBucket;
 //! - `write`: PUT, copy, multipart upload and delete;
-//! - `probe`: test writes that detect how a server deviates from S3.
+//! - `probe`: test writes that detect how a server deviates from S3;
+//! - `guard`: refuses a write whose condition nothing would enforce.
 
 mod buckets;
 mod client;
@@ -25,6 +26,7 @@ mod config;
 pub mod fuzzing;
 #[doc(hidden)]
 pub mod gateway;
+mod guard;
 mod list;
 mod probe;
 mod protocol;
@@ -37,23 +39,25 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use futures_util::FutureExt as _;
 use rhio_core::object::ObjectKey;
 
 use super::{
     Bucket, BucketError, Condition, Content, Etag, Labels, Limits, ListedUpload, Object, Page, Part, ServerBehavior,
-    Upload, Written,
+    Upload, WriteKind, Written,
 };
 use crate::hashing::crc::CrcVerifier;
 pub use client::retry::S3Stats;
 use client::{BucketClient, DetectedBehavior};
 pub use config::{S3Config, S3Credentials, S3Login, WriteOptions};
+pub use guard::{ConditionGuard, ExclusiveKeys, Product};
 use list::{ListCaches, Lister};
 use probe::{ProbeState, Prober};
 use protocol::headers::ADOPTED_ATTRIBUTE;
 use read::{Reader, lookup};
 pub use server::{S3Error, S3Server};
 use write::limits::{self, MAX_PUT};
-use write::{PartCrcs, Uploader, WriteState, Writer, delete};
+use write::{Enforcement, PartCrcs, Uploader, WriteState, Writer, delete, versions};
 
 /// A bucket on an S3 server, created by [`S3Server::bucket`]. Clones share their caches.
 #[derive(Clone)]
@@ -63,6 +67,7 @@ pub struct S3Bucket {
     write_state: Arc<WriteState>,
     part_crcs: Arc<PartCrcs>,
     probe_state: Arc<ProbeState>,
+    guard: Option<Arc<ConditionGuard>>,
 }
 
 impl S3Bucket {
@@ -73,6 +78,7 @@ impl S3Bucket {
             write_state: Arc::default(),
             part_crcs: Arc::default(),
             probe_state: Arc::default(),
+            guard: None,
         }
     }
 
@@ -81,7 +87,7 @@ impl S3Bucket {
     pub fn with_options(mut self, options: WriteOptions) -> Self {
         self.client.detected = Arc::new(DetectedBehavior::new(options.part_size));
         let write_state = Arc::new(WriteState::new(options));
-        Self { list_caches: self.list_caches, write_state, ..Self::new(self.client) }
+        Self { list_caches: self.list_caches, write_state, guard: self.guard, ..Self::new(self.client) }
     }
 
     /// Restricts listings, checks and probes to the keys with this prefix, so that a policy for the prefix is enough.
@@ -90,6 +96,29 @@ impl S3Bucket {
     pub fn with_prefix(mut self, prefix: &str) -> Self {
         prefix.clone_into(&mut self.client.prefix);
         Self { list_caches: Arc::default(), ..self }
+    }
+
+    /// Sends a request with a condition only if the server or the bucket's versioning enforces it, or if the guard
+    /// says that no application writes the key. Without a guard, a server may ignore conditions.
+    #[must_use]
+    pub fn with_guard(self, guard: Arc<ConditionGuard>) -> Self {
+        Self { guard: Some(guard), ..self }
+    }
+
+    /// The server, if it is one that is known to lack conditional requests. Writes nothing; the bucket need not exist.
+    ///
+    /// # Errors
+    /// If the server is unreachable.
+    pub async fn identify(&self) -> Result<Option<Product>, BucketError> {
+        guard::identify(&self.client).await
+    }
+
+    /// Whether the server reports that the bucket's versioning is enabled.
+    ///
+    /// # Errors
+    /// If the server is unreachable.
+    pub async fn is_versioned(&self) -> Result<bool, BucketError> {
+        versions::is_enabled(&self.client).await
     }
 
     /// Creates the bucket in the configured region. Also succeeds if it exists and can be listed.
@@ -105,7 +134,20 @@ impl S3Bucket {
     }
 
     fn writer(&self) -> Writer<'_> {
-        Writer { client: &self.client, state: &self.write_state }
+        Writer { client: &self.client, state: &self.write_state, enforcement: Enforcement::BestEffort }
+    }
+
+    /// The writer for a request with a condition.
+    async fn guarded(
+        &self,
+        key: &ObjectKey,
+        kind: WriteKind,
+        condition: &Condition,
+    ) -> Result<Writer<'_>, BucketError> {
+        let Some(guard) = &self.guard else { return Ok(self.writer()) };
+        let uploader = self.uploader();
+        let enforcement = guard.enforcement(&uploader, key, kind, condition).boxed().await?;
+        Ok(Writer { enforcement, ..self.writer() })
     }
 
     fn uploader(&self) -> Uploader<'_> {
@@ -127,7 +169,7 @@ impl S3Bucket {
     ) -> Result<Written<Etag>, BucketError> {
         let size = self.writer().copy_source_size(source.0, source.1).await?;
         self.prober().reject_normalized(key, size).await?;
-        self.writer().copy(source, key, labels, condition, flag).await
+        self.guarded(key, WriteKind::Copy, condition).await?.copy(source, key, labels, condition, flag).await
     }
 
     async fn create_upload(&self, key: &ObjectKey, labels: &Labels, part_size: u64) -> Result<Upload, BucketError> {
@@ -209,7 +251,7 @@ impl Bucket for S3Bucket {
     ) -> Result<Written<Etag>, BucketError> {
         limits::check_size(content.len, "PutObject")?;
         self.prober().reject_normalized(key, content.len).await?;
-        self.writer().put(key, content, labels, condition).await
+        self.guarded(key, WriteKind::Put, condition).await?.put(key, content, labels, condition).await
     }
 
     /// Copies the `source` key and version to `key` in the same bucket, with new labels.
@@ -244,7 +286,17 @@ impl Bucket for S3Bucket {
 
     /// Deletes the object only if it still has this version, and succeeds either way.
     async fn delete_version(&self, key: &ObjectKey, version: &Etag) -> Result<(), BucketError> {
-        delete::delete_if_match(&self.client, key, version).await
+        let enforcement = self.guarded(key, WriteKind::Delete, &Condition::Is(version.clone())).await?.enforcement;
+        delete::delete_if_match(&self.client, key, version, enforcement).await
+    }
+
+    async fn check_condition(
+        &self,
+        key: &ObjectKey,
+        kind: WriteKind,
+        condition: &Condition,
+    ) -> Result<bool, BucketError> {
+        Ok(self.guarded(key, kind, condition).await?.enforcement != Enforcement::BestEffort)
     }
 
     /// Fails if the server would store the object under another key, such as `a//b` under `a/b`.
@@ -303,7 +355,8 @@ impl Bucket for S3Bucket {
         parts: &[Part],
         condition: &Condition,
     ) -> Result<Written<Etag>, BucketError> {
-        self.uploader().complete(upload, parts, condition).await
+        let writer = self.guarded(&upload.key, WriteKind::CompleteUpload, condition).await?;
+        Uploader { writer, ..self.uploader() }.complete(upload, parts, condition).await
     }
 
     async fn abort(&self, upload: &Upload) -> Result<(), BucketError> {

@@ -136,7 +136,11 @@ impl<'a> Prober<'a> {
 
 /// Runs a probe directly below the bucket's prefix, or else in the first of a key's parent folders where the policy
 /// allows it.
-async fn in_allowed_folder<F>(prefix: &str, key: &ObjectKey, probe: impl Fn(String) -> F) -> Result<bool, BucketError>
+pub(super) async fn in_allowed_folder<F>(
+    prefix: &str,
+    key: &ObjectKey,
+    probe: impl Fn(String) -> F,
+) -> Result<bool, BucketError>
 where
     F: Future<Output = Result<bool, BucketError>>,
 {

@@ -360,7 +360,10 @@ pub(super) fn publications(status: &NodeStatus, view: &View<'_>) -> Vec<String> 
         }
         notes.extend(entry.moves.as_ref().map(moves));
         if entry.moves.as_ref().is_some_and(|moves| moves.conditional_deletes == Some(false)) {
-            notes.push((Tone::Warning, "the server has no conditional DELETE, so never reuse a key".to_owned()));
+            notes.push((
+                Tone::Warning,
+                "the server has no conditional DELETE, so originals wait for 'exclusive: true'".to_owned(),
+            ));
         }
         notes.extend(possible_losses(entry.losses, "the stream discarded"));
         failed_objects(status, &entry.errors, &mut notes);

@@ -44,6 +44,9 @@ keys! {
     MOVE_COPIES: Key = raw("publish.s3_buckets[].move.copies", &COPY_COUNT).needs_value().default_doc("all");
     /// How long after its last modification an original stays.
     MIN_AGE: Key<Duration> = key("publish.s3_buckets[].move.min_age", &AGE).needs_value().default("0s");
+    /// States that no application writes a key while rhio writes or moves it. Needed only on a server [without
+    /// conditional requests](s3.md#conditional-requests).
+    EXCLUSIVE: Key<bool> = key("publish.s3_buckets[].exclusive", &values::BOOLEAN).default("false");
 }
 
 /// Also returns the place at which conflicts with other entries are reported.
@@ -56,9 +59,19 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, PublishBucket)> {
     let moves = MOVE.item(&table).and_then(|item| move_rule(&item, allow.as_deref(), context));
     let filter = KeyFilter { has_moves: moves.is_some(), ..filter(&table) };
     let commit_markers = COMMIT_MARKERS.get(&table);
+    let exclusive = EXCLUSIVE.value(&table);
     table.done();
-    let entry =
-        PublishBucket { name, pattern: None, bucket: bucket?, filter, commit_markers, allow, max_direct, moves };
+    let entry = PublishBucket {
+        name,
+        pattern: None,
+        bucket: bucket?,
+        filter,
+        commit_markers,
+        allow,
+        max_direct,
+        moves,
+        exclusive,
+    };
     Some((item.at().clone(), entry))
 }
 

@@ -63,6 +63,9 @@ keys! {
     OVERWRITES: Key<bool> = key("subscribe.s3_buckets[].overwrites", &HOLDS_OVERWRITES).default("follow");
     /// Lets edits and deletes of copies [reach the originals](../guides/buckets.md#mirrors). Set it at both sites.
     MIRROR: Key<bool> = key("subscribe.s3_buckets[].mirror", &values::BOOLEAN).default("false");
+    /// States that no application writes a key while rhio writes or deletes it. Needed only on a server [without
+    /// conditional requests](s3.md#conditional-requests).
+    EXCLUSIVE: Key<bool> = key("subscribe.s3_buckets[].exclusive", &values::BOOLEAN).default("false");
     /// Fetches [only the changed blocks](../guides/buckets.md#delta-transfer) of an object, and reads the others from
     /// the destination.
     DELTA: Key<bool> = key("subscribe.s3_buckets[].delta", &values::BOOLEAN).default("true");
@@ -121,6 +124,7 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
         MIRROR.problem(&table, "needs the same keys at both sites, expected no \"local_prefix\"".into());
     }
     let holds_overwrites = OVERWRITES.value(&table);
+    let exclusive = EXCLUSIVE.value(&table);
     let delta = DELTA.value(&table);
     let paused = PAUSED.value(&table);
     let at = LOCAL_BUCKET.at(&table);
@@ -136,6 +140,7 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
         deletes,
         holds_overwrites,
         mirror,
+        exclusive,
         prefix,
         local_prefix,
         backup_prefix,

@@ -493,6 +493,10 @@ error_codes! {
     ObjectArchived: "object-archived" =>
         "The object is in an archive storage class and cannot be read.",
         "restore the object from the archive, or delete it; other objects are not affected";
+    S3Unconditional: "s3-unconditional" =>
+        "The S3 server has no conditional PUT or DELETE, so the request could destroy an application's concurrent write.",
+        "if no application writes a key while rhio writes, moves or deletes it, set 'exclusive: true' on the bucket's \
+         entry; otherwise enable the bucket's versioning (see docs/reference/s3.md)";
     ObjectRetained: "object-retained" =>
         "A retention period or legal hold prevents changing the object.",
         "wait for the retention period to end, or lift it or the legal hold; rhio retries automatically, and other \

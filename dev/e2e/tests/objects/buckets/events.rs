@@ -126,7 +126,6 @@ async fn a_key_that_is_written_during_its_move_arrives_without_a_listing() {
         config.nodes.clear();
         config.publish_buckets.clear();
     });
-    a.rhio.allow_event("move_unconditional");
     move_after(&mut a, &b, "1h");
     start_until_listed_again(&mut a, &proxy, &mut b).await;
     // The first batch has one object, so the other two share the next.

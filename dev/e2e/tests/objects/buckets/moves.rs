@@ -246,26 +246,6 @@ async fn a_rewrite_during_the_delete_and_a_denied_delete_lose_nothing() {
 }
 
 #[tokio::test]
-async fn a_server_without_conditional_deletes_is_named() {
-    let ignoring = || Fate::without(&["if-match"]);
-    let rejecting = || Fate::refusal(501, "NotImplemented");
-    for fate in [ignoring, rejecting] {
-        let (mut a, mut b) = sites(Kind::S3, to_b("0s")).await;
-        a.rhio.allow_event("move_unconditional");
-        let proxy = S3Proxy::of(&mut a).await;
-        let is_conditional = |request: &Asked| request.method == "DELETE" && request.header("if-match").is_some();
-        proxy.set(move |request| if is_conditional(request) { fate() } else { Fate::Pass });
-        let mut model = BTreeMap::new();
-        write(&a, &mut model, "k", 3).await;
-        start(&mut a, &mut b).await;
-        progress_is(&a, |it| it["freed_objects"] == 3 && it["conditional_deletes"] == false).await;
-        assert!(a.rhio.cli_ok(&["status"]).await.contains("no conditional DELETE"));
-        assert_hub_has(&a, &b, &model).await;
-        finish(a, b).await;
-    }
-}
-
-#[tokio::test]
 async fn a_file_that_a_crash_has_left_aside_is_put_back_and_moved() {
     let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
     fs::write(a.folder().join("out/.rhio~deleting~k"), "rewritten").unwrap();

@@ -1,6 +1,7 @@
 //! S3 providers: emulated by the proxy, and real servers and reverse proxies.
 
 mod archive;
+mod concurrent_writes;
 mod scenario;
 
 use common::buckets::{Kind, cluster, content, get, linked, pair_of, put, wait_for_object};
@@ -88,6 +89,7 @@ async fn a_garage_quota_is_reported_as_a_full_bucket() {
     a.create_bucket("out").await;
     a.publish_bucket("out");
     b.subscribe_bucket("out", "inbox", &a);
+    b.declare_exclusive();
     put(&a, "out", "too-large", content(1, 200 << 10)).await;
     start(&mut a, &mut b).await;
     wait_for_obstacle(&b, "too-large", "bucket-full").await;

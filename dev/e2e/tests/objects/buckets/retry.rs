@@ -86,9 +86,7 @@ async fn failed_writes_are_retried_without_a_second_transfer() {
     wait_for_object(&b, "inbox", "control", &content(3, 100_000)).await;
     let reads = |name| source.count(|asked| asked.method == "GET" && asked.path.ends_with(name));
     assert_eq!(reads("/small"), reads("/control"));
-    // One of the two small objects is written once more, to probe `If-None-Match`.
-    let puts = destination.count(is_put_of("small")) + destination.count(is_put_of("control"));
-    assert!((3..=4).contains(&puts), "{puts} PUTs");
+    assert_eq!((destination.count(is_put_of("small")), destination.count(is_put_of("control"))), (2, 1));
     assert_eq!(destination.count(Asked::is_completion), 2);
     b.rhio.wait_for_event("s3_request_retried", SOON).await;
     assert_eq!(common::buckets::lines_with(&b, LogEvent::from("s3_request_retried")), 1);

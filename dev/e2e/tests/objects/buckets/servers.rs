@@ -175,8 +175,7 @@ async fn a_retained_object_is_reported_and_changed_later() {
     finish(a, b).await;
 }
 
-/// MinIO locks a key while it receives a conditional PUT. The object is too large to buffer and small enough for one PUT, and no
-/// small object has probed `If-None-Match`.
+/// MinIO locks a key while it receives a conditional PUT. The object is too large to buffer and small enough for one PUT.
 #[tokio::test]
 #[ignore = "needs MinIO: make test-all"]
 async fn a_streamed_object_is_created_and_replaced_on_minio() {
@@ -197,6 +196,7 @@ async fn a_streamed_object_is_created_and_replaced_on_minio() {
 async fn objects_arrive_in_a_bucket_that_encrypts_them() {
     let (mut a, mut b, inbox) = into(ObjectServer::minio().await).await;
     inbox.create().await;
+    b.declare_exclusive();
     let rule = "<SSEAlgorithm>aws:kms</SSEAlgorithm><KMSMasterKeyID>rhio-test</KMSMasterKeyID>";
     let rule = format!("<ApplyServerSideEncryptionByDefault>{rule}</ApplyServerSideEncryptionByDefault>");
     let document =

@@ -145,6 +145,8 @@ async fn a_streamed_put_spares_an_object_that_appears_where_conditions_are_ignor
     b.rhio.allow_event("object-key-taken");
     b.rhio.set_env("RHIO_TEST_LARGEST_PUT", &(32 * MIB).to_string());
     let proxy = S3Proxy::of(&mut b).await;
+    proxy.include_probes();
+    b.declare_exclusive();
     let is_streaming = AtomicBool::new(false);
     proxy.set(move |asked| {
         if asked.is_write() {
@@ -154,8 +156,6 @@ async fn a_streamed_put_spares_an_object_that_appears_where_conditions_are_ignor
         if asked.method == "HEAD" && is_streaming.load(Ordering::Relaxed) { Fate::Hold } else { Fate::Pass }
     });
     start(&mut a, &mut b).await;
-    // Until a small object has shown that conditions are ignored, a large one is uploaded in parts.
-    sync(&a, &b, "probe").await;
     put(&a, "out", "k", content(1, 17 * MIB)).await;
     eventually!(SOON, "a HEAD during the PUT", {
         let requests = proxy.requests();

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::{Mutex, MutexGuard};
-use reqwest::header::{CONTENT_RANGE, ETAG, HeaderValue, IF_MATCH, RANGE};
+use reqwest::header::{CONTENT_RANGE, ETAG, HeaderMap, HeaderValue, IF_MATCH, RANGE};
 use reqwest::{Method, Response, StatusCode, Url};
 
 use super::protocol::error::ErrorResponse;
@@ -91,6 +91,13 @@ impl BucketClient {
 
     /// Sends a write whose response is a document, which may report an error despite status 200.
     pub(crate) async fn send_for_result(&self, request: Request) -> Result<Result<String, ErrorResponse>, BucketError> {
+        Ok(self.send_for_headers_and_result(request).await?.map(|(_, text)| text))
+    }
+
+    pub(crate) async fn send_for_headers_and_result(
+        &self,
+        request: Request,
+    ) -> Result<Result<(HeaderMap, String), ErrorResponse>, BucketError> {
         let response = self.send(request).await?;
         let status = response.status();
         if !status.is_success() {
@@ -99,7 +106,7 @@ impl BucketClient {
         let headers = response.headers().clone();
         let text = self.read_text(response).await?;
         let is_error = xml::error_document(&text).is_some();
-        Ok(if is_error { Err(self.parse_error(status, &headers, text.as_bytes())) } else { Ok(text) })
+        Ok(if is_error { Err(self.parse_error(status, &headers, text.as_bytes())) } else { Ok((headers, text)) })
     }
 
     /// Returns the body of a successful response, which may not be valid UTF-8.
@@ -129,6 +136,7 @@ impl BucketClient {
                     // A failed precondition or a missing upload may be the effect of this write's earlier attempt.
                     if let (Some(earlier), Some(rejection)) = (retries.last.as_ref(), rejection)
                         && operation.creates_object
+                        && !request.expects_rejection
                         && rejection.may_follow_own_write()
                     {
                         return Err(self.outcome_unknown(operation, earlier));

@@ -56,6 +56,8 @@ pub(crate) struct Request {
     headers: BTreeMap<String, String>,
     pub(crate) body: Option<String>,
     precondition: Condition,
+    /// Its condition never holds, so a rejection is not the effect of an earlier attempt.
+    pub(crate) expects_rejection: bool,
 }
 
 impl Request {
@@ -68,6 +70,7 @@ impl Request {
             headers: BTreeMap::new(),
             body: None,
             precondition: Condition::None,
+            expects_rejection: false,
         }
     }
 
@@ -104,6 +107,10 @@ impl Request {
         Self { precondition: condition.clone(), ..self }
     }
 
+    pub(crate) fn expecting_rejection(self) -> Self {
+        Self { expects_rejection: true, ..self }
+    }
+
     pub(crate) fn body(mut self, body: String) -> Self {
         self.body = Some(body);
         self
@@ -130,6 +137,7 @@ impl Request {
             Method::GET if has("retention") => Operation::document("GetObjectRetention"),
             Method::GET if has("legal-hold") => Operation::document("GetObjectLegalHold"),
             Method::GET if has("versioning") => Operation::document("GetBucketVersioning"),
+            Method::GET if has("versions") => Operation::document("ListObjectVersions"),
             Method::GET if self.key.is_some() => Operation::GET_OBJECT,
             Method::PUT if self.key.is_none() => Operation::plain("CreateBucket"),
             Method::PUT if has("uploadId") => Operation::plain("UploadPart"),

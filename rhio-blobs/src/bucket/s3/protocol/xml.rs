@@ -290,6 +290,51 @@ pub(crate) fn is_versioned(text: &str) -> Option<bool> {
 }
 
 #[derive(Deserialize)]
+struct ListVersionsResult {
+    #[serde(rename = "$value", default)]
+    children: Vec<VersionsChild>,
+}
+
+#[derive(Deserialize)]
+enum VersionsChild {
+    Version(VersionEntry),
+    DeleteMarker(VersionEntry),
+    #[serde(other)]
+    Other,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct VersionEntry {
+    key: String,
+    version_id: String,
+    e_tag: String,
+}
+
+/// A version or a delete marker in a versioned bucket.
+#[derive(Debug)]
+pub(crate) struct Version {
+    pub(crate) key: String,
+    pub(crate) id: String,
+    pub(crate) etag: Option<Etag>,
+    pub(crate) is_delete_marker: bool,
+}
+
+/// The entries of a ListObjectVersions response, in its order.
+pub(crate) fn versions(text: &str) -> Result<Vec<Version>, String> {
+    let result: ListVersionsResult = parse(text, "ListVersionsResult")?;
+    let versions = result.children.into_iter().filter_map(|child| {
+        let (entry, is_delete_marker) = match child {
+            VersionsChild::Version(entry) => (entry, false),
+            VersionsChild::DeleteMarker(entry) => (entry, true),
+            VersionsChild::Other => return None,
+        };
+        Some(Version { etag: unquoted(&entry.e_tag), key: entry.key, id: entry.version_id, is_delete_marker })
+    });
+    Ok(versions.collect())
+}
+
+#[derive(Deserialize)]
 struct LegalHold {
     #[serde(rename = "Status")]
     status: String,

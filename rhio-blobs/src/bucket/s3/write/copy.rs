@@ -10,7 +10,7 @@ use rhio_core::object::ObjectKey;
 use super::negotiation::Negotiation;
 use super::object_lock::explain_denial;
 use super::optional_headers::{Header, Operation};
-use super::{Writer, limits};
+use super::{Writer, limits, versions};
 use crate::bucket::s3::config::STORAGE_CLASS;
 use crate::bucket::s3::protocol::request::{Request, encoded};
 use crate::bucket::s3::protocol::{checksum, headers, xml};
@@ -53,9 +53,9 @@ impl Writer<'_> {
         let failure = loop {
             let request = negotiation.prepare(request.clone()).await?;
             let request = negotiation.add(request, Header::TaggingDirective, || "REPLACE".to_owned());
-            match self.client.send_for_result(request).await? {
-                Ok(text) => {
-                    negotiation.accepted();
+            match self.client.send_for_headers_and_result(request).await? {
+                Ok((response, text)) => {
+                    negotiation.committed(versions::id(&response)).await?;
                     let what = match xml::etag(&text) {
                         Ok(etag) => etag,
                         // `rclone serve s3` leaves the result of a copy in place empty.

@@ -17,11 +17,11 @@ use quick_xml::escape::escape;
 use reqwest::{Method, StatusCode};
 use rhio_core::object::ObjectKey;
 
-use super::Writer;
 use super::limits::{MAX_BUFFERED, MAX_PARTS, MAX_PUT, REDUCED_MAX_PARTS, body_too_large};
 use super::negotiation::Negotiation;
 use super::object_lock::explain_denial;
 use super::optional_headers::{Header, Operation};
+use super::{Writer, versions};
 use crate::bucket::s3::client::BucketClient;
 use crate::bucket::s3::protocol::checksum::{self, BufferedContent, Md5Sum};
 use crate::bucket::s3::protocol::error::ErrorResponse;
@@ -133,16 +133,14 @@ impl Uploader<'_> {
     ) -> Result<Written<Etag>, BucketError> {
         let mut parts = parts.to_vec();
         parts.sort_by_key(|part| part.number);
-        let request = Request::for_upload(Method::POST, upload)
-            .header("content-type", "application/xml")
-            .body(self.crcs.completion(upload, &parts));
+        let request = self.completion(upload, &parts);
         let mut negotiation = Negotiation::new(self.writer, Operation::CompleteUpload, &upload.key, condition, &[]);
         let rejection = loop {
-            match self.client.send_for_result(negotiation.prepare(request.clone()).await?).await? {
-                Ok(text) => {
-                    negotiation.accepted();
+            match self.client.send_for_headers_and_result(negotiation.prepare(request.clone()).await?).await? {
+                Ok((response, text)) => {
                     let written = self.check_completion(upload, &parts, &text);
                     self.crcs.forget(upload);
+                    negotiation.committed(versions::id(&response)).await?;
                     return written;
                 }
                 Err(rejection) if negotiation.fall_back(&rejection).await? => {}
@@ -155,6 +153,12 @@ impl Uploader<'_> {
         let error = explain_denial(self.client, &upload.key, rejection.into_completion_error(condition)).await;
         self.forget_if_gone(upload, &error);
         Err(error)
+    }
+
+    /// The CompleteMultipartUpload request for parts that are sorted by number.
+    pub(crate) fn completion(&self, upload: &Upload, parts: &[Part]) -> Request {
+        let request = Request::for_upload(Method::POST, upload).header("content-type", "application/xml");
+        request.body(self.crcs.completion(upload, parts))
     }
 
     /// Compares a completion's result with the parts: by ETag, or else by the CRC of the whole object.

@@ -8,9 +8,9 @@
 use rhio_core::object::ObjectKey;
 use tracing::debug;
 
-use super::Writer;
 use super::metadata::Metadata;
 use super::optional_headers::{Header, Operation, OptionalHeaders};
+use super::{Enforcement, Writer};
 use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::s3::protocol::headers::is_derived_version;
 use crate::bucket::s3::protocol::is_probe_key;
@@ -47,7 +47,8 @@ impl<'a> Negotiation<'a> {
         headers: &[Header],
     ) -> Self {
         let is_derived_version = matches!(condition, Condition::Is(etag) if is_derived_version(etag));
-        let wanted = headers.iter().copied().chain(header_of(condition).filter(|_| !is_derived_version));
+        let is_optional = writer.enforcement == Enforcement::BestEffort && !is_derived_version;
+        let wanted = headers.iter().copied().chain(header_of(condition).filter(|_| is_optional));
         let optional = OptionalHeaders::new(operation, wanted, &writer.state.support.lock());
         let unquoted = writer.client.detected.behavior().requires_unquoted_etags;
         Self {
@@ -85,6 +86,7 @@ impl<'a> Negotiation<'a> {
 
     pub(super) fn sends(&self, header: Header) -> bool {
         self.optional.sends(header)
+            || self.writer.enforcement == Enforcement::Header && header_of(self.condition) == Some(header)
     }
 
     /// Adds an optional header, unless it is dropped.
@@ -137,6 +139,12 @@ impl<'a> Negotiation<'a> {
         }
         self.optional.failed(rejection, &mut self.writer.state.support.lock());
         Ok(false)
+    }
+
+    /// Ends a successful attempt that has created this version of the object.
+    pub(super) async fn committed(&mut self, version: Option<String>) -> Result<(), BucketError> {
+        self.accepted();
+        self.writer.confirm(self.key, self.condition, version).await
     }
 
     /// Records which headers the successful attempt had to omit.

@@ -10,11 +10,11 @@ use std::sync::atomic::Ordering;
 use reqwest::{Method, Response, StatusCode};
 use rhio_core::object::ObjectKey;
 
-use super::Writer;
 use super::limits::{MAX_BUFFERED, body_too_large};
 use super::negotiation::Negotiation;
 use super::object_lock::explain_denial;
 use super::optional_headers::{Header, Operation};
+use super::{Writer, versions};
 use crate::bucket::s3::protocol::checksum::{BufferedContent, Md5Sum};
 use crate::bucket::s3::protocol::error::ErrorResponse;
 use crate::bucket::s3::protocol::headers;
@@ -122,7 +122,7 @@ impl Writer<'_> {
         negotiation: &mut Negotiation<'_>,
     ) -> Result<Result<Etag, ErrorResponse>, BucketError> {
         if response.status().is_success() {
-            negotiation.accepted();
+            negotiation.committed(versions::id(response.headers())).await?;
             self.state.encrypts.fetch_or(headers::is_encrypted(response.headers()), Ordering::Relaxed);
             return self.client.written_etag(&response).map(Ok);
         }

@@ -18,8 +18,6 @@ const SINGLE_PUT_SECONDS: u64 = 10;
 /// The largest single PUT while the transfer rate is unknown.
 const INITIAL_SINGLE_PUT: u64 = 32 * MIB;
 const MAX_SINGLE_PUT: u64 = 64 * MIB;
-/// The largest object that is written twice to probe `If-None-Match`.
-const MAX_PROBE_SIZE: u64 = 2 * MIB;
 /// How many HEADs in a row must find nothing, after one found an unexpected object, before HEADs are skipped again.
 const HEADS_AFTER_COLLISION: u32 = 50;
 /// How many `If-None-Match: *` rejections without an object make the writer drop that precondition.
@@ -41,7 +39,7 @@ pub struct BucketCapabilities {
     /// The largest PUT that starts only once its whole content is in memory. `None` for a folder, which has no PUT.
     pub max_buffered: Option<u64>,
     pub configured_part: Option<u64>,
-    /// It honours `If-None-Match: *`.
+    /// It honours `If-None-Match: *`, or its version ids take that header's place.
     pub conditional_put: Option<bool>,
     /// It rejects a PUT with a condition, so the client sends a HEAD in its place.
     pub rejects_conditions: bool,
@@ -143,11 +141,6 @@ impl BucketCapabilities {
     /// Whether to upload the last part first, so that a limit on the part count shows before the others are transferred.
     pub fn probes_part_count(parts: u64) -> bool {
         parts > PORTABLE_PARTS
-    }
-
-    /// Whether a new object of this size is written twice, to detect [`conditional_put`](Self::conditional_put).
-    pub fn probes_conditional_put(&self, size: u64) -> bool {
-        self.conditional_put.is_none() && !self.rejects_conditions && size <= MAX_PROBE_SIZE
     }
 
     /// Records the ETag of a single PUT. `verified` is `None` if it was not the content's MD5.
@@ -320,8 +313,6 @@ mod tests {
         for conditional_put in [None, Some(false)] {
             let capabilities = BucketCapabilities { conditional_put, ..Default::default() };
             assert!(capabilities.strategy(WriteObservations::default()).needs_head(1, PriorState::Nothing));
-            assert_eq!(capabilities.probes_conditional_put(MAX_PROBE_SIZE), conditional_put.is_none());
-            assert!(!capabilities.probes_conditional_put(MAX_PROBE_SIZE + 1));
         }
     }
 

@@ -48,6 +48,7 @@ impl Site {
             cluster.rhio.allow_event("s3_metadata_rejected");
         }
         let proxy = S3Proxy::between(&mut cluster, endpoint).await;
+        proxy.include_probes();
         let holds = Arc::<AtomicBool>::default();
         let is_holding = Arc::clone(&holds);
         proxy.set(move |asked| {
@@ -110,6 +111,7 @@ async fn connect(provider: impl Future<Output = Site>) -> (Site, Site) {
     testkit::link(a, b);
     a.subscribe_bucket_with("out", "inbox", b, Some("follow"));
     b.subscribe_bucket_with("out", "inbox", a, Some("follow"));
+    b.declare_exclusive();
     for (key, len) in RACED {
         put(a, "out", key, content(0, len)).await;
     }
