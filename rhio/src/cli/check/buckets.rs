@@ -1,5 +1,7 @@
 //! Checks that each published or subscribed bucket can be listed, on an S3 server or as a folder, and the `s3` settings.
 
+mod conditions;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
@@ -141,6 +143,9 @@ pub(super) fn plan(plan: &mut Plan, env: &Environment) {
                 CheckResult::fail(format!("{about}, but the configuration has no 's3'"), "add the section 's3'"),
             ),
         }
+    }
+    if let Some(Ok(server)) = &server {
+        conditions::plan(plan, config, server);
     }
     for entry in &config.subscribe.bucket_patterns {
         if let Some(S3 { endpoint: S3Endpoint::Folder(root), .. }) = config.s3.clone()

@@ -110,6 +110,7 @@ async fn a_healthy_setup_passes_without_side_effects() {
             "publish_stream",
             "subscribe_stream",
             "subscribe_bucket",
+            "conditional_requests",
             "s3_events",
             "blobs_dir",
             "import_dir",
