@@ -34,6 +34,7 @@ use p2panda_core::SigningKey;
 use rhio_blobs::outboard::OutboardStore;
 use rhio_config::{Config, Loaded, Overrides};
 use rhio_core::id::PublicKey;
+use rhio_process::reserve::Reserve;
 use rhio_process::signals::Signals;
 use rhio_router::{IndexDir, Metrics};
 use tokio::net::TcpListener;
@@ -64,6 +65,8 @@ pub async fn run(loaded: Loaded, overrides: Overrides, key: SigningKey, signals:
 
     let listeners = Listeners::bind(config)?;
     let port = Port::bind(config, &key).await?;
+    // NATS may need that space before a mover can start. After a failure, the mover tries again.
+    let _ = Reserve::in_dir(&config.blobs_dir).release();
     let outboards = OutboardStore::open_bounded(&config.blobs_dir, config.blobs_max_size)
         .with_context(|| format!("cannot use 'blobs_dir' {}", config.blobs_dir.display()))?;
     let overview = observe(config, &key, &port)?;

@@ -17,7 +17,7 @@ use rhio_core::objects::subscriber::transfer_plan::{MAX_LARGE_TRANSFERS, MAX_SMA
 use rhio_core::settings::patterns;
 use rhio_nats::lease::Lease;
 use rhio_net::priority::Priority;
-use rhio_process::writers::is_open_for_writing;
+use rhio_process::writers::{Unchecked, is_open_for_writing};
 use rhio_replication::runtime::quotas::{Pool, PoolPermit, QuotaPermit, Quotas};
 use rhio_replication::status::diagnostic::Diagnostic;
 use rhio_replication::status::metrics::Metrics;
@@ -165,12 +165,14 @@ impl ObjectStore {
         self.buckets.find(name).map(|bucket| fenced(bucket, &self.lease, None))
     }
 
-    /// Like [`Self::find_bucket`], for deleting an application's objects: a folder keeps its directories, and the files
-    /// that are open for writing.
+    /// Like [`Self::find_bucket`], for deleting one batch of an application's objects: a folder keeps its directories,
+    /// and the files that may be open for writing.
     pub fn find_source(&self, name: &str) -> Result<Arc<dyn Bucket>, Diagnostic> {
         match self.buckets.folder(name) {
             Some(folder) => {
-                let folder = folder.keeping_files_in_use(|path| is_open_for_writing(path) == Some(true));
+                let folder = folder.keeping_link_versions().keeping_files_in_use(|path| {
+                    !matches!(is_open_for_writing(path), Ok(false) | Err(Unchecked::Unsupported))
+                });
                 Ok(fenced(Arc::new(folder.keeping_directories()), &self.lease, None))
             }
             None => self.find_bucket(name),

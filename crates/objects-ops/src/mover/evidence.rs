@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::Put;
+use rhio_core::object::ObjectKey;
 use rhio_core::receipts::format::Receipt;
 use rhio_replication::receipts::audit::{AUDIT_TIMEOUT, AuditProgress, AuditResult, Auditor, Audits, Request};
 use rhio_replication::receipts::chain::{ChainCheck, LogState};
@@ -110,14 +111,9 @@ pub async fn confirm(
     rule: &Rule,
     mut batch: Vec<Candidate>,
 ) -> Result<Confirmed> {
-    let request = Request {
-        bucket: Some(publication.bucket.name().to_owned()),
-        prefix: publication.filter.prefix.clone(),
-        keys: batch.iter().map(|it| it.put.key.to_string()).collect(),
-        // Two nodes with one destination have one copy.
-        identify: rule.copies > 1,
-        ..Request::default()
-    };
+    // Two nodes with one destination have one copy.
+    let request =
+        Request { identify: rule.copies > 1, ..audit_request(publication, batch.iter().map(|it| &it.put.key)) };
     let mut auditor = Auditor::start(&cx.replication, &rule.keys(), &request, Instant::now());
     let mut changes = cx.replication.receipts.changes();
     let mut deadline = Instant::now() + AUDIT_TIMEOUT;
@@ -136,7 +132,9 @@ pub async fn confirm(
         let has_all_receipts = pending == 0 && evidence.receipts.len() == nodes.len();
         let is_over = has_all_receipts || Instant::now() >= deadline || !publication.has_log(view.log);
         if is_over || batch.iter().all(|it| evidence.covers(it.entry)) {
-            report_losses(publication, rule, &audits);
+            if let Some(losses) = describe_losses(rule, &audits) {
+                publication.status.report_error(&Diagnostic::new(ErrorCode::MoveBlocked, losses));
+            }
             batch.retain(|it| evidence.covers(it.entry));
             let expires = nodes.into_values().min().unwrap_or_else(Instant::now) + MAX_AUDIT_AGE;
             return Ok(Confirmed { puts: batch.into_iter().map(|it| it.put).collect(), expires });
@@ -151,18 +149,27 @@ pub async fn confirm(
     }
 }
 
-/// A node's next receipt leaves those objects out, so this is reported once.
-fn report_losses(publication: &BucketPublication, rule: &Rule, audits: &Audits) {
-    for Node { name, key } in &rule.nodes {
-        if let Some(AuditProgress::Audited(result, _)) = key.and_then(|key| audits.0.get(&key))
-            && result.lost > 0
-        {
-            let objects = counted(result.lost, "object");
-            let message =
-                format!("node '{name}' has lost or altered its copies of {objects}; `rhio verify` there names them");
-            publication.status.report_error(&Diagnostic::new(ErrorCode::MoveBlocked, message));
-        }
+pub fn audit_request<'a>(publication: &BucketPublication, keys: impl IntoIterator<Item = &'a ObjectKey>) -> Request {
+    Request {
+        bucket: Some(publication.bucket.name().to_owned()),
+        prefix: publication.filter.prefix.clone(),
+        keys: keys.into_iter().map(ToString::to_string).collect(),
+        ..Request::default()
     }
+}
+
+/// Names the nodes whose audit has found lost copies.
+pub fn describe_losses(rule: &Rule, audits: &Audits) -> Option<String> {
+    let describe = |node: &Node| match audits.0.get(&node.key?)? {
+        AuditProgress::Audited(result, _) if result.lost > 0 => {
+            let objects = counted(result.lost, "object");
+            Some(format!("node '{}' has lost or altered its copies of at least {objects}", node.name))
+        }
+        _ => None,
+    };
+    let nodes: Vec<_> = rule.nodes.iter().filter_map(describe).collect();
+    let advice = "`rhio verify` there names them; a copy has to stay in place until its original has moved";
+    (!nodes.is_empty()).then(|| format!("{}; {advice}", nodes.join(", and ")))
 }
 
 /// Fails with the reason why a connected node's copies do not count.

@@ -4,10 +4,12 @@
 //! A pass takes the due objects in batches, oldest first. It keeps no state: after a crash, an original that was marked
 //! and not deleted is published again, and then moves like any other.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
+use rhio_core::object::ObjectKey;
 use rhio_core::objects::moves::is_movable;
 use rhio_core::objects::publisher::inventory::{AgeCursor, Inventory};
 use rhio_replication::runtime::clock::now_millis;
@@ -15,17 +17,22 @@ use rhio_replication::runtime::supervisor::BoxedTask;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::time::{Instant, sleep};
 
+use batches::{Group, MAX_BATCH};
 use evidence::{Candidate, Evidence};
+use losses::Losses;
+use open_files::OpenFiles;
 use rhio_objects::context::Context;
 use rhio_objects::publication::moves::Rule;
 use rhio_objects::publication::{BucketPublication, CatalogEnd};
 
+mod batches;
+mod disk;
 mod evidence;
+mod losses;
 mod open_files;
 mod removal;
+mod versioning;
 
-/// The keys of one audit. They fit into its request even if every character needs an escape.
-const MAX_BATCH: usize = 160;
 /// The objects that are read while the inventory is locked.
 const PAGE_LEN: usize = 1000;
 const MIN_PAUSE: Duration = Duration::from_millis(250);
@@ -47,8 +54,13 @@ pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>) -> BoxedTask {
             examined: None,
             resume: (0, 0),
             reading: Duration::ZERO,
+            losses: Losses::new(),
+            undeleted: None,
         };
-        publication.stop.run_until_cancelled(Box::pin(mover.run())).await;
+        let running = async {
+            tokio::join!(mover.run(), disk::keep_reserve(&cx, &publication), versioning::watch(&cx, &publication))
+        };
+        publication.stop.run_until_cancelled(Box::pin(running)).await;
     })
 }
 
@@ -71,6 +83,14 @@ struct Mover<'a> {
     resume: AgeCursor,
     /// How long the last pass has read the inventory and checked files.
     reading: Duration,
+    losses: Losses,
+    undeleted: Option<Undeleted>,
+}
+
+/// A batch whose delete has failed. Its objects are published again before the next attempt, which does not end the error.
+struct Undeleted {
+    keys: Vec<ObjectKey>,
+    error: anyhow::Error,
 }
 
 impl Mover<'_> {
@@ -80,7 +100,8 @@ impl Mover<'_> {
         loop {
             receipts.mark_unchanged();
             let outcome = Box::pin(self.step()).await;
-            self.report(outcome.as_ref().err());
+            self.forget_deleted().await;
+            self.report(outcome.as_ref().err().or(self.undeleted.as_ref().map(|it| &it.error)));
             let Ok(idle) = outcome else {
                 sleep(backoff).await;
                 backoff = (backoff * 2).min(MAX_BACKOFF);
@@ -90,6 +111,17 @@ impl Mover<'_> {
             sleep((std::mem::take(&mut self.reading) * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_BACKOFF)).await;
             let _ = tokio::time::timeout(idle.min(MAX_PAUSE), receipts.changed()).await;
         }
+    }
+
+    async fn forget_deleted(&mut self) {
+        let Some(Undeleted { keys, .. }) = &mut self.undeleted else { return };
+        while let Some(key) = keys.last() {
+            if !matches!(self.publication.bucket.head(key).await, Ok(None)) {
+                return;
+            }
+            keys.pop();
+        }
+        self.undeleted = None;
     }
 
     fn report(&self, error: Option<&anyhow::Error>) {
@@ -112,11 +144,18 @@ impl Mover<'_> {
         let Some((objects, next_modified)) = self.read_ages(due).await else { return Ok(MIN_PAUSE) };
         let Ok(evidence) = Evidence::stored(cx, publication, &view, &rule).await else { return Ok(MIN_PAUSE) };
         publication.moves.report.lock().waiting_for = evidence.waiting_for(&rule, objects);
-        let fingerprint = Fingerprint { receipts: evidence.versions(), next_modified, rule };
+        let fingerprint = Fingerprint { receipts: evidence.versions(), next_modified, rule: rule.clone() };
         if self.examined.as_ref() != Some(&fingerprint) {
-            let is_final = !evidence.has_enough_nodes() || self.pass(&view, &fingerprint.rule, &evidence, due).await?;
+            let is_final = if evidence.has_enough_nodes() {
+                self.pass(&view, &rule, &evidence, due).await?
+            } else {
+                OpenFiles::default().report(publication, &rule);
+                self.losses.set_unsigned(Vec::new());
+                true
+            };
             self.examined = is_final.then_some(fingerprint);
         }
+        Box::pin(self.losses.report(cx, publication, &rule)).await;
         Ok(next_modified.map_or(MAX_PAUSE, |modified| Duration::from_millis(modified.saturating_sub(due))))
     }
 
@@ -131,7 +170,9 @@ impl Mover<'_> {
     /// Moves the due objects that the stored receipts cover. Returns `false` if it has found any, so that another pass follows.
     async fn pass(&mut self, view: &CatalogEnd, rule: &Rule, evidence: &Evidence, due: u64) -> Result<bool> {
         let Self { cx, publication, .. } = *self;
-        let mut candidates = Vec::new();
+        let mut candidates = VecDeque::new();
+        let mut unsigned = Vec::new();
+        let mut open_files = OpenFiles::default();
         let start = std::mem::take(&mut self.resume);
         let mut cursor = Some(start);
         let mut is_final = start == (0, 0);
@@ -139,39 +180,48 @@ impl Mover<'_> {
         while cursor.is_some() || !candidates.is_empty() {
             if let Some(from) = cursor.filter(|_| candidates.len() < self.batch_len) {
                 let Some((page, next)) = self.read_due(view, due, from) else { return Ok(false) };
-                candidates.extend(page.into_iter().filter(|it| evidence.covers(it.entry)));
+                for group in page {
+                    if group.iter().all(|it| evidence.covers(it.entry)) {
+                        candidates.push_back(group);
+                    } else {
+                        unsigned.extend(group.into_iter().map(|it| it.put.key).take(MAX_BATCH - unsigned.len()));
+                    }
+                }
                 cursor = next;
                 tokio::task::yield_now().await;
                 continue;
             }
             is_final = false;
-            let taken: Vec<_> = candidates.drain(..self.batch_len.min(candidates.len())).collect();
+            let taken = batches::take(&mut candidates, self.batch_len);
             let started = Instant::now();
-            let batch = open_files::finished(cx, publication.bucket.name(), rule, taken).await;
+            let batch = open_files.finished(cx, publication.bucket.name(), rule, taken).await?;
             self.reading += started.elapsed();
             let Some(newest) = batch.last().map(|it| it.put.modified) else { continue };
             let confirmed = Box::pin(evidence::confirm(cx, publication, view, rule, batch)).await?;
             if confirmed.puts.is_empty() || *publication.moves.rule.borrow() != *rule {
                 break;
             }
+            let keys: Vec<_> = confirmed.puts.iter().map(|put| put.key.clone()).collect();
             let removed = Box::pin(removal::remove(cx, publication, confirmed)).await;
             self.batch_len = if removed.is_ok() { (self.batch_len * 8).min(MAX_BATCH) } else { 1 };
+            match (&removed, &mut self.undeleted) {
+                (Err(error), undeleted) => *undeleted = Some(Undeleted { keys, error: anyhow!("{error:#}") }),
+                (Ok(()), Some(undeleted)) => undeleted.keys.retain(|key| !keys.contains(key)),
+                (Ok(()), None) => {}
+            }
             failures.extend(removed.err());
             if failures.len() == MAX_FAILURES {
                 self.resume = (newest.saturating_add(1), 0);
                 break;
             }
         }
+        open_files.report(publication, rule);
+        self.losses.set_unsigned(unsigned);
         failures.into_iter().next().map_or(Ok(is_final), Err)
     }
 
     /// `None` once the epoch has changed, and while the catalog is being loaded.
-    fn read_due(
-        &mut self,
-        view: &CatalogEnd,
-        due: u64,
-        from: AgeCursor,
-    ) -> Option<(Vec<Candidate>, Option<AgeCursor>)> {
+    fn read_due(&mut self, view: &CatalogEnd, due: u64, from: AgeCursor) -> Option<(Vec<Group>, Option<AgeCursor>)> {
         let started = Instant::now();
         // An entry's number means another object in another epoch.
         let read = |inventory: &Inventory| {
@@ -180,6 +230,10 @@ impl Mover<'_> {
         let (page, next) = self.publication.read_inventory(read)??;
         self.reading += started.elapsed();
         let movable = page.into_iter().filter(|it| is_movable(&it.put.key));
-        Some((movable.filter_map(|it| Some(Candidate { entry: it.entry?, put: it.put })).collect(), next))
+        let candidates = movable.filter_map(|it| Some(Candidate { entry: it.entry?, put: it.put }));
+        Some(match self.cx.store.buckets().folder(self.publication.bucket.name()) {
+            Some(_) => batches::group_links(candidates.collect(), next),
+            None => (candidates.map(|it| vec![it]).collect(), next),
+        })
     }
 }

@@ -1,25 +1,74 @@
 //! Keeps a file that a program may still be writing. What it wrote after the delete would exist nowhere.
 
-use rhio_process::writers::is_open_for_writing;
+use anyhow::Result;
+use rhio_core::object::ObjectKey;
+use rhio_process::writers::{Unchecked, is_open_for_writing};
 use rhio_replication::runtime::clock::now_millis;
 
 use super::evidence::Candidate;
 use rhio_objects::context::Context;
-use rhio_objects::publication::moves::Rule;
+use rhio_objects::publication::BucketPublication;
+use rhio_objects::publication::moves::{Condition, Rule};
 
 /// Takes the place of an unset `min_age` where the system does not tell whether a file is open.
 const FALLBACK_AGE_MS: u64 = 3_600_000;
+const DENIED: &str = "its owner is another user; give rhio CAP_LEASE, or run it as that user";
 
-/// The candidates whose files are finished. An S3 object always is.
-pub async fn finished(cx: &Context, bucket: &str, rule: &Rule, mut batch: Vec<Candidate>) -> Vec<Candidate> {
-    let Some(folder) = cx.store.buckets().folder(bucket) else { return batch };
-    let fallback_age = if rule.min_age.is_zero() { FALLBACK_AGE_MS } else { 0 };
-    let checking = tokio::task::spawn_blocking(move || {
-        batch.retain(|Candidate { put, .. }| match is_open_for_writing(&folder.path_of(&put.key)) {
-            Some(is_open) => !is_open,
-            None => now_millis().saturating_sub(put.modified) >= fallback_age,
-        });
-        batch
-    });
-    checking.await.unwrap_or_default()
+/// What one pass has found out about the due files.
+#[derive(Default)]
+pub struct OpenFiles {
+    /// The first file that is open.
+    open: Option<ObjectKey>,
+    /// The first file whose check has failed, and why.
+    unchecked: Option<(ObjectKey, String)>,
+    is_unsupported: bool,
+}
+
+impl OpenFiles {
+    /// The candidates whose files are finished. An S3 object always is.
+    pub async fn finished(
+        &mut self,
+        cx: &Context,
+        bucket: &str,
+        rule: &Rule,
+        batch: Vec<Candidate>,
+    ) -> Result<Vec<Candidate>> {
+        let Some(folder) = cx.store.buckets().folder(bucket) else { return Ok(batch) };
+        let check = move |it: Candidate| (is_open_for_writing(&folder.path_of(&it.put.key)), it);
+        let checked: Vec<_> = tokio::task::spawn_blocking(move || batch.into_iter().map(check).collect()).await?;
+        let mut finished = Vec::new();
+        for (is_open, candidate) in checked {
+            match is_open {
+                Ok(false) => finished.push(candidate),
+                Ok(true) => _ = self.open.get_or_insert(candidate.put.key),
+                Err(Unchecked::Unsupported) => {
+                    self.is_unsupported = true;
+                    let age = now_millis().saturating_sub(candidate.put.modified);
+                    finished.extend((!rule.min_age.is_zero() || age >= FALLBACK_AGE_MS).then_some(candidate));
+                }
+                Err(Unchecked::Denied) => _ = self.unchecked.get_or_insert((candidate.put.key, DENIED.to_owned())),
+                Err(Unchecked::Failed(error)) => {
+                    _ = self.unchecked.get_or_insert((candidate.put.key, error.to_string()))
+                }
+            }
+        }
+        Ok(finished)
+    }
+
+    /// Replaces what the last pass has found. A file system's limit outlasts its files.
+    pub fn report(self, publication: &BucketPublication, rule: &Rule) {
+        let open = self.open.map(|key| format!("'{key}' stays until it is no longer open for writing"));
+        publication.moves.set_condition(&publication.status, Condition::OpenFile, open);
+        let unchecked = self
+            .unchecked
+            .map(|(key, reason)| format!("'{key}' stays, because rhio cannot check whether it is open: {reason}"));
+        publication.moves.set_condition(&publication.status, Condition::UncheckedFile, unchecked);
+        if self.is_unsupported {
+            let pause = if rule.min_age.is_zero() { "an hour" } else { "'min_age'" };
+            let message = format!(
+                "the file system does not tell whether a file is open, so one that is unchanged for {pause} moves"
+            );
+            publication.moves.set_condition(&publication.status, Condition::NoLeases, Some(message));
+        }
+    }
 }

@@ -1,11 +1,12 @@
 //! A publication's `move` rule, and what its mover has done.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use rhio_core::id::PublicKey;
-use rhio_replication::status::Count;
-use rhio_replication::status::diagnostic::Diagnostic;
+use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
+use rhio_replication::status::{Count, EntryStatus};
 use tokio::sync::watch;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +34,32 @@ impl Rule {
     }
 }
 
+/// Something that keeps originals, or limits what a move achieves. The status names it for as long as it lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Condition {
+    FullDisk,
+    LostCopies,
+    UncheckedFile,
+    OpenFile,
+    NoLeases,
+    Versioning,
+}
+
+impl Condition {
+    /// Whether it degrades the node's health. The others are notices.
+    pub fn is_problem(self) -> bool {
+        matches!(self, Self::FullDisk | Self::LostCopies | Self::UncheckedFile)
+    }
+
+    fn code(self) -> ErrorCode {
+        match self {
+            Self::FullDisk | Self::LostCopies | Self::UncheckedFile | Self::OpenFile => ErrorCode::MoveBlocked,
+            Self::NoLeases => ErrorCode::MoveByAge,
+            Self::Versioning => ErrorCode::MoveVersioned,
+        }
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// The originals that this process has deleted.
@@ -42,6 +69,8 @@ pub struct Report {
     /// Whether a delete spares a newer version. `None` before the first one.
     pub has_conditional_deletes: Option<bool>,
     pub error: Option<Diagnostic>,
+    /// Each with the time at which it began.
+    pub conditions: BTreeMap<Condition, (Diagnostic, SystemTime)>,
 }
 
 #[derive(Debug, Default)]
@@ -52,6 +81,19 @@ pub struct Moves {
 }
 
 impl Moves {
+    /// Begins, updates or ends a condition. A problem is logged when it begins.
+    pub fn set_condition(&self, status: &EntryStatus, condition: Condition, message: Option<String>) {
+        let mut report = self.report.lock();
+        let began = report.conditions.remove(&condition).map(|(_, since)| since);
+        let Some(message) = message else { return };
+        let diagnostic = Diagnostic::new(condition.code(), message);
+        report.conditions.insert(condition, (diagnostic.clone(), began.unwrap_or_else(SystemTime::now)));
+        drop(report);
+        if began.is_none() && condition.is_problem() {
+            status.report_error(&diagnostic);
+        }
+    }
+
     pub fn set_rule(&self, rule: Rule) {
         self.rule.send_if_modified(|current| std::mem::replace(current, rule) != *current);
     }

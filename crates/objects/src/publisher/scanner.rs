@@ -17,6 +17,7 @@ use lanes::Lanes;
 use listings::{Event, Listings, TableListing};
 use metadata_rescan::MetadataRescan;
 use notified::{Gap, NOTIFICATIONS};
+use open_files::OpenFiles;
 use requested::RequestedListing;
 use rhio_blobs::bucket::folder::Volumes;
 use rhio_blobs::bucket::{BucketError, Page};
@@ -43,6 +44,7 @@ mod lanes;
 mod listings;
 mod metadata_rescan;
 mod notified;
+mod open_files;
 mod requested;
 mod requests;
 
@@ -87,6 +89,7 @@ pub struct Scanner {
     /// Checks a few objects after each listing for changes of tags and metadata, which no listing shows.
     rescan: MetadataRescan,
     side_files: Arc<SideFiles>,
+    open_files: Arc<OpenFiles>,
     skipped: Skipped,
     /// The drives of a folder bucket when the running listing started. `None` on S3.
     volumes: Option<Volumes>,
@@ -114,6 +117,7 @@ impl Scanner {
             requests: Default::default(),
             rescan: Default::default(),
             side_files: Arc::new(SideFiles::new(&cx.store, publication.bucket.name(), &publication.filter.prefix)),
+            open_files: Arc::new(OpenFiles::new(cx.store.buckets().folder(publication.bucket.name()))),
             skipped: Default::default(),
             volumes: None,
             unreplicable: 0,
@@ -202,6 +206,7 @@ impl Scanner {
             let cx = Arc::clone(&self.cx);
             let publication = Arc::clone(&self.publication);
             let side_files = Arc::clone(&self.side_files);
+            let open_files = Arc::clone(&self.open_files);
             let key = request.key();
             let is_tagged =
                 publication.inventory().get(key).is_some_and(|known| known.attributes().get(TAGS_ATTRIBUTE).is_some());
@@ -209,16 +214,24 @@ impl Scanner {
             let may_delete =
                 matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_)) && self.is_in_catalog(key);
             self.requests.spawn(async move {
-                let _slot = slot;
+                // A delayed read gives up its slot. It ends with the file's current version, which is scheduled like a new one.
+                let (_slot, sent) = match open_files.delay(&request).await {
+                    Some(delay) => {
+                        drop(slot);
+                        delay.wait().await;
+                        (None, ScanRequest::Find(request.key().clone()))
+                    }
+                    None => (Some(slot), request.clone()),
+                };
                 // Every change of the catalog needs a result, so a drill holds all of them back here.
                 let (mut result, started) = loop {
                     cx.await_publishing(publication.bucket.name()).await;
-                    let _permit = match &request {
+                    let _permit = match &sent {
                         ScanRequest::Read { seen, .. } => Some(cx.store.hashing_permit(seen.size).await),
                         ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
                     };
                     let started = now_millis();
-                    let result = requests::run(&cx, &publication, &side_files, &request, is_tagged).await;
+                    let result = requests::run(&cx, &publication, &side_files, &sent, is_tagged).await;
                     if cx.is_publishing(publication.bucket.name()) {
                         break (result, started);
                     }

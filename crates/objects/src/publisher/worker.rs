@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use rhio_core::objects::index::StoreError;
 use rhio_nats::state::StateError;
+use rhio_process::reserve::Reserve;
 use rhio_replication::runtime::supervisor::{self, BoxedTask, RetryAction, Supervised, Worker, WriteConflicts};
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
 use tokio::sync::mpsc;
@@ -23,6 +24,8 @@ use crate::publication::{BucketPublication, Request};
 
 /// How often the metadata rescan advances, the NATS server is checked for a restart, and the catalog for compaction.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// After one write to a full disk, NATS stores nothing until it restarts. So the catalog waits for the mover's reserve.
+const FULL_DISK_PAUSE: Duration = Duration::from_millis(250);
 
 pub fn run(cx: Arc<Context>, publication: Arc<BucketPublication>, requests: mpsc::Receiver<Request>) -> BoxedTask {
     let index = cx.store.indexes().entry(publication.status.id()).with_status(&publication.status);
@@ -96,14 +99,19 @@ impl Session {
         let Self { cx, publication, catalog, scanner, .. } = self;
         let mut tick = tokio::time::interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let reserve = publication.filter.has_moves.then(|| Reserve::in_dir(cx.store.outboards.dir()));
         loop {
             publication.folder.save(&cx.state, &publication.status).await?;
             publication.trim_inventory();
             catalog.check_index(&scanner.scheduler)?;
             catalog.update_view(scanner.pending());
             scanner.start_reads();
-            catalog.start_compaction().await?;
-            let spaced_until = catalog.spaced_until().filter(|_| scanner.has_backlog());
+            let spaced_until = if reserve.as_ref().is_some_and(Reserve::is_needed) {
+                Some(Instant::now() + FULL_DISK_PAUSE)
+            } else {
+                catalog.start_compaction().await?;
+                catalog.spaced_until().filter(|_| scanner.has_backlog())
+            };
             if spaced_until.is_none() {
                 catalog.flush(&mut scanner.scheduler)?;
             }

@@ -129,7 +129,8 @@ async fn list(cx: &Context, subscription: &BucketSubscription, bucket: &dyn Buck
     Ok(matches)
 }
 
-/// Checks the copies of these keys, without a listing. Returns how many are lost.
+/// Checks the copies of these keys, without a listing. Returns how many are lost. The author may then delete its
+/// originals, so files are synced: they may be an application's, or from a process that has ended before its fsync.
 pub async fn keys(cx: &Context, subscription: &BucketSubscription, keys: BTreeSet<ObjectKey>) -> Result<u64> {
     let find = move |plan: &TransferPlan| keys.iter().filter_map(|key| candidate(plan.live_object(key)?)).collect();
     let (log, mut candidates): (_, Vec<Candidate>) = query_with_log(subscription, find).await?;
@@ -138,7 +139,12 @@ pub async fn keys(cx: &Context, subscription: &BucketSubscription, keys: BTreeSe
         let keys = subscription.losses.keys.lock();
         *is_suspect = keys.lost.get(key) == Some(&known.hash()) || keys.suspects.contains(key);
     }
-    check_all(cx, subscription, log, candidates).await
+    let local_keys = candidates.iter().map(|it| subscription.keys.local(&it.key)).collect::<Result<_, _>>()?;
+    let lost = check_all(cx, subscription, log, candidates).await?;
+    if let Some(folder) = cx.store.buckets().folder(subscription.bucket.name()) {
+        folder.sync(local_keys).await?;
+    }
+    Ok(lost)
 }
 
 /// Checks the copies that reads have failed on.

@@ -164,6 +164,12 @@ impl Buckets {
         server.last_listed(name).map(|at| at.elapsed())
     }
 
+    /// Whether a bucket keeps deleted versions. A folder does not.
+    pub async fn has_versioning(&self, name: &str) -> Result<bool, BucketError> {
+        let Some(Backend::Server(server, _)) = &self.0 else { return Ok(false) };
+        server.has_versioning(name).await
+    }
+
     /// The S3 client's request counters. `None` without an S3 server.
     pub fn stats(&self) -> Option<S3Stats> {
         let Some(Backend::Server(server, _)) = &self.0 else { return None };

@@ -14,6 +14,7 @@
 //! - `born/<bucket>`: the creation time of a destination bucket, to detect that it was re-created.
 
 mod aside;
+mod links;
 mod list;
 #[doc(hidden)]
 pub mod mounts;
@@ -45,6 +46,7 @@ use super::{
     Bucket, BucketError, Changes, Condition, Content, Denied, Etag, Labels, Limits, ListedUpload, Object, Page, Part,
     Upload, Written,
 };
+use links::RemovedLinks;
 use list::SuspendedWalks;
 pub use read::mtime;
 #[doc(hidden)]
@@ -105,6 +107,7 @@ impl FolderRoot {
             prefix: String::new(),
             keeps_directories: false,
             is_in_use: |_| false,
+            removed_links: None,
         };
         Ok(FolderBucket { dir })
     }
@@ -127,6 +130,7 @@ struct BucketDir {
     keeps_directories: bool,
     /// Whether a delete of a version has to keep this file, although it is unchanged.
     is_in_use: fn(&Path) -> bool,
+    removed_links: Option<Arc<RemovedLinks>>,
 }
 
 impl BucketDir {
@@ -229,6 +233,21 @@ impl FolderBucket {
     pub fn keeping_files_in_use(mut self, is_in_use: fn(&Path) -> bool) -> Self {
         self.dir.is_in_use = is_in_use;
         self
+    }
+
+    /// The same bucket, for one batch of deletes: the other hard links of a deleted file keep their version.
+    #[must_use]
+    pub fn keeping_link_versions(mut self) -> Self {
+        self.dir.removed_links = Some(Arc::default());
+        self
+    }
+
+    /// Makes these files and their paths durable, whoever has written them. Missing ones are skipped.
+    ///
+    /// # Errors
+    /// When a file or a directory cannot be synced.
+    pub async fn sync(&self, keys: Vec<ObjectKey>) -> Result<(), BucketError> {
+        self.run_blocking(move |dir| dir.sync(&keys)).await
     }
 
     /// The path of a key's file.

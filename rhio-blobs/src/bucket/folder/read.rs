@@ -83,7 +83,8 @@ impl BucketDir {
         if self.first_symlink(path.ancestors().skip(1))?.is_some() {
             return Ok(None);
         }
-        match fs::symlink_metadata(&path) {
+        let found = self.removed_links.as_ref().map_or_else(|| fs::symlink_metadata(&path), |links| links.stat(&path));
+        match found {
             Ok(found) if found.is_file() => Ok(Some(found)),
             Ok(_) => Ok(None),
             // The object is certainly absent only if the bucket exists.

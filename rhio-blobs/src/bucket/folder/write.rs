@@ -2,6 +2,7 @@
 //! synced, and then moved into the bucket atomically. Its metadata ([`Labels`]) goes into a sidecar file in the state
 //! directory first. A key has one sidecar per version of its file, and those of other versions are then pruned.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, FileTimes, Metadata};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -238,6 +239,23 @@ impl BucketDir {
         Ok(())
     }
 
+    pub(super) fn sync(&self, keys: &[ObjectKey]) -> Result<(), BucketError> {
+        let bucket = self.folder();
+        let mut paths = BTreeSet::new();
+        for key in keys {
+            if self.stat(key)?.is_some() {
+                paths.extend(
+                    self.object(key).ancestors().take_while(|path| path.starts_with(&bucket)).map(Path::to_owned),
+                );
+            }
+        }
+        for path in paths {
+            let synced = File::open(&path).and_then(|file| file.sync_all());
+            synced.map_err(|e| self.error(&format!("fsync '{}'", path.display()), &e))?;
+        }
+        Ok(())
+    }
+
     /// Removes the sidecars of an object that no longer exists.
     pub(super) fn forget(&self, key: &ObjectKey) -> Result<(), BucketError> {
         let _lock = self.root.install_lock.lock();
@@ -252,9 +270,13 @@ impl BucketDir {
         let is_wanted = |found: &Metadata| version.is_none_or(|version| etag(found) == *version);
         let Some(found) = self.stat(key)?.filter(is_wanted) else { return Ok(()) };
         let path = self.object(key);
-        let removed = match version {
+        let remove = || match version {
             Some(_) => self.unlink_version(&path, &found),
             None => fs::remove_file(&path).map(|()| true),
+        };
+        let removed = match &self.removed_links {
+            Some(links) => links.unlink(&path, &found, remove),
+            None => remove(),
         };
         match removed {
             Ok(false) => return Ok(()),

@@ -12,6 +12,7 @@ mod finding;
 mod guarantees;
 mod leaf;
 mod local;
+mod moves;
 mod nats;
 mod patterns;
 mod peers;
@@ -85,6 +86,7 @@ pub async fn run(loaded: Loaded, verbose: bool, json: bool) -> ExitCode {
     standby_streams::plan(&mut plan, env);
     collections::plan(&mut plan, env);
     buckets::plan(&mut plan, env);
+    moves::plan(&mut plan, env);
     local::plan_folders(&mut plan, env);
     sizing::plan(&mut plan, env);
     relays::plan(&mut plan, env);

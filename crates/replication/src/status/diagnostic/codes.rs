@@ -553,6 +553,12 @@ error_codes! {
     MoveBlocked: "move-blocked" =>
         "A publication with 'move' cannot delete originals, or cannot count a node's copies.",
         "follow the error; the originals stay until then (docs/guides/move.md)";
+    MoveByAge: "move-by-age" =>
+        "The file system does not tell whether a file is open, so only its age decides when it moves.",
+        "set 'move.min_age' above the longest pause of a program that writes there";
+    MoveVersioned: "move-versioned" =>
+        "The bucket of a publication with 'move' has versioning, so a delete may free no space.",
+        "make sure that a lifecycle rule expires the bucket's noncurrent versions";
     JournalFailed: "journal-failed" =>
         "The history that 'rhio restore' needs cannot be written under 'backup_prefix'.",
         "let rhio list and write there; replication continues, and rhio retries (docs/guides/restore.md)";

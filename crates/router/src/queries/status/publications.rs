@@ -48,12 +48,15 @@ pub(super) fn add_stream(builder: &mut Builder, publication: &Publication) {
 pub(super) fn add_bucket(builder: &mut Builder, publication: &BucketPublication) {
     let BucketPublication { status, readership, failures, filter, .. } = publication;
     let moves = publication.moves.report.lock().clone();
-    builder.degrade(status, [status.conditions(), failures.conditions(), Vec::from_iter(moves.error)].concat());
+    let (problems, limits): (Vec<_>, Vec<_>) = moves.conditions.into_iter().partition(|(kind, _)| kind.is_problem());
+    let blocks = moves.error.into_iter().chain(problems.into_iter().map(|(_, (diagnostic, _))| diagnostic)).collect();
+    builder.degrade(status, [status.conditions(), failures.conditions(), blocks].concat());
     let snapshot = builder.contexts.objects.registry.counts.get(publication);
     let skipped = builder.notices.of_publication(status.id(), readership);
     let mut notices = builder.add_skip_warnings(status, &skipped);
     notices.extend(unmatched_prefix(publication, &snapshot));
     notices.extend(api::index_notice(status));
+    notices.extend(limits.iter().map(|(_, (diagnostic, since))| api::obstacle("move", diagnostic, *since)));
 
     let cx = &builder.contexts.replication;
     let bucket = publication.bucket.name();

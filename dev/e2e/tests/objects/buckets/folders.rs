@@ -43,6 +43,39 @@ async fn a_file_is_not_read_until_it_settles() {
 }
 
 #[tokio::test]
+async fn a_file_is_not_read_until_its_writer_closes_it() {
+    let (mut a, mut b) = bucket_pair(Kind::Folder).await;
+    start(&mut a, &mut b).await;
+    // More than the reads that run at once.
+    let mut halves: Vec<_> =
+        (0..30).map(|number| File::create(file(&a, "out", &number.to_string())).unwrap()).collect();
+    halves.iter_mut().for_each(|half| half.write_all(b"one ").unwrap());
+    for key in ["later", "d/listed"] {
+        put(&a, "out", key, key).await;
+        wait_for_object(&b, "inbox", key, key.as_bytes()).await;
+    }
+    assert_eq!(keys(&b, "inbox").await, ["d/listed", "later"]);
+    halves.into_iter().for_each(|mut half| half.write_all(b"two").unwrap());
+    for number in 0..30 {
+        wait_for_object(&b, "inbox", &number.to_string(), b"one two").await;
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_log_that_stays_open_is_read_after_a_bounded_time() {
+    let (mut a, mut b) = bucket_pair(Kind::Folder).await;
+    a.rhio.set_env("RHIO_TEST_OPEN_FILE_SECONDS", "1");
+    start(&mut a, &mut b).await;
+    let mut log = File::create(file(&a, "out", "log")).unwrap();
+    for lines in 1..3 {
+        log.write_all(b"line\n").unwrap();
+        wait_for_object(&b, "inbox", "log", &b"line\n".repeat(lines)).await;
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_change_with_the_same_size_and_mtime_arrives() {
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
     put(&a, "out", "k", "one").await;

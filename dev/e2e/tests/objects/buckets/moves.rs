@@ -1,5 +1,7 @@
 //! `move` deletes an original only while another site has that version, and `include` selects keys.
 
+mod files;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
@@ -290,6 +292,7 @@ async fn include_selects_what_is_published_and_moved() {
 #[tokio::test]
 async fn a_file_stays_until_its_writer_closes_it() {
     let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
+    a.rhio.set_env("RHIO_TEST_OPEN_FILE_SECONDS", "1");
     let mut recording = fs::File::create(a.folder().join("out/recording")).unwrap();
     recording.write_all(b"first").unwrap();
     start(&mut a, &mut b).await;

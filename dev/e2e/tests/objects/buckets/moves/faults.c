@@ -1,0 +1,32 @@
+// Preloaded into a node. While the file that FAULT_FILE names exists, FAULT_CALL fails with FAULT_ERRNO.
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <stdarg.h>
+#include <stdbool.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+static bool fails(const char *call) {
+    if (strcmp(getenv("FAULT_CALL"), call) != 0 || access(getenv("FAULT_FILE"), F_OK) != 0) {
+        return false;
+    }
+    errno = atoi(getenv("FAULT_ERRNO"));
+    return true;
+}
+
+int fcntl(int fd, int command, ...) {
+    va_list rest;
+    va_start(rest, command);
+    void *argument = va_arg(rest, void *);
+    va_end(rest);
+    int (*next)(int, int, ...) = dlsym(RTLD_NEXT, "fcntl");
+    return command == F_SETLEASE && fails("F_SETLEASE") ? -1 : next(fd, command, argument);
+}
+
+int fsync(int fd) {
+    int (*next)(int) = dlsym(RTLD_NEXT, "fsync");
+    return fails("fsync") ? -1 : next(fd);
+}

@@ -1,0 +1,277 @@
+//! A file moves only once it is finished and its copy is durable, and the status names what keeps it.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::{PermissionsExt, chown, symlink};
+use std::path::PathBuf;
+use std::process::Command;
+
+use common::buckets::{Kind, content, delete, get, keys, put, wait_for_keys, wait_for_object, wait_until_gone};
+use common::{SOON, finish, start};
+use rustix::io::Errno;
+use testkit::{Cluster, NatsOptions, S3Section, eventually};
+
+use crate::buckets::failures::Mount;
+use crate::buckets::moves::{assert_hub_has, hub, progress_is, publish, sites, to_b};
+
+/// A system call that fails in one node, as on a file system that a test cannot mount.
+struct Fault(PathBuf);
+
+impl Fault {
+    fn new(node: &mut Cluster, call: &str, error: Errno) -> Self {
+        let folder = node.rhio.folder().to_owned();
+        let library = folder.join("faults.so");
+        fs::write(folder.join("faults.c"), include_str!("faults.c")).unwrap();
+        let mut compile = Command::new("cc");
+        compile.args(["-shared", "-fPIC", "faults.c", "-ldl", "-o"]).arg(&library).current_dir(&folder);
+        assert!(compile.status().unwrap().success());
+        let switch = folder.join("fault");
+        node.rhio.set_env("LD_PRELOAD", library.to_str().unwrap());
+        node.rhio.set_env("FAULT_CALL", call);
+        node.rhio.set_env("FAULT_ERRNO", &error.raw_os_error().to_string());
+        node.rhio.set_env("FAULT_FILE", switch.to_str().unwrap());
+        Self(switch)
+    }
+
+    fn begin(&self) {
+        fs::write(&self.0, "").unwrap();
+    }
+
+    fn end(&self) {
+        fs::remove_file(&self.0).unwrap();
+    }
+}
+
+async fn problems(node: &Cluster) -> String {
+    node.rhio.get("/health").await.json()["problems"].to_string()
+}
+
+async fn await_problem(node: &Cluster, text: &str) {
+    eventually!(SOON, text, {
+        let problems = problems(node).await;
+        if problems.contains(text) { Ok(()) } else { Err(problems) }
+    });
+}
+
+async fn await_notice(node: &Cluster, text: &str) {
+    eventually!(SOON, text, {
+        let notices = node.rhio.get("/api/v1/status").await.json()["publications"][0]["notices"].to_string();
+        if notices.contains(text) { Ok(()) } else { Err(notices) }
+    });
+}
+
+#[tokio::test]
+async fn a_file_that_rhio_may_not_check_stays_and_is_named() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("1s")).await;
+    a.rhio.allow_event("move-blocked");
+    let fault = Fault::new(&mut a, "F_SETLEASE", Errno::ACCESS);
+    fault.begin();
+    put(&a, "out", "log", "log").await;
+    start(&mut a, &mut b).await;
+    await_problem(&a, "CAP_LEASE").await;
+    assert_eq!(keys(&a, "out").await, ["log"]);
+    let findings = String::from_utf8(a.rhio.cli(&["check"]).await.stdout).unwrap();
+    assert!(findings.contains("moves only with CAP_LEASE"), "{findings}");
+
+    fault.end();
+    wait_until_gone(&a, "out", "log").await;
+    eventually!(SOON, "no problem", problems(&a).await == "[]");
+    finish(a, b).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root and setpriv: make test-extra"]
+async fn the_packaged_service_sees_the_writer_of_another_users_file() {
+    const NOBODY: u32 = 65_534;
+    let unit = include_str!("../../../../../../packaging/rhio.service");
+    let capabilities = |setting: &str| {
+        let names = unit.lines().filter_map(|line| line.strip_prefix(setting)).flat_map(str::split_whitespace);
+        names.fold("-all".to_owned(), |all, name| format!("{all},+{}", name.trim_start_matches("CAP_").to_lowercase()))
+    };
+    let ambient = capabilities("AmbientCapabilities=");
+    let bounding = capabilities("CapabilityBoundingSet=");
+    let folder = tempfile::tempdir().unwrap();
+    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    let launcher = folder.path().join("service");
+    let program = folder.path().join("rhio");
+    // The daemon's own path may be closed to that user.
+    let script = format!(
+        "#!/bin/sh\nchown -R {NOBODY} .\nexec unshare --mount sh -c 'mount --bind {} {program} && exec setpriv --reuid {NOBODY} \
+         --regid {NOBODY} --clear-groups --no-new-privs --bounding-set={bounding} --inh-caps={ambient} \
+         --ambient-caps={ambient} {program} \"$@\"' - \"$@\"\n",
+        testkit::find_rhio().unwrap().display(),
+        program = program.display(),
+    );
+    fs::write(&program, "").unwrap();
+    fs::write(&launcher, script).unwrap();
+    fs::set_permissions(&launcher, fs::Permissions::from_mode(0o755)).unwrap();
+    let out = folder.path().join("out");
+    fs::create_dir(&out).unwrap();
+    chown(&out, Some(NOBODY), None).unwrap();
+    let mut a =
+        Cluster::with("a", NatsOptions::new(), |rhio| rhio.binary(&launcher).s3(S3Section::folder(folder.path())))
+            .await;
+    let mut b = hub("b", &a).await;
+    publish(&mut a, &[&b], to_b("1s"));
+    start(&mut a, &mut b).await;
+
+    a.rhio.terminate().await;
+    publish(&mut a, &[&b], to_b("1h"));
+    fs::write(out.join("log"), "first").unwrap();
+    a.start().await;
+    wait_for_object(&b, "inbox", "log", b"first").await;
+    let mut log = fs::File::options().append(true).open(out.join("log")).unwrap();
+    publish(&mut a, &[&b], to_b("1s"));
+    a.rhio.restart().await;
+    await_notice(&a, "'log' stays until it is no longer open").await;
+    log.write_all(b", second").unwrap();
+    drop(log);
+    progress_is(&a, |it| it["freed_objects"] == 1).await;
+    assert_eq!(get(&b, "inbox", "log").await.unwrap(), b"first, second");
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn min_age_decides_on_a_file_system_that_refuses_every_lease() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
+    Fault::new(&mut a, "F_SETLEASE", Errno::AGAIN).begin();
+    put(&a, "out", "scan", "scan").await;
+    start(&mut a, &mut b).await;
+    await_notice(&a, "unchanged for an hour").await;
+    assert_eq!(keys(&a, "out").await, ["scan"]);
+
+    publish(&mut a, &[&b], to_b("1s"));
+    a.rhio.reload();
+    assert_hub_has(&a, &b, &BTreeMap::from([("scan".to_owned(), b"scan".to_vec())])).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn an_original_stays_until_its_copy_is_synced() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("1h")).await;
+    a.rhio.allow_event("move-blocked");
+    let fault = Fault::new(&mut b, "fsync", Errno::IO);
+    put(&a, "out", "day/scan", "scan").await;
+    start(&mut a, &mut b).await;
+    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+
+    fault.begin();
+    publish(&mut a, &[&b], to_b("0s"));
+    a.rhio.reload();
+    await_problem(&a, "fsync").await;
+    assert_eq!(keys(&a, "out").await, ["day/scan"]);
+    fault.end();
+    wait_until_gone(&a, "out", "day/scan").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_lost_copy_is_a_problem_for_as_long_as_its_original_stays() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("1h")).await;
+    a.rhio.allow_event("move-blocked");
+    put(&a, "out", "scan", "scan").await;
+    start(&mut a, &mut b).await;
+    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    delete(&b, "inbox", "scan").await;
+
+    publish(&mut a, &[&b], to_b("0s"));
+    for _ in 0..2 {
+        a.rhio.restart().await;
+        await_problem(&a, "node 'b' has lost or altered its copies").await;
+    }
+    b.rhio.cli_ok(&["resync", "inbox"]).await;
+    wait_until_gone(&a, "out", "scan").await;
+    eventually!(SOON, "no problem", problems(&a).await == "[]");
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_versioned_bucket_is_named() {
+    let (mut a, mut b) = sites(Kind::S3, to_b("1h")).await;
+    a.s3().bucket("out").keep_versions().await;
+    start(&mut a, &mut b).await;
+    await_notice(&a, "lifecycle rule").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn hard_links_move_together() {
+    let (mut a, mut b) = sites(Kind::Folder, to_b("1h")).await;
+    let links = ["0", "1", "2", "3", "4"];
+    put(&a, "out", "0", "linked").await;
+    for link in &links[1..] {
+        fs::hard_link(a.folder().join("out/0"), a.folder().join("out").join(link)).unwrap();
+    }
+    start(&mut a, &mut b).await;
+    wait_for_keys(&b, "inbox", &links).await;
+
+    // The node ends at its second batch, so all links have to go with the first.
+    a.rhio.set_env("RHIO_FAILPOINTS", "move-marked:2");
+    publish(&mut a, &[&b], to_b("0s"));
+    a.rhio.restart().await;
+    progress_is(&a, |it| it["freed_objects"] == 5).await;
+    assert!(keys(&a, "out").await.is_empty());
+    assert_eq!(keys(&b, "inbox").await, links);
+    finish(a, b).await;
+}
+
+/// An edge whose bucket, NATS store and `blobs_dir` are on this disk, and its hub.
+async fn sharing(disk: &Mount) -> (Cluster, Cluster) {
+    let (mut a, b) = sites(Kind::Folder, to_b("0s")).await;
+    for folder in ["nats", "out"] {
+        fs::create_dir(disk.path().join(folder)).unwrap();
+    }
+    a.nats.stop().await;
+    fs::remove_dir_all(a.nats.store_path()).unwrap();
+    symlink(disk.path().join("nats"), a.nats.store_path()).unwrap();
+    a.nats.restart().await;
+    a.rhio.rewrite_config(|config| {
+        config.s3 = Some(S3Section::folder(disk.path()));
+        config.blobs_dir = Some(disk.path().join("blobs").display().to_string());
+    });
+    (a, b)
+}
+
+/// Records until a write fails, and returns the number of files, of which the last is cut short.
+fn record(disk: &Mount, name: &str) -> usize {
+    let bytes = |number| content(fastrand::u64(..) ^ number as u64, 4 << 20);
+    1 + (0..)
+        .take_while(|number| fs::write(disk.path().join(format!("out/{name}{number}")), bytes(*number)).is_ok())
+        .count()
+}
+
+#[tokio::test]
+#[ignore = "needs root: make test-extra"]
+async fn an_edge_drains_the_disk_that_filled_while_its_hub_was_away() {
+    for is_nats_stopped in [false, true] {
+        let disk = Mount::new("128m");
+        let (mut a, mut b) = sharing(&disk).await;
+        a.rhio.allow_events(["move-blocked", "blobs-dir", "index-disk"]);
+        b.rhio.allow_event("object-unread");
+        common::expect_nats_outage(&mut a);
+        common::expect_stalls(&mut a);
+        common::expect_departures(&mut b);
+        a.start().await;
+        fs::write(disk.path().join("out/first"), "first").unwrap();
+        progress_is(&a, |it| it["waiting_objects"] == 1).await;
+        let mut files = 1;
+        if is_nats_stopped {
+            a.rhio.terminate().await;
+            a.nats.stop().await;
+            files += record(&disk, "a");
+            // NATS starts with a full disk, and so again after rhio.
+            a.nats.restart().await;
+            a.rhio.spawn().unwrap();
+            eventually!(SOON, "some space", rustix::fs::statvfs(disk.path()).unwrap().f_bavail > 100);
+            a.nats.restart().await;
+        } else {
+            files += record(&disk, "a");
+        }
+        b.start().await;
+        let left = || fs::read_dir(disk.path().join("out")).unwrap().count();
+        eventually!(SOON * 2, "an empty edge", if left() == 0 { Ok(()) } else { Err(problems(&a).await) });
+        assert_eq!(keys(&b, "inbox").await.len(), files);
+        finish(a, b).await;
+    }
+}
