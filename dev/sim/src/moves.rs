@@ -21,10 +21,10 @@ const KEYS: u64 = 2;
 const MIN_AGE_MS: u64 = 15_000;
 const MAX_OUTAGE_MS: u64 = 60_000;
 
-/// A rule of the author that a run breaks on purpose.
+/// A rule that a run breaks on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Broken {
-    /// It trusts the hub's receipt without an audit.
+    /// The author trusts the hub's receipt without an audit.
     SkipAudit,
     /// Its DELETE removes whichever version the key has.
     DeleteAnyVersion,
@@ -32,8 +32,8 @@ pub enum Broken {
     TrustVanished,
     /// Its epochs have the scope of an ordinary filter.
     PlainScope,
-    /// A new epoch repeats the earlier delete of a key that has moved since.
-    KeepTombstones,
+    /// The hub replaces and deletes whichever version the key has.
+    DiscardAnyVersion,
 }
 
 /// Who has deleted the last copy of a version.
@@ -70,6 +70,8 @@ struct Run {
     hub_returns: u64,
     /// The keys whose newest version only the hub has.
     moved: BTreeSet<ObjectKey>,
+    /// Every version that only the hub has.
+    only_copies: BTreeSet<BlobHash>,
     moves: u64,
 }
 
@@ -100,6 +102,7 @@ pub fn run(seed: u64, broken: Option<Broken>) -> Result<u64, Violation> {
         hub_epoch: 0,
         hub_returns: 0,
         moved: BTreeSet::new(),
+        only_copies: BTreeSet::new(),
         moves: 0,
     };
     // A bucket that looks empty proves no delete.
@@ -213,7 +216,7 @@ impl Run {
         if let CatalogEntry::Delete(key) = &entry {
             self.author.tombstones.insert(key.clone());
         }
-        if let Some(key) = moves::marked(&entry).filter(|_| self.broken != Some(Broken::KeepTombstones)) {
+        if let Some(key) = moves::marked(&entry) {
             self.author.tombstones.remove(key);
         }
         self.author.log.push(entry);
@@ -233,14 +236,22 @@ impl Run {
     fn transfer(&mut self) -> Result<(), Violation> {
         let Some(task) = self.plan.next(self.now) else { return Ok(()) };
         let key = task.key();
+        let stored = self.copies.get(key).copied();
+        // Any other version gets a second key, or stays.
+        let is_expendable = !self.plan.has_moves()
+            || self.plan.tracked(key).map(|it| it.hash()) == stored
+            || self.broken == Some(Broken::DiscardAnyVersion);
+        let is_lost = is_expendable && stored.is_some_and(|hash| self.only_copies.contains(&hash));
         match &task {
             Task::Land { put, .. } if self.source.get(key) != Some(put) => {
                 self.plan.postpone(key, task.entry(), self.now);
                 return Ok(());
             }
+            _ if is_lost => return Err(Violation::Hub(key.clone())),
             Task::Land { put, .. } => drop(self.copies.insert(key.clone(), put.hash)),
             Task::Remove { .. } if self.moved.contains(key) => return Err(Violation::Hub(key.clone())),
-            Task::Remove { .. } => drop(self.copies.remove(key)),
+            Task::Remove { .. } if is_expendable => drop(self.copies.remove(key)),
+            Task::Remove { .. } => {}
         }
         self.plan.settle(key, task.entry(), Outcome::Done, self.now);
         Ok(())
@@ -278,6 +289,7 @@ impl Run {
         }
         self.source.remove(&put.key);
         self.moved.insert(put.key);
+        self.only_copies.insert(hash);
         self.moves += 1;
         Ok(())
     }

@@ -32,26 +32,19 @@ pub enum Incomplete {
     Gap,
 }
 
-/// A key's last entry. Encoded, it takes a fraction of the memory.
-struct Latest {
-    encoded: Box<[u8]>,
-    /// The index of the last epoch that had it.
-    epoch: usize,
-}
+/// An entry. Encoded, it takes a fraction of the memory.
+#[derive(PartialEq, Eq)]
+struct Encoded(Box<[u8]>);
 
-impl Latest {
-    fn new(entry: &CatalogEntry, epoch: usize) -> Self {
+impl Encoded {
+    fn new(entry: &CatalogEntry) -> Self {
         let mut encoded = BytesMut::new();
         put_entry(&mut encoded, entry);
-        Self { encoded: encoded[..].into(), epoch }
-    }
-
-    fn footprint(&self, key: &ObjectKey) -> usize {
-        KEY_OVERHEAD + key.as_str().len() + self.encoded.len()
+        Self(encoded[..].into())
     }
 
     fn into_version(self) -> Version {
-        match read_entry(&mut Decoder::new(self.encoded.into())) {
+        match read_entry(&mut Decoder::new(self.0.into())) {
             Ok(CatalogEntry::Put(put)) => Version::Known(put),
             Ok(CatalogEntry::Unread(unread)) => Version::Unreadable(unread.reason),
             Ok(CatalogEntry::Delete(_) | CatalogEntry::Complete) | Err(_) => {
@@ -61,15 +54,52 @@ impl Latest {
     }
 }
 
+/// What exists of a key.
+#[derive(Default)]
+struct Versions {
+    /// Its last entry, unless that is a delete.
+    latest: Option<Encoded>,
+    /// The index of the last epoch that had it.
+    epoch: usize,
+    /// The author has moved `latest`.
+    is_moved: bool,
+    /// The earlier versions that the author has moved.
+    moved: Vec<Encoded>,
+}
+
+impl Versions {
+    fn footprint(&self, key: &ObjectKey) -> usize {
+        let entries = self.latest.iter().chain(&self.moved);
+        entries.map(|entry| KEY_OVERHEAD + key.as_str().len() + entry.0.len()).sum()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.latest.is_none() && self.moved.is_empty()
+    }
+
+    /// Each earlier content is listed once, under its second key.
+    fn into_list(self, key: ObjectKey) -> impl Iterator<Item = (ObjectKey, Encoded)> {
+        let moved = self.moved.into_iter().filter_map(|entry| {
+            let Version::Known(put) = entry.into_version() else { return None };
+            let second_key = ObjectKey::new(moves::second_key(key.as_str(), &put.hash, None));
+            let key = second_key.or_else(|_| ObjectKey::new(put.hash.to_string())).ok()?;
+            Some((key.clone(), Encoded::new(&CatalogEntry::Put(Put { key, ..put }))))
+        });
+        let moved: BTreeMap<_, _> = moved.collect();
+        moved.into_iter().chain(self.latest.map(|latest| (key, latest)))
+    }
+}
+
 pub struct Page {
-    versions: BTreeMap<ObjectKey, Latest>,
+    versions: BTreeMap<ObjectKey, Versions>,
     /// The first key of the next replay.
     pub next: Option<ObjectKey>,
 }
 
 impl Page {
     pub fn into_versions(self) -> impl ExactSizeIterator<Item = (ObjectKey, Version)> {
-        self.versions.into_iter().map(|(key, latest)| (key, latest.into_version()))
+        let entries: Vec<_> = self.versions.into_iter().flat_map(|(key, versions)| versions.into_list(key)).collect();
+        entries.into_iter().map(|(key, entry)| (key, entry.into_version()))
     }
 }
 
@@ -78,7 +108,7 @@ pub struct Replay {
     /// Keys from this one on did not fit.
     ceiling: Option<ObjectKey>,
     max_bytes: usize,
-    versions: BTreeMap<ObjectKey, Latest>,
+    versions: BTreeMap<ObjectKey, Versions>,
     /// The footprint of `versions`.
     bytes: usize,
     scopes: Vec<Option<String>>,
@@ -126,21 +156,34 @@ impl Replay {
             (CatalogEntry::Unread(unread), _) if unread.place().is_some() => {
                 self.hidden.extend(unread.place().map(str::to_owned));
             }
-            (CatalogEntry::Delete(key), _) => self.remove(key),
+            _ if !entry.key().is_some_and(is_wanted) => {}
+            (CatalogEntry::Delete(key), _) => self.replace(key, None),
             // A moved object still exists, at the subscribers.
-            _ if moves::marked(entry).is_some() || !entry.key().is_some_and(is_wanted) => {}
-            (CatalogEntry::Put(put), _) => self.insert(&put.key, entry),
-            (CatalogEntry::Unread(unread), _) => self.insert(&unread.key, entry),
+            (CatalogEntry::Unread(unread), _) if moves::marked(entry).is_some() => {
+                self.versions.get_mut(&unread.key).into_iter().for_each(|it| it.is_moved = true);
+            }
+            (CatalogEntry::Put(put), _) => self.replace(&put.key, Some(Encoded::new(entry))),
+            (CatalogEntry::Unread(unread), _) => self.replace(&unread.key, Some(Encoded::new(entry))),
         }
     }
 
-    fn insert(&mut self, key: &ObjectKey, entry: &CatalogEntry) {
+    fn replace(&mut self, key: &ObjectKey, latest: Option<Encoded>) {
         if self.from.as_ref().is_some_and(|from| key < from) || self.ceiling.as_ref().is_some_and(|it| key >= it) {
             return;
         }
-        let latest = Latest::new(entry, self.scopes.len().saturating_sub(1));
-        self.bytes += latest.footprint(key);
-        self.bytes -= self.versions.insert(key.clone(), latest).map_or(0, |replaced| replaced.footprint(key));
+        let epoch = self.scopes.len().saturating_sub(1);
+        let before = self.versions.remove(key).unwrap_or_default();
+        self.bytes -= before.footprint(key);
+        // The end of an earlier epoch, with the mark, may be missing.
+        let is_move_epoch =
+            |at: usize| self.scopes.get(at).and_then(Option::as_deref).is_some_and(moves::is_move_scope);
+        let has_moved =
+            before.is_moved || before.epoch != epoch && [before.epoch, epoch].into_iter().any(is_move_epoch);
+        let mut moved = before.moved;
+        moved.extend(before.latest.filter(|replaced| has_moved && latest.as_ref() != Some(replaced)));
+        let versions = Versions { latest, epoch, is_moved: false, moved };
+        self.bytes += versions.footprint(key);
+        self.versions.extend((!versions.is_empty()).then(|| (key.clone(), versions)));
         while self.bytes > self.max_bytes
             && self.versions.len() > 1
             && let Some((last, latest)) = self.versions.pop_last()
@@ -148,10 +191,6 @@ impl Replay {
             self.bytes -= latest.footprint(&last);
             self.ceiling = Some(last);
         }
-    }
-
-    fn remove(&mut self, key: &ObjectKey) {
-        self.bytes -= self.versions.remove(key).map_or(0, |latest| latest.footprint(key));
     }
 
     /// Drops the keys that the epoch deletes by leaving them out. Only its first end has that effect.
@@ -164,9 +203,12 @@ impl Replay {
             hidden.contains(key)
                 || key.match_indices('/').any(|(end, _)| key.get(..end).is_some_and(|it| hidden.contains(it)))
         };
-        versions.retain(|key, Latest { epoch, .. }| {
-            let last = scopes.get(*epoch).and_then(Option::as_deref);
-            *epoch + 1 == scopes.len() || !moves::is_deleted_by_omission(last, scope) || is_hidden(key.as_str())
+        versions.retain(|key, it| {
+            let last = scopes.get(it.epoch).and_then(Option::as_deref);
+            if it.epoch + 1 < scopes.len() && moves::is_deleted_by_omission(last, scope) && !is_hidden(key.as_str()) {
+                it.latest = None;
+            }
+            !it.is_empty()
         });
         self.bytes = self.versions.iter().map(|(key, latest)| latest.footprint(key)).sum();
         self.incomplete = None;
@@ -263,6 +305,24 @@ mod tests {
         let log: Vec<_> =
             [None].into_iter().chain(moving.map(Some)).chain([None, Some(CatalogEntry::Complete)]).collect();
         assert_eq!(restored(&log, 1_000), Ok(BTreeMap::from([(key, 1)])));
+    }
+
+    #[test]
+    fn a_moved_object_outlasts_later_versions_of_its_key() {
+        let key = ObjectKey::new("a").unwrap();
+        let entries = [
+            ScopeMark::Begin("move:x").entry(),
+            ScopeMark::End("move:x:end").entry(),
+            put(&key, 1),
+            moves::mark(key.clone()),
+            put(&key, 2),
+            put(&key, 3),
+            CatalogEntry::Delete(key.clone()),
+        ];
+        let log: Vec<_> = [None].into_iter().chain(entries.map(Some)).collect();
+        let second = ObjectKey::new("a.~0101010101010101~").unwrap();
+        assert_eq!(restored(&log[..7], 1), Ok(BTreeMap::from([(key, 3), (second.clone(), 1)])));
+        assert_eq!(restored(&log, 1), Ok(BTreeMap::from([(second, 1)])));
     }
 
     #[test]

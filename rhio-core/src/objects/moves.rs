@@ -5,7 +5,10 @@
 //! - A moved key gets a [`mark`] in place of a delete. The mark is durable before the object is deleted.
 //! - A delete that the author finds itself becomes a mark too, if it [may have been a move](may_have_moved).
 //! - An epoch has a [`scope`] of its own kind, whose keys no later epoch deletes by leaving them out.
+//!
+//! When a moved key is written again, a subscriber first copies the moved version to its [`second_key`].
 
+use crate::id::BlobHash;
 use crate::log::catalog::{CatalogEntry, Unread};
 use crate::object::ObjectKey;
 
@@ -32,6 +35,25 @@ pub fn is_movable(key: &ObjectKey) -> bool {
 /// Whether a vanished object was old enough to move. A DELETE may take effect late, after its object was published again.
 pub fn may_have_moved(key: &ObjectKey, modified_ms: u64, min_age_ms: u64, now_ms: u64) -> bool {
     is_movable(key) && modified_ms.saturating_add(min_age_ms) <= now_ms
+}
+
+/// Where a moved version stays once its key has another: `a/0001.JPG` becomes `a/0001.~HASH~.JPG`. `time` tells versions
+/// with the same content apart.
+pub fn second_key(key: &str, hash: &BlobHash, time: Option<&str>) -> String {
+    let name = key.rfind('/').map_or(0, |slash| slash + 1);
+    let dot = key.rfind('.').filter(|dot| *dot > name);
+    let (stem, extension) = dot.and_then(|dot| key.split_at_checked(dot)).unwrap_or((key, ""));
+    format!("{stem}{}{extension}", suffix(hash, time))
+}
+
+/// The inverse of [`second_key`] without a time.
+pub fn first_key(second_key: &str, hash: &BlobHash) -> Option<String> {
+    second_key.rsplit_once(&suffix(hash, None)).map(|(stem, extension)| format!("{stem}{extension}"))
+}
+
+fn suffix(hash: &BlobHash, time: Option<&str>) -> String {
+    let hash = hash.to_string();
+    time.map_or_else(|| format!(".~{hash:.16}~"), |time| format!(".~{hash:.16}-{time}~"))
 }
 
 /// The scope of a publication with `move`, given its filter's id.
@@ -65,6 +87,17 @@ mod tests {
         assert_eq!((marked(&entry), &mark(key.clone())), (Some(&key), &entry));
         assert_eq!(marked(&CatalogEntry::Unread(Unread::new(key, 0, "denied"))), None);
         assert_eq!([scope("ab"), end_scope("move:ab"), end_scope("ab")], ["move:ab", "move:ab:end", "ab"]);
+    }
+
+    #[test]
+    fn a_second_key_keeps_the_folder_and_the_extension() {
+        let hash = BlobHash::from_bytes([0xab; 32]);
+        for (key, expected) in [("a/1.JPG", "a/1#.JPG"), ("a.b/c", "a.b/c#"), ("a/.log", "a/.log#"), ("é", "é#")] {
+            let second = second_key(key, &hash, None);
+            assert_eq!(second, expected.replace('#', ".~abababababababab~"));
+            assert_eq!((first_key(&second, &hash).as_deref(), first_key(key, &hash)), (Some(key), None));
+        }
+        assert_eq!(second_key("a.csv", &hash, Some("1.5")), "a.~abababababababab-1.5~.csv");
     }
 
     #[test]

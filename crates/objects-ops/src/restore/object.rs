@@ -16,8 +16,8 @@ use rhio_objects::bucket::origin_hash;
 use rhio_objects::context::Context;
 use rhio_objects::store::transfers::Direction;
 use rhio_objects::subscription::BucketSubscription;
-use rhio_objects::writer::backup;
 use rhio_objects::writer::inspect::has_content;
+use rhio_objects::writer::{aside, backup};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -54,7 +54,9 @@ impl Restorer<'_> {
         }
         let local = self.subscription.keys.local(&put.key)?;
         let mut failure = None;
-        for from in [local.clone()].into_iter().chain(backup::locations(self.backup_prefix, &local, &put.hash)) {
+        let backups = backup::locations(self.backup_prefix, &local, &put.hash);
+        let aside = aside::locations(&self.subscription.keys, &local, &put.hash);
+        for from in [local].into_iter().chain(backups).chain(aside) {
             let found = match self.source.head(&from).await {
                 Err(BucketError::Unsuitable(_)) => None,
                 found => found?,

@@ -20,6 +20,7 @@ use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::subscription::mirror::CatalogCut;
 use rhio_objects::writer::adoption;
 use rhio_objects::writer::inspect::has_content;
+use rhio_objects::writer::only_copies::MoveRecord;
 
 const EXTRA: Finding = Finding::Different(DifferenceKind::Extra);
 
@@ -137,7 +138,10 @@ impl Checker<'_> {
         if is_published || cx.registry.subscriptions().iter().any(belongs_to) {
             return Ok(Finding::OutOfScope);
         }
-        let is_kept = is_own && (subscription.deletes == Deletes::Keep || self.query(|plan| plan.has_moves()).await?);
+        let is_kept = is_own
+            && (subscription.deletes == Deletes::Keep
+                || self.query(|plan| plan.has_moves()).await?
+                || MoveRecord::new(cx, subscription).exists().await?);
         Ok(if is_kept { Finding::Kept } else { EXTRA })
     }
 

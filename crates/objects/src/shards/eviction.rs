@@ -10,6 +10,7 @@ use rhio_blobs::bucket::{BucketError, Object};
 use rhio_core::id::BlobHash;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::shard::handover::HandoverRound;
+use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use rhio_replication::control::DRAIN_TIMEOUT;
 use rhio_replication::runtime::timeouts::RESPONSE_TIMEOUT;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
@@ -18,9 +19,11 @@ use tracing::debug;
 
 use crate::bucket::{is_denied_by_policy, is_replica_of, origin_hash};
 use crate::subscription::BucketSubscription;
+use crate::subscription::queries::QUERY_TIMEOUT;
 use crate::transfer::error::TransferError;
 use crate::writer::destination::Destination;
 use crate::writer::inspect::Inspection;
+use crate::writer::only_copies::{Expendable, MoveRecord};
 use crate::writer::{adoption, delete};
 
 /// The timeout of a delete, including the bucket client's retries. With high availability, a delete first waits until
@@ -124,6 +127,13 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Handove
         forget(subscription, key, hash).await;
         return Ok(false);
     }
+    // The owners have confirmed the listed version. An earlier one may have moved here.
+    let listed_key = key.clone();
+    let read =
+        move |plan: &TransferPlan| (plan.has_moves(), plan.live_object(&listed_key).and_then(|it| it.known.cloned()));
+    let catalog = timeout(QUERY_TIMEOUT, subscription.queries.read(read)).await.ok().flatten();
+    let (has_moves, listed) = catalog.ok_or(TransferError::Retry("the catalog is being loaded"))?;
+    let expendable = Expendable::new(has_moves || MoveRecord::new(cx, subscription).exists().await?, || listed);
     // While `deleting` lives, this node confirms the copy to no other member. If it is dropped with `may_apply` set,
     // the DELETE may still take effect, so that refusal lasts a while longer.
     let mut deleting = cx.registry.shard_copies.begin_delete((destination.bucket().name().to_owned(), local.clone()));
@@ -132,7 +142,8 @@ async fn delete_copy(destination: &Destination, key: &ObjectKey, round: &Handove
     }
     deleting.may_apply = true;
     let deleted =
-        timeout(DELETE_TIMEOUT, delete::delete(destination, &local, delete::DeleteReason::Handover, stop)).await;
+        timeout(DELETE_TIMEOUT, delete::delete(destination, &local, delete::DeleteReason::Handover, &expendable, stop))
+            .await;
     let deleted = deleted.map_err(|_| TransferError::Retry("timeout"))?;
     deleting.may_apply = matches!(deleted, Err(TransferError::Bucket(BucketError::Unavailable { .. })));
     // A reload may have replaced this subscription with one that has found the copy. After a failed DELETE, the copy is

@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 use std::collections::{HashMap, HashSet};
-use std::future::pending;
+use std::future::{pending, ready};
 use std::sync::Arc;
 
 use live::LiveQueue;
@@ -27,7 +27,7 @@ use rhio_net::priority::Priority;
 use rhio_replication::control::{DRAIN_TIMEOUT, Permit, Requests};
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -40,6 +40,8 @@ use super::missing::{self, Notices};
 use crate::transfer::checkpoint::{self, MultipartCheckpoint};
 use crate::transfer::error::TransferError;
 use crate::writer::destination::Destination;
+use crate::writer::only_copies::{Expendable, MoveRecord};
+use crate::writer::tables::TableChanges;
 
 mod live;
 mod repair;
@@ -60,7 +62,19 @@ enum State {
     Paused,
 }
 
+/// Whether an author has ever moved objects to the destination.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Moves {
+    /// The record is not read yet, so no transfer starts.
+    Unknown,
+    Never,
+    Unrecorded,
+    Recorded,
+}
+
 pub enum Event {
+    /// The record of moves has to be read or written.
+    Moves,
     Completed(Box<Completed>),
     Repaired(Box<RepairResult>),
     /// The operator has paused or resumed the subscription.
@@ -83,6 +97,9 @@ pub struct Scheduler<'a> {
     /// The connection to the catalog's provider.
     connection: &'a Connection,
     state: State,
+    moves: Moves,
+    /// Held by the transfer that withdraws a marker.
+    withdrawing: Arc<Mutex<()>>,
     in_flight: HashMap<ObjectKey, InFlight>,
     /// The commit markers among them that wait for their data. They do not count against the limit.
     gated: HashMap<ObjectKey, oneshot::Sender<()>>,
@@ -107,6 +124,8 @@ impl<'a> Scheduler<'a> {
             destination,
             connection,
             state,
+            moves: if destination.subscription.has_bucket() { Moves::Unknown } else { Moves::Recorded },
+            withdrawing: Arc::default(),
             in_flight: Default::default(),
             gated: Default::default(),
             live: LiveQueue::default(),
@@ -126,7 +145,7 @@ impl<'a> Scheduler<'a> {
     }
 
     pub fn is_idle(&self) -> bool {
-        !self.is_paused() && self.in_flight.is_empty()
+        !self.is_paused() && self.in_flight.is_empty() && self.moves != Moves::Unknown
     }
 
     pub fn is_transferring(&self) -> bool {
@@ -138,7 +157,10 @@ impl<'a> Scheduler<'a> {
         let subscription = &self.destination.subscription;
         catalog.plan.set_backlog(self.backlog(catalog));
         self.notices.update(subscription, &mut catalog.plan);
-        let Some(log) = catalog.copy().map(CatalogCopy::log) else { return };
+        if self.moves == Moves::Never && catalog.plan.has_moves() {
+            self.moves = Moves::Unrecorded;
+        }
+        let Some(log) = catalog.copy().map(CatalogCopy::log).filter(|_| self.moves != Moves::Unknown) else { return };
         if self.is_paused() || subscription.control.is_paused() {
             return self.gated.clear();
         }
@@ -149,6 +171,7 @@ impl<'a> Scheduler<'a> {
         let plan = &mut catalog.plan;
         self.release_markers(plan);
         self.expedited.retain(|key| self.in_flight.contains_key(key));
+        let has_moves = self.moves != Moves::Never;
         let mut due = Vec::new();
         while let Some((task, priority)) = self.next_task(plan) {
             let key = task.key();
@@ -160,6 +183,14 @@ impl<'a> Scheduler<'a> {
             let is_nested = put.is_some() && plan.is_nested(key);
             // Keys such as `d` and `d/e` are nested. A bucket can detect their clash only once the first is stored.
             if is_nested && self.in_flight.keys().any(|other| other.is_below(key) || key.is_below(other)) {
+                plan.postpone(key, entry, now_millis());
+                continue;
+            }
+            // A part that has moved cannot be told from one that a job has replaced.
+            let completes = plan.completed_folder(key).filter(|_| !has_moves);
+            let is_old_part =
+                |folder: &str, part: &ObjectKey| part.as_str().starts_with(folder) && !plan.may_list(part);
+            if completes.is_some_and(|folder| self.in_flight.keys().any(|part| is_old_part(folder, part))) {
                 plan.postpone(key, entry, now_millis());
                 continue;
             }
@@ -191,6 +222,12 @@ impl<'a> Scheduler<'a> {
                 omitted_since: plan.is_omitted(key).then_some(oldest_epoch),
                 is_marker: plan.is_marker(key),
                 may_overwrite: plan.may_overwrite(key),
+                expendable: Expendable::new(has_moves, || plan.tracked(key)),
+                tables: TableChanges {
+                    withdrawn: plan.withdrawn_markers(key),
+                    withdrawing: Arc::clone(&self.withdrawing),
+                    completes: completes.map(str::to_owned),
+                },
                 rejection: put.and_then(|put| self.expected_rejection(plan, key, put.size)),
                 is_volatile: attempt.is_some_and(VersionAttempt::needs_single_request),
                 release,
@@ -269,7 +306,8 @@ impl<'a> Scheduler<'a> {
     /// Starts the due rechecks of the keys on which a former leader's request may have taken effect after a failover.
     pub fn recheck(&mut self, catalog: &LocalCatalog) {
         if !self.is_paused() && !self.destination.subscription.control.is_paused() {
-            self.repairs.start(catalog, |key| self.in_flight.contains_key(key));
+            let has_moves = self.moves != Moves::Never || catalog.plan.has_moves();
+            self.repairs.start(catalog, has_moves, |key| self.in_flight.contains_key(key));
         }
     }
 
@@ -342,6 +380,7 @@ impl<'a> Scheduler<'a> {
         };
         tokio::select! {
             biased;
+            () = ready(()), if matches!(self.moves, Moves::Unknown | Moves::Unrecorded) => Event::Moves,
             () = control.changed(seen) => Event::Command,
             // A panic ends the process, so a task fails to join only while the runtime shuts down.
             Some(Ok(completed)) = self.transfers.join_next() => Event::Completed(Box::new(completed)),
@@ -353,6 +392,10 @@ impl<'a> Scheduler<'a> {
     /// Returns whether replication has advanced or resumed.
     pub async fn handle(&mut self, event: Event, catalog: &mut LocalCatalog) -> Result<bool, SubscribeError> {
         let has_advanced = match event {
+            Event::Moves => {
+                self.moves = Box::pin(record_moves(self.destination, self.moves)).await?;
+                false
+            }
             Event::Completed(completed) => self.complete(*completed, catalog).await?,
             Event::Repaired(checked) => {
                 self.repairs.complete(*checked)?;
@@ -481,6 +524,16 @@ impl<'a> Scheduler<'a> {
         self.repairs.shutdown().await;
         self.state = State::Paused;
     }
+}
+
+/// Reads the record, and writes it again in case one of its two copies was lost.
+async fn record_moves(destination: &Destination, known: Moves) -> Result<Moves, SubscribeError> {
+    let record = MoveRecord::new(&destination.cx, &destination.subscription);
+    if known == Moves::Unknown && !record.exists().await? {
+        return Ok(Moves::Never);
+    }
+    record.write().await?;
+    Ok(Moves::Recorded)
 }
 
 /// Drops what was downloaded of versions that the plan no longer wants.

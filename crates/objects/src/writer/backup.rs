@@ -41,18 +41,25 @@ pub async fn keep(
     object: &Object,
     successor: Option<BlobHash>,
 ) -> Result<(), TransferError> {
-    let Destination { subscription, hashes, .. } = destination;
-    if subscription.keys.backup_prefix.is_none() || is_folder_marker(key, object.size) {
+    if destination.subscription.keys.backup_prefix.is_none() || is_folder_marker(key, object.size) {
         return Ok(());
     }
-    // An object that the original rhio (this project's predecessor) fetched has no origin metadata, so the inspection
-    // has hashed it. `hashes` caches that result, and may have dropped it since.
-    let hash = origin_hash(object).or_else(|| hashes.content(key, &object.etag));
-    let hash = hash.ok_or(TransferError::Retry("the copy has to be hashed again for its backup"))?;
+    let hash = stored_hash(destination, key, object)?;
     if successor == Some(hash) {
         return Ok(());
     }
     keep_content(destination, key, object, hash).await
+}
+
+/// The hash of a replica that was just inspected. One that the original rhio (this project's predecessor) fetched has no origin
+/// metadata, so the inspection has hashed it. `hashes` caches that result, and may have dropped it since.
+pub(super) fn stored_hash(
+    destination: &Destination,
+    key: &ObjectKey,
+    object: &Object,
+) -> Result<BlobHash, TransferError> {
+    let hash = origin_hash(object).or_else(|| destination.hashes.content(key, &object.etag));
+    hash.ok_or(TransferError::Retry("the copy has to be hashed again for its backup"))
 }
 
 /// Backs up an object whose content has this hash.
@@ -77,14 +84,53 @@ pub async fn keep_content(
             );
             Ok(())
         }
-        Err(TransferError::Bucket(BucketError::Conflict | BucketError::Changed)) => Err(TransferError::CONCURRENT),
-        Err(TransferError::Bucket(error)) => Err(TransferError::Backup(error)),
-        Err(error) => Err(error),
+        Err(error) => Err(failure(error)),
     }
 }
 
+/// Attributes an error to the copy of the stored version, and not to the write that needs it.
+pub(super) fn failure(error: TransferError) -> TransferError {
+    match error {
+        TransferError::Bucket(BucketError::Conflict | BucketError::Changed) => TransferError::CONCURRENT,
+        TransferError::Bucket(error) => TransferError::Backup(error),
+        error => error,
+    }
+}
+
+/// An object's metadata and tags.
+pub(super) async fn attributes(
+    bucket: &dyn Bucket,
+    key: &ObjectKey,
+    object: &Object,
+) -> Result<Attributes, BucketError> {
+    match bucket.describe(key).await {
+        // The policy does not allow reading tags.
+        Err(error) if is_denied_by_policy(&error) => Ok(object.attributes.clone()),
+        described => Ok(described?.ok_or(BucketError::Changed)?.attributes),
+    }
+}
+
+/// Whether the object under `name` has this version's content. A match is cached, because the replacement may be retried.
+async fn is_copy(
+    destination: &Destination,
+    bucket: &dyn Bucket,
+    version: Version<'_>,
+    name: &ObjectKey,
+    found: &Object,
+) -> Result<bool, TransferError> {
+    let Version { object, hash, .. } = version;
+    let hashes = &destination.hashes;
+    let has_same_etag = origin_hash(found) == Some(hash) && found.size == object.size && found.etag == object.etag;
+    if has_same_etag || hashes.content(name, &found.etag) == Some(hash) {
+        return Ok(true);
+    }
+    let matches = has_content(bucket, name, found, &hash, object.size).await?;
+    hashes.insert(name, &found.etag, &hash, matches);
+    Ok(matches)
+}
+
 /// Whether another name may work. A lifecycle rule may have archived or locked an earlier backup.
-fn is_name_unusable(error: &TransferError) -> bool {
+pub(super) fn is_name_unusable(error: &TransferError) -> bool {
     matches!(
         error,
         TransferError::Bucket(BucketError::Unsuitable(_) | BucketError::Archived(_) | BucketError::Retained(_))
@@ -105,7 +151,7 @@ struct Version<'a> {
     backed_up: Option<u64>,
 }
 
-enum Outcome {
+pub(super) enum Outcome {
     Stored,
     /// The version does not have its hash, so no copy of it can be verified.
     CorruptSource,
@@ -170,7 +216,7 @@ impl Backups<'_> {
             self.bucket.check_nested(name).await?;
             return self.write(version, name, Condition::Absent).await;
         };
-        let is_copy = self.is_copy(version, name, &found).await?;
+        let is_copy = is_copy(self.destination, self.bucket, version, name, &found).await?;
         let is_current =
             found.modified > version.object.modified && now_millis().saturating_sub(found.modified) < MAX_REUSE_MS;
         if is_copy && is_current {
@@ -195,29 +241,12 @@ impl Backups<'_> {
         let bucket = self.bucket;
         let Version { key: from, object, hash, .. } = version;
         let copier = Copier { destination, bucket, from, object, to, labels: self.labels(version).await? };
-        let written = Box::pin(copier.run(&condition)).await?;
-        let lost = || BucketError::NotKept(format!("'{to}' is missing or corrupt after a successful write"));
-        let copy = bucket.head(to).await?.ok_or_else(lost)?;
-        let is_written = copy.etag == written.what;
-        if (is_written && written.checked && copy.size == object.size) || self.is_copy(version, to, &copy).await? {
-            return Ok(Outcome::Stored);
-        }
-        // If deletes are denied, the retry overwrites it.
-        if is_written && let Err(error) = bucket.delete_version(to, &copy.etag).await {
-            let span = destination.subscription.status.span();
-            debug!(parent: span, key = %to, %error, "failed to delete a corrupt backup");
-        }
-        let is_intact = has_content(bucket, from, object, &hash, object.size).await?;
-        if is_intact { Err(lost().into()) } else { Ok(Outcome::CorruptSource) }
+        copier.run_verified(hash, &condition).await
     }
 
     /// The version's metadata and tags, and its origin.
     async fn labels(&self, version: Version<'_>) -> Result<Labels, BucketError> {
-        let attributes = match self.bucket.describe(version.key).await {
-            // The policy does not allow reading tags.
-            Err(error) if is_denied_by_policy(&error) => version.object.attributes.clone(),
-            described => described?.ok_or(BucketError::Changed)?.attributes,
-        };
+        let attributes = attributes(self.bucket, version.key, version.object).await?;
         let author = self.destination.subscription.author.to_string();
         let hash = version.hash.to_string();
         if !self.destination.cx.store.buckets().are_folders() {
@@ -228,19 +257,6 @@ impl Backups<'_> {
         let undated = attributes.iter().filter(|(name, _)| *name != MTIME_ATTRIBUTE);
         let undated = Attributes::keep(undated.map(|(name, value)| (name.to_owned(), value.to_owned())));
         Ok(Labels { modified: version.backed_up, ..Labels::of_author(undated, hash, author) })
-    }
-
-    /// Whether the object under `name` has this version's content. A match is cached, because the replacement may be retried.
-    async fn is_copy(&self, version: Version<'_>, name: &ObjectKey, found: &Object) -> Result<bool, TransferError> {
-        let Version { object, hash, .. } = version;
-        let hashes = &self.destination.hashes;
-        let has_same_etag = origin_hash(found) == Some(hash) && found.size == object.size && found.etag == object.etag;
-        if has_same_etag || hashes.content(name, &found.etag) == Some(hash) {
-            return Ok(true);
-        }
-        let matches = has_content(self.bucket, name, found, &hash, object.size).await?;
-        hashes.insert(name, &found.etag, &hash, matches);
-        Ok(matches)
     }
 }
 
@@ -255,6 +271,31 @@ pub(super) struct Copier<'a> {
 }
 
 impl Copier<'_> {
+    /// Copies an object whose content has this hash, and verifies the copy.
+    pub async fn run_verified(&self, hash: BlobHash, condition: &Condition) -> Result<Outcome, TransferError> {
+        let Self { destination, bucket, from, object, to, .. } = *self;
+        let written = Box::pin(self.run(condition)).await?;
+        let lost = || BucketError::NotKept(format!("'{to}' is missing or corrupt after a successful write"));
+        let copy = bucket.head(to).await?.ok_or_else(lost)?;
+        let is_written = copy.etag == written.what;
+        if (is_written && written.checked && copy.size == object.size) || self.is_copy(hash, &copy).await? {
+            return Ok(Outcome::Stored);
+        }
+        // If deletes are denied, the retry overwrites it.
+        if is_written && let Err(error) = bucket.delete_version(to, &copy.etag).await {
+            let span = destination.subscription.status.span();
+            debug!(parent: span, key = %to, %error, "failed to delete a corrupt backup");
+        }
+        let is_intact = has_content(bucket, from, object, &hash, object.size).await?;
+        if is_intact { Err(lost().into()) } else { Ok(Outcome::CorruptSource) }
+    }
+
+    /// Whether `found`, the object under the copy's key, has the content with this hash.
+    pub async fn is_copy(&self, hash: BlobHash, found: &Object) -> Result<bool, TransferError> {
+        let version = Version { key: self.from, object: self.object, hash, backed_up: None };
+        is_copy(self.destination, self.bucket, version, self.to, found).await
+    }
+
     /// The result is `checked` if the server has confirmed that both objects are equal.
     pub async fn run(&self, condition: &Condition) -> Result<Written<Etag>, TransferError> {
         verify::precondition(self.bucket, self.to, condition).await?;

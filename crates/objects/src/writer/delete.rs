@@ -1,5 +1,5 @@
-//! Deletes one replicated object from the destination bucket, unless an application has overwritten it. An object that
-//! was there before replication (adopted) has a record in rhio's state, which is deleted with it.
+//! Deletes one replicated object from the destination bucket, unless an application has overwritten it or the author may
+//! have moved it. An object that was there before replication (adopted) has a record in rhio's state, which is deleted with it.
 
 use rhio_blobs::bucket::BucketError;
 use rhio_core::id::BlobHash;
@@ -8,8 +8,10 @@ use rhio_core::objects::succession::SiteRole;
 use rhio_core::objects::writer::bucket::ObjectCheck;
 use tokio_util::sync::CancellationToken;
 
+use super::aside::{self, Cause};
 use super::destination::Destination;
 use super::inspect::Inspection;
+use super::only_copies::Expendable;
 use super::{adoption, backup, claims};
 use crate::transfer::error::TransferError;
 
@@ -18,6 +20,8 @@ pub enum DeleteReason {
     Author,
     /// Other nodes now own the key and have confirmed their copies, so it needs no backup.
     Handover,
+    /// It is a part that a job has replaced, and is kept outside its folder.
+    Replaced,
 }
 
 /// Applies the author's delete of a version with this content. In a bucket with `mirror`, the replica is claimed instead
@@ -27,6 +31,7 @@ pub async fn follow(
     key: &ObjectKey,
     hash: BlobHash,
     is_omitted: bool,
+    expendable: &Expendable,
     stop: &CancellationToken,
 ) -> Result<(), TransferError> {
     let Destination { cx, subscription, .. } = destination;
@@ -35,7 +40,7 @@ pub async fn follow(
         released == Some(hash) || is_omitted && subscription.mirror.is_some() && cx.registry.role() == SiteRole::Active;
     match is_kept && !key.as_str().ends_with('/') {
         true => Box::pin(claims::claim_if_replica(destination, key)).await?,
-        false => delete(destination, key, DeleteReason::Author, stop).await?,
+        false => delete(destination, key, DeleteReason::Author, expendable, stop).await?,
     }
     if released.is_some() {
         claims::forget_release(cx, subscription, key).await?;
@@ -47,6 +52,7 @@ pub async fn delete(
     destination: &Destination,
     key: &ObjectKey,
     reason: DeleteReason,
+    expendable: &Expendable,
     stop: &CancellationToken,
 ) -> Result<(), TransferError> {
     let bucket = destination.bucket();
@@ -60,6 +66,9 @@ pub async fn delete(
         return Ok(adoption::forget(&destination.cx, bucket, key).await?);
     };
     let is_adopted = adoption::resolve(&destination.cx, bucket, key, &mut object).await?;
+    if !expendable.includes(key, &object) {
+        return Ok(());
+    }
     // No new version replaces the object, so the inspection and the backup get `None` as the one to compare with.
     let mut inspection = Inspection::new(destination, key, &object, None);
     if inspection.decide(stop, |existing, evidence| existing.on_delete(key, evidence)).await? {
@@ -67,11 +76,16 @@ pub async fn delete(
         if needs_backup {
             backup::keep(destination, key, &object, None).await?;
         }
-        // A check that read the content, or a backup, takes time in which the object may have been overwritten. Some
+        if reason == DeleteReason::Replaced {
+            aside::keep(destination, key, &object, Cause::Replaced).await?;
+            failpoint::hit("part-set-aside");
+        }
+        let was_copied = needs_backup || reason == DeleteReason::Replaced;
+        // A check that read the content, or a copy, takes time in which the object may have been overwritten. Some
         // servers ignore `If-Match` on a DELETE, so the ETag is compared again.
         let has_run = |check| inspection.evidence.get(check).is_ok();
         let was_read = has_run(ObjectCheck::MatchesOrigin) || has_run(ObjectCheck::MatchesSideFile);
-        if (was_read || needs_backup) && bucket.head(key).await?.is_none_or(|current| current.etag != object.etag) {
+        if (was_read || was_copied) && bucket.head(key).await?.is_none_or(|current| current.etag != object.etag) {
             return Err(TransferError::CONCURRENT);
         }
         // Fails if a second process with this node's key may have written a newer version.

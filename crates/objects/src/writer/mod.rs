@@ -5,6 +5,7 @@
 
 pub(crate) mod admission;
 pub mod adoption;
+pub mod aside;
 pub mod backup;
 pub(crate) mod claims;
 pub(crate) mod copy;
@@ -17,10 +18,12 @@ pub(crate) mod freshness;
 pub mod inspect;
 pub(crate) mod multipart;
 pub mod omitted;
+pub mod only_copies;
 pub(crate) mod originals;
 pub mod put;
 pub(crate) mod resume;
 mod retention;
 pub mod same_bucket;
 pub(crate) mod source_query;
+pub(crate) mod tables;
 pub mod verify;

@@ -25,6 +25,7 @@ use tracing::{debug, info};
 use super::copy::Provenance;
 use super::fetcher::Fetcher;
 use super::inspect::Inspection;
+use super::only_copies::{self, Expendable};
 use super::{adoption, backup, copy, multipart, originals, same_bucket, verify};
 use crate::bucket::verified::VerifiedVersion;
 use crate::bucket::{is_replica_of, origin_hash};
@@ -55,6 +56,8 @@ pub struct ObjectWriter<'a> {
     is_marker: bool,
     /// The guard against a mass overwrite lets it replace other content.
     pub may_overwrite: bool,
+    /// Any other replica gets a second key before it is replaced.
+    pub expendable: &'a Expendable,
     /// The object that it is about to replace has an [adoption] record, which holds its origin in JetStream.
     replaces_adopted: AtomicBool,
 }
@@ -84,6 +87,7 @@ impl<'a> ObjectWriter<'a> {
             rejection,
             is_marker,
             may_overwrite: true,
+            expendable: &Expendable::Any,
             replaces_adopted: AtomicBool::new(false),
         }
     }
@@ -200,7 +204,8 @@ impl<'a> ObjectWriter<'a> {
         }
         let is_adopted = adoption::resolve(&destination.cx, bucket, &put.key, &mut object).await?;
         let mut inspection = Inspection::new(destination, &put.key, &object, Some(put));
-        let is_rewritten = self.is_marker && (before == PriorState::Same || predates(&object, put));
+        let is_rewritten = self.is_marker && (before == PriorState::Same || predates(&object, put))
+            || self.expendable.is_earlier_write(&object, put);
         let action = inspection
             .decide(stop, |existing, evidence| match is_rewritten {
                 true => existing.on_rewritten_marker(put.size, before, evidence),
@@ -209,7 +214,10 @@ impl<'a> ObjectWriter<'a> {
             .await?;
         let replaces = matches!(action, PutAction::UpdateMetadata | PutAction::Overwrite);
         self.replaces_adopted.store(is_adopted && replaces, Ordering::Relaxed);
-        if action == PutAction::Overwrite {
+        let has_data = object.size > 0 || !self.is_marker;
+        let is_kept =
+            replaces && has_data && only_copies::keep(destination, &put.key, &object, self.expendable).await?;
+        if action == PutAction::Overwrite && !is_kept {
             self.check_overwrite(origin_hash(&object))?;
             backup::keep(destination, &put.key, &object, Some(put.hash)).await?;
         }

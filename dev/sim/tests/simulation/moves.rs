@@ -13,7 +13,7 @@ fn the_last_copy_of_a_version_is_never_deleted() {
 #[test]
 fn the_checker_notices_each_broken_rule_of_a_move() {
     use Broken::*;
-    for broken in [SkipAudit, DeleteAnyVersion, TrustVanished, PlainScope, KeepTombstones] {
+    for broken in [SkipAudit, DeleteAnyVersion, TrustVanished, PlainScope, DiscardAnyVersion] {
         assert!((0..SEEDS).any(|seed| run(seed, Some(broken)).is_err()), "{broken:?}");
     }
 }

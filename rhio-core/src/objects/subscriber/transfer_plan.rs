@@ -82,6 +82,7 @@ mod losses;
 #[allow(missing_docs)]
 mod mirror;
 mod nesting;
+mod only_copies;
 mod order;
 #[allow(missing_docs)]
 mod overwrite_guard;
@@ -101,6 +102,8 @@ mod screening;
 mod selection;
 mod state;
 mod status;
+#[cfg(feature = "unstable")]
+mod tables;
 mod task;
 mod withdrawals;
 
@@ -155,6 +158,8 @@ pub struct TransferPlan {
     objects: ObjectTable<Object>,
     /// The slots with a change or a task.
     busy: Set<usize>,
+    /// The slots whose task in flight stores a version that the author may have moved.
+    untracked_tasks: BTreeSet<usize>,
     /// Every pending put, by the prefix of its hash.
     puts: Set<(u64, usize)>,
     /// The slots of the objects that the author cannot read.
@@ -233,6 +238,7 @@ impl TransferPlan {
             scopes: BTreeMap::new(),
             objects: ObjectTable::new(&index, tables::OBJECTS),
             busy: Set::persistent(&index, tables::BUSY, 0),
+            untracked_tasks: BTreeSet::new(),
             puts: Set::scratch(&index),
             unreadable: Set::scratch(&index),
             nesting: Nesting::new(&index),

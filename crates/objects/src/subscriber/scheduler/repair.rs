@@ -26,6 +26,8 @@ use crate::subscriber::missing;
 use crate::transfer::error::TransferError;
 use crate::writer::destination::Destination;
 use crate::writer::inspect::Inspection;
+use crate::writer::only_copies::Expendable;
+use crate::writer::tables::TableChanges;
 
 const MAX_CONCURRENT: usize = 8;
 
@@ -51,7 +53,7 @@ impl<'a> Repairs<'a> {
 
     /// Starts the checks that are due. The `fence` has their schedule, and exists only with high availability. A check
     /// waits until its entry in the current catalog is done (in `progress`), and no transfer has the key (`is_busy`).
-    pub fn start(&mut self, catalog: &LocalCatalog, is_busy: impl Fn(&ObjectKey) -> bool) {
+    pub fn start(&mut self, catalog: &LocalCatalog, has_moves: bool, is_busy: impl Fn(&ObjectKey) -> bool) {
         let Some(fence) = &self.destination.fence else { return };
         let is_idle = |ExpectedEntry { key, log, entry, .. }: &ExpectedEntry| {
             catalog.copy().map(CatalogCopy::log) == Some(*log)
@@ -70,9 +72,10 @@ impl<'a> Repairs<'a> {
             let ended = CancellationToken::new();
             self.running.insert(check.expected.key.clone(), Running { stop: stop.clone(), ended: ended.clone() });
             let destination = Arc::clone(self.destination);
+            let expendable = Expendable::new(has_moves, || catalog.plan.tracked(&check.expected.key));
             self.tasks.spawn(async move {
                 let _ended = ended.drop_guard();
-                let outcome = run(destination, &check, stop).await;
+                let outcome = run(destination, &check, expendable, stop).await;
                 RepairResult(check, outcome)
             });
         }
@@ -149,6 +152,7 @@ fn task(expected: &ExpectedEntry) -> Task {
 async fn run(
     destination: Arc<Destination>,
     check: &Recheck,
+    expendable: Expendable,
     stop: CancellationToken,
 ) -> Result<Option<LateWriteDamage>, TransferError> {
     let ExpectedEntry { key, log, entry, put } = &check.expected;
@@ -160,6 +164,7 @@ async fn run(
     let found = stop.run_until_cancelled(destination.bucket().head(&key)).await.ok_or(TransferError::Superseded)??;
     let damage = match found {
         None => check.on_absent(),
+        Some(object) if put.is_none() && !expendable.includes(&key, &object) => None,
         Some(object) => {
             let mut inspection = Inspection::new(&destination, &key, &object, put.as_ref());
             inspection.decide(&stop, |existing, evidence| check.on_existing(existing, evidence)).await?
@@ -171,6 +176,8 @@ async fn run(
     let transfer = Transfer {
         // The plan has already allowed this version.
         may_overwrite: true,
+        expendable,
+        tables: TableChanges::default(),
         destination,
         task: task(&check.expected),
         wanted: WantedContent { log: *log, entry: *entry, is_rare: false, spares_author: false },

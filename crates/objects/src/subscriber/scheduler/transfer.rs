@@ -22,7 +22,9 @@ use crate::transfer::checkpoint;
 use crate::transfer::error::TransferError;
 use crate::writer::destination::Destination;
 use crate::writer::fetcher::Fetcher;
+use crate::writer::only_copies::Expendable;
 use crate::writer::put::{ObjectWriter, Stored};
+use crate::writer::tables::{Table, TableChanges};
 use crate::writer::{claims, delete, omitted};
 
 const ARRIVAL_SUBJECT: &str = "rhio.events.object";
@@ -63,6 +65,8 @@ pub struct Transfer {
     pub is_marker: bool,
     /// The guard against a mass overwrite lets it replace other content.
     pub may_overwrite: bool,
+    pub expendable: Expendable,
+    pub tables: TableChanges,
     /// Why the bucket is expected to reject it.
     pub rejection: Option<Diagnostic>,
     /// The source keeps replacing the object, so it has to be fetched with a single request.
@@ -162,8 +166,18 @@ impl Transfer {
             drop(meter);
             stop.run_until_cancelled(release).await.and_then(Result::ok).ok_or(TransferError::Superseded)?;
         }
+        if !self.tables.withdrawn.is_empty() {
+            Box::pin(self.tables.withdraw_markers(destination, stop)).await?;
+        }
+        let superseded = &self.superseded;
+        let table =
+            self.tables.completes.as_deref().map(|folder| Table { destination, folder, marker: put, superseded });
+        if let Some(table) = &table {
+            Box::pin(table.set_old_parts_aside()).await?;
+        }
         let mut writer = ObjectWriter::new(content, copy_from.as_ref(), self.rejection.as_ref(), self.is_marker);
         writer.may_overwrite = self.may_overwrite;
+        writer.expendable = &self.expendable;
         // `before` says whether the key is known to have a copy already, and whether that has the same content.
         let stored = writer.store(*before).await;
         match &stored {
@@ -177,6 +191,9 @@ impl Transfer {
             Stored::Unchanged => return Ok(Outcome::Done),
             Stored::Written(etag) => etag,
         };
+        if let Some(table) = &table {
+            Box::pin(table.finish()).await;
+        }
         // The author has kept its original, so no echo is due.
         if claims::is_released(&destination.subscription, &put.key) {
             claims::forget_release(&destination.cx, &destination.subscription, &put.key).await?;
@@ -205,7 +222,7 @@ impl Transfer {
             let confirming = Box::pin(omitted::confirm(&destination.cx, &destination.subscription, key, epoch));
             self.stop.run_until_cancelled(confirming).await.ok_or(TransferError::Superseded)??;
         }
-        delete::follow(destination, &local, hash, self.omitted_since.is_some(), &self.stop).await
+        delete::follow(destination, &local, hash, self.omitted_since.is_some(), &self.expendable, &self.stop).await
     }
 
     /// Announces that an object is whole and readable. A repeat after a crash has the same message id. An object that

@@ -484,9 +484,9 @@ error_codes! {
         "to take the author's version, delete or rename the object in the destination bucket, then run 'rhio resync' \
          for the subscription; to keep both, subscribe into another bucket";
     BackupFailed: "object-backup-failed" =>
-        "The backup of a replicated object has failed, so the object is not replaced or deleted.",
-        "allow rhio to list, read and write under 'backup_prefix', free space in the bucket, or restore an archived \
-         copy; rhio retries automatically";
+        "The backup or second key of a replicated object has failed, so the object is not replaced or deleted.",
+        "allow rhio to list, read and write the destination and its 'backup_prefix', free space in the bucket, or \
+         restore an archived copy; rhio retries automatically";
     ObjectChanging: "object-changing" =>
         "The object changed while rhio was reading or writing it.",
         "no action needed; rhio retries until the object stops changing";

@@ -19,6 +19,7 @@ mod indexes;
 mod isolation;
 mod migration;
 mod moves;
+mod only_copies;
 mod ownership;
 mod pairs;
 mod patterns;

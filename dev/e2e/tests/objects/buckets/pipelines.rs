@@ -10,7 +10,7 @@ use common::buckets::{
     Heard, Kind, content, delete, get, keys, lines_with, pair_of, put, sync, wait_for_keys, wait_for_object,
 };
 use common::s3_proxy::{Fate, S3Proxy};
-use common::{SOON, counted, expect_nats_outage, finish, start};
+use common::{SOON, counted, delete_stream, expect_nats_outage, finish, start};
 use rhio_core::log::catalog::CatalogEntry;
 use serde_json::Value;
 use testkit::{Cluster, LogEvent, eventually};
@@ -274,19 +274,103 @@ async fn a_folder_has_no_marker_while_it_is_overwritten_also_across_crashes() {
     a.start().await;
     eventually!(SOON, "the new part to be logged", subscription(&b).await["lag"]["bytes"] == 7);
     commit_other_table(&a, &b, "other").await;
-    let folder =
-        async |b: &Cluster| keys(b, "inbox").await.into_iter().filter(|key| key.starts_with("j/")).collect::<Vec<_>>();
-    assert_eq!(folder(&b).await, old);
+    assert_eq!(folder(&b, "j/").await, old);
 
     b.rhio.kill();
     proxy.heal();
     b.start().await;
-    eventually!(SOON, "only the first new part", folder(&b).await == ["j/new-0"]);
+    eventually!(SOON, "only the first new part", folder(&b, "j/").await == ["j/new-0"]);
     a.rhio.kill();
     source.heal();
     a.start().await;
     eventually!(SOON, "the new marker", marker_arrivals(&events) == 2);
-    assert_eq!(folder(&b).await, new);
+    assert_eq!(folder(&b, "j/").await, new);
+    finish(a, b).await;
+}
+
+async fn folder(b: &Cluster, prefix: &str) -> Vec<String> {
+    keys(b, "inbox").await.into_iter().filter(|key| key.starts_with(prefix)).collect()
+}
+
+/// The contents of the parts that were moved aside.
+async fn replaced(b: &Cluster) -> Vec<String> {
+    let mut contents = Vec::new();
+    for key in folder(b, ".rhio-replaced/").await {
+        contents.push(String::from_utf8(get(b, "inbox", &key).await.unwrap()).unwrap());
+    }
+    contents
+}
+
+#[tokio::test]
+async fn kept_parts_leave_their_folder_before_the_new_marker_also_across_crashes() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
+    let events = Heard::at(&b).await;
+    let old = [SUCCESS, "j/day=1/old-0", "j/old-1"];
+    write(&a, &["stays"]).await;
+    overwrite(&a, &[], &old[1..]).await;
+    start(&mut a, &mut b).await;
+    events.wait_for(SUCCESS).await;
+
+    // A folder that is only deleted stays whole.
+    logged(&a, 3, async {
+        for key in old {
+            delete(&a, "out", key).await;
+        }
+    })
+    .await;
+    commit_other_table(&a, &b, "other").await;
+    assert_eq!(folder(&b, "j/").await, old);
+
+    b.rhio.terminate().await;
+    b.rhio.set_env("RHIO_FAILPOINTS", "part-set-aside:2");
+    b.start().await;
+    write(&a, &["j/new-0"]).await;
+    events.wait_for("j/new-0").await;
+    assert_eq!(folder(&b, "j/").await, ["j/day=1/old-0", "j/new-0", "j/old-1"]);
+
+    put(&a, "out", SUCCESS, "").await;
+    b.rhio.wait_exit(SOON).await.expect("the crash");
+    assert_eq!(get(&b, "inbox", SUCCESS).await, None);
+    b.rhio.remove_env("RHIO_FAILPOINTS");
+    b.start().await;
+    eventually!(SOON, "the new marker", marker_arrivals(&events) == 2);
+    assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/new-0"]);
+    assert_eq!(replaced(&b).await, old[1..]);
+    b.rhio.cli_ok(&["verify", "inbox"]).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_job_that_adds_to_a_table_replaces_only_the_partitions_that_it_writes() {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, None).await;
+    let events = Heard::at(&b).await;
+    overwrite(&a, &[], &["j/expired/0", "j/rewritten/0", "j/unchanged/0"]).await;
+    start(&mut a, &mut b).await;
+    events.wait_for(SUCCESS).await;
+    put(&b, "inbox", "j/rewritten/own", "an application's").await;
+
+    overwrite(&a, &["j/expired/0", "j/rewritten/0"], &["j/rewritten/1"]).await;
+    eventually!(SOON, "the new marker", marker_arrivals(&events) == 2);
+    assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/expired/0", "j/rewritten/1", "j/rewritten/own", "j/unchanged/0"]);
+    assert_eq!(replaced(&b).await, ["j/rewritten/0"]);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn kept_parts_leave_their_folder_when_a_new_epoch_omits_them() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, None).await;
+    let events = Heard::at(&b).await;
+    overwrite(&a, &[], &["j/old"]).await;
+    start(&mut a, &mut b).await;
+    events.wait_for(SUCCESS).await;
+
+    a.rhio.terminate().await;
+    delete_stream(&a, "RHIO").await;
+    overwrite(&a, &["j/old"], &["j/new"]).await;
+    a.start().await;
+    eventually!(SOON, "the new marker", marker_arrivals(&events) == 2);
+    assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/new"]);
+    assert_eq!(replaced(&b).await, ["j/old"]);
     finish(a, b).await;
 }
 
@@ -329,7 +413,7 @@ async fn an_identical_marker_is_written_again_when_deletes_are_followed() {
 
 #[tokio::test]
 async fn an_identical_marker_is_written_again_when_deleted_objects_are_kept() {
-    an_identical_marker_is_written_again("keep", [0, 1, 2]).await;
+    an_identical_marker_is_written_again("keep", [0, 1, 1]).await;
 }
 
 /// An object takes about two seconds to transfer, and is replaced half a second after the author has logged it.

@@ -39,6 +39,7 @@ impl TransferPlan {
                 self.receive_moved(index, key);
                 continue;
             }
+            self.forget_if_moved(entry);
             if self.receive_selection(index, entry) {
                 continue;
             }
@@ -209,7 +210,7 @@ impl TransferPlan {
         self.unlist_moved(key);
         if let Some(slot) = self.objects.slot(key) {
             self.supersede(slot, key);
-            self.forget(slot);
+            self.forget_moved(slot);
         }
         self.progress.insert(index);
     }
@@ -255,7 +256,7 @@ impl TransferPlan {
             for slot in omitted {
                 let Some(object) = self.objects.get_mut(slot) else { continue };
                 if !moves::is_deleted_by_omission(self.scopes.get(&object.epoch).map(|its| &**its), scope) {
-                    self.forget(slot);
+                    self.forget_moved(slot);
                     continue;
                 }
                 object.enter(self.epoch);
@@ -276,17 +277,19 @@ impl TransferPlan {
     }
 
     /// Whether the key is at or below a path that the author cannot inspect.
-    fn is_hidden(&self, key: &ObjectKey) -> bool {
+    pub(super) fn is_hidden(&self, key: &ObjectKey) -> bool {
         let key = key.as_str();
         let mut above = key.match_indices('/').map(|(end, _)| key.get(..end).unwrap_or(key));
         !self.hidden.is_empty() && (self.hidden.contains(key) || above.any(|name| self.hidden.contains(name)))
     }
 
     /// The object stays in the bucket, and leaves the plan.
-    fn forget(&mut self, slot: usize) {
+    pub(super) fn forget(&mut self, slot: usize) {
         if let Some((key, object)) = self.objects.get(slot) {
             self.nesting.keep(key);
-            if let Some(stored) = object.counted().filter(|stored| stored.size() > 0) {
+            if self.order.markers.is_completion(key.as_str()) {
+                self.renames.keep_marker(key);
+            } else if let Some(stored) = object.counted().filter(|stored| stored.size() > 0) {
                 self.renames.keep(key, &stored.hash());
             }
         }
@@ -305,7 +308,7 @@ impl TransferPlan {
         }
         let Some(object) = self.objects.get_mut(slot) else { return false };
         let in_flight = object.in_flight();
-        if object.stored.is_none() && in_flight.is_none() {
+        if object.stored.is_none() && (in_flight.is_none() || self.untracked_tasks.contains(&slot)) {
             self.set_stored(slot, None, Certainty::Certain);
             self.prune(slot);
             return false;

@@ -76,6 +76,21 @@ impl Renames {
         self.kept.index(slot, None, Some(*hash));
     }
 
+    /// Markers have the same content, so each is remembered under the hash of its key.
+    pub fn keep_marker(&mut self, key: &ObjectKey) {
+        self.keep(key, &BlobHash::from_bytes(blake3::derive_key("rhio kept marker", key.as_str().as_bytes())));
+    }
+
+    /// The content that was last kept under this key, if that is still remembered.
+    pub fn kept(&self, key: &ObjectKey) -> Option<BlobHash> {
+        Some(self.kept.view(key)?.value.0)
+    }
+
+    #[cfg(feature = "unstable")]
+    pub fn keeps_nothing(&self) -> bool {
+        self.kept.len() == 0
+    }
+
     fn forget(&mut self, slot: Option<usize>) {
         if let Some(slot) = slot
             && let Some((_, Kept(hash))) = self.kept.remove(slot)

@@ -467,18 +467,19 @@ impl TransferPlan {
         let in_flight = *work.in_flight.take_if(|in_flight| in_flight.entry == entry)?;
         self.large -= usize::from(in_flight.is_large());
         self.order.end_prefetch(slot);
+        let is_tracked = !self.untracked_tasks.remove(&slot);
         if let Some(stored) = &in_flight.version {
             self.unpair(slot, &stored.hash());
         }
         if !in_flight.is_current {
-            self.end_superseded(slot, in_flight.is_deleted, in_flight.version.filter(|_| is_done));
+            self.end_superseded(slot, in_flight.is_deleted, in_flight.version.filter(|_| is_done), is_tracked);
             return None;
         }
         Some((slot, in_flight))
     }
 
     /// Releases the key of a superseded task. `stored` is the version that the task wrote, if any.
-    fn end_superseded(&mut self, slot: usize, is_deleted: bool, stored: Option<ObjectVersion>) {
+    fn end_superseded(&mut self, slot: usize, is_deleted: bool, stored: Option<ObjectVersion>, is_tracked: bool) {
         match stored {
             Some(_) => self.advance(slot),
             None => self.missed.extend(self.objects.get(slot).filter(|_| is_deleted).map(|(key, _)| key.clone())),
@@ -489,7 +490,7 @@ impl TransferPlan {
         let forgotten = self.deletes == Deletes::Keep && object.epoch == self.epoch && object.change().is_none();
         if forgotten {
             self.set_stored(slot, None, Certainty::Certain);
-        } else if stored.is_some() {
+        } else if stored.is_some() && is_tracked {
             self.set_stored(slot, stored, Certainty::MaybeChanged);
         }
         self.enqueue(slot);

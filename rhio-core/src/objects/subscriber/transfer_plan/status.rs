@@ -138,11 +138,6 @@ impl TransferPlan {
 
 #[cfg(feature = "unstable")]
 impl TransferPlan {
-    /// Whether the author has `move`, so that copies of objects which its catalog lacks are expected.
-    pub fn has_moves(&self) -> bool {
-        self.scopes.get(&self.epoch).is_some_and(|scope| crate::objects::moves::is_move_scope(scope))
-    }
-
     /// Whether this key is to be deleted only because the current epoch omits it. A marker that has returned since is not:
     /// the author would never confirm its delete.
     pub fn is_omitted(&self, key: &ObjectKey) -> bool {

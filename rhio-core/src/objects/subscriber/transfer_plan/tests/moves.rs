@@ -36,6 +36,28 @@ fn a_follower_applies_a_delete_and_no_move() {
 }
 
 #[test]
+fn a_version_that_may_have_moved_is_not_tracked() {
+    let tracked = |plan: &TransferPlan| ["a", "b"].map(|name| plan.tracked(&key(name)).map(|it| it.hash()));
+    let (mut plan, _) = following();
+    receive(&mut plan, &[moves::mark(key("a")), put("a", 3), put("b", 4)]);
+    assert_eq!(tracked(&plan), [None, Some(hash(2))]);
+
+    let mut plan = TransferPlan::next_epoch(following().0);
+    receive(&mut plan, &[ScopeMark::Begin(SCOPE).entry(), put("a", 3), delete("b")]);
+    assert_eq!((tracked(&plan), removed(&mut plan)), ([None, None], vec![]));
+}
+
+#[test]
+fn a_transfer_that_ends_after_the_mark_is_not_tracked() {
+    let (mut plan, _) = following();
+    receive(&mut plan, &[put("c", 3)]);
+    let (_, entry, _) = next_put(&mut plan, 0);
+    receive(&mut plan, &[moves::mark(key("c")), put("c", 4), delete("c")]);
+    done(&mut plan, "c", entry);
+    assert_eq!((plan.tracked(&key("c")), removed(&mut plan), plan.lag()), (None, vec![], Lag::default()));
+}
+
+#[test]
 fn a_follower_that_misses_the_marks_deletes_nothing() {
     let moving = vec![ScopeMark::Begin(SCOPE).entry(), ScopeMark::End(&moves::end_scope(SCOPE)).entry()];
     for epoch in [moving, vec![CatalogEntry::Complete]] {

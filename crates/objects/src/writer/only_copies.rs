@@ -1,0 +1,134 @@
+//! Keeps the versions that the author may have moved, of which this node may have the only copy.
+//!
+//! Once an author has had `move`, a task discards only the version that the plan tracks. Any other gets a second key before it
+//! is replaced, and stays in place of a delete. So no mark, epoch or checkpoint has to survive.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rhio_blobs::bucket::Object;
+use rhio_core::log::catalog::Put;
+use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
+use rhio_core::objects::ObjectVersion;
+use rhio_core::objects::writer::bucket::is_folder_marker;
+use rhio_nats::state::StateError;
+use rhio_nats::state::subject::StateSubject;
+use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
+use tracing::info;
+
+use super::aside::{self, Cause};
+use super::destination::Destination;
+use crate::bucket::origin_hash;
+use crate::context::Context;
+use crate::subscription::BucketSubscription;
+use crate::transfer::error::TransferError;
+
+/// Which replica a task may replace or delete.
+#[derive(Clone, Debug)]
+pub enum Expendable {
+    /// No author has moved objects to this destination.
+    Any,
+    /// This version, which has not moved.
+    Only(Option<ObjectVersion>),
+}
+
+impl Expendable {
+    /// `tracked` is the version that the catalog has listed last, unless it may have moved.
+    pub fn new(has_moves: bool, tracked: impl FnOnce() -> Option<ObjectVersion>) -> Self {
+        if has_moves { Self::Only(tracked()) } else { Self::Any }
+    }
+
+    pub fn includes(&self, key: &ObjectKey, object: &Object) -> bool {
+        let Self::Only(tracked) = self else { return true };
+        is_folder_marker(key, object.size)
+            || tracked.as_ref().is_some_and(|it| is_copy_of(object, &it.put(key.clone())))
+    }
+
+    /// Whether the object may be a moved version that only looks like `put`, because the same content was written again.
+    pub fn is_earlier_write(&self, object: &Object, put: &Put) -> bool {
+        !self.includes(&put.key, object) && predates(object, put)
+    }
+}
+
+/// Whether the object is a copy of this very write.
+pub(super) fn is_current(object: &Object, put: &Put) -> bool {
+    is_copy_of(object, put) && !predates(object, put)
+}
+
+/// Without a copied time, this compares the clocks of the two sites.
+fn predates(object: &Object, put: &Put) -> bool {
+    is_before(copied_time(object, put).unwrap_or(object.modified), put.modified)
+}
+
+/// Whether the object has this version's content and attributes, and is not known to be of an earlier write.
+fn is_copy_of(object: &Object, put: &Put) -> bool {
+    origin_hash(object) == Some(put.hash)
+        && object.own_origin().is_some_and(|origin| origin.attributes == put.attributes.digest())
+        && !copied_time(object, put).is_some_and(|time| is_before(time, put.modified))
+}
+
+/// The source's modification time in milliseconds, if rhio has stored that with the copy.
+fn copied_time(object: &Object, put: &Put) -> Option<u64> {
+    let seconds = object.attributes.get(MTIME_ATTRIBUTE).filter(|_| put.attributes.get(MTIME_ATTRIBUTE).is_none())?;
+    let time = Duration::try_from_secs_f64(seconds.parse().ok()?).ok()?;
+    u64::try_from(time.saturating_add(Duration::from_micros(500)).as_millis()).ok()
+}
+
+/// A HEAD has whole seconds, where a listing may have more.
+fn is_before(time_ms: u64, other_ms: u64) -> bool {
+    if time_ms.is_multiple_of(1000) { time_ms / 1000 < other_ms / 1000 } else { time_ms < other_ms }
+}
+
+/// Gives a replica that is about to be replaced a second key, unless it is expendable. Returns whether it did.
+pub async fn keep(
+    destination: &Destination,
+    key: &ObjectKey,
+    object: &Object,
+    expendable: &Expendable,
+) -> Result<bool, TransferError> {
+    if expendable.includes(key, object) {
+        return Ok(false);
+    }
+    let second_key = aside::keep(destination, key, object, Cause::Moved).await?;
+    failpoint::hit("second-key-stored");
+    info!(
+        parent: destination.subscription.status.span(),
+        code = "moved_object_kept",
+        %key,
+        %second_key,
+        "the author has written a moved key again; keeping the earlier version under a second key"
+    );
+    Ok(true)
+}
+
+/// The record that objects have moved to a destination, in the state stream and in `blobs_dir`. The catalog shows that only
+/// until the author removes `move`.
+pub struct MoveRecord<'a> {
+    cx: &'a Context,
+    subscription: &'a BucketSubscription,
+    subject: StateSubject,
+    file: PathBuf,
+}
+
+impl<'a> MoveRecord<'a> {
+    pub fn new(cx: &'a Context, subscription: &'a BucketSubscription) -> Self {
+        let name = format!("moves {}/{}", subscription.bucket.name(), subscription.keys.local_prefix);
+        let name = blake3::hash(name.as_bytes()).to_hex().to_string();
+        let file = cx.store.outboards.dir().join(format!("moves-{name}"));
+        Self { cx, subscription, subject: StateSubject::Generation(name), file }
+    }
+
+    pub async fn exists(&self) -> Result<bool, StateError> {
+        let has_file = tokio::fs::try_exists(&self.file).await.is_ok_and(|exists| exists);
+        Ok(has_file || self.cx.state.record::<bool>(&self.subject).await?.1.is_some())
+    }
+
+    pub async fn write(&self) -> Result<(), StateError> {
+        self.cx.state.put_record(&self.subject, &true).await?;
+        if let Err(error) = tokio::fs::write(&self.file, []).await {
+            let message = format!("failed to write '{}': {error}", self.file.display());
+            self.subscription.status.report_error(&Diagnostic::new(ErrorCode::BlobsDir, message));
+        }
+        Ok(())
+    }
+}
