@@ -4,7 +4,8 @@
 use rhio_core::id::LogId;
 use rhio_core::log::operation::{Head, Operation};
 use rhio_core::objects::publisher::resume::Commits;
-use rhio_nats::state::{LogSubject, StateError, StateReader, StateStore};
+pub use rhio_nats::state::LogSubject;
+use rhio_nats::state::{StateError, StateReader, StateStore};
 use rhio_replication::logs::format1::Converter;
 
 /// Called with the operations of each commit that is read.

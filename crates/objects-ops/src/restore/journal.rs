@@ -1,16 +1,16 @@
 //! The journal: the author's signed catalogs, as objects under the subscription's `backup_prefix`. It outlasts their
-//! compaction, the state stream and the author.
+//! compaction, the state stream and the author. With `mirror`, this node's own catalog has a journal too.
 //!
 //! A segment is one object with consecutive operations of one epoch, in the state stream's commit format. Segments may
 //! overlap. Its key is `<backup_prefix>.journal/<author>/<bucket>/<epoch>/<first>-<end>-<state>`, with numbers of 20 digits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow};
 use rhio_blobs::bucket::{Bucket, Condition, Content, Labels, Listed};
-use rhio_core::id::BlobHash;
+use rhio_core::id::{BlobHash, PublicKey};
 use rhio_core::log::commit::Commit;
 use rhio_core::log::operation::Operation;
 use rhio_core::object::{Attributes, ObjectKey};
@@ -36,7 +36,11 @@ pub struct Segment {
 
 pub struct Journal<'a> {
     cx: &'a Context,
-    subscription: &'a BucketSubscription,
+    pub author: PublicKey,
+    /// The name of the author's bucket.
+    pub source: String,
+    /// The folder of all journals.
+    root: String,
     folder: String,
     bucket: Arc<dyn Bucket>,
 }
@@ -93,9 +97,43 @@ fn segment(folder: &str, object: Listed) -> Option<Segment> {
 
 impl<'a> Journal<'a> {
     pub fn new(cx: &'a Context, subscription: &'a BucketSubscription, backup_prefix: &str) -> Result<Self> {
-        let folder = format!("{backup_prefix}{JOURNAL}/{}/{}/", subscription.author, subscription.remote);
         let bucket = cx.store.find_bucket(subscription.bucket.name()).map_err(|error| anyhow!("{error}"))?;
-        Ok(Self { cx, subscription, folder, bucket })
+        let root = format!("{backup_prefix}{JOURNAL}/");
+        let journal = Self { cx, author: cx.me, source: String::new(), root, folder: String::new(), bucket };
+        Ok(journal.of(subscription.author, &subscription.remote))
+    }
+
+    /// The journal of another catalog, under the same `backup_prefix`.
+    pub fn of(&self, author: PublicKey, source: &str) -> Self {
+        let folder = format!("{}{author}/{source}/", self.root);
+        let bucket = Arc::clone(&self.bucket);
+        Self { cx: self.cx, author, source: source.to_owned(), root: self.root.clone(), folder, bucket }
+    }
+
+    /// The journal of this node's own objects in a bucket with `mirror`.
+    pub fn own(&self) -> Self {
+        self.of(self.cx.me, self.bucket.name())
+    }
+
+    /// Every key that has a journal for a bucket of the source's name.
+    pub async fn authors(&self) -> Result<BTreeSet<PublicKey>> {
+        let bucket =
+            self.cx.store.buckets().find_in(self.bucket.name(), &self.root).map_err(|error| anyhow!("{error}"))?;
+        let author = |object: &Listed| {
+            let mut names = object.key.as_str().strip_prefix(&self.root)?.split('/');
+            let author = names.next()?.parse::<PublicKey>().ok();
+            author.filter(|_| names.next() == Some(self.source.as_str()))
+        };
+        let mut authors = BTreeSet::new();
+        let mut token = None::<String>;
+        loop {
+            let page = bucket.list(token.as_deref()).await.context("failed to list the journals")?;
+            authors.extend(page.objects.iter().filter_map(author));
+            token = page.next;
+            if token.is_none() {
+                return Ok(authors);
+            }
+        }
     }
 
     /// Lists one epoch, or all.
@@ -113,7 +151,7 @@ impl<'a> Journal<'a> {
         let raw = operations.iter().map(|operation| operation.raw().clone()).collect();
         let content = Commit { operations: raw, ..Commit::own(first.raw().clone()) }.encode();
         let hash = BlobHash::from_bytes(*blake3::hash(&content).as_bytes());
-        let labels = Labels::of_author(Attributes::default(), hash.to_string(), self.subscription.author.to_string());
+        let labels = Labels::of_author(Attributes::default(), hash.to_string(), self.author.to_string());
         self.bucket.put(&ObjectKey::new(name)?, Content::from_bytes(content), &labels, &Condition::None).await?;
         Ok(())
     }

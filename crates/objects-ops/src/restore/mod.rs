@@ -10,6 +10,7 @@ use rhio_api::CommandError;
 use rhio_api::model::{Restored, Unrestored};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::history::{Incomplete, Page, Replay, Version};
+use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::progress::Progress;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -30,6 +31,9 @@ pub mod writer;
 const MAX_PAGE_BYTES: usize = 32 << 20;
 const MAX_CONCURRENT: usize = 8;
 const MAX_NAMED: usize = 100;
+/// How far the caller's clock may be ahead.
+const MAX_SKEW_MICROS: u64 = 2_000_000;
+const AT_OTHER_SITE: &str = "this site wrote it, so its backups are at the other site: run 'rhio restore' there";
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,39 +57,159 @@ pub fn run<'a>(
     Box::pin(async move {
         let no_backups = || CommandError::conflict("it has no 'backup_prefix', so it keeps no earlier versions");
         let backup_prefix = subscription.keys.backup_prefix.as_deref().ok_or_else(no_backups)?;
+        let now = now_millis().saturating_mul(1000);
+        if request.at > now.saturating_add(MAX_SKEW_MICROS) {
+            let reason = format!("that time is in the future; it is {} at this node", describe_time(now));
+            return Err(CommandError::conflict(reason));
+        }
         let restorer = restorer(cx, subscription, backup_prefix, request).await?;
         let journal = Journal::new(cx, subscription, backup_prefix).map_err(unavailable)?;
         let known_end = catalog_end(subscription);
+        let own_end =
+            writer::own_catalog(cx, subscription).and_then(|end| Some((end.descriptor.epoch, end.head?.seq.0 + 1)));
         flush(subscription).await;
-        let mut report = Restored {
+        let report = Restored {
             subscription: subscription.status.label().unwrap_or_else(|| subscription.status.id().to_owned()),
             dry_run: request.is_dry_run,
             ..Restored::default()
         };
-        let max_bytes = failpoint::setting("RHIO_TEST_RESTORE_BYTES").map_or(MAX_PAGE_BYTES, |bytes| bytes as usize);
-        let mut from = None;
-        loop {
-            progress.phase("reading the journal", None);
-            let mut reader = Reader::new(subscription, &request.prefix, request.at, Replay::new(from, max_bytes));
-            reader.read(&journal, progress).await.map_err(unavailable)?;
-            report.last_change = describe_time(reader.signed_at);
-            let is_lagging = reader.end().is_some_and(|end| end < known_end);
-            let page = match reader.replay.finish() {
-                Ok(_) if is_lagging => return Err(lagging(subscription, Some(&report.last_change))),
-                Err(Incomplete::TooEarly) if is_lagging => return Err(lagging(subscription, None)),
-                page => page.map_err(refusal)?,
-            };
-            from = page.next.clone();
-            restore_all(&restorer, page, &mut report, progress).await;
-            if from.is_none() {
-                break;
+        let mut restore = Restore { restorer, request, progress, report, last_change: 0 };
+        let mut others = restore.replay(&journal, known_end).await?;
+        if others.as_ref().is_err_and(|refusal| refusal.incomplete == Incomplete::TooEarly)
+            && let Some(former) = restore.former_author(&journal).await?
+        {
+            others = restore.replay(&former, (0, 0)).await?;
+            restore.report.subscription += &format!(" (from the journal of the former key {})", former.author);
+        }
+        let is_two_way = subscription.mirror.is_some() && cx.registry.publication(subscription.bucket.name()).is_some();
+        let own = match is_two_way {
+            true => Some(restore.replay(&journal.own(), own_end.unwrap_or_default()).await?),
+            false => None,
+        };
+        match (others, own) {
+            (Ok(()), None | Some(Ok(()))) => {}
+            (Err(Refusal { reason, .. }), None | Some(Err(_))) => {
+                return Err(CommandError::conflict(format!("{reason}; nothing was restored")));
+            }
+            (Err(Refusal { reason, .. }), Some(Ok(()))) => {
+                add_missing(&mut restore.report, "*", format!("what the other site wrote: {reason}"))
+            }
+            (Ok(()), Some(Err(Refusal { reason, .. }))) => {
+                add_missing(&mut restore.report, "*", format!("what this site wrote: {reason}"))
             }
         }
+        let report = Restored { last_change: describe_time(restore.last_change), ..restore.report };
         match report.objects + report.existing + report.missing {
             0 if !request.prefix.is_empty() => Err(CommandError::not_found("no key had that prefix at that time")),
             _ => Ok(report),
         }
     })
+}
+
+/// Why a journal lacks the time.
+struct Refusal {
+    incomplete: Incomplete,
+    reason: String,
+}
+
+struct Restore<'a> {
+    restorer: Restorer<'a>,
+    request: &'a Request,
+    progress: &'a Progress,
+    report: Restored,
+    /// In microseconds.
+    last_change: u64,
+}
+
+impl<'a> Restore<'a> {
+    async fn read(&self, journal: &Journal<'_>, replay: Replay) -> Result<Reader<'a>, CommandError> {
+        let request = self.request;
+        self.progress.phase("reading the journal", None);
+        let mut reader = Reader::new(self.restorer.subscription, &request.prefix, request.at, replay);
+        reader.read(journal, self.progress).await.map_err(unavailable)?;
+        Ok(reader)
+    }
+
+    /// Restores the objects of one journal, which should reach `known_end`.
+    async fn replay(
+        &mut self,
+        journal: &Journal<'_>,
+        known_end: (u64, u64),
+    ) -> Result<Result<(), Refusal>, CommandError> {
+        let subscription = self.restorer.subscription;
+        let max_bytes = failpoint::setting("RHIO_TEST_RESTORE_BYTES").map_or(MAX_PAGE_BYTES, |bytes| bytes as usize);
+        let mut from = None;
+        loop {
+            let reader = self.read(journal, Replay::new(from, max_bytes)).await?;
+            let signed_at = reader.signed_at;
+            let is_lagging = reader.end().is_some_and(|end| end < known_end);
+            let page = match reader.replay.finish() {
+                Ok(_) if is_lagging => return Err(lagging(subscription, Some(&describe_time(signed_at)))),
+                Err(Incomplete::TooEarly) if is_lagging => return Err(lagging(subscription, None)),
+                Err(incomplete) => {
+                    let earliest = Reader::earliest(subscription, journal, self.request.at, self.progress).await;
+                    return Ok(Err(refusal(incomplete, earliest.map_err(unavailable)?)));
+                }
+                Ok(page) => page,
+            };
+            self.last_change = self.last_change.max(signed_at);
+            from = page.next.clone();
+            self.restore_all(page, journal.author == self.restorer.cx.me).await;
+            if from.is_none() {
+                return Ok(Ok(()));
+            }
+        }
+    }
+
+    /// A source that was rebuilt has another key. Of the journals that no subscription writes, this finds the one with
+    /// the latest change before the time.
+    async fn former_author<'j>(&self, current: &Journal<'j>) -> Result<Option<Journal<'j>>, CommandError> {
+        let Restorer { cx, subscription, .. } = &self.restorer;
+        let mut authors = current.authors().await.map_err(unavailable)?;
+        authors.remove(&cx.me);
+        for other in cx.registry.subscriptions().iter().filter(|it| it.bucket.name() == subscription.bucket.name()) {
+            authors.remove(&other.author);
+        }
+        let mut candidates = Vec::new();
+        for author in authors {
+            let journal = current.of(author, &current.source);
+            let reader = self.read(&journal, Replay::new(None, 0)).await?;
+            let signed_at = reader.signed_at;
+            candidates.extend(reader.replay.finish().is_ok().then_some((signed_at, journal)));
+        }
+        Ok(candidates.into_iter().max_by_key(|candidate| candidate.0).map(|candidate| candidate.1))
+    }
+
+    async fn restore_all(&mut self, page: Page, is_own: bool) {
+        let Self { restorer, progress, report, .. } = self;
+        let restorer = &*restorer;
+        let is_last = page.next.is_none();
+        let versions = page.into_versions();
+        let earlier = report.objects + report.existing + report.missing;
+        let total = is_last.then_some(earlier + versions.len() as u64);
+        progress.phase(if report.dry_run { "checking objects" } else { "restoring objects" }, total);
+        progress.add(earlier);
+        let mut results =
+            stream::iter(versions).map(|version| restore_one(restorer, version)).buffered(MAX_CONCURRENT).boxed();
+        while let Some((key, outcome)) = results.next().await {
+            match outcome {
+                Ok((Outcome::Written, size)) => {
+                    report.objects += 1;
+                    report.bytes = report.bytes.saturating_add(size);
+                }
+                Ok((Outcome::Existing, _)) => report.existing += 1,
+                Err(error) if is_own => add_missing(report, key.as_str(), format!("{error:#}; {AT_OTHER_SITE}")),
+                Err(error) => add_missing(report, key.as_str(), format!("{error:#}")),
+            }
+            progress.add(1);
+        }
+    }
+}
+
+fn add_missing(report: &mut Restored, key: &str, reason: String) {
+    report.missing += 1;
+    let named = Unrestored { key: key.to_owned(), reason };
+    report.missing_objects.extend((report.missing_objects.len() < MAX_NAMED).then_some(named));
 }
 
 async fn restorer<'a>(
@@ -126,32 +250,6 @@ fn lagging(subscription: &BucketSubscription, last_change: Option<&String>) -> C
     CommandError::unavailable(format!("the journal lacks the author's latest changes ({cause}); retry{earlier}"))
 }
 
-async fn restore_all(restorer: &Restorer<'_>, page: Page, report: &mut Restored, progress: &Progress) {
-    let is_last = page.next.is_none();
-    let versions = page.into_versions();
-    let earlier = report.objects + report.existing + report.missing;
-    let total = is_last.then_some(earlier + versions.len() as u64);
-    progress.phase(if report.dry_run { "checking objects" } else { "restoring objects" }, total);
-    progress.add(earlier);
-    let mut results =
-        stream::iter(versions).map(|version| restore_one(restorer, version)).buffered(MAX_CONCURRENT).boxed();
-    while let Some((key, outcome)) = results.next().await {
-        match outcome {
-            Ok((Outcome::Written, size)) => {
-                report.objects += 1;
-                report.bytes = report.bytes.saturating_add(size);
-            }
-            Ok((Outcome::Existing, _)) => report.existing += 1,
-            Err(error) => {
-                report.missing += 1;
-                let named = Unrestored { key: key.to_string(), reason: format!("{error:#}") };
-                report.missing_objects.extend((report.missing_objects.len() < MAX_NAMED).then_some(named));
-            }
-        }
-        progress.add(1);
-    }
-}
-
 async fn restore_one(
     restorer: &Restorer<'_>,
     (key, version): (ObjectKey, Version),
@@ -167,11 +265,13 @@ fn unavailable(error: anyhow::Error) -> CommandError {
     CommandError::unavailable(format!("{error:#}"))
 }
 
-fn refusal(incomplete: Incomplete) -> CommandError {
-    CommandError::conflict(match incomplete {
-        Incomplete::TooEarly => "the journal under 'backup_prefix' begins after that time; nothing was restored",
-        Incomplete::Gap => "the journal under 'backup_prefix' has expired or is damaged at that time; try another time",
-    })
+fn refusal(incomplete: Incomplete, earliest: Option<u64>) -> Refusal {
+    let cause = match incomplete {
+        Incomplete::TooEarly => "begins after that time",
+        Incomplete::Gap => "has expired or is damaged at that time",
+    };
+    let later = earliest.map(|time| format!("; the earliest time after it is {}", describe_time(time)));
+    Refusal { incomplete, reason: format!("the journal under 'backup_prefix' {cause}{}", later.unwrap_or_default()) }
 }
 
 fn describe_time(micros: u64) -> String {

@@ -2,6 +2,8 @@
 
 use anyhow::Result;
 use futures_util::{StreamExt, stream};
+use rhio_core::log::catalog::CatalogEntry;
+use rhio_core::log::catalog::scope::ScopeMark;
 use rhio_core::log::chain::Chain;
 use rhio_core::log::descriptor::LogDescriptor;
 use rhio_core::log::operation::Operation;
@@ -24,11 +26,25 @@ pub struct Reader<'a> {
     /// When the last operation that was applied was signed, in microseconds.
     pub signed_at: u64,
     has_passed_time: bool,
+    /// With a time, it stops at the first whole listing after that.
+    listed_after: Option<u64>,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(subscription: &'a BucketSubscription, prefix: &'a str, at: u64, replay: Replay) -> Self {
-        Self { subscription, prefix, at, replay, epoch: None, signed_at: 0, has_passed_time: false }
+        Self { subscription, prefix, at, replay, epoch: None, signed_at: 0, has_passed_time: false, listed_after: None }
+    }
+
+    /// The first time after `at` that the journal can restore, if it cannot restore `at`.
+    pub async fn earliest(
+        subscription: &'a BucketSubscription,
+        journal: &Journal<'_>,
+        at: u64,
+        progress: &Progress,
+    ) -> Result<Option<u64>> {
+        let mut reader = Self { listed_after: Some(at), ..Self::new(subscription, "", u64::MAX, Replay::new(None, 0)) };
+        reader.read(journal, progress).await?;
+        Ok(reader.has_passed_time.then_some(reader.signed_at))
     }
 
     /// The journal's last epoch, and the number of its operations, if it ends before the time.
@@ -50,7 +66,7 @@ impl<'a> Reader<'a> {
             while let Some((segment, operations)) = reads.next().await {
                 if self.epoch.as_ref().is_none_or(|(epoch, _)| *epoch != segment.epoch) {
                     self.end_epoch(std::mem::take(&mut expected));
-                    self.begin_epoch(segment);
+                    self.begin_epoch(journal, segment);
                 }
                 let operations = operations?.unwrap_or_default();
                 let is_later = operations.is_empty() && segment.epoch.saturating_mul(1000) > self.at;
@@ -66,8 +82,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn begin_epoch(&mut self, segment: &Segment) {
-        let descriptor = LogDescriptor::bucket(self.subscription.author, segment.epoch, &self.subscription.remote);
+    fn begin_epoch(&mut self, journal: &Journal<'_>, segment: &Segment) {
+        let descriptor = LogDescriptor::bucket(journal.author, segment.epoch, &journal.source);
         self.epoch = Some((segment.epoch, Chain::new(descriptor.author, descriptor.id(), descriptor.kind())));
         self.replay.begin_epoch();
     }
@@ -81,7 +97,8 @@ impl<'a> Reader<'a> {
 
     /// Applies the operations that continue the chain. Returns `false` once the time is reached.
     fn apply(&mut self, segment: &Segment, operations: &[Operation]) -> bool {
-        let Self { subscription, prefix, at, replay, epoch: Some((_, chain)), signed_at, .. } = self else {
+        let Self { subscription, prefix, at, replay, epoch: Some((_, chain)), signed_at, listed_after, .. } = self
+        else {
             return true;
         };
         let is_wanted = |key: &ObjectKey| key.as_str().starts_with(*prefix) && subscription.selects(key.as_str());
@@ -98,7 +115,14 @@ impl<'a> Reader<'a> {
             }
             operation.entries().iter().for_each(|entry| replay.apply(entry, is_wanted));
             *signed_at = operation.signed_at();
+            if listed_after.is_some_and(|after| *signed_at > after) && operation.entries().iter().any(ends_listing) {
+                return false;
+            }
         }
         true
     }
+}
+
+fn ends_listing(entry: &CatalogEntry) -> bool {
+    matches!(entry, CatalogEntry::Complete) || matches!(ScopeMark::of(entry), Some(ScopeMark::End(_)))
 }

@@ -1,4 +1,5 @@
-//! The task that copies a subscription's catalogs from the state stream into its [journal](super::journal).
+//! The task that copies a subscription's catalogs from the state stream into its [journal](super::journal). With
+//! `mirror`, it copies this node's own catalog of the bucket too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +10,6 @@ use rhio_core::id::LogId;
 use rhio_core::log::commit::MAX_OPERATIONS;
 use rhio_core::log::operation::Operation;
 use rhio_core::objects::publisher::resume::Commits;
-use rhio_replication::logs::replica::LogReplica;
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::supervisor::BoxedTask;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
@@ -17,8 +17,9 @@ use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use super::journal::{Journal, TARGET_LEN};
-use rhio_objects::catalog_reader::{self, CatalogReader};
+use rhio_objects::catalog_reader::{self, CatalogReader, LogSubject};
 use rhio_objects::context::Context;
+use rhio_objects::publication::CatalogEnd;
 use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::writer::same_bucket;
 
@@ -39,6 +40,20 @@ pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTask
         let writer = Writer { cx: &cx, subscription: &subscription, prefix, cursors: BTreeMap::new() };
         subscription.stop.run_until_cancelled(Box::pin(writer.run())).await;
     })
+}
+
+/// The end of this node's catalog of a bucket with `mirror`.
+pub(super) fn own_catalog(cx: &Context, subscription: &BucketSubscription) -> Option<CatalogEnd> {
+    let publication = cx.registry.publication(subscription.bucket.name()).filter(|_| subscription.mirror.is_some())?;
+    publication.view().borrow().clone()
+}
+
+/// An epoch in the state stream.
+#[derive(Clone, Copy)]
+struct Source<'a> {
+    log: LogId,
+    epoch: u64,
+    subject: &'a LogSubject,
 }
 
 /// The end of an epoch in the journal.
@@ -96,7 +111,9 @@ impl Writer<'_> {
         let subscription = self.subscription;
         let mut logs = subscription.catalog_copies.all();
         logs.sort_by_key(|log| log.descriptor.epoch);
-        let is_stored = |id: &LogId| logs.iter().any(|log| log.log == *id);
+        let own = own_catalog(self.cx, subscription);
+        let is_stored =
+            |id: &LogId| logs.iter().map(|log| log.log).chain(own.iter().map(|own| own.log)).any(|it| it == *id);
         self.cursors.retain(|id, cursor| is_stored(id) && cursor.checked.elapsed() < CHECK_INTERVAL);
         subscription.journal.closed.lock().retain(is_stored);
         if same_bucket::is_detected(subscription) {
@@ -111,25 +128,37 @@ impl Writer<'_> {
             let end = subscription.catalog_copies.next(log.log).0;
             let known = match self.cursors.get(&log.log) {
                 Some(cursor) => *cursor,
-                None => self.find_end(&journal, log).await?,
+                None => self.find_end(&journal, log.descriptor.epoch).await?,
             };
             let is_aging = is_superseded && now_millis().saturating_sub(known.oldest) > MAX_AGE_MS;
             let mut cursor = if is_aging { Cursor::start() } else { known };
             if cursor.next < end {
-                self.append(&journal, log, &mut cursor).await?;
+                let source = Source { log: log.log, epoch: log.descriptor.epoch, subject: &log.subject };
+                self.append(&journal, source, &mut cursor).await?;
             }
             self.cursors.insert(log.log, cursor);
             if is_superseded && cursor.next >= end {
                 subscription.journal.closed.lock().insert(log.log);
             }
         }
+        let Some(own) = own else { return Ok(()) };
+        let journal = journal.own();
+        let mut cursor = match self.cursors.get(&own.log) {
+            Some(cursor) => *cursor,
+            None => self.find_end(&journal, own.descriptor.epoch).await?,
+        };
+        if own.head.is_some_and(|head| head.seq.0 >= cursor.next) {
+            let source = Source { log: own.log, epoch: own.descriptor.epoch, subject: &own.subject };
+            self.append(&journal, source, &mut cursor).await?;
+        }
+        self.cursors.insert(own.log, cursor);
         Ok(())
     }
 
     /// Where the segments that continue from the epoch's start end.
-    async fn find_end(&self, journal: &Journal<'_>, log: &LogReplica) -> Result<Cursor> {
+    async fn find_end(&self, journal: &Journal<'_>, epoch: u64) -> Result<Cursor> {
         let mut cursor = Cursor::start();
-        let mut listing = journal.list(Some(log.descriptor.epoch))?;
+        let mut listing = journal.list(Some(epoch))?;
         while let Some(segments) = listing.next().await? {
             for segment in segments {
                 if segment.operations.contains(&cursor.next) {
@@ -143,13 +172,13 @@ impl Writer<'_> {
     }
 
     /// Writes the operations after the cursor. It stops early if the subscription is paused.
-    async fn append(&self, journal: &Journal<'_>, log: &LogReplica, cursor: &mut Cursor) -> Result<()> {
+    async fn append(&self, journal: &Journal<'_>, log: Source<'_>, cursor: &mut Cursor) -> Result<()> {
         let state = &*self.cx.state;
         // The state stream may have been rebuilt since.
-        let head = catalog_reader::head_at(state, log.log, &log.subject, cursor.state_seq.max(1)).await?;
+        let head = catalog_reader::head_at(state, log.log, log.subject, cursor.state_seq.max(1)).await?;
         let mut reader = match head.filter(|head| head.seq.0 < cursor.next) {
-            Some(_) => CatalogReader::after(state, &log.subject, cursor.state_seq, Box::new(|_| ())).await?,
-            None => CatalogReader::begin(state, log.log, &log.subject, Box::new(|_| ())).await?,
+            Some(_) => CatalogReader::after(state, log.subject, cursor.state_seq, Box::new(|_| ())).await?,
+            None => CatalogReader::begin(state, log.log, log.subject, Box::new(|_| ())).await?,
         };
         let mut pending: Vec<Operation> = Vec::new();
         let mut pending_seq = 0;
@@ -160,7 +189,7 @@ impl Writer<'_> {
                 count > MAX_OPERATIONS || pending.iter().map(|it| it.raw().len()).sum::<usize>() >= TARGET_LEN;
             if let Some(last) = pending.last().filter(|_| is_full || commit.is_none()) {
                 let Some(_permit) = self.subscription.control.permit() else { return Ok(()) };
-                journal.write(log.descriptor.epoch, &pending, pending_seq).await?;
+                journal.write(log.epoch, &pending, pending_seq).await?;
                 cursor.next = last.seq().0 + 1;
                 cursor.state_seq = pending_seq;
                 pending.clear();
