@@ -405,7 +405,7 @@
 #      local_prefix: "hamburg/"
       # Keeps what replication replaces or deletes in this folder of "local_bucket". Default: no backups.
 #      backup_prefix: ".old/"
-      # "hold" keeps a mass overwrite back until it is confirmed.
+      # "hold" keeps a mass overwrite back until it is confirmed. Default: "hold" with "backup_prefix" or "mirror".
 #      overwrites: "follow"
       # Keys that arrive only after the data written before them. Default: the markers of Spark, Delta and Iceberg.
 #      commit_markers: ["_SUCCESS", "*.done"]

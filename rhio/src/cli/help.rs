@@ -237,8 +237,8 @@ the other site is promoted. The other site need not be reachable."
 pub const CONFIRM_DELETES_HELP: &str = command_help!(
     "\
 With 'deletes: follow', rhio holds a mass delete until you confirm it. `rhio status` shows it.
-With 'overwrites: hold', the same goes for a mass overwrite.
-An author holds the deletes of a published folder that was replaced; give it that bucket's name.
+With 'backup_prefix', 'mirror' or 'overwrites: hold', the same goes for a mass overwrite.
+An author holds the deletes of a bucket that was emptied or replaced; give it that bucket's name.
 If `rhio resync --prune` has held a KV bucket's keys, confirm them, then repeat that command."
 );
 

@@ -59,8 +59,9 @@ keys! {
     PUBLIC_KEY: Key = raw("subscribe.s3_buckets[].public_key", &values::PUBLIC_KEY).default_doc("required, or `node`");
     /// `keep` or [`follow`](../guides/buckets.md#deletes).
     DELETES: Key<Deletes> = key("subscribe.s3_buckets[].deletes", &DELETE_POLICIES).default("keep");
-    /// `follow`, or [`hold`](../guides/restore.md#hold-a-mass-overwrite) a mass overwrite until it is confirmed.
-    OVERWRITES: Key<bool> = key("subscribe.s3_buckets[].overwrites", &HOLDS_OVERWRITES).default("follow");
+    /// `follow`, or [`hold`](../guides/restore.md#hold-a-mass-overwrite) a mass overwrite until it is confirmed. The
+    /// default is `hold` with `backup_prefix` or `mirror`, and otherwise `follow`.
+    OVERWRITES: Key<bool> = key("subscribe.s3_buckets[].overwrites", &HOLDS_OVERWRITES);
     /// Lets edits and deletes of copies [reach the originals](../guides/buckets.md#mirrors). Set it at both sites.
     MIRROR: Key<bool> = key("subscribe.s3_buckets[].mirror", &values::BOOLEAN).default("false");
     /// States that no application writes a key while rhio writes or deletes it. Needed only on a server [without
@@ -123,7 +124,7 @@ pub fn decode(item: &Item, context: &Context) -> Option<(At, SubscribeBucket)> {
     } else if mirror && !local_prefix.is_empty() {
         MIRROR.problem(&table, "needs the same keys at both sites, expected no \"local_prefix\"".into());
     }
-    let holds_overwrites = OVERWRITES.value(&table);
+    let holds_overwrites = OVERWRITES.get(&table).unwrap_or(mirror || backup_prefix.is_some());
     let exclusive = EXCLUSIVE.value(&table);
     let delta = DELTA.value(&table);
     let paused = PAUSED.value(&table);

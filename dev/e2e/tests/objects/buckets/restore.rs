@@ -1,7 +1,8 @@
-//! `rhio restore` brings back earlier states, and `overwrites: hold` keeps a mass overwrite from the copies.
+//! `rhio restore` brings back earlier states, and a mass overwrite is kept from the copies.
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::time::{Duration, SystemTime};
 
 use common::buckets::{self, Kind, content, delete, get, keys, put, wait_for_object, wait_until_gone};
 use common::s3_proxy::{Fate, S3Proxy};
@@ -142,6 +143,8 @@ async fn a_restore_resumes_overwrites_nothing_and_names_what_is_missing() {
     assert_eq!(restored(&b, "one").await.len(), 1);
     fails(&b, &["--at", &at, "--to", "restored/none", "--prefix", "x"], "no key had that prefix").await;
     fails(&b, &["--at", &before, "--to", "restored/none"], "begins after that time").await;
+    fails(&b, &["--at", &before, "--to", "restored/none"], "the earliest time after it is 20").await;
+    fails(&b, &["--at", "2999-01-01T00:00:00Z", "--to", "restored/none"], "in the future").await;
     fails(&b, &["--at", &at, "--to", "absent"], "cannot restore to bucket 'absent'").await;
 
     let segment = keys(&b, "inbox").await.into_iter().find(|key| key.starts_with(".old/.journal/")).unwrap();
@@ -150,6 +153,61 @@ async fn a_restore_resumes_overwrites_nothing_and_names_what_is_missing() {
     delete(&b, "inbox", &segment).await;
     b.rhio.cli_ok(&["restore", "docs", "--at", &at, "--to", "restored/again", "--prefix", "fi"]).await;
     finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_restore_of_a_mirror_has_the_objects_of_both_sites() {
+    let (mut a, mut b) = sites(Kind::Folder, json!({})).await;
+    let sections = |peer: &str, local: &str, remote: &str| {
+        let entry = json!({
+            "name": "docs", "node": peer, "remote_bucket": remote, "local_bucket": local, "mirror": true,
+            "deletes": "follow", "backup_prefix": ".old/",
+        });
+        json!({"publish": {"s3_buckets": [local]}, "subscribe": {"s3_buckets": [entry]}})
+    };
+    entries::configure(&mut a, &[&b], &sections("b", "out", "inbox"));
+    entries::configure(&mut b, &[&a], &sections("a", "inbox", "out"));
+    start(&mut a, &mut b).await;
+    replicate(&a, &b, "theirs", b"good").await;
+    for key in ["stays", "edited-there", "edited-here"] {
+        put(&b, "inbox", key, "good").await;
+    }
+    b.rhio.cli_ok(&["wait", "inbox", "--node", "a"]).await;
+    let at = now();
+    replicate(&a, &b, "edited-there", b"evil").await;
+    b.rhio.cli_ok(&["restore", "docs", "--at", &at, "--to", "restored/whole"]).await;
+    let names = ["theirs", "stays", "edited-there", "edited-here"];
+    assert_eq!(restored(&b, "whole").await, names.map(|name| (name.to_owned(), b"good".to_vec())).into());
+
+    delete(&b, "inbox", "edited-here").await;
+    fails(&b, &["--at", &at, "--to", "restored/part"], "missing 'edited-here'").await;
+    fails(&b, &["--at", &at, "--to", "restored/part"], "run 'rhio restore' there").await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_restore_reaches_back_before_the_source_got_a_new_key() {
+    let (mut a, mut b) = sites(Kind::Folder, with_backups()).await;
+    start(&mut a, &mut b).await;
+    replicate(&a, &b, "k", b"good").await;
+    let at = now();
+    b.rhio.cli_ok(&["restore", "docs", "--at", &at, "--to", "restored/unused", "--dry-run"]).await;
+    a.rhio.terminate().await;
+    b.rhio.terminate().await;
+
+    let mut rebuilt = buckets::cluster("rebuilt", Kind::Folder).await;
+    rebuilt.create_bucket("out").await;
+    let entry = json!({
+        "name": "docs", "node": "rebuilt", "remote_bucket": "out", "local_bucket": "inbox", "backup_prefix": ".old/",
+    });
+    entries::configure(&mut rebuilt, &[&b], &json!({"publish": {"s3_buckets": ["out"]}}));
+    entries::configure(&mut b, &[&rebuilt], &json!({"subscribe": {"s3_buckets": [entry]}}));
+    start(&mut rebuilt, &mut b).await;
+    replicate(&rebuilt, &b, "k", b"evil").await;
+    let report = b.rhio.cli_ok(&["restore", "docs", "--at", &at, "--to", "restored/old"]).await;
+    assert!(report.contains("former key"), "{report}");
+    assert_eq!(restored(&b, "old").await["k"], b"good");
+    finish(rebuilt, b).await;
 }
 
 #[tokio::test]
@@ -181,7 +239,7 @@ async fn a_time_that_the_journal_has_not_reached_is_refused() {
 
 #[tokio::test]
 async fn a_mass_overwrite_is_held_through_restarts_until_it_is_confirmed() {
-    let (mut a, mut b) = sites(Kind::Folder, json!({"overwrites": "hold"})).await;
+    let (mut a, mut b) = sites(Kind::Folder, json!({"backup_prefix": ".old/"})).await;
     b.rhio.allow_event("overwrites-held");
     let names: Vec<_> = (0..30).map(|number| format!("k{number}")).collect();
     for name in &names {
@@ -213,6 +271,31 @@ async fn a_mass_overwrite_is_held_through_restarts_until_it_is_confirmed() {
     for name in &names {
         wait_for_object(&b, "inbox", name, b"evil").await;
     }
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_source_that_goes_back_in_time_is_held_without_backups() {
+    let (mut a, mut b) = sites(Kind::Folder, json!({})).await;
+    b.rhio.allow_event("overwrites-held");
+    let names: Vec<_> = (0..12).map(|number| format!("k{number}")).collect();
+    for name in &names {
+        put(&a, "out", name, "current").await;
+    }
+    start(&mut a, &mut b).await;
+    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+
+    a.rhio.terminate().await;
+    for name in &names {
+        put(&a, "out", name, "restored").await;
+        let file = fs::File::open(a.folder().join("out").join(name)).unwrap();
+        file.set_modified(SystemTime::now() - Duration::from_secs(3600)).unwrap();
+    }
+    a.start().await;
+    waits_with(&b, "overwrites-held", "12 of 12").await;
+    assert_eq!(get(&b, "inbox", "k0").await.unwrap(), b"current");
+    b.rhio.cli_ok(&["confirm-deletes", "docs"]).await;
+    wait_for_object(&b, "inbox", "k0", b"restored").await;
     finish(a, b).await;
 }
 

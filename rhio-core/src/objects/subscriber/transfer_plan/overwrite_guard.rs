@@ -1,6 +1,7 @@
 //! Holds a mass overwrite until it is confirmed, by the measure of a [mass delete](super::delete_guard).
 //!
-//! An overwrite is a put that gives a stored copy other content. A key counts once, however often it is rewritten.
+//! An overwrite is a put that gives a stored copy other content. A key counts once, however often it is rewritten. While
+//! the guard is off, only a put of an older version counts, as from a source that was restored from a backup.
 
 use std::collections::BTreeMap;
 
@@ -96,16 +97,17 @@ impl TransferPlan {
         (held.count > 0 && is_mass).then_some(held)
     }
 
-    fn has_other_content(&self, slot: usize, wanted: &ObjectVersion) -> bool {
+    fn counts_as_overwrite(&self, slot: usize, wanted: &ObjectVersion) -> bool {
         let stored = self.objects.get(slot).and_then(|(_, object)| object.counted());
-        stored.is_some_and(|stored| stored.hash() != wanted.hash())
+        stored.is_some_and(|stored| {
+            stored.hash() != wanted.hash() && (self.overwrites.is_on || wanted.modified() < stored.modified())
+        })
     }
 
     /// Counts a new change, if it is an overwrite.
     pub(super) fn add_overwrite(&mut self, slot: usize, change: &Change) {
-        if self.overwrites.is_on
-            && let ChangeKind::Put(wanted) = &change.kind
-            && self.has_other_content(slot, wanted)
+        if let ChangeKind::Put(wanted) = &change.kind
+            && self.counts_as_overwrite(slot, wanted)
         {
             self.count_overwrite(slot, self.now);
         }
@@ -129,7 +131,7 @@ impl TransferPlan {
 
     /// Counts a put that was settled before the restart, if it was an overwrite.
     pub(super) fn replay_overwrite(&mut self, slot: usize, stored: &ObjectVersion) {
-        if self.overwrites.is_on && self.has_other_content(slot, stored) {
+        if self.counts_as_overwrite(slot, stored) {
             self.count_overwrite(slot, self.now);
             self.overwrites.apply(slot);
         }
