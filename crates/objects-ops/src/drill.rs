@@ -9,24 +9,18 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use rhio_api::CommandError;
-use rhio_blobs::bucket::{Condition, Labels, Listed};
+use rhio_blobs::bucket::{Condition, Listed};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::publisher::inventory::Observed;
 use rhio_core::objects::writer::bucket::is_folder_marker;
-use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::progress::Progress;
 
-use crate::import::source::Source;
-use crate::import::{blob_download, upload};
-use rhio_objects::bucket::probe::is_probe;
+use crate::own_objects::OwnObjects;
 use rhio_objects::context::Context;
 use rhio_objects::publication::BucketPublication;
 use rhio_objects::publisher::hashing;
 use rhio_objects::publisher::ownership::{Ownership, classify};
-use rhio_objects::store::KEPT_PREFIX;
-use rhio_objects::store::transfers::Direction;
 use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::writer::inspect::has_content;
 
@@ -49,7 +43,7 @@ struct Undo<'a> {
     cx: &'a Context,
     publication: &'a BucketPublication,
     subscriptions: Vec<Arc<BucketSubscription>>,
-    kept_under: String,
+    objects: OwnObjects<'a>,
     progress: &'a Progress,
 }
 
@@ -71,8 +65,7 @@ pub fn undo<'a>(
             ensure!(cx.replication.links.get(&subscription.author).is_some(), "the other site is not connected");
         }
         ensure!(publication.view().borrow().is_some(), "its catalog is not loaded; repeat the command");
-        let kept_under = format!("{KEPT_PREFIX}{}/", now_millis() / 1000);
-        let undo = Undo { cx, publication, subscriptions, kept_under, progress };
+        let undo = Undo { cx, publication, subscriptions, objects: OwnObjects::new(cx, publication), progress };
         progress.phase("setting the drill's objects aside", None);
         let (written, intact) = undo.set_writes_aside().await?;
         progress.phase("restoring objects", None);
@@ -80,16 +73,11 @@ pub fn undo<'a>(
         for subscription in &undo.subscriptions {
             restored += subscription.resync.request(RESYNC_TIMEOUT).await.context("its resync has timed out")?;
         }
-        Ok(Undone { written, kept_under: undo.kept_under, restored })
+        Ok(Undone { written, kept_under: undo.objects.kept_under, restored })
     })
 }
 
 impl Undo<'_> {
-    fn is_published(&self, key: &ObjectKey) -> bool {
-        let BucketPublication { bucket, filter, .. } = self.publication;
-        filter.admits(key.as_str()) && !is_probe(key) && !self.cx.store.is_backup(bucket.name(), key.as_str())
-    }
-
     /// Returns how many objects the drill wrote, and how many of the catalog's it left alone.
     async fn set_writes_aside(&self) -> Result<(u64, usize)> {
         let mut written = 0;
@@ -102,7 +90,7 @@ impl Undo<'_> {
                 let observed = self.publication.update_inventory(|it| it.compare(&key, size, modified, &etag.0));
                 match observed.context("its catalog is not loaded")? {
                     Observed::Same => intact += 1,
-                    Observed::New | Observed::Changed if self.is_published(&key) => unknown.push(key),
+                    Observed::New | Observed::Changed if self.objects.is_published(&key) => unknown.push(key),
                     _ => {}
                 }
                 self.progress.add(1);
@@ -119,7 +107,7 @@ impl Undo<'_> {
         }
     }
 
-    /// Moves an application's object below [`KEPT_PREFIX`]. Returns whether it was one.
+    /// Moves an application's object aside. Returns whether it was one.
     async fn set_aside(&self, key: &ObjectKey) -> Result<bool> {
         let bucket = &self.publication.bucket;
         let Some(object) = hashing::describe(&**bucket, key).await?.0 else { return Ok(false) };
@@ -132,13 +120,7 @@ impl Undo<'_> {
         if is_replica || is_folder_marker(key, object.size) {
             return Ok(false);
         }
-        let _permit = self.cx.store.upload_permit(Some(object.size)).await.context("rhio is shutting down")?;
-        let content = bucket.read(key, &object.etag, 0..object.size).await?;
-        let body = content.body.map_err(|error| CommandError::unavailable(error.0)).boxed();
-        let wrong_size = CommandError::conflict("it is being written; stop the drill's applications");
-        let source = Source { body, size: Some(object.size), hash: None, wrong_size };
-        let labels = Labels { attributes: object.attributes.clone(), ..Labels::default() };
-        self.write(&ObjectKey::new(format!("{}{key}", self.kept_under))?, source, &labels, &Condition::None).await?;
+        self.objects.keep(key, &object).await?;
         failpoint::hit("drill-object-kept");
         bucket.delete_version(key, &object.etag).await?;
         Ok(true)
@@ -174,23 +156,7 @@ impl Undo<'_> {
         if is_folder_marker(&put.key, put.size) || self.publication.bucket.head(&put.key).await?.is_some() {
             return Ok(false);
         }
-        let _permit = self.cx.store.upload_permit(Some(put.size)).await.context("rhio is shutting down")?;
         let peer = self.subscriptions.first().map_or(self.cx.me, |subscription| subscription.author);
-        let download = blob_download::start(self.cx, put.hash, peer).await.map_err(anyhow::Error::msg)?;
-        let (pieces, source) = blob_download::source(put.hash, put.size);
-        let labels = Labels { attributes: put.attributes.clone(), ..Labels::default() };
-        let writing = self.write(&put.key, source, &labels, &Condition::Absent);
-        let (fed, written) = tokio::join!(blob_download::feed(download, pieces), writing);
-        fed.map_err(anyhow::Error::msg).and(written).map(|()| true)
-    }
-
-    async fn write(&self, key: &ObjectKey, source: Source, labels: &Labels, condition: &Condition) -> Result<()> {
-        let bucket = &self.publication.bucket;
-        let meter =
-            self.cx.store.transfers.begin(Direction::Import, bucket.name(), key, source.size.unwrap_or(0), None);
-        let storing = upload::store(self.cx, bucket, key, source, labels, condition, &meter);
-        Box::pin(storing).await.map_err(|error| anyhow!(error.reason))?;
-        meter.done();
-        Ok(())
+        self.objects.fetch(put, peer, &put.key, &Condition::Absent).await.map(|()| true)
     }
 }

@@ -26,6 +26,7 @@ pub mod reader;
 pub mod receipts;
 mod shard_copies;
 pub mod shards;
+pub mod stamping;
 pub mod state_monitor;
 pub mod store;
 pub mod subscriber;

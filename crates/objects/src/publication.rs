@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use emptiness::Emptiness;
 use listing_request::{ListingResponse, ListingState, Ticket};
 use moves::Moves;
 use notified::NotifiedKeys;
@@ -36,6 +37,7 @@ use rhio_replication::server::readership::Readership;
 use rhio_replication::status::EntryStatus;
 use rhio_replication::status::diagnostic::Diagnostic;
 use source_folder::SourceFolder;
+use stamp::Stamp;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -45,12 +47,14 @@ use super::failures::ObjectFailures;
 use super::index::blocking;
 use super::validation::Candidate;
 
+pub(crate) mod emptiness;
 pub mod listing_request;
 pub mod moves;
 pub(crate) mod notified;
 pub(crate) mod read_failures;
 pub(crate) mod recent;
 pub(crate) mod source_folder;
+pub mod stamp;
 pub mod tags_request;
 
 const QUEUE_LEN: usize = 64;
@@ -121,6 +125,9 @@ pub struct BucketPublication {
     pub bucket: Arc<dyn Bucket>,
     /// For a bucket that is a directory: decides whether a missing file was deleted, or its drive is unmounted.
     pub folder: SourceFolder,
+    pub emptiness: Emptiness,
+    /// For a bucket with `mirror`: shows that it was restored from a backup.
+    pub stamp: Stamp,
     /// The keys that are published. Changing it takes a new publication.
     pub filter: KeyFilter,
     /// Patterns of commit markers: objects, such as `_SUCCESS`, that are published after the data written before them.
@@ -178,6 +185,8 @@ impl BucketPublication {
         let publication = Self {
             bucket,
             folder: SourceFolder::default(),
+            emptiness: Emptiness::default(),
+            stamp: Stamp::default(),
             filter: KeyFilter::default(),
             commit_markers: None,
             moves: Moves::default(),
@@ -362,6 +371,18 @@ impl BucketPublication {
             (released.is_empty() || durable.await.is_ok()).then_some(released)
         };
         tokio::time::timeout(ANNOUNCE_TIMEOUT, releasing).await.ok()?
+    }
+
+    /// Whether changes wait for `rhio confirm-deletes`.
+    pub fn holds_deletes(&self) -> bool {
+        self.folder.holds_deletes() || self.emptiness.is_held() || self.stamp.rollback().is_some()
+    }
+
+    pub fn confirm_deletes(&self) {
+        self.folder.confirm();
+        self.emptiness.confirm();
+        self.stamp.confirmed.notify_waiters();
+        self.request_listing();
     }
 
     pub fn request_listing(&self) {

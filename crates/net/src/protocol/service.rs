@@ -20,6 +20,8 @@ pub const LOCATE: &str = "stream-locate";
 pub const BACKLOG: &str = "consumer-backlog";
 /// Service and capability: the publisher lists a bucket now, and reports when its catalog has the changes.
 pub const BUCKET_LISTING: &str = "bucket-listing";
+/// Service and capability: whether a bucket with `mirror` has gone back in time.
+pub const BUCKET_STAMP: &str = "bucket-stamp";
 /// Service and capability: the node's wall clock.
 pub const CLOCK: &str = "clock";
 /// Service and capability: a subscriber that cannot reach the author queries a replica whether an object that the
@@ -45,6 +47,8 @@ pub const PREDECESSOR: &str = "object-predecessor";
 pub const PUBLICATIONS: &str = "publications";
 /// Service under the capability [`PUBLICATIONS`]: the sender's list has changed since this node fetched it.
 pub const PUBLICATIONS_CHANGED: &str = "publications-changed";
+/// Service and capability: the copies that a node stores of the asking node's objects.
+pub const STORED_COPIES: &str = "object-stored-copies";
 
 /// The payload of a [`REQUEST`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -44,6 +44,15 @@ pub fn origin_name(blob: &ObjectKey) -> String {
     format!("{PREFIX}origin-{blob}")
 }
 
+/// The key of a node's [stamp](crate::publication::stamp), inside the prefix that it publishes.
+pub fn stamp_name(prefix: &str, node: &PublicKey) -> String {
+    let separator = if prefix.is_empty() || prefix.ends_with('/') { "" } else { "/" };
+    format!("{prefix}{separator}{PREFIX}stamp-{}", node.short())
+}
+
+/// It names no object. It stands for an empty bucket that is known to be the published one.
+pub const EMPTY_WITNESS: &str = ".rhio-probe-bucket-empty";
+
 /// Whether a key is any subscriber's probe. It is never published.
 pub fn is_probe(key: &ObjectKey) -> bool {
     file_name(key).starts_with(PREFIX)

@@ -223,6 +223,22 @@ impl SourceFolder {
         self.state.lock().held.keys().next().cloned()
     }
 
+    /// Whether these are the volumes that were published.
+    pub fn is_published(&self, listed: &Volumes) -> bool {
+        self.state.lock().accepted.as_ref().is_some_and(|it| it.volumes == *listed && it.lacking.is_none())
+    }
+
+    /// Accepts the volumes that are there now, because they have been refilled.
+    pub async fn accept_current(&self) {
+        let Some(current) = self.volumes().await else { return };
+        let state = &mut *self.state.lock();
+        state.held.clear();
+        if let Some(accepted) = &mut state.accepted {
+            accepted.volumes = current;
+            state.is_dirty = true;
+        }
+    }
+
     /// Accepts the volumes whose deletes are held.
     pub fn confirm(&self) {
         let state = &mut *self.state.lock();

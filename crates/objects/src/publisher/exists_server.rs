@@ -67,7 +67,7 @@ async fn check(
     if first != Some(false) {
         return Ok(first);
     }
-    if !has_objects(publication).await? {
+    if !has_objects(publication).await? && !publication.emptiness.is_accepted() {
         return Ok(None);
     }
     let second = is_published(cx, publication, key).await?;

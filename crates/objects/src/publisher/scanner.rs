@@ -39,7 +39,9 @@ use crate::bucket::side_files::SideFiles;
 use crate::context::Context;
 use crate::index::blocking;
 use crate::publication::BucketPublication;
+use crate::stamping;
 
+mod empty;
 mod lanes;
 mod listings;
 mod metadata_rescan;
@@ -98,6 +100,8 @@ pub struct Scanner {
     /// The objects whose last request failed to write their hash tree to `blobs_dir`.
     uncached: BTreeSet<ObjectKey>,
     has_logged_replicas: bool,
+    /// The previous listing was complete and trusted.
+    is_watched: bool,
 }
 
 impl Scanner {
@@ -123,6 +127,7 @@ impl Scanner {
             unreplicable: 0,
             uncached: BTreeSet::new(),
             has_logged_replicas: false,
+            is_watched: false,
         }
     }
 
@@ -172,6 +177,7 @@ impl Scanner {
     /// that only subscribers had, once it is published again.
     pub fn on_tick(&mut self) {
         self.report_unreported();
+        self.report_stamp();
         if self.requests.is_empty() {
             self.rescan.start_batch(&self.publication);
         }
@@ -211,8 +217,8 @@ impl Scanner {
             let is_tagged =
                 publication.inventory().get(key).is_some_and(|known| known.attributes().get(TAGS_ATTRIBUTE).is_some());
             // A `Glance` can lead to a published delete too: that of a commit marker which it finds gone.
-            let may_delete =
-                matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_)) && self.is_in_catalog(key);
+            let is_in_catalog = self.is_in_catalog(key);
+            let may_delete = matches!(request, ScanRequest::Find(_) | ScanRequest::Glance(_)) && is_in_catalog;
             self.requests.spawn(async move {
                 // A delayed read gives up its slot. It ends with the file's current version, which is scheduled like a new one.
                 let (_slot, sent) = match open_files.delay(&request).await {
@@ -226,13 +232,22 @@ impl Scanner {
                 // Every change of the catalog needs a result, so a drill holds all of them back here.
                 let (mut result, started) = loop {
                     cx.await_publishing(publication.bucket.name()).await;
-                    let _permit = match &sent {
+                    stamping::await_refill(&publication).await;
+                    let permit = match &sent {
                         ScanRequest::Read { seen, .. } => Some(cx.store.hashing_permit(seen.size).await),
                         ScanRequest::Find(_) | ScanRequest::Glance(_) | ScanRequest::Witness(_) => None,
                     };
                     let started = now_millis();
-                    let result = requests::run(&cx, &publication, &side_files, &sent, is_tagged).await;
-                    if cx.is_publishing(publication.bucket.name()) {
+                    let began = Instant::now();
+                    let result = match empty::witness(&publication, &sent) {
+                        Some(result) => Ok(result),
+                        None => requests::run(&cx, &publication, &side_files, &sent, is_tagged).await,
+                    };
+                    drop(permit);
+                    let found = result.as_ref().ok();
+                    if stamping::admits(&cx, &publication, sent.key(), found, is_in_catalog, began).await
+                        && cx.is_publishing(publication.bucket.name())
+                    {
                         break (result, started);
                     }
                 };
@@ -359,6 +374,7 @@ impl Scanner {
         let page = match page {
             Ok(page) => page,
             Err(error) => {
+                self.is_watched = false;
                 self.scheduler.finish_listing(&mut publication.inventory_mut(), false, now);
                 return publication.status.set_waiting((&error).into());
             }
@@ -373,6 +389,7 @@ impl Scanner {
             self.side_files.set_listed(self.skipped.has_side_files);
         }
         let page = filter::page(&publication.filter, page);
+        self.see_emptiness(&page, now);
         for skipped in &page.skipped {
             let (diagnostic, is_missing) = requests::skip_reason(skipped);
             self.skipped.missing += u64::from(is_missing);
@@ -402,21 +419,15 @@ impl Scanner {
         let volumes = self.volumes.take();
         let is_complete = self.publication.folder.allows_snapshot(volumes.as_ref());
         let ended = self.scheduler.finish_listing(&mut self.publication.inventory_mut(), is_complete, now_millis());
-        if self.is_index_failed() {
+        self.is_watched = matches!(ended, ListingOutcome::Gone(_));
+        if self.is_index_failed() || self.report_stamp() {
             return;
         }
         if !is_complete {
             return self.report_replaced();
         }
         if let ListingOutcome::Empty { known } = ended {
-            let prefix = &self.publication.filter.prefix;
-            let under = if prefix.is_empty() { String::new() } else { format!(" under prefix '{prefix}'") };
-            let noun = if known == 1 { "object" } else { "objects" };
-            let message = format!(
-                "the bucket listing{under} is empty, but it had {known} {noun} before; no deletes are published until \
-                 the listing{under} has an object again"
-            );
-            return status.set_waiting(Diagnostic::new(ErrorCode::BucketEmpty, message));
+            return self.hold_empty(known);
         }
         if let (Some(volumes), ListingOutcome::Gone(_)) = (volumes, &ended) {
             self.publication.folder.on_listed(volumes, |prefix| self.lacks_files(prefix));
@@ -458,6 +469,12 @@ impl Scanner {
         } else {
             status.set_active();
         }
+    }
+
+    /// Returns whether the bucket's stamp holds its changes back.
+    fn report_stamp(&self) -> bool {
+        let problem = self.publication.stamp.state.lock().problem.clone();
+        problem.map(|problem| self.publication.status.set_waiting(problem)).is_some()
     }
 
     /// Whether the listing that has just ended lacked a published file below this prefix, or may have.

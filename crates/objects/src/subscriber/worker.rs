@@ -270,7 +270,19 @@ impl LogConsumer for BucketSubscriber<'_> {
         let cx = &self.destination.cx;
         let subscription = &self.subscription;
         subscription.status.set_denied(false);
-        let Some(Recovered { catalog, opened }) = recovered else { return Err(SubscribeError::Reselected) };
+        let Some(Recovered { mut catalog, opened }) = recovered else { return Err(SubscribeError::Reselected) };
+        if !provider.is_replica() {
+            // The author's refill queries the catalog.
+            let is_outdated = tokio::select! {
+                biased;
+                () = Box::pin(mirror::stamps::await_intact(&self.destination, &provider.connection)) => false,
+                () = self.respond(&mut catalog) => true,
+            };
+            if is_outdated {
+                subscription.queries.park(catalog);
+                return Err(SubscribeError::Reselected);
+            }
+        }
         // Tells the author that this node stores only part of the bucket, so that it redirects no reader here.
         let _notice = match subscription.is_full_replica() || provider.is_replica() {
             true => None,

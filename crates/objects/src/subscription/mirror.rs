@@ -1,16 +1,17 @@
 //! The state of a subscription with `mirror`, and the services with which it reaches its counterpart at the other site.
 //! [`rhio_core::objects::succession`] has the rules.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use rhio_blobs::bucket::Object;
 use rhio_core::id::{BlobHash, LogId};
-use rhio_core::object::ObjectKey;
+use rhio_core::log::catalog::Put;
+use rhio_core::object::{Attributes, ObjectKey};
 use rhio_core::objects::succession::{OriginalsGuard, VersionId};
-use rhio_net::protocol::service::{COPIES_DELETED, DELETE_STATUS, PREDECESSOR};
+use rhio_net::protocol::service::{BUCKET_STAMP, COPIES_DELETED, DELETE_STATUS, PREDECESSOR, STORED_COPIES};
 use rhio_replication::services::{Json, Service};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
@@ -20,6 +21,8 @@ use crate::publication::{BucketPublication, CatalogEnd};
 
 /// The most deletes in one request.
 pub const MAX_DELETES: usize = 64;
+/// The most keys in a request for copies, and in its response.
+pub const MAX_COPIES: usize = 128;
 /// How long the other site may report held deletes that it has just confirmed, or found to be echoes.
 const HOLD_GRACE: Duration = Duration::from_secs(3);
 const UNAPPLIED: &str = "the other site has not applied this site's changes; run 'rhio status' there";
@@ -201,6 +204,88 @@ pub struct UnappliedDeletes {
     pub held: u64,
     /// Whether any before the request's `cut` is not applied or not received yet.
     pub are_pending: bool,
+}
+
+/// Whether the receiver's bucket still has the last [stamp](crate::publication::stamp) that the sender was told.
+pub struct BucketStamp;
+
+impl Service for BucketStamp {
+    const NAME: &'static str = BUCKET_STAMP;
+    type Request = StampRequest;
+    type Response = StampResponse;
+    type Codec = Json;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StampRequest {
+    pub bucket: String,
+    /// 0 if the sender knows no serial.
+    pub known: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "result", rename_all = "snake_case")]
+pub enum StampResponse {
+    /// Unless `is_final`, another serial follows for the changes so far.
+    Intact { serial: u64, is_final: bool },
+    /// The sender must not follow the catalog yet.
+    #[serde(other)]
+    Refilling,
+}
+
+/// What the receiver stores of the sender's bucket.
+pub struct StoredCopies;
+
+impl Service for StoredCopies {
+    const NAME: &'static str = STORED_COPIES;
+    type Request = CopiesRequest;
+    type Response = CopiesResponse;
+    type Codec = Json;
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CopiesRequest {
+    pub bucket: String,
+    pub query: CopiesQuery,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CopiesQuery {
+    /// The copies among the next [`MAX_COPIES`] keys.
+    After(Option<String>),
+    /// Which of these keys the receiver's copy of the catalog lacks.
+    Absent(Vec<String>),
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct CopiesResponse {
+    pub stored: Vec<StoredCopy>,
+    /// The key to continue after.
+    pub next: Option<String>,
+    pub absent: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StoredCopy {
+    #[serde(flatten)]
+    pub original: Original,
+    pub attributes: BTreeMap<String, String>,
+}
+
+impl From<Put> for StoredCopy {
+    fn from(put: Put) -> Self {
+        let attributes = put.attributes.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let version = VersionId { size: put.size, modified: put.modified, etag: put.etag };
+        Self { original: Original { key: put.key.to_string(), hash: put.hash, version }, attributes }
+    }
+}
+
+impl StoredCopy {
+    pub fn into_put(self) -> anyhow::Result<Put> {
+        let Original { key, hash, version: VersionId { size, modified, etag } } = self.original;
+        Ok(Put { key: ObjectKey::new(key)?, hash, size, modified, etag, attributes: Attributes::all(self.attributes)? })
+    }
 }
 
 /// Tells a hold that needs an operator from one that is about to end.

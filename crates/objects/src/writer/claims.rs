@@ -10,6 +10,7 @@ use rhio_core::object::ObjectKey;
 use rhio_nats::state::StateError;
 use rhio_nats::state::subject::StateSubject;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use tracing::debug;
 
 use super::adoption;
@@ -17,6 +18,7 @@ use super::backup::Copier;
 use super::destination::Destination;
 use crate::bucket::{is_denied_by_policy, is_replica_of};
 use crate::context::Context;
+use crate::stamping;
 use crate::subscription::BucketSubscription;
 use crate::transfer::error::TransferError;
 
@@ -81,18 +83,27 @@ pub async fn forget_release(
 
 pub async fn claim_if_replica(destination: &Destination, key: &ObjectKey) -> Result<(), TransferError> {
     let Destination { cx, subscription, .. } = destination;
+    let began = Instant::now();
     let Some(mut object) = subscription.bucket.head(key).await? else { return Ok(()) };
     adoption::resolve(cx, &*subscription.bucket, key, &mut object).await?;
     // An edit that has kept the metadata is published as it is.
     if is_replica_of(&object, &subscription.author) && object.is_as_written != Some(false) {
-        claim(destination, key, &object).await?;
+        claim(destination, key, &object, began).await?;
     }
     Ok(())
 }
 
-/// Copies a replica onto itself without its origin, and has the publication read it.
-pub async fn claim(destination: &Destination, key: &ObjectKey, object: &Object) -> Result<(), TransferError> {
+/// Copies a replica onto itself without its origin, and has the publication read it. `object` was requested at `seen`.
+pub async fn claim(
+    destination: &Destination,
+    key: &ObjectKey,
+    object: &Object,
+    seen: Instant,
+) -> Result<(), TransferError> {
     let Destination { cx, subscription, .. } = destination;
+    if !stamping::verify(cx, subscription.bucket.name(), seen).await? {
+        return Err(TransferError::Retry("the bucket has gone back in time"));
+    }
     // No catalog entry of the author's stands for this write, so a successor could not recheck it.
     let bucket = &*subscription.bucket;
     let attributes = match bucket.describe(key).await {

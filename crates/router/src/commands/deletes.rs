@@ -1,5 +1,5 @@
 //! The `confirm-deletes` command. When many objects, messages or KV keys would be deleted at once, rhio holds the deletes back
-//! until an operator confirms them. They can be held by the publication of a local folder whose drive was replaced, by
+//! until an operator confirms them. They can be held by the publication of a bucket that was emptied or replaced, by
 //! a bucket's subscription, by a mirror, or by `resync --prune` of a KV bucket; the command's name selects one of these.
 
 use rhio_api::{CommandError, ErrorKind};
@@ -56,7 +56,7 @@ fn confirm_object_deletes(contexts: &Contexts, name: &str) -> Result<String, Com
     let mut publications = contexts.objects.registry.publications().into_iter();
     let publication = publications.find(|entry| entry.bucket.name() == name || entry.status.has_name(name));
     let Some(publication) = publication else { return confirm_subscription_deletes(contexts, name) };
-    if !publication.folder.holds_deletes() {
+    if !publication.holds_deletes() {
         return confirm_subscription_deletes(contexts, name).map_err(|error| match error.kind {
             ErrorKind::NotFound => CommandError::conflict(format!("no deletes are held for bucket '{name}'")),
             _ => error,
@@ -70,8 +70,7 @@ fn confirm_object_deletes(contexts: &Contexts, name: &str) -> Result<String, Com
             other.status.id()
         )));
     }
-    publication.folder.confirm();
-    publication.request_listing();
+    publication.confirm_deletes();
     Ok(format!("publishing the held deletes of bucket '{}'", publication.bucket.name()))
 }
 

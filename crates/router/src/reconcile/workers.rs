@@ -248,6 +248,7 @@ fn reconcile_objects(
             publication.status.set_lease(&cx.lease);
             let worker = rhio_objects::publisher::worker::run(Arc::clone(cx), Arc::clone(&publication), requests);
             let issuer = rhio_objects::publisher::grant::run(Arc::clone(cx), Arc::clone(&publication));
+            tasks.spawn("bucket-refill", rhio_objects_ops::refill::run(Arc::clone(cx), Arc::clone(&publication)));
             if entry.filter.has_moves {
                 tasks.spawn("mover", rhio_objects_ops::mover::run(Arc::clone(cx), Arc::clone(&publication)));
             }

@@ -57,6 +57,8 @@ impl PeerRequests {
             listing_server::route(Arc::clone(objects)),
             tags_server::route(Arc::clone(objects)),
             mirror::server::predecessor_route(Arc::clone(objects)),
+            mirror::server::stamp_route(Arc::clone(objects)),
+            mirror::server::copies_route(Arc::clone(objects)),
             mirror::server::deletes_route(Arc::clone(objects)),
             mirror::server::delete_status_route(Arc::clone(objects)),
             omitted::route(Arc::clone(objects)),

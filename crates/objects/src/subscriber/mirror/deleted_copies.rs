@@ -22,6 +22,7 @@ use tracing::debug;
 
 use crate::integrity::{EntrySet, query_with_log};
 use crate::publication::BucketPublication;
+use crate::stamping;
 use crate::subscriber::sampler::Sampler;
 use crate::subscription::mirror::{CatalogCut, CopiesDeleted, DeletesRequest, DeletesResponse, MAX_DELETES, Original};
 use crate::writer::claims;
@@ -113,6 +114,7 @@ fn observe(
     // After a start, the inventory learns of the replicas one by one.
     let is_catching_up = std::mem::replace(backlog, pending).zip(pending).is_none_or(|(before, now)| now < before);
     let is_trusted = sampler.is_watched() && !*subscription.awaits_rechecks.borrow() && !is_catching_up;
+    let is_trusted = is_trusted && publication.stamp.rollback().is_none();
     let has_work = role == SiteRole::Standby || role.sends_successors();
     // A resync fetches the absent copies again.
     if !is_trusted || !has_work || subscription.control.is_paused() || subscription.resync.is_pending() {
@@ -175,8 +177,9 @@ impl Pass<'_> {
 
     /// The copies that are absent, although replication has not touched them.
     async fn confirm(&self, copies: Vec<SettledCopy>) -> Result<Vec<SettledCopy>> {
-        let subscription = &self.destination.subscription;
+        let Destination { cx, subscription, .. } = self.destination;
         let publication = self.publication;
+        let began = Instant::now();
         let checks = stream::iter(copies).map(|copy| async move {
             let key = &copy.key;
             let is_deleted = subscription.bucket.head(key).await?.is_none()
@@ -186,7 +189,10 @@ impl Pass<'_> {
             anyhow::Ok(is_deleted.then_some(copy))
         });
         let checked: Vec<_> = checks.buffer_unordered(MAX_CONCURRENT).try_collect().await?;
-        Ok(checked.into_iter().flatten().collect())
+        let deleted: Vec<_> = checked.into_iter().flatten().collect();
+        let is_intact = deleted.is_empty() || stamping::verify(cx, subscription.bucket.name(), began).await?;
+        ensure!(is_intact, "the bucket has gone back in time");
+        Ok(deleted)
     }
 
     async fn restore(&mut self) -> Result<usize> {
@@ -235,8 +241,6 @@ impl Pass<'_> {
     }
 
     async fn deliver(&mut self) -> Result<()> {
-        let is_empty = self.destination.subscription.bucket.list(None).await?.objects.is_empty();
-        ensure!(!is_empty, "the bucket is empty, as one with a lost disk is; write any object to confirm the deletes");
         // The author needs the total before the first delete, to recognise a mass delete.
         self.cut().await?;
         let mut remaining = 0;

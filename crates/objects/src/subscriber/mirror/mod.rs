@@ -7,6 +7,7 @@ mod echoes;
 mod own_deletes;
 mod restored_copies;
 pub mod server;
+pub(super) mod stamps;
 
 use std::future::pending;
 
@@ -22,6 +23,7 @@ pub(super) async fn run(destination: &Destination, sampler: &Sampler<'_>) -> ! {
         never = restored_copies::run(destination, mirror) => never,
         never = echoes::run(destination, mirror) => never,
         never = own_deletes::run(destination) => never,
+        never = stamps::run(destination) => never,
         never = retry_conflicts(destination) => never,
     }
 }

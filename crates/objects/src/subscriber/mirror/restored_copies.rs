@@ -34,7 +34,8 @@ pub async fn run(destination: &Destination, mirror: &MirrorState) -> ! {
         sleep(POLL_INTERVAL).await;
         let is_current = subscription.provider().is_some() && subscription.snapshot.lock().has_whole_catalog;
         let is_due = is_current && cx.registry.role().sends_successors();
-        let publication = cx.registry.publication(subscription.bucket.name()).filter(|_| is_due);
+        let publication =
+            cx.registry.publication(subscription.bucket.name()).filter(|it| is_due && it.stamp.rollback().is_none());
         let unexamined = publication.and_then(|it| Some((mirror.unexamined(&it)?, it)));
         let Some(((found, publication), permit)) = unexamined.zip(subscription.control.permit()) else {
             succeeded_at = Instant::now();
@@ -99,6 +100,7 @@ async fn claim_if_restored(destination: &Destination, key: &ObjectKey) -> Result
         query(subscription, move |plan| (plan.expectation(&key, 0), plan.settled_copy(&key), plan.is_removing(&key)))
             .await
     };
+    let began = Instant::now();
     let before = state().await?;
     let Some(mut object) = bucket.head(key).await? else { return Ok(false) };
     adoption::resolve(cx, bucket, key, &mut object).await?;
@@ -114,6 +116,6 @@ async fn claim_if_restored(destination: &Destination, key: &ObjectKey) -> Result
         return Ok(false);
     }
     ensure!(state().await? == before && cx.registry.role().sends_successors(), "it is being replicated");
-    claims::claim(destination, key, &object).await?;
+    claims::claim(destination, key, &object, began).await?;
     Ok(true)
 }

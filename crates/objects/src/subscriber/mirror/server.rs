@@ -5,26 +5,33 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use rhio_core::id::PublicKey;
+use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
+use rhio_core::objects::subscriber::transfer_plan::{Expectation, TransferPlan};
 use rhio_replication::services::{Route, Service};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+use crate::bucket::origin_hash;
 use crate::context::Context;
-use crate::integrity::query_with_log;
+use crate::integrity::{query, query_with_log};
 use crate::publication::BucketPublication;
+use crate::stamping;
 use crate::subscription::BucketSubscription;
 use crate::subscription::mirror::{
-    BucketPair, CatalogCut, CopiesDeleted, DeleteStatus, DeleteStatusRequest, DeleteStatusResponse, DeletesRequest,
-    DeletesResponse, MAX_DELETES, Original, Predecessor, PredecessorRequest, PredecessorResponse, UnappliedDeletes,
-    version_id,
+    BucketPair, BucketStamp, CatalogCut, CopiesDeleted, CopiesQuery, CopiesRequest, CopiesResponse, DeleteStatus,
+    DeleteStatusRequest, DeleteStatusResponse, DeletesRequest, DeletesResponse, MAX_COPIES, MAX_DELETES, Original,
+    Predecessor, PredecessorRequest, PredecessorResponse, StampRequest, StampResponse, StoredCopies, StoredCopy,
+    UnappliedDeletes, version_id,
 };
-use crate::writer::claims;
+use crate::transfer::error::TransferError;
+use crate::writer::{adoption, claims};
 
 /// Shorter than the timeout of a request.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_CONCURRENT: usize = 16;
 
 pub fn predecessor_route(cx: Arc<Context>) -> Route {
     Predecessor::route(cx, serve_predecessor)
@@ -36,6 +43,73 @@ pub fn deletes_route(cx: Arc<Context>) -> Route {
 
 pub fn delete_status_route(cx: Arc<Context>) -> Route {
     DeleteStatus::route(cx, serve_delete_status)
+}
+
+pub fn stamp_route(cx: Arc<Context>) -> Route {
+    BucketStamp::route(cx, serve_stamp)
+}
+
+pub fn copies_route(cx: Arc<Context>) -> Route {
+    StoredCopies::route(cx, serve_copies)
+}
+
+async fn serve_stamp(cx: Arc<Context>, peer: PublicKey, request: StampRequest) -> Option<StampResponse> {
+    let publication = cx.registry.publication(&request.bucket).filter(|found| found.readership.admits(&peer))?;
+    let mut subscriptions = cx.registry.subscriptions().into_iter();
+    let mirror =
+        subscriptions.find(|it| it.author == peer && it.mirror.is_some() && it.bucket.name() == request.bucket);
+    let response = stamping::compare(&cx, &publication, peer, request.known, mirror.is_some()).await.ok()?;
+    // The peer's subscription is new, so it had no serial for this node before.
+    if let (Some(mirror), 0, StampResponse::Intact { serial: 1.., .. }) = (mirror, request.known, response) {
+        mirror.queries.notify();
+    }
+    Some(response)
+}
+
+async fn serve_copies(cx: Arc<Context>, peer: PublicKey, request: CopiesRequest) -> Option<CopiesResponse> {
+    let mut subscriptions = cx.registry.subscriptions().into_iter();
+    let subscription =
+        subscriptions.find(|it| it.author == peer && it.remote == request.bucket && it.mirror.is_some())?;
+    match request.query {
+        CopiesQuery::After(after) => {
+            let after = after.map(ObjectKey::new).transpose().ok()?;
+            let page = move |plan: &TransferPlan| plan.expectations(after.as_ref(), MAX_COPIES, 0);
+            let (expectations, next) = query(&subscription, page).await.ok()?;
+            let puts: Vec<_> = expectations
+                .into_iter()
+                .filter_map(|(key, expectation)| match expectation {
+                    Expectation::Present(version) if !key.as_str().ends_with('/') => Some(version.put(key)),
+                    _ => None,
+                })
+                .collect();
+            let checks: Vec<_> = puts.into_iter().map(|put| stored_copy(&cx, &subscription, put)).collect();
+            let checked: Vec<_> = stream::iter(checks).buffered(MAX_CONCURRENT).try_collect().await.ok()?;
+            let stored = checked.into_iter().flatten().collect();
+            Some(CopiesResponse { stored, next: next.map(|key| key.to_string()), absent: Vec::new() })
+        }
+        CopiesQuery::Absent(keys) if keys.len() <= MAX_COPIES => {
+            let mut keys: Vec<_> = keys.into_iter().filter_map(|key| ObjectKey::new(key).ok()).collect();
+            keys.retain(|key| subscription.keys.wants(key));
+            let absent = move |plan: &TransferPlan| {
+                keys.retain(|key| plan.is_complete() && plan.expectation(key, 0) == Expectation::Absent);
+                keys.iter().map(ObjectKey::to_string).collect::<Vec<_>>()
+            };
+            Some(CopiesResponse { absent: query(&subscription, absent).await.ok()?, ..CopiesResponse::default() })
+        }
+        CopiesQuery::Absent(_) => None,
+    }
+}
+
+/// `None` if an application has changed the copy.
+async fn stored_copy(
+    cx: &Context,
+    subscription: &BucketSubscription,
+    put: Put,
+) -> Result<Option<StoredCopy>, TransferError> {
+    let Ok(key) = subscription.keys.local(&put.key) else { return Ok(None) };
+    let Some(mut object) = subscription.bucket.head(&key).await? else { return Ok(None) };
+    adoption::resolve(cx, &*subscription.bucket, &key, &mut object).await?;
+    Ok((origin_hash(&object) == Some(put.hash) && object.is_as_written != Some(false)).then(|| put.into()))
 }
 
 fn subscriptions_to(cx: &Context, peer: PublicKey, buckets: &BucketPair) -> Vec<Arc<BucketSubscription>> {
@@ -68,9 +142,11 @@ async fn serve_predecessor(
     let Some(subscription) = subscription.filter(|_| is_published && role.sends_successors()) else {
         return Some(none);
     };
+    let began = Instant::now();
     let Some(copy) = subscription.queries.settled_copy(key.clone()).await? else { return Some(none) };
     // The copy was stored before this HEAD, so an object that is there now was written over it.
     subscription.bucket.head(&key).await.ok()?.filter(|current| version_id(current) == request.successor)?;
+    stamping::verify(&cx, subscription.bucket.name(), began).await.ok().filter(|is_intact| *is_intact)?;
     claims::release(&cx, &subscription, &key, copy.version.hash()).await.ok()?;
     let predecessor = Original { key: key.to_string(), hash: copy.version.hash(), version: (&copy.version).into() };
     Some(PredecessorResponse { predecessor: Some(predecessor) })

@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use crate::events;
+use crate::stamping;
 use crate::store::transfers::Direction;
 use crate::transfer::checkpoint;
 use crate::transfer::error::TransferError;
@@ -194,6 +195,7 @@ impl Transfer {
         if let Some(table) = &table {
             Box::pin(table.finish()).await;
         }
+        stamping::cover(&destination.cx, bucket.name()).await?;
         // The author has kept its original, so no echo is due.
         if claims::is_released(&destination.subscription, &put.key) {
             claims::forget_release(&destination.cx, &destination.subscription, &put.key).await?;
@@ -222,7 +224,10 @@ impl Transfer {
             let confirming = Box::pin(omitted::confirm(&destination.cx, &destination.subscription, key, epoch));
             self.stop.run_until_cancelled(confirming).await.ok_or(TransferError::Superseded)??;
         }
-        delete::follow(destination, &local, hash, self.omitted_since.is_some(), &self.expendable, &self.stop).await
+        delete::follow(destination, &local, hash, self.omitted_since.is_some(), &self.expendable, &self.stop).await?;
+        // A delete must not wait for room in the bucket. A failed write of the stamp is repeated.
+        let _ = stamping::cover(&destination.cx, destination.bucket().name()).await;
+        Ok(())
     }
 
     /// Announces that an object is whole and readable. A repeat after a crash has the same message id. An object that

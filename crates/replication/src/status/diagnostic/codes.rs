@@ -465,8 +465,11 @@ error_codes! {
         "correct the bucket name in the configuration";
     BucketEmpty: "bucket-lists-empty" =>
         "A published bucket that had objects now lists as empty.",
-        "if it was emptied on purpose, put any object into the bucket (under the prefix, if there is one) to publish \
-         the deletes; otherwise repair its storage";
+        "if it was emptied on purpose, run 'rhio confirm-deletes BUCKET' on this node; otherwise repair its storage";
+    RolledBack: "bucket-rolled-back" =>
+        "A bucket with 'mirror' was wiped or restored from a backup. Its changes are held while it is refilled.",
+        "keep the other site connected until the refill ends; to publish the bucket as it is, run \
+         'rhio confirm-deletes BUCKET' on this node";
     NotificationsMissing: "s3-events-missing" =>
         "A listing found changes that no bucket notification reported. Such changes replicate late.",
         "check that the S3 server is connected to NATS, and sends this bucket's put and delete events to the subject \

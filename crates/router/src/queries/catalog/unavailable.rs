@@ -8,8 +8,8 @@ use rhio_replication::status::diagnostic::ErrorCode;
 
 use super::{CatalogObject, Router, Source, read};
 
-const STALLED: &str = "the author does not publish changes of this bucket now, as when its last object was deleted; \
-    if it was emptied on purpose, put any object into it";
+const STALLED: &str = "the author does not publish changes of this bucket now, as when it was emptied; \
+    if that was intended, run 'rhio confirm-deletes' at the author";
 const BEHIND: &str = "the author has changes that it has not published; if this file is replaced more often than \
     's3.settle', lower that setting at the author";
 

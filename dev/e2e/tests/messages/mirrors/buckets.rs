@@ -10,6 +10,8 @@ use testkit::{Cluster, NatsOptions, eventually};
 
 use super::sites::{has_problem, health_is, identical, refusal, role_is, send, use_leaf_ports};
 
+mod rollbacks;
+
 const FILES: &str = "files";
 const KEPT: &str = ".rhio-kept/";
 
@@ -117,11 +119,14 @@ async fn move_site(from: &Cluster, to: &Cluster, model: &Model) {
 
 #[tokio::test]
 async fn edits_and_deletes_of_the_other_sites_objects_move_there_and_back() {
-    let (a, b, mut model) = running().await;
+    let (mut a, b, mut model) = running().await;
+    a.rhio.allow_event("overwrites-held");
     move_site(&a, &b, &model).await;
 
     // The primary logs a delete for each original that is replaced, and these are more than a mass delete.
     model.put_many(&b, "a", 12, "later").await;
+    has_problem(&a, "new versions of").await;
+    a.rhio.cli_ok(&["confirm-deletes", FILES]).await;
     model.delete(&b, "a12").await;
     model.put_many(&b, "b", 3, "first").await;
     let bucket = b.bucket(FILES).unwrap();
@@ -526,7 +531,7 @@ async fn a_drill_leaves_no_trace_at_the_primary_and_its_objects_are_kept() {
         let name = kept.iter().find(|name| name.ends_with(&format!("/{key}"))).expect("it is kept");
         assert_eq!(get(&b, FILES, name).await.unwrap(), format!("drill {key}").as_bytes());
     }
-    assert!(keys(&a, FILES).await.iter().eq(model.0.keys()));
+    assert!(keys(&a, FILES).await.iter().filter(|key| !key.contains("-stamp-")).eq(model.0.keys()));
     assert!(!a.rhio.get("/api/v1/status").await.body.contains("object-missed"));
     finish(a, b).await;
 }

@@ -32,8 +32,9 @@ async fn wait_for_count(b: &Cluster, count: usize) {
     });
 }
 
-async fn an_empty_listing_holds_deletes(kind: Kind) {
-    let (mut a, mut b) = pair_of(kind, Kind::Folder, Some("follow")).await;
+#[tokio::test]
+async fn an_empty_listing_holds_deletes_on_s3() {
+    let (mut a, mut b) = pair_of(Kind::S3, Kind::Folder, Some("follow")).await;
     a.rhio.allow_event(EMPTY);
     let objects = fill(&a, 8).await;
     start(&mut a, &mut b).await;
@@ -60,13 +61,42 @@ async fn an_empty_listing_holds_deletes(kind: Kind) {
 }
 
 #[tokio::test]
-async fn an_empty_listing_holds_deletes_on_s3() {
-    an_empty_listing_holds_deletes(Kind::S3).await;
+async fn the_delete_of_the_last_object_follows() {
+    for (kind, count) in [(Kind::S3, 1), (Kind::Folder, 3)] {
+        let (mut a, mut b) = pair_of(kind, Kind::Folder, Some("follow")).await;
+        start(&mut a, &mut b).await;
+        for _ in 0..2 {
+            let objects = fill(&a, count).await;
+            wait_for_count(&b, count).await;
+            for key in &objects {
+                delete(&a, "out", key).await;
+            }
+            wait_for_count(&b, 0).await;
+        }
+        finish(a, b).await;
+    }
 }
 
 #[tokio::test]
-async fn an_empty_listing_holds_deletes_in_a_folder() {
-    an_empty_listing_holds_deletes(Kind::Folder).await;
+async fn a_wiped_folder_is_held_until_that_is_confirmed() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::Folder, Some("follow")).await;
+    a.rhio.allow_event(EMPTY);
+    b.rhio.allow_event(HELD);
+    let objects = fill(&a, 12).await;
+    start(&mut a, &mut b).await;
+    wait_for_count(&b, 12).await;
+    a.rhio.terminate().await;
+    for key in &objects {
+        delete(&a, "out", key).await;
+    }
+    a.start().await;
+    common::waits_with(&a, EMPTY, "rhio confirm-deletes").await;
+    a.rhio.cli_ok(&["confirm-deletes", "out"]).await;
+    common::waits_with(&b, HELD, "12 of 12").await;
+    assert_eq!(keys(&b, "inbox").await, objects);
+    b.rhio.cli_ok(&["confirm-deletes", "inbox"]).await;
+    wait_for_count(&b, 0).await;
+    finish(a, b).await;
 }
 
 #[tokio::test]

@@ -99,15 +99,23 @@ async fn a_file_that_is_replaced_faster_than_it_settles_is_explained() {
 }
 
 #[tokio::test]
-async fn a_read_of_the_deleted_last_object_is_explained() {
+async fn a_read_of_an_object_of_a_wiped_bucket_is_explained() {
     let mut lake = Lake::new(Kind::Folder).await;
     lake.author.rhio.allow_event("bucket-lists-empty");
     // The author would serve a smaller object from memory for a few seconds.
     put(&lake.author, "out", "last", vec![0_u8; 25 << 20]).await;
+    let others: Vec<_> = (0..10).map(|number| number.to_string()).collect();
+    for key in &others {
+        put(&lake.author, "out", key, "1").await;
+    }
     lake.start().await;
-    delete(&lake.author, "out", "last").await;
-    await_status(&lake, &["listing is empty", "put any object"]).await;
-    await_unavailable(&lake, "lake/last", &["last object was deleted", "put any object"]).await;
+    lake.author.rhio.pause();
+    for key in others.iter().map(String::as_str).chain(["last"]) {
+        delete(&lake.author, "out", key).await;
+    }
+    lake.author.rhio.resume();
+    await_status(&lake, &["listing is empty", "confirm-deletes"]).await;
+    await_unavailable(&lake, "lake/last", &["it was emptied", "confirm-deletes"]).await;
 
     put(&lake.author, "out", "other", "1").await;
     lake.wait_for_catalog().await;
