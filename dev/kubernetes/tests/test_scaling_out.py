@@ -153,8 +153,8 @@ def test_a_share_is_split_off_under_load_and_then_stands_alone(cluster: Cluster)
         berlin_north.apply(berlin_north.config)
 
     # The delete between the two subscriptions is the only difference, and no unchanged content was fetched.
-    berlin_north.rhio("wait", f"{BUCKET}/north/", "--node", hamburg_north.name, "--timeout", "2m")
-    berlin_south.rhio("wait", f"{BUCKET}/south/", "--node", hamburg_south.name, "--timeout", "2m")
+    berlin_north.rhio("wait", f"{BUCKET}/north/", "--node", hamburg_north.name, "--strict=false", "--timeout", "2m")
+    berlin_south.rhio("wait", f"{BUCKET}/south/", "--node", hamburg_south.name, "--strict=false", "--timeout", "2m")
     assert {key for key, _ in objects(berlin).items() ^ objects(hamburg).items()} == {"south/deleted-during"}
     assert 0 < hamburg_south.received_bytes() < LARGE_SIZE
     with pytest.raises(Failure, match="south/deleted-during"):

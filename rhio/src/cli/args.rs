@@ -163,9 +163,14 @@ pub struct WaitArgs {
     #[arg(long, value_name = "N")]
     pub copies: Option<usize>,
 
-    /// Fail for an empty target, or a node that is not audited or follows deletes
-    #[arg(long)]
+    /// With false, also accept a node that is offline or follows deletes
+    #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set, default_value_t = true)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub strict: bool,
+
+    /// Succeed for a target without data
+    #[arg(long)]
+    pub allow_empty: bool,
 
     /// When to give up, such as 90s or 1h30m
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration(ANY_DURATION))]

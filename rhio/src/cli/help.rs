@@ -273,17 +273,17 @@ pub const WAIT_HELP: &str = "\
 Run it against the author. It waits for the objects or messages that exist at the call; later
 writes do not delay it. It continues across a restart or failover of the daemon.
 
-Each connected node checks its copies first; any other is judged by its stored receipt. A node
-with 'deletes: follow' deletes its copies when you delete yours. Both cases print a warning.
-With --strict they fail the wait, as does an empty target: use it before you delete anything.
+Success means that the target is safe to delete. Each node checks its copies first, so an offline
+node fails the wait. So does a node with 'deletes: follow', which deletes its copies when you delete
+yours. If you delete nothing afterwards, --strict=false accepts both with a warning.
 To find corrupt content, run `rhio verify --deep` at the subscriber.
 
 Example:
-  rhio wait scans/2026/ --node hamburg --strict --timeout 10m && ./delete-scans 2026
+  rhio wait scans/2026/ --node hamburg --timeout 10m && ./delete-scans 2026
 
 Exit status:
-  0 every node has signed for everything; 1 something is missing, the target or a node is
-  unknown, or --strict is not met; 2 invalid command line or configuration";
+  0 every node has signed for everything; 1 something is missing, the target is empty, a node is
+  unknown, or the target is not safe to delete; 2 invalid command line or configuration";
 
 pub const PEERS_HELP: &str = "\
 Joined peers are stored in the state stream. To keep them if that is lost, replace 'nodes' in the

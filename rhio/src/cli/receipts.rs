@@ -83,8 +83,7 @@ fn describe(Missing { node, reason, unit, count, examples }: &Missing) -> String
 pub async fn wait(node: NodeClient, options: WaitArgs, json: bool) -> CommandResult {
     let deadline = Instant::now() + options.timeout;
     let mut last = None;
-    let is_unsafe: fn(&Wait) -> bool =
-        if options.strict { |wait| !strict_violations(wait).is_empty() } else { |_| false };
+    let is_unsafe = |wait: &Wait| !violations(wait, &options).is_empty();
     let outcome = poll(&node, &options, deadline, is_unsafe, &mut last).await;
     let Some(mut wait) = last else { return Err(outcome.err().unwrap_or_default()) };
     wait.error = outcome.err().or(wait.error);
@@ -92,7 +91,7 @@ pub async fn wait(node: NodeClient, options: WaitArgs, json: bool) -> CommandRes
         wait.error = finish_audits(&node, &options, deadline, &mut wait).await.err();
     }
     if wait.state != WaitState::Failed && is_unsafe(&wait) {
-        return Ok(report_unsafe(wait, json));
+        return Ok(report_unsafe(wait, &options, json));
     }
     let is_done = wait.state == WaitState::Done;
     if json {
@@ -102,10 +101,6 @@ pub async fn wait(node: NodeClient, options: WaitArgs, json: bool) -> CommandRes
     }
     wait.audits.iter().filter_map(warning).for_each(|warning| terminal::report("warning", warning));
     if is_done {
-        if covers_nothing(&wait) {
-            let warning = format!("'{}' holds none of this node's data, so nothing was checked", wait.target);
-            terminal::report("warning", warning);
-        }
         return Ok(ExitCode::SUCCESS);
     }
     let verdict = if wait.state == WaitState::Failed { "cannot get" } else { "gave up waiting for" };
@@ -144,9 +139,8 @@ async fn finish_audits(
     outcome
 }
 
-/// Fails a wait that does not meet `--strict`.
-fn report_unsafe(mut wait: Wait, json: bool) -> ExitCode {
-    let mut reasons = strict_violations(&wait);
+fn report_unsafe(mut wait: Wait, options: &WaitArgs, json: bool) -> ExitCode {
+    let mut reasons = violations(&wait, options);
     reasons.extend(wait.error.take());
     terminal::report("error", format_args!("'{}' is not safe to delete", wait.target));
     reasons.iter().for_each(|reason| terminal::report("note", reason));
@@ -199,7 +193,7 @@ async fn poll(
     node: &NodeClient,
     options: &WaitArgs,
     deadline: Instant,
-    is_enough: fn(&Wait) -> bool,
+    is_enough: impl Fn(&Wait) -> bool,
     last: &mut Option<Wait>,
 ) -> Result<(), String> {
     let copies = options.copies.map(|copies| format!("&copies={copies}")).unwrap_or_default();
@@ -245,19 +239,26 @@ fn covers_nothing(wait: &Wait) -> bool {
     wait.objects.unwrap_or(0) + wait.messages.unwrap_or(0) == 0
 }
 
-/// Why `--strict` finds the target not safe to delete, each reason with its remedy. Besides signing for it, each node
-/// must have checked that it still has its copies (an audit), and must not follow the author's deletes. Until the wait
-/// is done, this returns only the reasons that waiting does not resolve.
-fn strict_violations(wait: &Wait) -> Vec<String> {
+/// Why the target is not safe to delete, each reason with its remedy. Besides signing for it, each node must have
+/// checked that it still has its copies (an audit), and must not follow the author's deletes. Until the wait is done,
+/// this returns only the reasons that waiting does not resolve.
+fn violations(wait: &Wait, options: &WaitArgs) -> Vec<String> {
     let is_done = wait.state == WaitState::Done;
     if is_done && covers_nothing(wait) {
-        return vec![format!("'{}' holds none of this node's data; check the name and the prefix", wait.target)];
+        let target = &wait.target;
+        let reason =
+            format!("'{target}' holds none of this node's data; check the name and the prefix, or add --allow-empty");
+        return if options.allow_empty { Vec::new() } else { vec![reason] };
+    }
+    if !options.strict {
+        return Vec::new();
     }
     let violation = |node: &String| {
         let audit = wait.audits.iter().find(|audit| audit.node == *node);
         if audit.is_some_and(|audit| audit.follows_deletes == Some(true)) {
             return Some(format!(
-                "{node} has 'deletes: follow', so deleting these objects here deletes its copies too; set 'deletes: keep' there"
+                "{node} has 'deletes: follow', so deleting these objects here deletes its copies too; \
+                 set 'deletes: keep' there, or add --strict=false if you delete nothing"
             ));
         }
         unaudited(node, audit).filter(|_| is_done)
@@ -294,6 +295,15 @@ mod tests {
 
     #[test]
     fn only_an_audited_node_that_keeps_its_copies_passes() {
+        let options = WaitArgs {
+            name: "out".into(),
+            node: vec!["b".into()],
+            copies: None,
+            strict: true,
+            allow_empty: false,
+            timeout: POLL,
+            target: Default::default(),
+        };
         for (state, objects, audit, expected) in [
             ("done", 1, Some(("audited", Some(false))), None),
             ("done", 0, Some(("audited", Some(false))), Some("check the name")),
@@ -313,7 +323,7 @@ mod tests {
                 "missing": [], "audits": audit.as_slice(),
             });
             let wait: Wait = serde_json::from_value(wait).unwrap();
-            let found = strict_violations(&wait).concat();
+            let found = violations(&wait, &options).concat();
             assert!(expected.map_or(found.is_empty(), |text| found.contains(text)), "{found:?} for {wait:?}");
         }
     }

@@ -43,7 +43,20 @@ async fn assert_only_own_objects_are_published(a: &Cluster, b: &Cluster, round: 
 /// Repeats B's wait for its whole bucket until the result has this state and text.
 async fn wait_for_verdict(a: &Cluster, b: &Cluster, state: &str, text: &str) {
     eventually!(SOON, "the wait's verdict", {
-        let output = b.rhio.cli(&["wait", "inbox", "--node", &a.rhio.public_key(), "--timeout", "20s", "--json"]).await;
+        let output = b
+            .rhio
+            .cli(&[
+                "wait",
+                "inbox",
+                "--strict=false",
+                "--allow-empty",
+                "--node",
+                &a.rhio.public_key(),
+                "--timeout",
+                "20s",
+                "--json",
+            ])
+            .await;
         let result: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         if result["state"] == state && result.to_string().contains(text) { Ok(()) } else { Err(result.to_string()) }
     });

@@ -51,7 +51,8 @@ async fn replicate(a: &Cluster, b: &Cluster, numbers: impl Iterator<Item = usize
 /// Runs `rhio wait` for the objects under `d/`.
 async fn wait(a: &Cluster, b: &Cluster, timeout: &str) -> Value {
     let node = b.rhio.public_key();
-    let output = a.rhio.cli(&["wait", "out/d/", "--json", "--node", &node, "--timeout", timeout]).await;
+    let output =
+        a.rhio.cli(&["wait", "out/d/", "--strict=false", "--json", "--node", &node, "--timeout", timeout]).await;
     serde_json::from_slice(&output.stdout).unwrap()
 }
 

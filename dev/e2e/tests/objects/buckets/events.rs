@@ -132,7 +132,7 @@ async fn a_key_that_is_written_during_its_move_arrives_without_a_listing() {
     for key in ["alone", "rewritten", "slow"] {
         replicate(&a, &b, key).await;
     }
-    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    a.rhio.cli_ok(&["wait", "out", "--strict=false", "--node", "b"]).await;
 
     let is_slow_delete = |asked: &Asked| asked.method == "DELETE" && asked.path == "/out/slow";
     proxy.set(move |asked| if is_scan(asked) || is_slow_delete(asked) { Fate::Hold } else { Fate::Pass });

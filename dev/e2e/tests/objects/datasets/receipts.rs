@@ -22,9 +22,9 @@ async fn chain() -> [Cluster; 3] {
     [a, b, c]
 }
 
-/// Runs `rhio wait`. Its exit status must agree with its JSON.
+/// Waits for receipts alone. The command's exit status must agree with its JSON.
 async fn wait(author: &Cluster, target: &str, nodes: &[&Cluster], timeout: &str) -> Value {
-    wait_with(author, target, nodes, &["--timeout", timeout]).await
+    wait_with(author, target, nodes, &["--strict=false", "--allow-empty", "--timeout", timeout]).await
 }
 
 async fn wait_with(author: &Cluster, target: &str, nodes: &[&Cluster], flags: &[&str]) -> Value {
@@ -38,9 +38,9 @@ async fn wait_with(author: &Cluster, target: &str, nodes: &[&Cluster], flags: &[
     result
 }
 
-/// Asserts that `rhio wait --strict` fails for this reason.
+/// Asserts that `rhio wait` fails by default for this reason.
 async fn assert_unsafe(author: &Cluster, target: &str, node: &Cluster, reason: &str) {
-    let result = wait_with(author, target, &[node], &["--strict", "--timeout", "60s"]).await;
+    let result = wait_with(author, target, &[node], &["--timeout", "60s"]).await;
     assert!(result["state"] == "failed" && result["error"].as_str().unwrap().contains(reason), "{result}");
 }
 
@@ -97,6 +97,7 @@ async fn buckets_are_signed_for_through_a_replica_and_corrected_after_a_loss() {
 
     assert_eq!(signed(&a, "out/empty/", &[&b]).await["objects"], 0);
     assert_unsafe(&a, "out/empty/", &b, "check the name and the prefix").await;
+    assert_eq!(wait_with(&a, "out/empty/", &[&b], &["--strict=false"]).await["state"], "failed");
     let excluded = wait(&a, "out", &[&b], "60s").await;
     assert_eq!((&excluded["state"], &excluded["missing"][0]["examples"]), (&json!("failed"), &json!(["x/a.tmp"])));
     for (target, node, error) in
@@ -123,7 +124,19 @@ async fn buckets_are_signed_for_through_a_replica_and_corrected_after_a_loss() {
     ] {
         let output = a
             .rhio
-            .cli(&["wait", target, "--node", &of_b, "--node", &of_c, "--copies", copies, "--timeout", timeout])
+            .cli(&[
+                "wait",
+                target,
+                "--strict=false",
+                "--node",
+                &of_b,
+                "--node",
+                &of_c,
+                "--copies",
+                copies,
+                "--timeout",
+                timeout,
+            ])
             .await;
         assert_eq!(output.status.code(), Some(code), "{target} with {copies} copies: {output:?}");
     }
@@ -143,7 +156,7 @@ async fn buckets_are_signed_for_through_a_replica_and_corrected_after_a_loss() {
     // A wait outlasts a restart of the author with lost state, and an overwrite.
     put(&a, "out", "d/2", "second").await;
     let (key, url) = (b.rhio.public_key(), a.rhio.http_url());
-    let waiting = ["wait", "out/d/", "--node", &key, "--timeout", "60s", "--url", &url];
+    let waiting = ["wait", "out/d/", "--strict=false", "--node", &key, "--timeout", "60s", "--url", &url];
     tokio::join!(c.rhio.cli_ok(&waiting), async {
         lacks(&a, "out/d/", &b, "no_receipt", &["d/1", "d/2"]).await;
         a.rhio.terminate().await;
@@ -213,7 +226,7 @@ async fn streams_are_signed_for_through_a_replica_and_corrected_after_a_loss() {
     a.start().await;
     let audit = &signed(&a, "S", &[&b]).await["audits"][0];
     assert!(audit["state"] == "offline" && audit["receipt_age_seconds"].is_u64(), "{audit}");
-    let output = a.rhio.cli(&["wait", "S", "--node", &b.rhio.public_key()]).await;
+    let output = a.rhio.cli(&["wait", "S", "--strict=false", "--node", &b.rhio.public_key()]).await;
     assert!(String::from_utf8_lossy(&output.stderr).contains("its copies were not checked"));
     assert_unsafe(&a, "S", &b, "is not connected").await;
 }
@@ -242,7 +255,7 @@ async fn audits_a_bucket(kind: Kind, max_keys: &str) {
     }
     tokio::join!(a.start(), b.start());
     assert_eq!(signed(&a, "out", &[&b]).await["audits"][0]["follows_deletes"], true);
-    let waiting = ["wait", "out/d/", "--node", &b.rhio.public_key(), "--timeout", "0"];
+    let waiting = ["wait", "out/d/", "--strict=false", "--node", &b.rhio.public_key(), "--timeout", "0"];
     let stderr = async || String::from_utf8(a.rhio.cli(&waiting).await.stderr).unwrap();
     eventually!(SOON, "the warning", stderr().await.contains("deletes its copies too"));
     assert_unsafe(&a, "out/d/", &b, "set 'deletes: keep'").await;
