@@ -33,12 +33,8 @@ struct FencedBucket {
     journal: Option<Arc<Journal>>,
 }
 
-/// Without high availability the lease's term is 0, and the bucket is returned as it is.
 pub fn fenced(inner: Arc<dyn Bucket>, lease: &Lease, journal: Option<Arc<Journal>>) -> Arc<dyn Bucket> {
-    match lease.term() {
-        0 => inner,
-        _ => Arc::new(FencedBucket { inner, lease: lease.clone(), journal }),
-    }
+    Arc::new(FencedBucket { inner, lease: lease.clone(), journal })
 }
 
 impl FencedBucket {
