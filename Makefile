@@ -62,6 +62,7 @@ state-fixtures: servers ## Records dev/e2e/fixtures/state again with the release
 	@scripts/released
 	@scripts/servers versitygw
 	@scripts/nextest list --workspace --list-type binaries-only >/dev/null
+	@rm -rf dev/e2e/fixtures/state
 	@RHIO_TEST_WRITE_FIXTURES="$(CURDIR)/dev/e2e/fixtures/state" scripts/loopback scripts/nextest run --workspace --profile compat --run-ignored only -E 'test(/^compat::fixtures::/)'
 
 # T is a part of the name, such as T=random or T=power_cut::readers. EXTRA=1 (or MINIO=1) installs MinIO and versitygw first.

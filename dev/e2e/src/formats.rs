@@ -5,9 +5,10 @@
 
 pub mod buckets;
 pub mod features;
+pub mod moves;
 pub mod patterns;
 pub mod standby;
-mod store;
+pub mod store;
 pub mod streams;
 
 use std::path::{Path, PathBuf};
@@ -22,6 +23,18 @@ pub const SAYS_SO: &str = "written by another version of rhio";
 /// The checked-in state of a released commit.
 pub fn fixture(commit: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/state").join(commit)
+}
+
+/// The executable of a released commit.
+pub fn released(commit: &str) -> PathBuf {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.servers/released").join(commit).join("rhio");
+    assert!(path.is_file(), "{} is missing: scripts/released builds it", path.display());
+    path
+}
+
+/// Where a test records the state of a commit: in `temporary`, or among the checked-in fixtures for `make state-fixtures`.
+pub fn recording(commit: &str, temporary: &Path) -> PathBuf {
+    std::env::var_os("RHIO_TEST_WRITE_FIXTURES").map_or_else(|| temporary.to_owned(), PathBuf::from).join(commit)
 }
 
 /// Gives every descriptor in a node's state stream a format version that this program does not know.

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use data_encoding::BASE64;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use testkit::{Cluster, ObjectServer, eventually};
@@ -34,32 +35,59 @@ impl Site {
     /// Saves the streams, and the objects with their metadata and times.
     pub async fn save(&mut self, folder: &Path) {
         store::save(&mut self.cluster, folder).await;
-        let (bucket, mut objects) = (self.cluster.bucket(self.bucket).expect("an S3 server"), Vec::new());
-        for key in bucket.keys().await {
-            let (mut headers, _) = bucket.head(&key).await.expect("it is listed");
-            headers.retain(|name, _| name == "content-type" || name.starts_with("x-amz-meta-"));
-            let text = String::from_utf8(bucket.get(&key).await.expect("it is listed")).expect("UTF-8");
-            let modified = self.file(&key).metadata().and_then(|file| file.modified()).expect("a time");
-            let nanos = modified.duration_since(UNIX_EPOCH).expect("after 1970").as_nanos() as u64;
-            objects.push(json!({ "key": key, "text": text, "headers": headers, "modified_ns": nanos }));
+        let mut objects = read_objects(&self.cluster, self.bucket).await;
+        for object in &mut objects {
+            let modified = self.file(text(&object["key"])).metadata().and_then(|file| file.modified()).expect("a time");
+            object["modified_ns"] = (modified.duration_since(UNIX_EPOCH).expect("after 1970").as_nanos() as u64).into();
         }
-        let text = serde_json::to_string_pretty(&objects).expect("JSON") + "\n";
-        fs::write(folder.join(format!("{}.json", self.bucket)), text).expect("it can be written");
+        save_objects(&objects, self.bucket, folder);
     }
 
     pub async fn restore(&mut self, folder: &Path) {
         store::restore(&mut self.cluster, folder).await;
-        let bucket = self.cluster.bucket(self.bucket).expect("an S3 server");
-        let saved = fs::read(folder.join(format!("{}.json", self.bucket))).expect("the saved objects");
-        for object in serde_json::from_slice::<Vec<Value>>(&saved).expect("JSON") {
-            let headers = object["headers"].as_object().expect("headers");
-            let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), text(value))).collect();
-            let key = text(&object["key"]);
-            bucket.put_with(key, text(&object["text"]).to_owned(), &headers).await;
+        for object in restore_objects(&self.cluster, self.bucket, folder).await {
             let modified = UNIX_EPOCH + Duration::from_nanos(object["modified_ns"].as_u64().expect("a time"));
-            self.file(key).set_modified(modified).expect("the time can be set");
+            self.file(text(&object["key"])).set_modified(modified).expect("the time can be set");
         }
     }
+}
+
+/// Each object's key, metadata and content.
+pub(super) async fn read_objects(cluster: &Cluster, bucket: &str) -> Vec<Value> {
+    let bucket = cluster.bucket(bucket).expect("an S3 server");
+    let mut objects = Vec::new();
+    for key in bucket.keys().await {
+        let (mut headers, _) = bucket.head(&key).await.expect("it is listed");
+        headers.retain(|name, _| name == "content-type" || name.starts_with("x-amz-meta-"));
+        let content = bucket.get(&key).await.expect("it is listed");
+        objects.push(match str::from_utf8(&content) {
+            Ok(text) => json!({ "key": key, "text": text, "headers": headers }),
+            Err(_) => json!({ "key": key, "base64": BASE64.encode(&content), "headers": headers }),
+        });
+    }
+    objects
+}
+
+pub(super) fn save_objects(objects: &[Value], bucket: &str, folder: &Path) {
+    let text = serde_json::to_string_pretty(objects).expect("JSON") + "\n";
+    fs::write(folder.join(format!("{bucket}.json")), text).expect("it can be written");
+}
+
+/// Writes the saved objects into the bucket, and returns them.
+pub(super) async fn restore_objects(cluster: &Cluster, bucket: &str, folder: &Path) -> Vec<Value> {
+    let saved = fs::read(folder.join(format!("{bucket}.json"))).expect("the saved objects");
+    let objects: Vec<Value> = serde_json::from_slice(&saved).expect("JSON");
+    let bucket = cluster.bucket(bucket).expect("an S3 server");
+    for object in &objects {
+        let headers = object["headers"].as_object().expect("headers");
+        let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), text(value))).collect();
+        let content = match object["text"].as_str() {
+            Some(text) => text.into(),
+            None => BASE64.decode(text(&object["base64"]).as_bytes()).expect("Base64"),
+        };
+        bucket.put_with(text(&object["key"]), content, &headers).await;
+    }
+    objects
 }
 
 fn text(value: &Value) -> &str {

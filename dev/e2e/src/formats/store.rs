@@ -7,20 +7,19 @@ use std::path::{Path, PathBuf};
 use rhio_core::log::commit::Commit;
 use rhio_nats::state::format1;
 use testkit::checker::Record;
-use testkit::{Cluster, NatsOptions, eventually};
+use testkit::{Cluster, NatsOptions, RhioBuilder, eventually};
 
 use crate::SOON;
 
-/// An author and a subscriber with the keys and the network id that the saved state belongs to. Without a `binary` they run the
-/// current version.
+/// Gives a node the key and the network id that the saved state belongs to. Without a `binary` it runs the current version.
+pub fn identity(rhio: RhioBuilder, seed: u64, binary: Option<&Path>) -> RhioBuilder {
+    let rhio = rhio.seed(seed).configure(|config| config.network_id = "fixtures".into());
+    if let Some(binary) = binary { rhio.binary(binary) } else { rhio }
+}
+
+/// An author and a subscriber with such identities.
 pub async fn pair(binary: Option<&Path>) -> (Cluster, Cluster) {
-    let cluster = async |name, seed| {
-        Cluster::with(name, NatsOptions::new(), |rhio| {
-            let rhio = rhio.seed(seed).configure(|config| config.network_id = "fixtures".into());
-            if let Some(binary) = binary { rhio.binary(binary) } else { rhio }
-        })
-        .await
-    };
+    let cluster = async |name, seed| Cluster::with(name, NatsOptions::new(), |rhio| identity(rhio, seed, binary)).await;
     let (mut a, mut b) = tokio::join!(cluster("author", 1), cluster("subscriber", 2));
     testkit::link(&mut a, &mut b);
     crate::expect_departures(&mut a);

@@ -1,5 +1,6 @@
 //! Streams between real NATS servers.
 
+mod compat;
 mod mirrors;
 mod nats;
 mod streams;

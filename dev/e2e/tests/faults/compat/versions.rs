@@ -1,8 +1,9 @@
 //! The daemons under test, and nodes that change between them.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use common::buckets::Kind;
+use common::formats::released;
 use testkit::{Cluster, Rhio};
 
 /// A version of the daemon.
@@ -18,6 +19,8 @@ pub enum Version {
     V0_4,
     /// `1057764b`.
     V0_5,
+    /// `c9770d0b`.
+    V0_6,
     /// The working tree, or what `RHIO_BIN` names.
     Current,
     /// The working tree's debug build, whatever `RHIO_BIN` names.
@@ -33,6 +36,7 @@ impl Version {
             Self::V0_3 => Some("30392df9"),
             Self::V0_4 => Some("dbe26184"),
             Self::V0_5 => Some("1057764b"),
+            Self::V0_6 => Some("c9770d0b"),
             Self::Current | Self::CurrentWithFailPoints => None,
         }
     }
@@ -68,6 +72,7 @@ macro_rules! with_each_release {
     ($($test:ident),+ $(,)?) => {
         $crate::compat::versions::with_releases_before_0_5!($($test),+);
         $crate::compat::versions::with_release!(v0_5, V0_5, $($test),+);
+        $crate::compat::versions::with_release!(v0_6, V0_6, $($test),+);
     };
 }
 pub(crate) use with_each_release;
@@ -81,13 +86,6 @@ macro_rules! with_releases_before_0_5 {
     };
 }
 pub(crate) use with_releases_before_0_5;
-
-/// The executable of a released commit.
-pub fn released(commit: &str) -> PathBuf {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../.servers/released").join(commit).join("rhio");
-    assert!(path.is_file(), "{} is missing: scripts/released builds it", path.display());
-    path
-}
 
 /// A cluster whose rhio can [`switch`] versions. It does not run yet.
 pub async fn cluster(name: &str, kind: Kind, version: Version) -> Cluster {

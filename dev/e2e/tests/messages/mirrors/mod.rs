@@ -11,6 +11,7 @@ mod links;
 mod mistakes;
 mod moves;
 mod release;
+pub mod released;
 mod replacement;
 mod servers;
 pub mod sites;
