@@ -102,10 +102,7 @@ async fn handle(
         Method::HEAD if is_plain => ("HEAD", read(bucket, key, &headers, false)),
         Method::GET if is_plain => ("GET", read(bucket, key, &headers, true)),
         Method::PUT if is_plain => ("PUT", Some(write(bucket, key, &headers, &body))),
-        Method::DELETE if is_plain => {
-            bucket.lock().objects.remove(key);
-            ("DELETE", Some(StatusCode::NO_CONTENT.into_response()))
-        }
+        Method::DELETE if is_plain => ("DELETE", Some(delete(bucket, key, &headers))),
         _ => ("other", None),
     };
     *shared.requests.lock().entry(kind).or_default() += 1;
@@ -184,4 +181,13 @@ fn write(bucket: &Mutex<Bucket>, key: &str, headers: &HeaderMap, body: &[u8]) ->
     }
     bucket.objects.insert(key.to_owned(), Arc::new(object));
     [("etag", etag)].into_response()
+}
+
+fn delete(bucket: &Mutex<Bucket>, key: &str, headers: &HeaderMap) -> Response {
+    let mut bucket = bucket.lock();
+    if !meets_conditions(headers, bucket.get(key).as_deref()) {
+        return error(StatusCode::PRECONDITION_FAILED, "PreconditionFailed");
+    }
+    bucket.objects.remove(key);
+    StatusCode::NO_CONTENT.into_response()
 }
