@@ -92,6 +92,8 @@ mod recent_deletes;
 mod refused;
 mod renames;
 #[cfg(feature = "unstable")]
+mod replaced_parts;
+#[cfg(feature = "unstable")]
 mod resume;
 #[cfg(feature = "unstable")]
 mod saved;
@@ -102,8 +104,6 @@ mod screening;
 mod selection;
 mod state;
 mod status;
-#[cfg(feature = "unstable")]
-mod tables;
 mod task;
 mod withdrawals;
 
