@@ -70,7 +70,7 @@ async fn a_wait_for_a_copy_of_that_stream_does_not_close_it_either() {
     b.subscribe("s.*", "S", &a);
     start(&mut a, &mut b).await;
     wait_for_records(&b, "S", 5).await;
-    a.rhio.cli_ok(&["wait", "S", "--node", "b", "--timeout", "30s"]).await;
+    a.rhio.cli_ok(&["wait", "S", "--node", &b.rhio.public_key(), "--timeout", "30s"]).await;
     assert_link_stayed(&leaf);
     finish(a, b).await;
 }

@@ -1,5 +1,7 @@
 //! Mirrors fill whatever the settings of the standby's NATS, and rhio names a leaf node port that is open.
 
+use std::time::{Duration, Instant};
+
 use async_nats::ConnectOptions;
 use common::entries::{finding, findings};
 use common::login::Certificates;
@@ -112,11 +114,14 @@ async fn a_leaf_port_that_refuses_is_named_and_not_flooded() {
     pair(&mut a, &mut b);
     expect_nats_outage(&mut b);
     a.create_stream("S", &["s"]).await;
+    let started = Instant::now();
     start(&mut a, &mut b).await;
     has_problem(&b, "minimum version required").await;
-    // Within the test's deadline, there is time for 15 attempts at the slow rate.
+    // The attempts within this time are the subject.
+    tokio::time::sleep(Duration::from_secs(4)).await;
     let attempts = server_log(&b).matches("Leafnode connection created").count();
-    assert!((1..30).contains(&attempts), "{attempts} connections");
+    let seconds = started.elapsed().as_secs();
+    assert!((1..4 + seconds).contains(&(attempts as u64)), "{attempts} connections in {seconds} s");
     finish(a, b).await;
 }
 
@@ -186,7 +191,7 @@ async fn waits_for_max_payload(nats: NatsOptions, raise: impl FnOnce(NatsOptions
     start(&mut a, &mut b).await;
 
     let entry = waits_with(&b, "message-too-large", "max_payload").await;
-    assert!(entry.to_string().contains("message 4: it has 200000 bytes"), "{entry}");
+    assert!(["message 4:", "200000 bytes", "131072"].iter().all(|part| entry.to_string().contains(part)), "{entry}");
     send(&source, "s", 0..10).await;
     identical(&a, &b, "S").await;
     let mirror = b.client().await;
