@@ -17,9 +17,11 @@ keys! {
     TOKEN: Key = raw("api.token", &values::SECRET);
     /// [File](#secret-files) with the token.
     TOKEN_FILE: Key = raw("api.token_file", &values::PATH);
-    /// [Require the token](../guides/securing.md) for status, listings and NATS commands too. Probes and `/metrics`
-    /// stay open. So do imports and collections over NATS, unless this key is set to `true`.
-    REQUIRE_TOKEN: Key<bool> = key("api.require_token", &values::BOOLEAN).default("true").needs_value();
+    /// [Require the token](../guides/securing.md) for status, listings and NATS requests too. Probes and `/metrics`
+    /// stay open.
+    REQUIRE_TOKEN: Key<bool> = key("api.require_token", &values::BOOLEAN)
+        .default_doc("on, except for imports and collections over NATS")
+        .needs_value();
     /// Serve HTTPS instead of HTTP on `http_bind_port`. Both files are re-read when they change.
     TLS: Key = raw("api.tls", &values::SECTION).needs_value();
     /// PEM file with the certificate chain.
@@ -44,7 +46,7 @@ pub fn decode(root: &Table) -> Api {
     if is_strict && token.is_none() {
         REQUIRE_TOKEN.problem(&table, "needs api.token or api.token_file".into());
     }
-    let require_token = configured.or_else(|| REQUIRE_TOKEN.default_value()).unwrap_or(true);
+    let require_token = configured != Some(false);
     let tls = TLS.section(&table).and_then(|table| tls_files(table, &TLS_CERT, &TLS_KEY));
     table.done();
     let expected = "a bearer token, such as the output of `openssl rand -hex 32`";

@@ -64,22 +64,13 @@ pub fn decode(root: &Table) -> Relay {
     let bind_port = BIND_PORT.value(&table);
     let address_port = ADDRESS_PORT.value(&table);
     let tls = TLS.section(&table).and_then(|table| tls_files(table, &TLS_CERT, &TLS_KEY));
-    // An invalid URL counts, so that it causes only one error.
-    let urls = URLS.items(&table);
-    let can_bind_logins = tls.is_some() || !urls.is_empty();
-    let urls = urls.iter().filter_map(|item| values::RELAY_URL.parse_item(item)).collect();
-    let configured = REQUIRE_BOUND_LOGIN.configured(&table);
-    let require_bound_login = configured.or_else(|| REQUIRE_BOUND_LOGIN.default_value()).unwrap_or(true);
-    // The default is checked when a relay starts, because a node's configuration has it too.
-    if configured == Some(true) && !can_bind_logins {
-        REQUIRE_BOUND_LOGIN.problem(&table, "needs relay.tls or relay.urls; without them no node can log in".into());
-    }
+    let urls = URLS.items(&table).iter().filter_map(|item| values::RELAY_URL.parse_item(item)).collect();
     let relay = Relay {
         bind_port,
         address_port,
         tls,
         urls,
-        require_bound_login,
+        require_bound_login: REQUIRE_BOUND_LOGIN.value(&table),
         admit_invited: ADMIT_INVITED.value(&table),
         max_connections: MAX_CONNECTIONS.value(&table),
         max_rate: MAX_RATE.get(&table),
