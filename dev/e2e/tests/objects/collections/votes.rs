@@ -247,7 +247,7 @@ async fn validators_vote_once_and_their_failures_are_no_votes() {
         "path": format!("/api/v1/content/{}?unvalidated=true", hash("bad")),
     });
     assert_eq!(at_b.wait_for("bad", 1).await.0, expected);
-    assert_eq!(b.send("GET", &format!("/content/{}", hash("bad")), Value::Null).await.body, "bad");
+    assert_eq!(b.send("GET", &format!("/content/{}?unvalidated=true", hash("bad")), Value::Null).await.body, "bad");
     (expected["local"], expected["local_bucket"], expected["local_key"]) = (json!(true), json!("out"), json!("bad"));
     assert_eq!(at_a.wait_for("bad", 1).await.0, expected);
 
