@@ -167,7 +167,7 @@ impl Buckets {
     /// Whether a bucket keeps deleted versions. A folder does not.
     pub async fn has_versioning(&self, name: &str) -> Result<bool, BucketError> {
         let Some(Backend::Server(server, _)) = &self.0 else { return Ok(false) };
-        server.has_versioning(name).await
+        server.bucket(name).map_err(|error| BucketError::Unsuitable(error.to_string()))?.is_versioned().await
     }
 
     /// The S3 client's request counters. `None` without an S3 server.

@@ -39,11 +39,6 @@ pub(super) async fn names(client: &BucketClient) -> Result<BTreeSet<String>, Buc
     Err(client.unavailable("the server's list of buckets does not end"))
 }
 
-pub(super) async fn has_versioning(client: &BucketClient) -> Result<bool, BucketError> {
-    let text = client.send_for_text(Request::new(Method::GET).query("versioning", "")).await?;
-    xml::is_versioned(&text).ok_or_else(|| client.unavailable("the versioning configuration is invalid"))
-}
-
 pub(super) async fn create(client: &BucketClient) -> Result<(), BucketError> {
     let request = match client.server.config.region.as_str() {
         // AWS rejects its default region as a constraint, and `auto` is no location.

@@ -77,21 +77,8 @@ impl S3Server {
         buckets::names(&BucketClient::new(Arc::clone(&self.0), "*".to_owned(), self.0.endpoint.clone())).await
     }
 
-    /// Whether a bucket's versioning is enabled.
-    ///
-    /// # Errors
-    /// If the server does not tell, as without the permission `s3:GetBucketVersioning`.
-    pub async fn has_versioning(&self, name: &str) -> Result<bool, BucketError> {
-        let client = self.client(name).map_err(|error| BucketError::Unsuitable(error.to_string()))?;
-        buckets::has_versioning(&client).await
-    }
-
     /// Returns a handle for a bucket, which need not exist.
     pub fn bucket(&self, name: &str) -> Result<S3Bucket, S3Error> {
-        self.client(name).map(S3Bucket::new)
-    }
-
-    fn client(&self, name: &str) -> Result<BucketClient, S3Error> {
         let invalid = || S3Error::Name(name.to_owned());
         // The name must be exactly one path segment, or the URL would address another resource.
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
@@ -106,6 +93,6 @@ impl S3Server {
             let host = format!("{name}.{}", base.host_str().unwrap_or_default());
             base.set_host(Some(&host)).map_err(|_| invalid())?;
         }
-        Ok(BucketClient::new(Arc::clone(&self.0), name.to_owned(), base))
+        Ok(S3Bucket::new(BucketClient::new(Arc::clone(&self.0), name.to_owned(), base)))
     }
 }
