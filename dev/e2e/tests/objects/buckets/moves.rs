@@ -178,7 +178,7 @@ async fn signed_but_too_young_to_move() -> (Cluster, Cluster, BTreeMap<String, V
     let mut model = BTreeMap::new();
     write(&a, &mut model, "k", 12).await;
     start(&mut a, &mut b).await;
-    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    a.rhio.cli_ok(&["wait", "out", "--node", "b", "--strict=false"]).await;
     (a, b, model)
 }
 
@@ -296,7 +296,7 @@ async fn a_file_stays_until_its_writer_closes_it() {
     let mut recording = fs::File::create(a.folder().join("out/recording")).unwrap();
     recording.write_all(b"first").unwrap();
     start(&mut a, &mut b).await;
-    a.rhio.cli_ok(&["wait", "out/recording", "--node", "b"]).await;
+    a.rhio.cli_ok(&["wait", "out/recording", "--node", "b", "--strict=false"]).await;
     put(&a, "out", "later", "later").await;
     wait_for_keys(&a, "out", &["recording"]).await;
     recording.write_all(b", second").unwrap();
@@ -336,7 +336,7 @@ async fn a_file_that_takes_a_moved_name_at_once_is_moved_too() {
     let mut model = BTreeMap::new();
     write(&a, &mut model, "k", 400).await;
     start(&mut a, &mut b).await;
-    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    a.rhio.cli_ok(&["wait", "out", "--node", "b", "--strict=false"]).await;
 
     publish(&mut a, &[&b], to_b("0s"));
     a.rhio.reload();

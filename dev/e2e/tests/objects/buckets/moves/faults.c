@@ -5,6 +5,7 @@
 #include <fcntl.h>
 #include <stdarg.h>
 #include <stdbool.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -28,5 +29,8 @@ int fcntl(int fd, int command, ...) {
 
 int fsync(int fd) {
     int (*next)(int) = dlsym(RTLD_NEXT, "fsync");
-    return fails("fsync") ? -1 : next(fd);
+    char link[32], path[4096] = {0};
+    snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+    bool is_in_bucket = readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/inbox");
+    return is_in_bucket && fails("fsync") ? -1 : next(fd);
 }

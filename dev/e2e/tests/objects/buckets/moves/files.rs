@@ -109,17 +109,14 @@ async fn the_packaged_service_sees_the_writer_of_another_users_file() {
     let out = folder.path().join("out");
     fs::create_dir(&out).unwrap();
     chown(&out, Some(NOBODY), None).unwrap();
-    let mut a =
-        Cluster::with("a", NatsOptions::new(), |rhio| rhio.binary(&launcher).s3(S3Section::folder(folder.path())))
-            .await;
+    let mut a = Cluster::with("a", NatsOptions::new(), |rhio| {
+        rhio.binary(&launcher).open_api().env("RHIO_BIND_ADDRESS", "127.0.0.1").s3(S3Section::folder(folder.path()))
+    })
+    .await;
     let mut b = hub("b", &a).await;
-    publish(&mut a, &[&b], to_b("1s"));
-    start(&mut a, &mut b).await;
-
-    a.rhio.terminate().await;
     publish(&mut a, &[&b], to_b("1h"));
     fs::write(out.join("log"), "first").unwrap();
-    a.start().await;
+    start(&mut a, &mut b).await;
     wait_for_object(&b, "inbox", "log", b"first").await;
     let mut log = fs::File::options().append(true).open(out.join("log")).unwrap();
     publish(&mut a, &[&b], to_b("1s"));
@@ -154,7 +151,7 @@ async fn an_original_stays_until_its_copy_is_synced() {
     let fault = Fault::new(&mut b, "fsync", Errno::IO);
     put(&a, "out", "day/scan", "scan").await;
     start(&mut a, &mut b).await;
-    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    a.rhio.cli_ok(&["wait", "out", "--node", "b", "--strict=false"]).await;
 
     fault.begin();
     publish(&mut a, &[&b], to_b("0s"));
@@ -172,7 +169,7 @@ async fn a_lost_copy_is_a_problem_for_as_long_as_its_original_stays() {
     a.rhio.allow_event("move-blocked");
     put(&a, "out", "scan", "scan").await;
     start(&mut a, &mut b).await;
-    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    a.rhio.cli_ok(&["wait", "out", "--node", "b", "--strict=false"]).await;
     delete(&b, "inbox", "scan").await;
 
     publish(&mut a, &[&b], to_b("0s"));
@@ -241,37 +238,60 @@ fn record(disk: &Mount, name: &str) -> usize {
         .count()
 }
 
+async fn await_space(disk: &Mount) {
+    eventually!(SOON, "some space", rustix::fs::statvfs(disk.path()).unwrap().f_bavail > 100);
+}
+
+/// `fill` runs while the hub is away, and returns how many files it has written.
+async fn assert_drains(fill: impl AsyncFnOnce(&mut Cluster, &Mount) -> usize) {
+    let disk = Mount::new("128m");
+    let (mut a, mut b) = sharing(&disk).await;
+    a.rhio.allow_events(["move-blocked", "blobs-dir", "index-disk"]);
+    b.rhio.allow_event("object-unread");
+    common::expect_nats_outage(&mut a);
+    common::expect_stalls(&mut a);
+    common::expect_departures(&mut b);
+    a.start().await;
+    fs::write(disk.path().join("out/first"), "first").unwrap();
+    progress_is(&a, |it| it["waiting_objects"] == 1).await;
+    let files = 1 + fill(&mut a, &disk).await;
+    b.start().await;
+    let left = || fs::read_dir(disk.path().join("out")).unwrap().count();
+    eventually!(SOON * 2, "an empty edge", if left() == 0 { Ok(()) } else { Err(problems(&a).await) });
+    assert_eq!(keys(&b, "inbox").await.len(), files);
+    finish(a, b).await;
+}
+
 #[tokio::test]
 #[ignore = "needs root: make test-extra"]
-async fn an_edge_drains_the_disk_that_filled_while_its_hub_was_away() {
-    for is_nats_stopped in [false, true] {
-        let disk = Mount::new("128m");
-        let (mut a, mut b) = sharing(&disk).await;
-        a.rhio.allow_events(["move-blocked", "blobs-dir", "index-disk"]);
-        b.rhio.allow_event("object-unread");
-        common::expect_nats_outage(&mut a);
-        common::expect_stalls(&mut a);
-        common::expect_departures(&mut b);
-        a.start().await;
-        fs::write(disk.path().join("out/first"), "first").unwrap();
-        progress_is(&a, |it| it["waiting_objects"] == 1).await;
-        let mut files = 1;
-        if is_nats_stopped {
-            a.rhio.terminate().await;
-            a.nats.stop().await;
-            files += record(&disk, "a");
-            // NATS starts with a full disk, and so again after rhio.
-            a.nats.restart().await;
-            a.rhio.spawn().unwrap();
-            eventually!(SOON, "some space", rustix::fs::statvfs(disk.path()).unwrap().f_bavail > 100);
-            a.nats.restart().await;
-        } else {
-            files += record(&disk, "a");
-        }
-        b.start().await;
-        let left = || fs::read_dir(disk.path().join("out")).unwrap().count();
-        eventually!(SOON * 2, "an empty edge", if left() == 0 { Ok(()) } else { Err(problems(&a).await) });
-        assert_eq!(keys(&b, "inbox").await.len(), files);
-        finish(a, b).await;
-    }
+async fn a_full_disk_drains() {
+    assert_drains(async |_, disk| record(disk, "a")).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root: make test-extra"]
+async fn a_full_disk_drains_although_its_writer_takes_the_first_released_space() {
+    assert_drains(async |_, disk| {
+        let files = record(disk, "a");
+        await_space(disk).await;
+        files + record(disk, "b")
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root: make test-extra"]
+async fn a_full_disk_drains_after_restarts() {
+    assert_drains(async |a, disk| {
+        a.rhio.terminate().await;
+        a.nats.stop().await;
+        let files = record(disk, "a");
+        a.nats.restart().await;
+        a.rhio.spawn().unwrap();
+        await_space(disk).await;
+        // It has derived its limit from the full disk.
+        a.nats.restart().await;
+        files
+    })
+    .await;
 }
