@@ -27,7 +27,7 @@ use rhio_net::priority::Priority;
 use rhio_replication::control::{DRAIN_TIMEOUT, Permit, Requests};
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -41,7 +41,7 @@ use crate::transfer::checkpoint::{self, MultipartCheckpoint};
 use crate::transfer::error::TransferError;
 use crate::writer::destination::Destination;
 use crate::writer::only_copies::{Expendable, MoveRecord};
-use crate::writer::tables::TableChanges;
+use crate::writer::tables::{Additions, TableChanges};
 
 mod live;
 mod repair;
@@ -98,8 +98,7 @@ pub struct Scheduler<'a> {
     connection: &'a Connection,
     state: State,
     moves: Moves,
-    /// Held by the transfer that withdraws a marker.
-    withdrawing: Arc<Mutex<()>>,
+    additions: Additions,
     in_flight: HashMap<ObjectKey, InFlight>,
     /// The commit markers among them that wait for their data. They do not count against the limit.
     gated: HashMap<ObjectKey, oneshot::Sender<()>>,
@@ -125,7 +124,7 @@ impl<'a> Scheduler<'a> {
             connection,
             state,
             moves: if destination.subscription.has_bucket() { Moves::Unknown } else { Moves::Recorded },
-            withdrawing: Arc::default(),
+            additions: Additions::default(),
             in_flight: Default::default(),
             gated: Default::default(),
             live: LiveQueue::default(),
@@ -225,8 +224,8 @@ impl<'a> Scheduler<'a> {
                 expendable: Expendable::new(has_moves, || plan.tracked(key)),
                 tables: TableChanges {
                     withdrawn: plan.withdrawn_markers(key),
-                    withdrawing: Arc::clone(&self.withdrawing),
-                    completes: completes.map(str::to_owned),
+                    additions: Arc::clone(&self.additions),
+                    is_completion: completes.is_some(),
                 },
                 rejection: put.and_then(|put| self.expected_rejection(plan, key, put.size)),
                 is_volatile: attempt.is_some_and(VersionAttempt::needs_single_request),

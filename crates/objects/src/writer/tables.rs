@@ -3,15 +3,16 @@
 //! The old marker leaves before the first new object is stored, and the old parts before the new marker is. Both go to the
 //! [folder of replaced parts](aside::replaced_folder). The parts are found by a listing, so nothing has to be remembered.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
-use rhio_blobs::bucket::{Bucket, BucketError, Condition, Listed, Object};
+use rhio_blobs::bucket::{Bucket, BucketError, Condition, Listed, Object, WriteKind};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::subscriber::transfer_plan::TransferPlan;
 use tokio::sync::Mutex;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
@@ -24,15 +25,21 @@ use crate::bucket::{is_denied_by_policy, is_replica_of};
 use crate::subscription::queries::QUERY_TIMEOUT;
 use crate::transfer::error::TransferError;
 
+/// How long one listing that has found no replaced part stands for the next parts of a directory.
+const ADDITION_TTL: Duration = Duration::from_secs(5);
+
+/// When a job was last found to only add to a directory, below a marker that may not be deleted. Locked while a marker is
+/// withdrawn.
+pub type Additions = Arc<Mutex<HashMap<(ObjectKey, String), Instant>>>;
+
 /// What has to leave before an object is stored. Keys are the author's.
 #[derive(Default)]
 pub struct TableChanges {
     /// The markers above the object that the author has withdrawn.
     pub withdrawn: Vec<ObjectKey>,
-    /// Held while one of them is removed.
-    pub withdrawing: Arc<Mutex<()>>,
-    /// The folder that the object completes.
-    pub completes: Option<String>,
+    pub additions: Additions,
+    /// The object is the `_SUCCESS` of a folder that may have replaced parts.
+    pub is_completion: bool,
 }
 
 /// Where a withdrawn marker waits for its successor. Its time there is earlier than that of every new part.
@@ -42,25 +49,34 @@ fn withdrawn_key(destination: &Destination, marker: &ObjectKey) -> Option<Object
 
 /// Some destinations that keep deleted objects allow no deletes.
 fn is_refusal(error: &TransferError) -> bool {
-    matches!(error, TransferError::Bucket(error) if is_denied_by_policy(error) || matches!(error, BucketError::Retained(_)))
+    let TransferError::Bucket(error) = error else { return false };
+    is_denied_by_policy(error) || matches!(error, BucketError::Retained(_) | BucketError::Unconditional { .. })
 }
 
 impl TableChanges {
+    /// `part` is the object's local key. If a marker may not be deleted, a job that only adds parts goes on. One that replaces
+    /// parts fails with that refusal, and its folder stays as it was.
     pub async fn withdraw_markers(
         &self,
         destination: &Destination,
+        part: &ObjectKey,
         stop: &CancellationToken,
     ) -> Result<(), TransferError> {
         for marker in &self.withdrawn {
             let Ok(marker) = destination.subscription.keys.local(marker) else { continue };
-            if destination.bucket().head(&marker).await?.is_none() {
+            let Some(stored) = destination.bucket().head(&marker).await? else { continue };
+            let mut additions = self.additions.lock().await;
+            additions.retain(|_, found| found.elapsed() < ADDITION_TTL);
+            let place = (marker.clone(), directory(part).to_owned());
+            if additions.contains_key(&place) {
                 continue;
             }
-            let _withdrawing = self.withdrawing.lock().await;
             match withdraw(destination, &marker, stop).await {
-                // A job that only appends must go on. After one that replaces parts, the new marker fails visibly.
                 Err(error) if is_refusal(&error) => {
-                    debug!(parent: destination.subscription.status.span(), %marker, %error, "failed to withdraw a marker");
+                    if (Table { destination, marker: &marker }).has_old_parts(stored.modified, part).await? {
+                        return Err(error);
+                    }
+                    additions.insert(place, Instant::now());
                 }
                 withdrawn => withdrawn?,
             }
@@ -80,6 +96,7 @@ async fn withdraw(
     adoption::resolve(cx, bucket, marker, &mut object).await?;
     let is_movable = is_replica_of(&object, &subscription.author) && !adoption::is_archive(bucket);
     let Some(to) = withdrawn_key(destination, marker).filter(|_| is_movable) else { return Ok(()) };
+    bucket.check_condition(marker, WriteKind::Delete, &Condition::Is(object.etag.clone())).await?;
     let hash = backup::stored_hash(destination, marker, &object)?;
     let labels = aside::labels(destination, marker, &object, hash).await?;
     let condition = bucket.head(&to).await?.map_or(Condition::Absent, |earlier| Condition::Is(earlier.etag));
@@ -88,15 +105,11 @@ async fn withdraw(
     delete::delete(destination, marker, DeleteReason::Author, &Expendable::Any, stop).await
 }
 
-/// A folder whose new marker is about to be stored.
+/// A folder with a `_SUCCESS`.
 pub struct Table<'a> {
     pub destination: &'a Destination,
-    /// As the author names it.
-    pub folder: &'a str,
-    /// With its local key.
-    pub marker: &'a Put,
-    /// Cancelled once the author has a newer marker, or none. The catalog then describes another run.
-    pub superseded: &'a CancellationToken,
+    /// The marker's local key.
+    pub marker: &'a ObjectKey,
 }
 
 /// One page of the table at the destination.
@@ -108,57 +121,69 @@ struct Parts {
     next: Option<String>,
 }
 
-fn directory(part: &Listed) -> &str {
-    part.key.as_str().rsplit_once('/').map_or("", |(directory, _)| directory)
+/// What a job has done to its table.
+#[derive(Default)]
+struct Run {
+    /// It has left earlier parts in place.
+    is_addition: bool,
+    /// The directories with parts that the catalog lists.
+    directories: BTreeSet<String>,
+    has_unlisted: bool,
+}
+
+impl Run {
+    /// Whether a part that the catalog lacks has to leave. After an addition, a partition that the author has dropped as a
+    /// whole stays, like any deleted object.
+    fn replaces(&self, part: &Listed) -> bool {
+        !self.is_addition || self.directories.contains(directory(&part.key))
+    }
+}
+
+/// With its trailing slash.
+fn directory(key: &ObjectKey) -> &str {
+    key.as_str().trim_end_matches(|character| character != '/')
 }
 
 impl Table<'_> {
-    /// Moves aside the copies that the author no longer has. If the job has only added to the table, a partition that the
-    /// author has dropped as a whole stays, like any deleted object.
-    pub async fn set_old_parts_aside(&self) -> Result<(), TransferError> {
-        let Destination { cx, subscription, .. } = self.destination;
+    /// Moves the replaced parts aside, before the marker `put` is stored. Once that is `superseded`, the catalog describes
+    /// another run.
+    pub async fn set_old_parts_aside(&self, put: &Put, superseded: &CancellationToken) -> Result<(), TransferError> {
+        let subscription = &self.destination.subscription;
         let keys = &subscription.keys;
-        let prefix = format!("{}{}", keys.local_prefix, self.folder.max(keys.prefix.as_str()));
-        let bucket = cx.store.bucket_in(subscription.bucket.name(), &prefix).ok_or(TransferError::Stopped)?;
         let previous = self.previous_marker().await?;
         // After a loss of the checkpoint, the catalog is applied again from its start.
-        let is_stored = |(key, object): &(ObjectKey, Object)| {
-            *key == self.marker.key && only_copies::is_current(object, self.marker)
-        };
-        if previous.as_ref().is_some_and(is_stored) {
+        if previous.as_ref().is_some_and(|(key, object)| key == self.marker && only_copies::is_current(object, put)) {
             return Ok(());
         }
-        // By the destination's clock, this is after the previous run's parts arrived, and before the new ones did.
-        let previous_run = previous.map(|(_, object)| object.modified);
-        let mut directories = BTreeSet::new();
-        let mut is_extended = false;
-        let mut has_unlisted = false;
-        let mut from = None;
-        loop {
-            let Parts { listed, unlisted, next, .. } = self.list(&*bucket, from.as_deref()).await?;
-            is_extended |= listed.iter().any(|part| Some(part.modified) < previous_run);
-            directories.extend(listed.iter().map(|part| directory(part).to_owned()));
-            has_unlisted |= !unlisted.is_empty();
-            from = next;
-            if from.is_none() {
-                break;
-            }
-        }
+        let bucket = self.bucket()?;
+        let run = self.examine(&*bucket, previous.map(|(_, object)| object.modified)).await?;
         let mut count = 0;
-        while has_unlisted {
-            let Parts { mut unlisted, is_catalog_complete, next, .. } = self.list(&*bucket, from.as_deref()).await?;
-            unlisted.retain(|part| !is_extended || directories.contains(directory(part)));
+        let mut from = None;
+        let mut has_more = run.has_unlisted;
+        while has_more {
+            let Parts { unlisted, is_catalog_complete, next, .. } = self.list(&*bucket, from.as_deref()).await?;
             for part in unlisted {
-                count += u64::from(self.set_aside(&part.key, is_catalog_complete).await?);
+                if !run.replaces(&part) || !self.is_copy(&part.key).await? {
+                    continue;
+                }
+                if superseded.is_cancelled() {
+                    return Err(TransferError::Superseded);
+                }
+                if !is_catalog_complete {
+                    return Err(TransferError::Retry("the author has yet to list its whole bucket"));
+                }
+                delete::delete(self.destination, &part.key, DeleteReason::Replaced, &Expendable::Any, superseded)
+                    .await?;
+                count += 1;
             }
+            has_more = next.is_some();
             from = next;
-            has_unlisted = from.is_some();
         }
         if count > 0 {
             info!(
                 parent: subscription.status.span(),
                 code = "old_parts_set_aside",
-                marker = %self.marker.key,
+                marker = %self.marker,
                 count,
                 to = %aside::replaced_folder(keys),
                 "a job has replaced its folder; moved the old parts aside"
@@ -167,10 +192,55 @@ impl Table<'_> {
         Ok(())
     }
 
+    /// Whether a job that writes `new_part` replaces any part.
+    async fn has_old_parts(&self, previous_run: u64, new_part: &ObjectKey) -> Result<bool, TransferError> {
+        let bucket = self.bucket()?;
+        let mut run = self.examine(&*bucket, Some(previous_run)).await?;
+        run.directories.insert(directory(new_part).to_owned());
+        let mut from = None;
+        let mut has_more = run.has_unlisted;
+        while has_more {
+            let Parts { unlisted, next, .. } = self.list(&*bucket, from.as_deref()).await?;
+            for part in unlisted {
+                if run.replaces(&part) && self.is_copy(&part.key).await? {
+                    return Ok(true);
+                }
+            }
+            has_more = next.is_some();
+            from = next;
+        }
+        Ok(false)
+    }
+
+    /// By the destination's clock, `previous_run` is after the previous run's parts arrived, and before the new ones did.
+    async fn examine(&self, bucket: &dyn Bucket, previous_run: Option<u64>) -> Result<Run, TransferError> {
+        let mut run = Run::default();
+        let mut from = None;
+        loop {
+            let Parts { listed, unlisted, next, .. } = self.list(bucket, from.as_deref()).await?;
+            run.is_addition |= listed.iter().any(|part| Some(part.modified) < previous_run);
+            run.directories.extend(listed.iter().map(|part| directory(&part.key).to_owned()));
+            run.has_unlisted |= !unlisted.is_empty();
+            from = next;
+            if from.is_none() {
+                return Ok(run);
+            }
+        }
+    }
+
+    /// The destination, which lists only the table.
+    fn bucket(&self) -> Result<Arc<dyn Bucket>, TransferError> {
+        let Destination { cx, subscription, .. } = self.destination;
+        let scope = subscription.keys.scope();
+        // The marker's key starts with both, so the greater one is the longer one.
+        let prefix = directory(self.marker).max(scope.as_str());
+        cx.store.bucket_in(subscription.bucket.name(), prefix).ok_or(TransferError::Stopped)
+    }
+
     /// Deletes the previous marker, now that the new one is stored.
     pub async fn finish(&self) {
         let subscription = &self.destination.subscription;
-        let Some(key) = withdrawn_key(self.destination, &self.marker.key) else { return };
+        let Some(key) = withdrawn_key(self.destination, self.marker) else { return };
         if let Ok(Some(object)) = subscription.bucket.head(&key).await
             && let Err(error) = subscription.bucket.delete_version(&key, &object.etag).await
         {
@@ -180,7 +250,7 @@ impl Table<'_> {
 
     /// The stored marker, or else the withdrawn one.
     async fn previous_marker(&self) -> Result<Option<(ObjectKey, Object)>, TransferError> {
-        let marker = &self.marker.key;
+        let marker = self.marker;
         for key in [Some(marker.clone()), withdrawn_key(self.destination, marker)].into_iter().flatten() {
             match self.destination.bucket().head(&key).await {
                 Ok(None) | Err(BucketError::Unsuitable(_)) => {}
@@ -195,7 +265,7 @@ impl Table<'_> {
         let page = bucket.list(from).await?;
         let replaced = aside::replaced_folder(&subscription.keys);
         let is_part = |key: &ObjectKey| {
-            *key != self.marker.key && !key.as_str().ends_with('/') && !key.as_str().starts_with(&replaced)
+            key != self.marker && !key.as_str().ends_with('/') && !key.as_str().starts_with(&replaced)
         };
         let parts = page.objects.into_iter().filter(|part| is_part(&part.key));
         let parts: Vec<_> =
@@ -213,21 +283,10 @@ impl Table<'_> {
         parts.ok_or(TransferError::Retry("the catalog is being loaded"))
     }
 
-    /// Returns `false` if the object is no copy of the author's.
-    async fn set_aside(&self, key: &ObjectKey, is_catalog_complete: bool) -> Result<bool, TransferError> {
+    async fn is_copy(&self, key: &ObjectKey) -> Result<bool, TransferError> {
         let Destination { cx, subscription, .. } = self.destination;
         let Some(mut object) = subscription.bucket.head(key).await? else { return Ok(false) };
         adoption::resolve(cx, &*subscription.bucket, key, &mut object).await?;
-        if !is_replica_of(&object, &subscription.author) {
-            return Ok(false);
-        }
-        if self.superseded.is_cancelled() {
-            return Err(TransferError::Superseded);
-        }
-        if !is_catalog_complete {
-            return Err(TransferError::Retry("the author has yet to list its whole bucket"));
-        }
-        delete::delete(self.destination, key, DeleteReason::Replaced, &Expendable::Any, self.superseded).await?;
-        Ok(true)
+        Ok(is_replica_of(&object, &subscription.author))
     }
 }

@@ -168,13 +168,11 @@ impl Transfer {
             stop.run_until_cancelled(release).await.and_then(Result::ok).ok_or(TransferError::Superseded)?;
         }
         if !self.tables.withdrawn.is_empty() {
-            Box::pin(self.tables.withdraw_markers(destination, stop)).await?;
+            Box::pin(self.tables.withdraw_markers(destination, &put.key, stop)).await?;
         }
-        let superseded = &self.superseded;
-        let table =
-            self.tables.completes.as_deref().map(|folder| Table { destination, folder, marker: put, superseded });
+        let table = self.tables.is_completion.then_some(Table { destination, marker: &put.key });
         if let Some(table) = &table {
-            Box::pin(table.set_old_parts_aside()).await?;
+            Box::pin(table.set_old_parts_aside(put, &self.superseded)).await?;
         }
         let mut writer = ObjectWriter::new(content, copy_from.as_ref(), self.rejection.as_ref(), self.is_marker);
         writer.may_overwrite = self.may_overwrite;

@@ -374,6 +374,38 @@ async fn kept_parts_leave_their_folder_when_a_new_epoch_omits_them() {
     finish(a, b).await;
 }
 
+#[tokio::test]
+async fn a_destination_that_allows_no_delete_takes_new_parts_only_if_they_replace_none() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
+    b.rhio.allow_event("s3-permission");
+    let (proxy, events) = (S3Proxy::of(&mut b).await, Heard::at(&b).await);
+    proxy.set(|asked| {
+        let is_denied = asked.method == "DELETE" && asked.path.contains("/j/");
+        if is_denied { Fate::refusal(403, "AccessDenied") } else { Fate::Pass }
+    });
+    overwrite(&a, &[], &["j/a/0"]).await;
+    start(&mut a, &mut b).await;
+    events.wait_for(SUCCESS).await;
+    overwrite(&a, &[], &["j/a/1"]).await;
+    eventually!(SOON, "the second marker", marker_arrivals(&events) == 2);
+
+    let old = [SUCCESS, "j/a/0", "j/a/1"];
+    logged(&a, 3, async {
+        for key in old {
+            delete(&a, "out", key).await;
+        }
+    })
+    .await;
+    overwrite(&a, &[], &["j/b/0"]).await;
+    eventually!(SOON, "the refusal", problems(&b, "s3-permission").await.len() == 1);
+    assert_eq!(folder(&b, "j/").await, old);
+
+    proxy.heal();
+    eventually!(SOON, "the third marker", marker_arrivals(&events) == 3);
+    assert_eq!(folder(&b, "j/").await, [SUCCESS, "j/b/0"]);
+    finish(a, b).await;
+}
+
 /// `overwrites`: how often the marker has been overwritten after each run. One that was withdrawn is created instead.
 async fn an_identical_marker_is_written_again(deletes: &str, overwrites: [usize; 3]) {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some(deletes)).await;
