@@ -20,21 +20,20 @@ use rhio_objects::store::transfers::Direction;
 pub struct OwnObjects<'a> {
     cx: &'a Context,
     publication: &'a BucketPublication,
+    /// In milliseconds since the Unix epoch.
+    pub began: u64,
     pub kept_under: String,
 }
 
 impl<'a> OwnObjects<'a> {
     pub fn new(cx: &'a Context, publication: &'a BucketPublication) -> Self {
-        Self { cx, publication, kept_under: format!("{KEPT_PREFIX}{}/", now_millis() / 1000) }
+        let began = now_millis();
+        Self { cx, publication, began, kept_under: format!("{KEPT_PREFIX}{}/", began / 1000) }
     }
 
     pub fn is_published(&self, key: &ObjectKey) -> bool {
         let BucketPublication { bucket, filter, .. } = self.publication;
         filter.admits(key.as_str()) && !is_probe(key) && !self.cx.store.is_backup(bucket.name(), key.as_str())
-    }
-
-    pub fn kept_key(&self, key: &ObjectKey) -> Result<ObjectKey> {
-        Ok(ObjectKey::new(format!("{}{key}", self.kept_under))?)
     }
 
     /// Copies this version below [`KEPT_PREFIX`].
@@ -45,7 +44,7 @@ impl<'a> OwnObjects<'a> {
         let wrong_size = CommandError::conflict("it is being written; stop the applications that write it");
         let source = Source { body, size: Some(object.size), hash: None, wrong_size };
         let labels = Labels { attributes: object.attributes.clone(), ..Labels::default() };
-        self.write(&self.kept_key(key)?, source, &labels, &Condition::None).await
+        self.write(&ObjectKey::new(format!("{}{key}", self.kept_under))?, source, &labels, &Condition::None).await
     }
 
     /// Downloads a version, preferably from `peer`, and stores it under `key`.

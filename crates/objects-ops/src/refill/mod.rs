@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
-use rhio_blobs::bucket::{Condition, Object};
+use rhio_blobs::bucket::{BucketError, Condition, Object, WriteKind};
 use rhio_core::backoff::Backoff;
 use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::Put;
@@ -41,6 +41,8 @@ mod verdict;
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(15));
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Below the kept objects: the versions that an application has overwritten without seeing them.
+const UNSEEN: &str = ".other-site/";
 const MAX_CONCURRENT: usize = 8;
 /// How many differing objects wait for the others to show when the restore ended.
 const MAX_UNDECIDED: usize = 50_000;
@@ -67,6 +69,7 @@ async fn repair(cx: &Context, publication: &BucketPublication) {
     };
     let mut confirmed = std::pin::pin!(publication.stamp.confirmed.notified());
     report("refilling it from the other site".to_owned());
+    let objects = OwnObjects::new(cx, publication);
     let mut is_confirmed = false;
     let mut delays = BACKOFF.start();
     let mut delay = Duration::ZERO;
@@ -77,7 +80,7 @@ async fn repair(cx: &Context, publication: &BucketPublication) {
             if is_confirmed || !stamping::is_stamped(cx, publication) {
                 return Ok(Vec::new());
             }
-            Box::pin(refill(cx, publication, rollback)).await
+            Box::pin(refill(cx, publication, &objects, rollback)).await
         };
         let refilled = tokio::select! {
             refilled = refilling => Some(refilled),
@@ -98,7 +101,12 @@ async fn repair(cx: &Context, publication: &BucketPublication) {
 }
 
 /// Returns the peers that it has compared the bucket with.
-async fn refill(cx: &Context, publication: &BucketPublication, rollback: Rollback) -> Result<Vec<PublicKey>> {
+async fn refill(
+    cx: &Context,
+    publication: &BucketPublication,
+    objects: &OwnObjects<'_>,
+    rollback: Rollback,
+) -> Result<Vec<PublicKey>> {
     let mut subscriptions = cx.registry.subscriptions();
     subscriptions.retain(|it| it.mirror.is_some() && it.bucket.name() == publication.bucket.name());
     let mut peers = publication.stamp.state.lock().compared.clone();
@@ -109,9 +117,12 @@ async fn refill(cx: &Context, publication: &BucketPublication, rollback: Rollbac
     let refill = Refill {
         cx,
         publication,
-        objects: OwnObjects::new(cx, publication),
+        objects,
         rollback,
-        timeline: Mutex::new(Timeline::new(rollback.backup)),
+        timeline: Mutex::new(match cx.store.buckets().folder(publication.bucket.name()) {
+            Some(_) => Timeline::of_folder(rollback.backup),
+            None => Timeline::of_server(rollback.backup, objects.began),
+        }),
         subscriptions,
         peers,
         fetched: AtomicU64::new(0),
@@ -120,9 +131,13 @@ async fn refill(cx: &Context, publication: &BucketPublication, rollback: Rollbac
     for peer in &refill.peers {
         refill.restore_originals(*peer).await?;
     }
-    refill.remove_returned().await?;
     for subscription in &refill.subscriptions {
         refill.restore_copies(subscription).await?;
+    }
+    refill.remove_returned().await?;
+    for subscription in &refill.subscriptions {
+        // It ends with a checkpoint. Without a limit, two restored sites would wait for each other.
+        let _ = subscription.resync.request(CHECKPOINT_TIMEOUT).await;
     }
     info!(
         parent: publication.status.span(),
@@ -138,7 +153,7 @@ async fn refill(cx: &Context, publication: &BucketPublication, rollback: Rollbac
 struct Refill<'a> {
     cx: &'a Context,
     publication: &'a BucketPublication,
-    objects: OwnObjects<'a>,
+    objects: &'a OwnObjects<'a>,
     rollback: Rollback,
     timeline: Mutex<Timeline>,
     subscriptions: Vec<Arc<BucketSubscription>>,
@@ -203,15 +218,21 @@ impl Refill<'_> {
         {
             return Ok(Some(object));
         }
-        self.timeline.lock().see_equal(object.modified, put.modified);
-        Ok((object.attributes != put.attributes && object.modified <= put.modified).then_some(object))
+        let mut timeline = self.timeline.lock();
+        let times = timeline.times(&object, put);
+        timeline.see_equal(times);
+        Ok((object.attributes != put.attributes && times.object <= times.copied).then_some(object))
     }
 
     async fn decide(&self, put: &Put, object: &Object, peer: PublicKey) -> Result<()> {
-        let verdict = self.timeline.lock().verdict(object.modified, put.modified);
+        let timeline = *self.timeline.lock();
+        let verdict = timeline.verdict(timeline.times(object, put));
         match if self.is_replica(object) { Verdict::Outdated } else { verdict } {
             Verdict::Unreplicated => return Ok(()),
-            Verdict::Later => self.fetch(put, peer, &self.objects.kept_key(&put.key)?, &Condition::None).await?,
+            Verdict::Later => {
+                let key = ObjectKey::new(format!("{}{UNSEEN}{}", self.objects.kept_under, put.key))?;
+                self.fetch(put, peer, &key, &Condition::None).await?;
+            }
             Verdict::Outdated => {
                 self.objects.keep(&put.key, object).await?;
                 // Some servers ignore the condition.
@@ -273,17 +294,23 @@ impl Refill<'_> {
             None => {
                 let may_be_unsent = self.publication.read_inventory(|it| it.holds(key) || !it.is_complete());
                 let may_be_unsent = may_be_unsent.context("its catalog is not loaded")?;
-                let stamped = self.timeline.lock().stamped;
                 object.own_origin().is_none()
-                    && object.modified <= stamped
+                    && self.timeline.lock().is_in_backup(&object)
                     && (self.rollback.includes_catalog || !may_be_unsent)
             }
         };
         if has_returned { self.set_aside(key, &object).await } else { Ok(()) }
     }
 
+    /// Fails if the bucket would refuse the delete, because nothing enforces its condition.
+    async fn check_delete(&self, key: &ObjectKey, object: &Object) -> Result<(), BucketError> {
+        let condition = Condition::Is(object.etag.clone());
+        self.publication.bucket.check_condition(key, WriteKind::Delete, &condition).await.map(drop)
+    }
+
     async fn set_aside(&self, key: &ObjectKey, object: &Object) -> Result<()> {
         let bucket = &*self.publication.bucket;
+        self.check_delete(key, object).await?;
         self.objects.keep(key, object).await?;
         ensure!(bucket.head(key).await?.is_some_and(|it| it.etag == object.etag), "it is being written");
         bucket.delete_version(key, &object.etag).await?;
@@ -304,6 +331,7 @@ impl Refill<'_> {
                 }
                 // To replace an outdated copy would count towards a mass overwrite.
                 if let Some(object) = found.filter(|object| self.is_replica(object))
+                    && self.check_delete(&copy.key, &object).await.is_ok()
                     && subscription.queries.settled_copy(copy.key.clone()).await.flatten().as_ref() == Some(&copy)
                 {
                     self.set_aside(&copy.key, &object).await.map_err(|error| named(&copy.key, &error))?;
@@ -314,8 +342,6 @@ impl Refill<'_> {
             checks.buffer_unordered(MAX_CONCURRENT).try_collect::<()>().await?;
             cursor = next;
         }
-        // It ends with a checkpoint. Without a limit, two restored sites would wait for each other.
-        let _ = subscription.resync.request(CHECKPOINT_TIMEOUT).await;
         Ok(())
     }
 }

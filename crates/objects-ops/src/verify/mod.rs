@@ -33,6 +33,7 @@ use rhio_replication::runtime::progress::Progress;
 use rhio_replication::verify::{Depth, Empty};
 use tokio::time::{Instant, sleep, timeout};
 
+use rhio_objects::bucket::probe::is_probe;
 use rhio_objects::context::Context;
 use rhio_objects::integrity::{EntrySet, query, query_with_log};
 use rhio_objects::subscriber::missing::author_backlog;
@@ -184,7 +185,7 @@ async fn scan_bucket(checker: &Checker<'_>, report: &mut Report) -> Result<Entry
 fn match_page(plan: &TransferPlan, keys: &KeyMap, page: &[Listed], cut: u64) -> (Vec<u64>, Vec<ObjectKey>) {
     let mut matching = Vec::new();
     let mut unexpected = Vec::new();
-    for listed in page {
+    for listed in page.iter().filter(|listed| !is_probe(&listed.key)) {
         let Some(key) = keys.remote(listed.key.as_str()) else { continue };
         match plan.expectation(&key, cut) {
             Expectation::Present(version) if version.is_version_at_any_time(listed.size, &listed.etag.0) => {

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::check::Checker;
 use super::report::Finding;
 use super::{POLL_INTERVAL, STALL_TIMEOUT};
+use rhio_objects::bucket::probe::is_probe;
 use rhio_objects::bucket::tags;
 use rhio_objects::publication::tags_request::{MAX_KEYS, ObjectTags, TagsRequest};
 
@@ -29,7 +30,8 @@ pub async fn compare(checker: &Checker<'_>, gaps: &mut BucketGaps) -> Result<()>
     checker.progress.phase("comparing tags", None);
     loop {
         let page = subscription.bucket.list(token.as_deref()).await?;
-        let objects = page.objects.iter().filter(|listed| !is_folder_marker(&listed.key, listed.size));
+        let objects =
+            page.objects.iter().filter(|listed| !is_folder_marker(&listed.key, listed.size) && !is_probe(&listed.key));
         let keys = objects.filter_map(|listed| subscription.keys.remote(listed.key.as_str()));
         let keys: Vec<_> = keys.filter(|key| subscription.selects(key.as_str())).collect();
         for batch in keys.chunks(MAX_KEYS) {

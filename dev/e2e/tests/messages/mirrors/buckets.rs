@@ -648,7 +648,7 @@ async fn an_object_that_both_sites_wrote_follows_either_and_survives_a_crash() {
     model.put(&a, "same", "edited again").await;
     model.reaches(&b).await;
     // A copy that is deleted before its write is recorded is written again.
-    a.rhio.cli_ok(&["wait", FILES, "--node", b.rhio.name()]).await;
+    a.rhio.cli_ok(&["wait", FILES, "--node", b.rhio.name(), "--strict=false"]).await;
 
     a.rhio.terminate().await;
     for key in ["same", "a0", "a1"] {

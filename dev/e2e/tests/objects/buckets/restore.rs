@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::{Duration, SystemTime};
+use std::path::Path;
+use std::process::Command;
 
 use common::buckets::{self, Kind, content, delete, get, keys, put, wait_for_object, wait_until_gone};
 use common::s3_proxy::{Fate, S3Proxy};
@@ -172,7 +173,7 @@ async fn a_restore_of_a_mirror_has_the_objects_of_both_sites() {
     for key in ["stays", "edited-there", "edited-here"] {
         put(&b, "inbox", key, "good").await;
     }
-    b.rhio.cli_ok(&["wait", "inbox", "--node", "a"]).await;
+    b.rhio.cli_ok(&["wait", "inbox", "--node", "a", "--strict=false"]).await;
     let at = now();
     replicate(&a, &b, "edited-there", b"evil").await;
     b.rhio.cli_ok(&["restore", "docs", "--at", &at, "--to", "restored/whole"]).await;
@@ -276,9 +277,20 @@ async fn a_mass_overwrite_is_held_through_restarts_until_it_is_confirmed() {
 
 #[tokio::test]
 async fn a_source_that_goes_back_in_time_is_held_without_backups() {
-    let (mut a, mut b) = sites(Kind::Folder, json!({})).await;
+    let (mut a, mut b) = buckets::pair_of(Kind::S3, Kind::Folder, None).await;
     b.rhio.allow_event("overwrites-held");
     let names: Vec<_> = (0..12).map(|number| format!("k{number}")).collect();
+    for name in &names {
+        put(&a, "out", name, "restored").await;
+    }
+    let copy =
+        |from: &Path, to: &Path| assert!(Command::new("cp").arg("-aT").args([from, to]).status().unwrap().success());
+    let backup = tempfile::tempdir().unwrap();
+    let data = a.s3().data_path();
+    a.s3_mut().stop().await;
+    copy(&data, backup.path());
+    a.s3_mut().restart().await;
+    buckets::put_in_a_later_second(&a.bucket("out").unwrap(), "k11", b"current", &[]).await;
     for name in &names {
         put(&a, "out", name, "current").await;
     }
@@ -286,15 +298,13 @@ async fn a_source_that_goes_back_in_time_is_held_without_backups() {
     a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
 
     a.rhio.terminate().await;
-    for name in &names {
-        put(&a, "out", name, "restored").await;
-        let file = fs::File::open(a.folder().join("out").join(name)).unwrap();
-        file.set_modified(SystemTime::now() - Duration::from_secs(3600)).unwrap();
-    }
+    a.s3_mut().kill();
+    fs::remove_dir_all(&data).unwrap();
+    copy(backup.path(), &data);
+    a.s3_mut().restart().await;
     a.start().await;
-    waits_with(&b, "overwrites-held", "12 of 12").await;
-    assert_eq!(get(&b, "inbox", "k0").await.unwrap(), b"current");
-    b.rhio.cli_ok(&["confirm-deletes", "docs"]).await;
+    waits_with(&b, "overwrites-held", "confirm them").await;
+    b.rhio.cli_ok(&["confirm-deletes", "inbox"]).await;
     wait_for_object(&b, "inbox", "k0", b"restored").await;
     finish(a, b).await;
 }

@@ -92,7 +92,7 @@ async fn a_wiped_folder_is_held_until_that_is_confirmed() {
     a.start().await;
     common::waits_with(&a, EMPTY, "rhio confirm-deletes").await;
     a.rhio.cli_ok(&["confirm-deletes", "out"]).await;
-    common::waits_with(&b, HELD, "12 of 12").await;
+    common::waits_with(&b, HELD, "confirm them").await;
     assert_eq!(keys(&b, "inbox").await, objects);
     b.rhio.cli_ok(&["confirm-deletes", "inbox"]).await;
     wait_for_count(&b, 0).await;
@@ -467,6 +467,8 @@ async fn a_growing_file_arrives_in_its_final_state() {
     use std::io::Write;
 
     let (mut a, mut b) = bucket_pair(Kind::Folder).await;
+    // It is read while it is open, as a log is.
+    a.rhio.set_env("RHIO_TEST_OPEN_FILE_SECONDS", "0");
     // Logged only if the failure persists.
     b.rhio.allow_text("failed to replicate 'growing'");
     a.rhio.allow_event("object-unread");
