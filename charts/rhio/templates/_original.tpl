@@ -27,10 +27,6 @@ Every template includes this first. It translates the original's values in place
 {{- $oldDefaults := dict "bind_port" 9102 "http_bind_port" 8080 "network_id" "rhio-default-network-1" "log_level" "=INFO" }}
 {{- $_ := set $values "config" ($values.config | default dict) }}
 {{- include "rhio.original.merge" (list "configuration" $old $oldDefaults "config" $values.config $defaults.config) }}
-{{- /* The original has no other access list than its nodes. */}}
-{{- if and (gt (len ($old.nodes | default list)) 1) (not $values.config.access) }}
-{{- $_ := set $values.config "access" "known" }}
-{{- end }}
 
 {{- $services := $values.services | default dict }}
 {{- include "rhio.original.merge" (list "services" (pick $services "type") $defaults.service "service" $values.service $defaults.service) }}

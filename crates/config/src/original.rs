@@ -1,14 +1,13 @@
-//! The original rhio: its files, its key sources, its unprefixed variables and its `-b`.
+//! Settings of the original rhio outside the file: its key sources, its unprefixed variables and its `-b`.
 
 use std::io::ErrorKind;
 use std::path::Path;
 
 use rhio_core::secret::Secret;
-use rhio_core::settings::router::{Node, Publish};
 
 use super::given::{Environment, Overrides, PRIVATE_KEY};
 use super::key_info::KeyKind;
-use super::reader::{Notes, Table};
+use super::reader::Notes;
 use super::tree::Origin;
 
 /// The default key file, relative to the working directory.
@@ -31,21 +30,6 @@ const TOP_LEVEL_KEYS: [&str; 12] = [
     "protocol",
     "discovery",
 ];
-
-/// The keys that a migration adds to the original's file.
-const MIGRATION_KEYS: [&str; 2] = ["api", "health_format"];
-
-/// Whether the file lists several nodes in the original's form, which has no names, patterns or `allow`.
-pub(super) fn is_original_file(root: &Table, nodes: &[Node], publish: &Publish) -> bool {
-    let Publish { s3_buckets, nats_subjects, streams, bucket_patterns } = publish;
-    nodes.len() > 1
-        && root.names_in_file().all(|name| TOP_LEVEL_KEYS.contains(&name) || MIGRATION_KEYS.contains(&name))
-        && nodes.iter().all(|node| node.name.is_none())
-        && streams.is_empty()
-        && bucket_patterns.is_empty()
-        && nats_subjects.iter().all(|entry| entry.allow.is_none())
-        && s3_buckets.iter().all(|entry| entry.allow.is_none())
-}
 
 /// The variable `PRIVATE_KEY`. Its value is not validated until it is used.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -158,11 +158,6 @@ impl<'a> Table<'a> {
         true
     }
 
-    /// The names of the keys that the file has, without those of variables and options.
-    pub fn names_in_file(&self) -> impl Iterator<Item = &str> {
-        self.entries.iter().filter(|(key, _)| matches!(key.origin, Origin::File(_))).map(|(key, _)| key.name.as_str())
-    }
-
     /// Every key, whatever it is called, with its value, which must never be shown.
     pub fn all_secret(&self) -> Vec<(&'a str, Item<'a>)> {
         self.all(true)

@@ -22,6 +22,9 @@ pub struct Roster {
     pub version: u64,
     peers: Vec<Peer>,
     invites: Vec<Invite>,
+    /// An entry has been without readers while the node had several peers. The last of them must not become its reader.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_allow: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

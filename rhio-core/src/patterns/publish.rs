@@ -168,7 +168,7 @@ fn union(cx: &Context, one: Option<&[PeerRef]>, other: Option<&[PeerRef]>) -> Op
             Access::Known => {
                 Some(cx.nodes.iter().map(|node| PeerRef::Key(node.public_key)).chain(list.iter().cloned()).collect())
             }
-            Access::OnlyPeer | Access::Original => Some(list.to_vec()),
+            Access::OnlyPeer => Some(list.to_vec()),
         },
         (None, None) => None,
     }

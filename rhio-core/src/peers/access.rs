@@ -10,8 +10,6 @@ pub enum Access {
     /// The node's peer, if it has only one. It admits nobody until the peers have been counted.
     #[default]
     OnlyPeer,
-    /// Likewise, but the nodes that the file lists count as one peer. The original rhio has no other access list.
-    Original,
     /// Every configured or joined peer.
     Known,
     /// Any node with the same network id.
@@ -21,7 +19,7 @@ pub enum Access {
 impl Access {
     /// Whether the operator has chosen it.
     pub fn is_stated(self) -> bool {
-        matches!(self, Self::Known | Self::Open)
+        self != Self::OnlyPeer
     }
 }
 
@@ -51,7 +49,7 @@ impl Readers {
             (Some(keys), _) => Self::Listed(keys.iter().copied().collect()),
             (None, Access::Open) => Self::Anyone,
             (None, Access::Known) => Self::Listed(known.clone()),
-            (None, Access::OnlyPeer | Access::Original) => Self::Listed(BTreeSet::new()),
+            (None, Access::OnlyPeer) => Self::Listed(BTreeSet::new()),
         }
     }
 

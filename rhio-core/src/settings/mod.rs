@@ -3,7 +3,7 @@
 pub mod address;
 pub mod nats;
 pub mod net;
-mod only_peer;
+pub mod only_peer;
 #[allow(missing_docs)]
 pub mod patterns;
 #[allow(missing_docs)]

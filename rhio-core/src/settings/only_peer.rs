@@ -7,21 +7,16 @@ use crate::peers::access::Access;
 /// The most entries that one message names.
 const MAX_NAMED: usize = 5;
 
-impl DesiredEntries {
-    /// How many peers the rule counts. `nodes` has the configured and the joined ones.
-    pub fn peer_count(&self, nodes: &[Node], me: Option<PublicKey>) -> usize {
-        let others = || nodes.iter().filter(|node| Some(node.public_key) != me);
-        let is_listed = |node: &&Node| self.nodes.iter().any(|listed| listed.public_key == node.public_key);
-        match self.access {
-            Access::Original => others().count() - others().filter(is_listed).count().saturating_sub(1),
-            _ => others().count(),
-        }
-    }
+/// How many of the configured and joined `nodes` are peers.
+pub fn peer_count(nodes: &[Node], me: Option<PublicKey>) -> usize {
+    nodes.iter().filter(|node| Some(node.public_key) != me).count()
+}
 
+impl DesiredEntries {
     /// The same entries, in which those without `allow` admit the only peer, if there is no other.
     #[must_use]
     pub fn for_peers(&self, nodes: &[Node], me: Option<PublicKey>) -> Self {
-        let is_implied = !self.access.is_stated() && self.peer_count(nodes, me) <= 1;
+        let is_implied = !self.access.is_stated() && peer_count(nodes, me) <= 1;
         Self { access: if is_implied { Access::Known } else { self.access }, ..self.clone() }
     }
 
@@ -68,11 +63,5 @@ mod tests {
         assert!(admits(Access::OnlyPeer, &[0, 1], &[]) && admits(Access::OnlyPeer, &[], &[1]));
         assert!(!admits(Access::OnlyPeer, &[1, 2], &[]) && !admits(Access::OnlyPeer, &[1], &[2]));
         assert!(admits(Access::Known, &[1, 2], &[3]));
-    }
-
-    #[test]
-    fn the_nodes_of_an_original_configuration_count_as_one_peer() {
-        assert!(admits(Access::Original, &[0, 1, 2, 3], &[]) && admits(Access::Original, &[], &[1]));
-        assert!(!admits(Access::Original, &[1, 2], &[3]) && !admits(Access::Original, &[], &[1, 2]));
     }
 }

@@ -18,7 +18,6 @@ pub fn started(config: &Config, file: Option<&Path>, me: PublicKey) {
         (Some(keys), _) if keys.len() == 1 => "1 listed node".to_owned(),
         (Some(keys), _) => format!("{} listed nodes", keys.len()),
         (None, Access::OnlyPeer) => "the only peer".to_owned(),
-        (None, Access::Original) => "the listed nodes".to_owned(),
         (None, Access::Known) => "known nodes".to_owned(),
         (None, Access::Open) => "any node".to_owned(),
     };

@@ -22,7 +22,7 @@ use super::{TlsFiles, api, forwarding, import, nats, nodes, obsolete, publish, s
 use crate::key::{Key, key, keys, raw};
 use crate::key_info::Role;
 use crate::logging::{LogFilter, LogFilterError, LogFormat};
-use crate::original::{self, DEFAULT_PRIVATE_KEY_PATH, KeyVariable};
+use crate::original::{DEFAULT_PRIVATE_KEY_PATH, KeyVariable};
 use crate::reader::{Notes, Table};
 use crate::types::{Choice, Custom, Integer, Text};
 use crate::values;
@@ -177,9 +177,6 @@ pub fn decode(table: Table) -> Config {
     };
     decode_entries(&table, &mut config);
     config.s3_gateway = s3_gateway::decode(&table, config.http_bind_port);
-    if !config.access.is_stated() && original::is_original_file(&table, &config.nodes, &config.publish) {
-        config.access = Access::Original;
-    }
     obsolete::warn(&table);
     table.done();
     config

@@ -11,7 +11,7 @@ use super::entries::{Entry, LISTS, List};
 use super::extra::{self, Extra, extend_entry};
 use super::names::{BLOBS_DIR, KEY_DIR, KEY_FILE, copy_path};
 use super::volumes::Volumes;
-use crate::api::{Access, Configuration, Node};
+use crate::api::{Configuration, Node};
 
 /// UDP port for peers.
 pub const PEER_PORT: u16 = 9102;
@@ -35,7 +35,7 @@ pub(super) fn document<'a>(service: &Configuration, entries: impl Iterator<Item 
     let mut config = json!({
         "name": service.name,
         "network_id": service.network_id,
-        "access": service.access.or(is_original(service, entries.clone()).then_some(Access::Known)),
+        "access": service.access,
         "log_level": service.log_level,
         "bind_port": PEER_PORT,
         "http_bind_port": HTTP_PORT,
@@ -58,15 +58,6 @@ pub(super) fn document<'a>(service: &Configuration, entries: impl Iterator<Item 
     let mut config = without_nulls(config);
     extra::merge(&mut config, Extra::of(service).settings.into());
     config
-}
-
-/// Whether the resources list several nodes in the original operator's form, which has no other access list.
-fn is_original<'a>(service: &Configuration, mut entries: impl Iterator<Item = &'a Entry>) -> bool {
-    service.nodes.len() > 1
-        && service.name.is_none()
-        && service.extra_config.is_none()
-        && service.nodes.iter().all(|node| node.name.is_none())
-        && entries.all(|entry| !entry.list.has_whole_streams() && entry.config.get("allow").is_none_or(Value::is_null))
 }
 
 /// Leaves out an unused `streams`, because an older image would reject the key.

@@ -107,13 +107,6 @@ fn a_node_that_remains_does_not_become_the_only_peer() {
 }
 
 #[test]
-fn the_nodes_of_the_original_operator_may_read() {
-    let nodes = json!({"nodes": [{"publicKey": PEER}, {"publicKey": OTHER}]});
-    assert_eq!(content(&applied(&nodes, &[publication(&Value::Null)]))["access"], "known");
-    assert_eq!(content(&applied(&nodes, &[publication(&json!([PEER]))]))["access"], Value::Null);
-}
-
-#[test]
 fn a_reader_stays_only_if_both_configurations_admit_its_key() {
     let node = |name, key| json!({"nodes": [{"name": name, "publicKey": key}]});
     for (old, settings, new, expected) in [

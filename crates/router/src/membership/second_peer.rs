@@ -2,6 +2,7 @@
 
 use rhio_api::CommandError;
 use rhio_core::id::PublicKey;
+use rhio_core::settings::only_peer::peer_count;
 use rhio_core::settings::router::DesiredEntries;
 use rhio_replication::runtime::clock::now_millis;
 
@@ -19,7 +20,7 @@ pub struct Peers {
 impl Peers {
     pub fn of(roster: &Roster, configured: &DesiredEntries, me: PublicKey) -> Self {
         let nodes = roster.nodes(&configured.nodes);
-        let linked = configured.peer_count(&nodes, Some(me));
+        let linked = peer_count(&nodes, Some(me));
         let is_new = |name: &&str| nodes.iter().all(|node| node.name.as_deref() != Some(*name));
         let invited: Vec<_> = roster.open_invites(now_millis()).map(|(name, _)| name).filter(is_new).collect();
         let others = nodes.iter().filter(|node| node.public_key != me);

@@ -102,6 +102,7 @@ impl RosterStore {
         // The peers are in effect even if the write below fails, for example on a full stream.
         self.reconciler.set_roster(roster.clone());
 
+        roster.needs_allow = *self.reconciler.needs_allow.borrow();
         let configured = self.reconciler.with_configured(|configured| configured.nodes.clone());
         roster.drop_expired_invites(now_millis());
         let credentials = roster.credentials();
@@ -138,6 +139,7 @@ impl RosterStore {
     pub async fn run(&self) {
         let mut backoff = backoff();
         let mut failures = 0;
+        let mut needs_allow = self.reconciler.needs_allow.subscribe();
         loop {
             let outcome = self.update(|_, _| Ok::<(), ()>(())).await;
             failures = if outcome.is_ok() { 0 } else { failures + 1 };
@@ -149,11 +151,18 @@ impl RosterStore {
                 continue;
             }
             backoff.reset();
-            if self.reconciler.with_roster(|roster| roster.version == 0) {
-                self.written.notified().await;
+            tokio::select! {
+                () = self.next_sync() => {}
+                Ok(()) = needs_allow.changed() => {}
             }
-            tokio::time::sleep(SYNC_INTERVAL).await;
         }
+    }
+
+    async fn next_sync(&self) {
+        if self.reconciler.with_roster(|roster| roster.version == 0) {
+            self.written.notified().await;
+        }
+        tokio::time::sleep(SYNC_INTERVAL).await;
     }
 
     fn report(&self, error: Option<&StateError>, failures: u32) {

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use rhio_api::model::Pattern;
 use rhio_core::id::PublicKey;
 use rhio_core::patterns::{self, Expansion, Facts, Input, Listing};
+use rhio_core::settings::only_peer::peer_count;
 use rhio_core::settings::router::{DesiredEntries, Node, Settings};
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::status::diagnostic::{Diagnostic, ErrorCode};
@@ -46,6 +47,8 @@ pub struct Reconciler {
     pub nodes: watch::Sender<Vec<Node>>,
     /// Sent after every reconciliation.
     pub expansion: watch::Sender<Arc<Expansion>>,
+    /// What [`Roster::needs_allow`] should be. It is in effect before it is stored.
+    pub needs_allow: watch::Sender<bool>,
     pub relist_streams: Relist,
     pub relist_buckets: Relist,
 }
@@ -94,6 +97,7 @@ impl Reconciler {
             state,
             nodes: Default::default(),
             expansion: Default::default(),
+            needs_allow: Default::default(),
             relist_streams: Relist::default(),
             relist_buckets: Relist::default(),
         }
@@ -209,10 +213,14 @@ impl Reconciler {
     fn apply(&self, state: &mut State, load: &RosterLoad) {
         let me = self.contexts.replication.me;
         let nodes = state.roster.nodes(&state.configured.nodes);
+        let is_ambiguous = state.roster.needs_allow || *self.needs_allow.borrow() || peer_count(&nodes, Some(me)) > 1;
+        let needs_allow = is_ambiguous && state.configured.entries_without_readers().is_some();
+        self.needs_allow.send_if_modified(|current| std::mem::replace(current, needs_allow) != needs_allow);
         // Without the joined peers, a configured one may only seem to be the only peer. None is served while `Pending`.
-        let configured = match load {
-            RosterLoad::Failed(_) => state.configured.clone(),
-            RosterLoad::Pending | RosterLoad::Done => state.configured.for_peers(&nodes, Some(me)),
+        let configured = if needs_allow || matches!(load, RosterLoad::Failed(_)) {
+            state.configured.clone()
+        } else {
+            state.configured.for_peers(&nodes, Some(me))
         };
         let expansion = Arc::new(patterns::expand(&configured, &nodes, me, &state.facts));
         let Resolved { desired, blocked, mut conditions } = names::resolve(&expansion.entries, &state.roster, me);
@@ -226,8 +234,9 @@ impl Reconciler {
         let known = reports::Known { failures: &state.failures, facts: &state.facts, nodes: &desired.nodes, role };
         conditions.extend(expansion.reports.iter().flat_map(|report| reports::conditions(report, known)));
         conditions.extend(configured.entries_without_readers().map(|entries| {
-            let message =
-                format!("no peer may read {entries}, because 'allow' is missing and this node has several peers");
+            let message = format!(
+                "no peer may read {entries}, because 'allow' is missing and this node has, or had, several peers"
+            );
             ("'publish'".to_owned(), Diagnostic::new(ErrorCode::AllowMissing, message))
         }));
 

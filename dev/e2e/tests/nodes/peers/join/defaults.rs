@@ -20,7 +20,7 @@ async fn sites() -> (Cluster, Cluster, Cluster) {
         site.rhio.rewrite_config(|config| config.access = None);
         expect_restarts(site);
         site.rhio.allow_events(REFUSALS);
-        site.rhio.allow_event("not-published-for-us");
+        site.rhio.allow_events(["not-published-for-us", "subject_subscription_denied"]);
     }
     publish(&a, "s.x", &[], "one").await;
     (a, b, c)
@@ -108,29 +108,38 @@ async fn a_second_peer_in_the_file_closes_an_entry_until_the_file_says_who_may_r
 }
 
 #[tokio::test]
-async fn the_nodes_in_a_file_of_the_original_rhio_read_and_no_further_peer_joins() {
-    let (mut a, mut b, mut c) = sites().await;
-    let sections = json!({ "subscribe": { "nats_subjects": [{ "subject": "s.>", "stream": "S", "node": "berlin" }] } });
-    for site in [&mut b, &mut c] {
-        configure(site, &[&a], &sections);
+async fn a_peer_does_not_become_a_reader_by_the_removal_of_another() {
+    for is_other_joined in [true, false] {
+        let (mut a, mut b, mut c) = sites().await;
+        a.rhio.allow_event(ALLOW_MISSING);
+        a.rhio.rewrite_config(|config| config.publish[0].allow = Some(Vec::new()));
+        tokio::join!(start(&mut a, &mut b), c.start());
+        c.rhio.cli_ok(&["join", &invite(&a, "supplier", &[]).await, "--name", "berlin"]).await;
+        if is_other_joined {
+            link(&a, &b).await;
+        } else {
+            let hamburg = b.rhio.as_node();
+            reconfigure(&mut a, |config| config.nodes.push(hamburg)).await;
+        }
+        reconfigure(&mut a, |config| config.publish[0].allow = None).await;
+        if is_other_joined {
+            a.rhio.cli_ok(&["peers", "remove", "hamburg"]).await;
+        } else {
+            reconfigure(&mut a, |config| config.nodes.clear()).await;
+        }
+        for _before_and_after_a_restart in 0..2 {
+            let health = async || a.rhio.get("/health").await.json().to_string();
+            eventually!(SOON, "the missing allow", health().await.contains(ALLOW_MISSING));
+            finding(&findings(&a).await, "access", "fail", "had several peers");
+            is_refused_by_its_author(&c).await;
+            assert_eq!(c.stream_len("S").await, 0);
+            a.rhio.restart().await;
+        }
+
+        reconfigure(&mut a, |config| config.publish[0].allow = Some(vec!["supplier".into()])).await;
+        wait_for_records(&c, "S", 1).await;
+        tokio::join!(c.rhio.finish(), finish(a, b));
     }
-    let config = a.rhio.config.clone();
-    let original = json!({
-        "bind_port": config.bind_port,
-        "http_bind_port": config.http_bind_port,
-        "network_id": config.network_id,
-        "private_key_path": a.rhio.key_path(),
-        "nats": { "endpoint": config.nats_endpoint },
-        "nodes": ([&b, &c].map(|site| json!({ "public_key": site.rhio.public_key(), "endpoints": [] }))),
-        "publish": { "nats_subjects": [{ "subject": "s.>", "stream": "S" }] },
-    });
-    a.rhio.write_config_text(&original.to_string());
-    a.rhio.set_env("RHIO_LOG_FORMAT", "json");
-    a.rhio.set_env("RHIO_HTTP_BIND_ADDRESS", "127.0.0.1");
-    tokio::join!(start(&mut a, &mut b), c.start());
-    tokio::join!(wait_for_records(&b, "S", 1), wait_for_records(&c, "S", 1));
-    refused(a.rhio.cli(&["invite", "--name", "further"]).await, "`access: known`");
-    tokio::join!(c.rhio.finish(), finish(a, b));
 }
 
 #[tokio::test]
