@@ -14,11 +14,12 @@ const MAX_BACKUP_PREFIX_LEN: usize = 512;
 
 pub const PREFIX: Custom<String> = Custom {
     expected: "a key prefix such as \"team/\"",
-    parse: |item, expected| item.parse(expected, selecting_prefix),
+    parse: |item, expected| prefix(item, expected, "it also matches longer names"),
     schema: || json!({"type": "string", "maxLength": MAX_KEY_LEN - 1, "pattern": "^([^/].*)?$"}),
 };
 
-pub const LOCAL_PREFIX: Custom<String> = Custom { parse: local_prefix, ..PREFIX };
+pub const LOCAL_PREFIX: Custom<String> =
+    Custom { parse: |item, expected| prefix(item, expected, "keys are appended to it directly"), ..PREFIX };
 
 pub const BACKUP_PREFIX: Text<String> = Text {
     expected: "a folder of at most 512 bytes, such as \".old/\"",
@@ -48,28 +49,13 @@ const CONSUMER_PATTERN: Text<String> = Text {
     schema: || json!({"type": "string", "pattern": r"^[^\s.>/\\]+$", "maxLength": 255}),
 };
 
-/// A final `*` states that the prefix ends within a name, and is not part of it.
-fn selecting_prefix(text: &str) -> Result<String, &'static str> {
-    let partial = text.strip_suffix('*').filter(|start| !start.is_empty() && !start.ends_with('/'));
-    let prefix = partial.unwrap_or(text);
-    let is_list = prefix.contains("/,") || prefix.contains("/ ") || (prefix.contains('{') && prefix.contains(','));
-    match prefix {
-        _ if prefix.contains('*') || is_list => Err("is one literal prefix, and takes no pattern or list"),
-        _ if prefix.trim() != prefix => Err("starts or ends with white space"),
-        _ if partial.is_none() && !prefix.is_empty() && !prefix.ends_with(['/', '-', '_', '.', '=']) => {
-            check_prefix(prefix)
-                .and(Err("also matches longer names; end it in '/' for a folder, or in '*' for those too"))
-        }
-        _ => check_prefix(prefix),
-    }
-}
-
-fn local_prefix(item: &Item, expected: &str) -> Option<String> {
+/// `without_slash` is the effect of a prefix that does not end in '/'.
+fn prefix(item: &Item, expected: &str, without_slash: &str) -> Option<String> {
     let prefix = item.parse(expected, check_prefix)?;
     if prefix.contains('*') {
-        item.warning("is used literally, so its '*' is no wildcard");
+        item.warning("is matched literally, so its '*' is no wildcard");
     } else if !prefix.is_empty() && !prefix.ends_with('/') {
-        item.warning("does not end in '/', so keys are appended to it directly; add a '/' for a folder");
+        item.warning(&format!("does not end in '/', so {without_slash}; add a '/' for a folder"));
     }
     Some(prefix)
 }

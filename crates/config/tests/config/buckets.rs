@@ -38,29 +38,25 @@ fn prefixes_and_patterns_are_checked() {
 }
 
 #[test]
-fn a_filter_that_probably_publishes_too_much_is_refused() {
+fn a_filter_that_probably_publishes_too_much_is_reported() {
     let publish = |keys: &str| format!("{{s3: {{}}, publish: {{s3_buckets: [{{bucket: b, {keys}}}]}}}}");
     let warnings = |keys: &str| load_with(&publish(keys), &[]).unwrap().warnings;
     assert_eq!(warnings("prefix: team/, exclude: [private/, team/private/, '*/tmp', '**/a/b', /team]"), [""; 0]);
-    for (keys, prefix) in [("prefix: team*", "team"), ("prefix: 2024-", "2024-")] {
-        assert_eq!(load(&publish(keys)).publish.s3_buckets[0].filter.prefix, prefix);
-    }
-    for (keys, problem) in [
+    for (keys, warning) in [
         ("prefix: team", "also matches longer names"),
-        ("prefix: team/*", "takes no pattern"),
-        ("prefix: '{a,b}/'", "takes no pattern"),
-        ("prefix: 'a/, b/'", "takes no pattern"),
-        ("prefix: team/, exclude: [/private/]", "matches no key with the prefix"),
-        ("prefix: team/, exclude: [private/*.pem]", "matches no key with the prefix"),
+        ("prefix: team/, include: [/a/]", "matches no key with the prefix"),
     ] {
-        assert_problem(&publish(keys), "config.yaml:1: publish.s3_buckets[0].", &[problem]);
+        assert!(matches!(&warnings(keys)[..], [one] if one.contains(warning)), "{:?}", warnings(keys));
+    }
+    for keys in ["prefix: team/, exclude: [/private/]", "prefix: team/, exclude: [private/*.pem]"] {
+        assert_problem(&publish(keys), "config.yaml:1: publish.s3_buckets[0].", &["matches no key with the prefix"]);
     }
 }
 
 #[test]
 fn a_pattern_in_the_syntax_of_another_tool_is_refused() {
     let publish = |key: &str, pattern: &str| {
-        format!("{{s3: {{}}, publish: {{s3_buckets: [{{bucket: b, {key}: [{pattern:?}]}}]}}}}")
+        format!("{{s3: {{}}, publish: {{s3_buckets: [{{bucket: b, {key}: [{pattern:?}, other]}}]}}}}")
     };
     for key in ["include", "exclude", "commit_markers"] {
         for (pattern, words) in [

@@ -88,14 +88,17 @@ fn filter(table: &Table) -> KeyFilter {
     let filter =
         KeyFilter { prefix, include: include.unwrap_or_default(), exclude: EXCLUDE.value(table), has_moves: false };
     let prefix = &filter.prefix;
-    for (key, patterns) in [(&INCLUDE, &filter.include), (&EXCLUDE, &filter.exclude)] {
-        for pattern in patterns.outside(prefix) {
-            let message = format!(
-                "{pattern:?} matches no key with the prefix {prefix:?}, because a pattern with a '/' starts at the \
-                 bucket's root, expected one that begins with the prefix"
-            );
-            key.problem(table, message);
-        }
+    let mismatch = |pattern| {
+        format!(
+            "{pattern:?} matches no key with the prefix {prefix:?}; a pattern with a '/' starts at the bucket's root, so \
+             begin it with the prefix"
+        )
+    };
+    for pattern in filter.include.outside(prefix) {
+        table.warning(&format!("the include pattern {}", mismatch(pattern)));
+    }
+    for pattern in filter.exclude.outside(prefix) {
+        EXCLUDE.problem(table, mismatch(pattern));
     }
     filter
 }

@@ -20,7 +20,6 @@ async fn an_exclude_that_cannot_work_as_meant_is_refused() {
         "exclude: ['*.{key,pem}']",
         "exclude: ['*.key, private/']",
         r#"exclude: ["*.key\nprivate/\n"]"#,
-        "prefix: p",
         "prefix: private/, exclude: ['/a']",
     ] {
         let mark = a.rhio.log_mark();

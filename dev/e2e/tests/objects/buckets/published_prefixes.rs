@@ -160,7 +160,7 @@ async fn a_reader_learns_only_the_published_keys() {
 
 #[tokio::test]
 async fn a_prefix_may_end_within_a_name() {
-    let (mut a, mut b, _reader) = nodes(Kind::Folder, &["prefix: team*"]).await;
+    let (mut a, mut b, _reader) = nodes(Kind::Folder, &["prefix: team"]).await;
     start(&mut a, &mut b).await;
     wait_for_sync(&a, &b, 5).await;
     assert_eq!(keys(&b, "inbox").await, without(&KEYS, &["secret/a"]));
@@ -208,7 +208,7 @@ async fn narrowing_hides_the_old_epoch_and_deletes_nothing() {
 
     // Widening publishes the rest.
     put(&a, "out", "teams", "changed").await;
-    set_filter(&mut a, &["prefix: team*"]);
+    set_filter(&mut a, &["prefix: team"]);
     a.rhio.reload();
     wait_for_object(&b, "inbox", "teams", b"changed").await;
     wait_for_sync(&a, &b, 4).await;
@@ -263,7 +263,7 @@ async fn a_subscriber_that_missed_the_narrowing_gets_only_the_real_deletes() {
 
 #[tokio::test]
 async fn without_the_authors_state_only_an_unchanged_filter_implies_deletes() {
-    let (mut a, mut b, _reader) = nodes(Kind::Folder, &["prefix: team*"]).await;
+    let (mut a, mut b, _reader) = nodes(Kind::Folder, &["prefix: team"]).await;
     start(&mut a, &mut b).await;
     wait_for_sync(&a, &b, 5).await;
 
@@ -285,7 +285,7 @@ async fn without_the_authors_state_only_an_unchanged_filter_implies_deletes() {
 
 #[tokio::test]
 async fn a_link_above_the_prefix_is_not_followed_and_deletes_nothing() {
-    let (mut a, mut b, reader) = nodes(Kind::Folder, &["prefix: team/sub/x*"]).await;
+    let (mut a, mut b, reader) = nodes(Kind::Folder, &["prefix: team/sub/x"]).await;
     a.rhio.allow_event("not-an-object");
     put(&a, "out", "team/sub/x1", "published").await;
     put(&a, "out", "team/sub/y", "outside").await;
@@ -388,7 +388,7 @@ async fn a_restart_replays_only_the_tail_unless_the_filter_has_changed() {
 
     // Only the entries that the index covers show that the epoch has keys outside this filter.
     a.rhio.terminate().await;
-    set_filter(&mut a, &["prefix: team/a*"]);
+    set_filter(&mut a, &["prefix: team/a"]);
     a.start().await;
     a.rhio.wait_for_event("catalog_started", SOON).await;
     wait_for_sync(&a, &b, 1).await;
