@@ -29,6 +29,8 @@ struct Entry {
     prefix: String,
     writes: bool,
     deletes: bool,
+    /// It moves aside the parts that a job has replaced.
+    replaces_parts: bool,
 }
 
 impl Entry {
@@ -39,6 +41,7 @@ impl Entry {
             prefix: entry.filter.prefix.clone(),
             writes: false,
             deletes: true,
+            replaces_parts: false,
         })
     }
 
@@ -46,7 +49,9 @@ impl Entry {
         let (bucket, prefix) = entry.destination().filter(|_| !entry.exclusive)?;
         let has_site_role = entry.mirror && config.subscribe.streams.iter().any(|streams| streams.mirror);
         let deletes = entry.deletes == Deletes::Follow && !has_site_role || matches!(entry.fetch, Fetch::Shard { .. });
-        Some(Self { section: "subscribe.s3_buckets", bucket, prefix, writes: true, deletes })
+        let has_markers = entry.commit_markers.as_ref().is_none_or(|patterns| !patterns.is_empty());
+        let replaces_parts = entry.deletes == Deletes::Keep && has_markers;
+        Some(Self { section: "subscribe.s3_buckets", bucket, prefix, writes: true, deletes, replaces_parts })
     }
 }
 
@@ -77,10 +82,12 @@ async fn check(env: &Environment, bucket: &S3Bucket, entry: &Entry) -> Option<Ch
         lacks_put |= strategies.any(|strategy| DETECTED.iter().any(|text| strategy.contains(text)));
         lacks_delete |= moves.any(|moves| moves.conditional_deletes == Some(false));
     }
-    let (request, effect) = if entry.writes && lacks_put {
-        ("PUT", "no object is written")
+    let (request, effect, is_certain) = if entry.writes && lacks_put {
+        ("PUT", "no object is written", true)
     } else if entry.deletes && lacks_delete {
-        ("DELETE", "no object is deleted")
+        ("DELETE", "no object is deleted", true)
+    } else if entry.replaces_parts && lacks_delete {
+        ("DELETE", "a job that replaces the parts under a _SUCCESS waits", false)
     } else {
         return None;
     };
@@ -92,5 +99,6 @@ async fn check(env: &Environment, bucket: &S3Bucket, entry: &Entry) -> Option<Ch
         ));
     }
     let detail = format!("{lacks}, so without versioning {effect} for this entry of {}", entry.section);
-    Some(CheckResult::warn(detail, ErrorCode::S3Unconditional.remedy()))
+    let remedy = ErrorCode::S3Unconditional.remedy();
+    Some(if is_certain { CheckResult::warn(detail, remedy) } else { CheckResult::advice(detail, remedy) })
 }

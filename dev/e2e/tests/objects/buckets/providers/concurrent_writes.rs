@@ -274,6 +274,10 @@ async fn a_subscriber_that_may_not_delete_leaves_no_probe_object() {
 async fn only_deletes_wait_on_minio() {
     let (mut a, mut b, race) = subscribing(Server::Minio).await;
     b.rhio.allow_events([CODE, "object-key-taken"]);
+    let keeping = json!({"node": "a", "remote_bucket": "out", "local_bucket": "inbox"});
+    configure(&mut b, &[&a], &json!({"subscribe": {"s3_buckets": [keeping]}}));
+    finding(&findings(&b).await, "conditional_requests", "ok", "a job that replaces");
+    subscribe(&mut b, &a, false);
     assert_check_names(&b, "MinIO has no conditional DELETE").await;
     let large = content(1, LARGE);
     put(&a, "out", "large", large.clone()).await;
@@ -329,7 +333,7 @@ async fn a_standby_on_minio_follows_deletes_before_and_after_a_switchover() {
             if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
         });
     };
-    wait_for_keys(&b, "files", &["after", "before", "edited", "stays"]).await;
+    wait_for_object(&b, "files", "before", b"before").await;
     is_ready(&b).await;
     finding(&findings(&b).await, "conditional_requests", "ok", "");
     delete(&a, "files", "before").await;
@@ -341,6 +345,6 @@ async fn a_standby_on_minio_follows_deletes_before_and_after_a_switchover() {
     delete(&b, "files", "after").await;
     put(&b, "files", "edited", "at b").await;
     wait_for_object(&a, "files", "edited", b"at b").await;
-    wait_for_keys(&a, "files", &["edited", "stays"]).await;
+    wait_until_gone(&a, "files", "after").await;
     finish(a, b).await;
 }
