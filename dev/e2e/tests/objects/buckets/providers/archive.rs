@@ -18,6 +18,7 @@ async fn pair(tamper: fn(&Asked, &mut Response)) -> (Cluster, Cluster, S3Proxy) 
     let options = ["encryption: 'aws:kms'", "storage_class: DEEP_ARCHIVE"];
     b.rhio.rewrite_config(|config| config.s3_options = options.map(str::to_owned).into());
     let proxy = S3Proxy::of(&mut b).await;
+    proxy.include_probes();
     proxy.set(encrypted_archive(tamper));
     (a, b, proxy)
 }
