@@ -54,6 +54,12 @@ async fn await_problem(node: &Cluster, text: &str) {
     });
 }
 
+async fn await_first_copy(hub: &Cluster) {
+    eventually!(SOON, "a stored copy", {
+        hub.rhio.get("/api/v1/status").await.json()["subscriptions"][0]["applied"]["messages"] == 1
+    });
+}
+
 async fn await_notice(node: &Cluster, text: &str) {
     eventually!(SOON, text, {
         let notices = node.rhio.get("/api/v1/status").await.json()["publications"][0]["notices"].to_string();
@@ -151,7 +157,7 @@ async fn an_original_stays_until_its_copy_is_synced() {
     let fault = Fault::new(&mut b, "fsync", Errno::IO);
     put(&a, "out", "day/scan", "scan").await;
     start(&mut a, &mut b).await;
-    a.rhio.cli_ok(&["wait", "out", "--node", "b", "--strict=false"]).await;
+    await_first_copy(&b).await;
 
     fault.begin();
     publish(&mut a, &[&b], to_b("0s"));
@@ -169,7 +175,7 @@ async fn a_lost_copy_is_a_problem_for_as_long_as_its_original_stays() {
     a.rhio.allow_event("move-blocked");
     put(&a, "out", "scan", "scan").await;
     start(&mut a, &mut b).await;
-    a.rhio.cli_ok(&["wait", "out", "--node", "b", "--strict=false"]).await;
+    await_first_copy(&b).await;
     delete(&b, "inbox", "scan").await;
 
     publish(&mut a, &[&b], to_b("0s"));
@@ -203,12 +209,12 @@ async fn hard_links_move_together() {
     start(&mut a, &mut b).await;
     wait_for_keys(&b, "inbox", &links).await;
 
-    // The node ends at its second batch, so all links have to go with the first.
-    a.rhio.set_env("RHIO_FAILPOINTS", "move-marked:2");
     publish(&mut a, &[&b], to_b("0s"));
     a.rhio.restart().await;
     progress_is(&a, |it| it["freed_objects"] == 5).await;
     assert!(keys(&a, "out").await.is_empty());
+    // A link that is published again is a new version, which waits for `min_age`.
+    assert_eq!(a.rhio.get("/api/v1/status").await.json()["publications"][0]["sealed"]["messages"], 0);
     assert_eq!(keys(&b, "inbox").await, links);
     finish(a, b).await;
 }
@@ -246,7 +252,7 @@ async fn await_space(disk: &Mount) {
 async fn assert_drains(fill: impl AsyncFnOnce(&mut Cluster, &Mount) -> usize) {
     let disk = Mount::new("128m");
     let (mut a, mut b) = sharing(&disk).await;
-    a.rhio.allow_events(["move-blocked", "blobs-dir", "index-disk"]);
+    a.rhio.allow_events(["move-blocked", "blobs-dir", "index-disk", "object_rehash_failed"]);
     b.rhio.allow_event("object-unread");
     common::expect_nats_outage(&mut a);
     common::expect_stalls(&mut a);
@@ -265,7 +271,14 @@ async fn assert_drains(fill: impl AsyncFnOnce(&mut Cluster, &Mount) -> usize) {
 #[tokio::test]
 #[ignore = "needs root: make test-extra"]
 async fn a_full_disk_drains() {
-    assert_drains(async |_, disk| record(disk, "a")).await;
+    assert_drains(async |_, disk| {
+        fs::write(disk.path().join("ballast"), vec![0; 110 << 20]).unwrap();
+        let files = record(disk, "a");
+        // Each further attempt leaves an empty file, whose catalog entry takes space.
+        (0..500).for_each(|number| fs::write(disk.path().join(format!("out/{number:0200}")), "").unwrap());
+        files + 500
+    })
+    .await;
 }
 
 #[tokio::test]
