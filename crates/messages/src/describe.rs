@@ -314,7 +314,8 @@ async fn add_state(
         let live = live_log(publication, query.catch_up_by).await.filter(|live| live.source.created() == state.created);
         let live = live.with_context(|| format!("its {} is not active", publication.status.name()))?;
         let last = provision::last_sequence(&cx.client, &stream.name, &filter, state.last_seq).await?;
-        is_signed &= wait_until_signed(&live, SourceSeq(last), query.catch_up_by).await;
+        is_signed &= awaits_promotion(cx, publication).await?
+            || wait_until_signed(&live, SourceSeq(last), query.catch_up_by).await;
         logs.extend(logs_by_epoch(publication, &live));
         stream.incarnation = live.descriptor.incarnation();
         stream.last_published = stream.last_published.max(last);
@@ -334,6 +335,12 @@ async fn add_state(
         stream.config.extend(state.whole_config);
     }
     Ok(())
+}
+
+/// Whether it withholds all that it has not signed. It notices a promotion only with its next poll.
+async fn awaits_promotion(cx: &Context, publication: &Publication) -> anyhow::Result<bool> {
+    Ok(publication.withholds_writes()
+        && !cx.consumers.record(&publication.stream).latest(&cx.state).await?.has_promotion())
 }
 
 /// Waits until the publication has a log that it is writing.

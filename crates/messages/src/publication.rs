@@ -68,6 +68,8 @@ pub struct Publication {
     max_direct: AtomicU32,
     /// The stream is another node's copy, and only a wildcard selects it.
     is_standby_copy: AtomicBool,
+    /// None of the messages written at this site is published, because they wait for a promotion.
+    withholds_writes: AtomicBool,
     /// Sends further subscribers to nodes that forward the logs.
     pub redirects: Redirector,
     /// The authors of the replicated messages in the source stream. Those messages are not published again.
@@ -92,6 +94,7 @@ impl Publication {
             readership: Readership::new(readers),
             max_direct: AtomicU32::new(DEFAULT_MAX_DIRECT),
             is_standby_copy: AtomicBool::new(false),
+            withholds_writes: AtomicBool::new(false),
             redirects: Redirector::default(),
             foreign_authors: ForeignAuthors::default(),
             status,
@@ -135,6 +138,14 @@ impl Publication {
 
     pub fn is_standby_copy(&self) -> bool {
         self.is_standby_copy.load(Ordering::Relaxed)
+    }
+
+    pub fn set_withholds_writes(&self, withholds_writes: bool) {
+        self.withholds_writes.store(withholds_writes, Ordering::Relaxed);
+    }
+
+    pub fn withholds_writes(&self) -> bool {
+        self.withholds_writes.load(Ordering::Relaxed)
     }
 
     pub fn set_signatures(&self, signatures: Signatures) {

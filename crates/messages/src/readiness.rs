@@ -140,7 +140,7 @@ async fn compare_sizes(cx: &Context, subscription: &Subscription, producers: Pro
 async fn measure(cx: &Context, subscription: &Subscription) -> Result<Sizes> {
     let name = &subscription.stream;
     let source = summary_in(catch_up(cx, subscription).await?)?;
-    let local = Box::pin(summary::of_whole_stream(cx, name)).await?;
+    let local = Box::pin(local_summary(cx, name)).await?;
     let pair = pair(subscription, &source, &local)?;
     let do_ends_prove = match pair.expected_start() {
         Some(seq) => origin_time(cx, name, seq).await? == pair.source.contents.first_time,
@@ -152,6 +152,17 @@ async fn measure(cx: &Context, subscription: &Subscription) -> Result<Sizes> {
         || summary_in(Box::pin(describe::fetch_summaries(cx, subscription)).await?.streams)?.contents
             == source.contents;
     Ok(Sizes { source, local, imbalance, is_settled, do_ends_prove })
+}
+
+/// Leaves out the messages that wait for a promotion. Their places count as holes.
+async fn local_summary(cx: &Context, name: &str) -> Result<Summary> {
+    let mut local = Box::pin(summary::of_whole_stream(cx, name)).await?;
+    if let Some(contents) = local.contents.as_mut().filter(|_| own_messages::withholds_writes(cx, name)) {
+        let withheld = Box::pin(own_messages::count_local_writes(cx, name, contents.last_seq)).await?;
+        contents.messages = contents.messages.saturating_sub(withheld);
+        contents.has_holes |= withheld > 0;
+    }
+    Ok(local)
 }
 
 fn pair<'a>(subscription: &Subscription, source: &'a Summary, local: &'a Summary) -> Result<Pair<'a>> {
@@ -168,12 +179,14 @@ fn pair<'a>(subscription: &Subscription, source: &'a Summary, local: &'a Summary
 async fn count_purged(cx: &Context, name: &str, pair: &Pair<'_>) -> Result<u64> {
     let stream = SourceStream::open(&cx.client, name, &Filter::all()).await?;
     let mut walk = stream.read_range(&Filter::all(), 1..=pair.local.contents.last_seq, Content::HeadersOnly);
+    let withholds = own_messages::withholds_writes(cx, name);
     let mut count = 0;
     while let Some(message) = walk.next().await?.filter(|it| pair.precedes_source(source_position(it).time)) {
         let time = source_position(&message).time;
         let now = now_nanos();
         let has_expired = expires_by(&message.headers, max_age_of(time, now)) || pair.has_expired(time, now);
-        count += u64::from(!has_expired);
+        let is_withheld = withholds && own_messages::is_local_write(&message);
+        count += u64::from(!has_expired && !is_withheld);
     }
     Ok(count)
 }

@@ -36,12 +36,14 @@ pub async fn check(cx: &Context, subscription: &Subscription, pair: &Pair<'_>, s
     let stream = SourceStream::open(&cx.client, &subscription.stream, &Filter::all()).await?;
     let mut walk = stream.read_range(&Filter::all(), 1..=pair.local.contents.last_seq, Content::HeadersOnly);
     let me = cx.me.to_string();
+    let withholds = withholds_writes(cx, &subscription.stream);
     let mut batch = Vec::new();
     let mut trimmed = 0;
     while let Some(message) = walk.next().await? {
         let time = source_position(&message).time;
         let now = now_nanos();
         if !is_own(&message, &me)
+            || (withholds && is_local_write(&message))
             || expires_by(&message.headers, max_age_of(time, now))
             || message.time >= stored_before
         {
@@ -59,12 +61,28 @@ pub async fn check(cx: &Context, subscription: &Subscription, pair: &Pair<'_>, s
     Ok(trimmed + check_batch(&source, pair, batch).await?)
 }
 
-fn is_own(message: &ScannedMessage, me: &str) -> bool {
-    let flags = HeaderFlags::of(&message.headers);
-    if flags.came_through_rhio {
-        return is_from(message, me);
+/// Whether the messages written into this copy wait for a promotion, so that the source cannot have them.
+pub fn withholds_writes(cx: &Context, stream: &str) -> bool {
+    cx.registry.publications_of(stream).iter().any(|publication| publication.withholds_writes())
+}
+
+pub async fn count_local_writes(cx: &Context, name: &str, last_seq: u64) -> Result<u64> {
+    let stream = SourceStream::open(&cx.client, name, &Filter::all()).await?;
+    let mut walk = stream.read_range(&Filter::all(), 1..=last_seq, Content::HeadersOnly);
+    let mut count = 0;
+    while let Some(message) = walk.next().await? {
+        count += u64::from(is_local_write(&message));
     }
-    !flags.is_schedule && !is_server_marker(&message.headers)
+    Ok(count)
+}
+
+pub fn is_local_write(message: &ScannedMessage) -> bool {
+    let flags = HeaderFlags::of(&message.headers);
+    !flags.came_through_rhio && !flags.is_schedule && !is_server_marker(&message.headers)
+}
+
+fn is_own(message: &ScannedMessage, me: &str) -> bool {
+    is_local_write(message) || (HeaderFlags::of(&message.headers).came_through_rhio && is_from(message, me))
 }
 
 async fn check_batch(source: &Source<'_>, pair: &Pair<'_>, batch: Vec<ScannedMessage>) -> Result<u64> {

@@ -306,6 +306,7 @@ impl Session {
             && let Ok(Some(record)) = &record
         {
             let withholds = Box::pin(standby_copy::withholds(&self.cx, &self.publication)).await?;
+            self.publication.set_withholds_writes(withholds);
             self.local_writes = if withholds {
                 LocalWrites::Withheld(record.subject().escape_ascii().to_string())
             } else {

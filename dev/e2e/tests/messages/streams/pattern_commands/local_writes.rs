@@ -38,10 +38,18 @@ async fn the_requests_of_a_local_service_stay_at_their_site_until_a_promotion() 
     eventually!(SOON, "the key", at_a.get("key").await.unwrap().is_some());
     assert_eq!(a.stream_len("LOGINS").await, 0);
 
+    // The waiting message blocks neither a move nor its cancellation.
+    publish(&a, "login", &[], "replicated").await;
+    wait_for_records(&b, "LOGINS", 2).await;
+    expect_soon(&a, "demote --all", 0, "demoted").await;
+    expect_soon(&a, "promote --all", 0, "promoted").await;
+    expect_soon(&b, "promote --all --dry-run", 0, "").await;
+    assert_eq!(a.stream_len("LOGINS").await, 1);
+
     expect_soon(&a, "demote --all", 0, "demoted").await;
     expect_soon(&b, "promote --all", 0, "promoted").await;
-    wait_for_records(&a, "LOGINS", 1).await;
+    wait_for_records(&a, "LOGINS", 2).await;
     publish(&b, "login", &[], "later").await;
-    assert_eq!(texts(&wait_for_records(&a, "LOGINS", 2).await), ["password", "later"]);
+    assert_eq!(texts(&wait_for_records(&a, "LOGINS", 3).await), ["replicated", "password", "later"]);
     finish(a, b).await;
 }
