@@ -3,6 +3,7 @@
 //! What a request has shown counts as an application's change only if [`verify`] passes afterwards. A change takes
 //! effect only after [`cover`], so that every earlier backup has an older stamp.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -174,11 +175,11 @@ pub async fn maintain(cx: &Context, publication: &BucketPublication) {
     }
 }
 
-/// Makes the refilled bucket the current one, and publishes it. `peers` have been compared with it.
+/// Makes the refilled bucket the current one, and publishes it. It no longer counts as a rollback for `peers`.
 pub async fn end_rollback(
     cx: &Context,
     publication: &BucketPublication,
-    peers: Vec<PublicKey>,
+    peers: BTreeSet<PublicKey>,
 ) -> Result<(), TransferError> {
     let stamp = &publication.stamp;
     {

@@ -16,7 +16,6 @@ use rhio_core::backoff::Backoff;
 use rhio_core::id::PublicKey;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::subscriber::transfer_plan::{Expectation, TransferPlan};
 use rhio_core::shell;
 use rhio_replication::runtime::supervisor::BoxedTask;
 use rhio_replication::services::{CallError, PeerRequestError, Service};
@@ -32,6 +31,7 @@ use rhio_objects::publication::BucketPublication;
 use rhio_objects::publication::stamp::Rollback;
 use rhio_objects::publisher::hashing;
 use rhio_objects::stamping;
+use rhio_objects::subscriber::mirror::given_up::is_given_up;
 use rhio_objects::subscription::BucketSubscription;
 use rhio_objects::subscription::mirror::{CopiesQuery, CopiesRequest, CopiesResponse, MAX_COPIES, StoredCopies};
 use rhio_objects::writer::inspect::has_content;
@@ -78,7 +78,7 @@ async fn repair(cx: &Context, publication: &BucketPublication) {
             sleep(delay).await;
             // A reload may have taken `mirror` from the bucket.
             if is_confirmed || !stamping::is_stamped(cx, publication) {
-                return Ok(Vec::new());
+                return Ok(other_sites(cx, publication));
             }
             Box::pin(refill(cx, publication, &objects, rollback)).await
         };
@@ -87,7 +87,7 @@ async fn repair(cx: &Context, publication: &BucketPublication) {
             () = &mut confirmed, if !is_confirmed => None,
         };
         is_confirmed |= refilled.is_none();
-        let ended = match refilled.unwrap_or_else(|| Ok(Vec::new())) {
+        let ended = match refilled.unwrap_or_else(|| Ok(other_sites(cx, publication))) {
             Ok(peers) => stamping::end_rollback(cx, publication, peers).await.map_err(anyhow::Error::from),
             Err(error) => Err(error),
         };
@@ -100,17 +100,27 @@ async fn repair(cx: &Context, publication: &BucketPublication) {
     }
 }
 
+fn mirrors(cx: &Context, publication: &BucketPublication) -> Vec<Arc<BucketSubscription>> {
+    let mut subscriptions = cx.registry.subscriptions();
+    subscriptions.retain(|it| it.mirror.is_some() && it.bucket.name() == publication.bucket.name());
+    subscriptions
+}
+
+fn other_sites(cx: &Context, publication: &BucketPublication) -> BTreeSet<PublicKey> {
+    let mut peers = publication.stamp.state.lock().compared.clone();
+    peers.extend(mirrors(cx, publication).iter().map(|it| it.author));
+    peers
+}
+
 /// Returns the peers that it has compared the bucket with.
 async fn refill(
     cx: &Context,
     publication: &BucketPublication,
     objects: &OwnObjects<'_>,
     rollback: Rollback,
-) -> Result<Vec<PublicKey>> {
-    let mut subscriptions = cx.registry.subscriptions();
-    subscriptions.retain(|it| it.mirror.is_some() && it.bucket.name() == publication.bucket.name());
-    let mut peers = publication.stamp.state.lock().compared.clone();
-    peers.extend(subscriptions.iter().map(|it| it.author));
+) -> Result<BTreeSet<PublicKey>> {
+    let subscriptions = mirrors(cx, publication);
+    let peers = other_sites(cx, publication);
     ensure!(!peers.is_empty(), "no other site is known to have it");
     ensure!(cx.is_publishing(publication.bucket.name()), "this site is starting, or in a drill");
     ensure!(publication.view().borrow().is_some(), "its catalog is not loaded");
@@ -147,7 +157,7 @@ async fn refill(
         kept_under = %refill.objects.kept_under,
         "refilled a bucket that had gone back in time; the versions that gave way are kept"
     );
-    Ok(refill.peers.into_iter().collect())
+    Ok(refill.peers)
 }
 
 struct Refill<'a> {
@@ -286,10 +296,9 @@ impl Refill<'_> {
         let Some(object) = hashing::describe(bucket, key).await?.0 else { return Ok(()) };
         let has_returned = match self.subscriptions.iter().find(|it| is_replica_of(&object, &it.author)) {
             Some(subscription) => {
-                let key = key.clone();
-                let is_deleted =
-                    move |plan: &TransferPlan| plan.is_complete() && plan.expectation(&key, 0) == Expectation::Absent;
-                self.is_replica(&object) && subscription.follows_deletes() && query(subscription, is_deleted).await?
+                self.is_replica(&object)
+                    && subscription.follows_deletes()
+                    && is_given_up(self.cx, subscription, key).await?
             }
             None => {
                 let may_be_unsent = self.publication.read_inventory(|it| it.holds(key) || !it.is_complete());

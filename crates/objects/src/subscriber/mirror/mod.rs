@@ -4,6 +4,7 @@
 mod deleted_copies;
 mod deleted_originals;
 mod echoes;
+pub mod given_up;
 mod own_deletes;
 mod restored_copies;
 pub mod server;

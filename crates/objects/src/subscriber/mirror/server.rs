@@ -14,6 +14,7 @@ use rhio_replication::services::{Route, Service};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
+use super::given_up;
 use crate::bucket::origin_hash;
 use crate::context::Context;
 use crate::integrity::{query, query_with_log};
@@ -90,14 +91,20 @@ async fn serve_copies(cx: Arc<Context>, peer: PublicKey, request: CopiesRequest)
         CopiesQuery::Absent(keys) if keys.len() <= MAX_COPIES => {
             let mut keys: Vec<_> = keys.into_iter().filter_map(|key| ObjectKey::new(key).ok()).collect();
             keys.retain(|key| subscription.keys.wants(key));
-            let absent = move |plan: &TransferPlan| {
-                keys.retain(|key| plan.is_complete() && plan.expectation(key, 0) == Expectation::Absent);
-                keys.iter().map(ObjectKey::to_string).collect::<Vec<_>>()
-            };
-            Some(CopiesResponse { absent: query(&subscription, absent).await.ok()?, ..CopiesResponse::default() })
+            let checks: Vec<_> = keys.into_iter().map(|key| if_given_up(&cx, &subscription, key)).collect();
+            let checked: Vec<_> = stream::iter(checks).buffered(MAX_CONCURRENT).try_collect().await.ok()?;
+            Some(CopiesResponse { absent: checked.into_iter().flatten().collect(), ..CopiesResponse::default() })
         }
         CopiesQuery::Absent(_) => None,
     }
+}
+
+async fn if_given_up(
+    cx: &Context,
+    subscription: &BucketSubscription,
+    key: ObjectKey,
+) -> anyhow::Result<Option<String>> {
+    Ok(given_up::is_given_up(cx, subscription, &key).await?.then(|| key.to_string()))
 }
 
 /// `None` if an application has changed the copy.

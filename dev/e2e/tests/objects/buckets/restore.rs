@@ -295,7 +295,7 @@ async fn a_source_that_goes_back_in_time_is_held_without_backups() {
         put(&a, "out", name, "current").await;
     }
     start(&mut a, &mut b).await;
-    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    a.rhio.cli_ok(&["wait", "out", "--node", &b.rhio.public_key()]).await;
 
     a.rhio.terminate().await;
     a.s3_mut().kill();

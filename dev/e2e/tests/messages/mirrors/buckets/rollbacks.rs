@@ -64,6 +64,11 @@ async fn change_at_both(a: &Cluster, b: &Cluster, model: &mut Model) {
 /// Once later changes have gone both ways, any misread one would have too.
 async fn is_refilled(restored: &Cluster, healthy: &Cluster, model: &mut Model) {
     model.reaches(restored).await;
+    // An edit replaces only the version that was copied, and the restored files are new ones.
+    for site in [restored, healthy] {
+        eventually!(SOON, "equal buckets", site.rhio.cli(&["verify", FILES]).await.status.success());
+    }
+    assert_eq!(model.compare(healthy).await, Ok(()));
     model.delete(restored, "b0").await;
     model.put(healthy, "a0", "after the refill").await;
     for site in [restored, healthy] {
