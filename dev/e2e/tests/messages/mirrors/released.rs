@@ -10,7 +10,9 @@ use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, eventually};
 
 use super::crashes::WARNINGS;
-use super::sites::{add_consumer, both_ways, identical, kept_streams, role_is, send, stored, use_leaf_ports, work};
+use super::sites::{
+    add_consumer, both_ways, identical_within, kept_streams, role_is, send, stored, use_leaf_ports, work,
+};
 
 pub const COMMIT: &str = "c9770d0b";
 
@@ -47,7 +49,8 @@ async fn pending(site: &Cluster, stream: &str, consumer: &str) -> Value {
 /// Waits until the standby has the primary's messages, and its consumers have this many left.
 async fn follows(standby: &Cluster, primary: &Cluster, messages: u64, jobs: u64) {
     for (stream, consumer, left) in [("S", "billing", messages), ("Q", "workers", jobs)] {
-        identical(primary, standby, stream).await;
+        // A server that starts before its node repeats a mirror's request after 30 s.
+        identical_within(3 * SOON, &primary.client().await, &standby.client().await, stream).await;
         eventually!(SOON, format!("the position of {consumer}"), pending(standby, stream, consumer).await == left);
     }
     role_is(standby, "standby").await;
