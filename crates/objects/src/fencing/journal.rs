@@ -118,6 +118,11 @@ impl Journal {
         self.state.lock().recorded.clone()
     }
 
+    /// Whether a mutation of this key has ended without a response.
+    pub fn is_abandoned(&self, key: KeyId) -> bool {
+        self.state.lock().abandoned.iter().any(|(_, Mutation::Write(id) | Mutation::Delete(id))| *id == key)
+    }
+
     /// Forgets the previous session's mutations, once their keys are stored for a recheck.
     pub fn clear(&self) {
         let mut state = self.state.lock();

@@ -66,6 +66,12 @@ impl Fence {
         key_id(&[&self.local_prefix, key.as_str()])
     }
 
+    /// Whether an earlier request may still change this key of the local bucket.
+    pub fn is_suspect(&self, local_key: &ObjectKey) -> bool {
+        let id = key_id(&[local_key.as_str()]);
+        self.journal.is_abandoned(id) || self.rechecks.lock().is_suspect(id)
+    }
+
     /// Turns what was in flight into suspects. It must run before the stored catalog is read.
     pub async fn open(&self, subscription: String) -> Result<JournalVersion, StateError> {
         let (journal, record) = self.store.record::<Record>(&StateSubject::InFlight(subscription.clone())).await?;

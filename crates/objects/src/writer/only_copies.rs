@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rhio_blobs::bucket::Object;
+use rhio_blobs::bucket::{Condition, Object, WriteKind};
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
 use rhio_core::objects::ObjectVersion;
@@ -99,6 +99,24 @@ pub async fn keep(
         "the author has written a moved key again; keeping the earlier version under a second key"
     );
     Ok(true)
+}
+
+/// Gives a replica that was just written a second key, if a late request could replace it after its original has moved.
+pub async fn keep_if_suspect(
+    destination: &Destination,
+    key: &ObjectKey,
+    expendable: &Expendable,
+) -> Result<(), TransferError> {
+    let bucket = destination.bucket();
+    let is_suspect = destination.fence.as_ref().is_some_and(|fence| fence.is_suspect(key));
+    if matches!(expendable, Expendable::Any)
+        || !is_suspect
+        || bucket.check_condition(key, WriteKind::Put, &Condition::Absent).await?
+    {
+        return Ok(());
+    }
+    let object = bucket.head(key).await?.ok_or(TransferError::CONCURRENT)?;
+    aside::keep(destination, key, &object, Cause::Moved).await.map(drop)
 }
 
 /// The record that objects have moved to a destination, in the state stream and in `blobs_dir`. The catalog shows that only

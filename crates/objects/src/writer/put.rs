@@ -96,6 +96,7 @@ impl<'a> ObjectWriter<'a> {
         let Fetcher { destination, put, .. } = self.content;
         let stored = self.store_object(before).await?;
         let Stored::Written(etag) = &stored else { return Ok(stored) };
+        Box::pin(only_copies::keep_if_suspect(destination, &put.key, self.expendable)).await?;
         self.content.keep_outboard().await;
         self.record_etag(etag).await;
         // A replaced object's adoption record is deleted. In an archive, a bucket whose storage class makes objects

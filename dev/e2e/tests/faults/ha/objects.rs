@@ -121,11 +121,15 @@ async fn a_late_request_across_a_restart_is_repaired_without_a_standby() {
     b.rhio.kill();
     delete(&a, "out", "deleted").await;
     b.start().await;
-    common::buckets::sync(&a, &b, "restart").await;
-    proxy.heal();
+    b.rhio.wait_for_event("object_missed", SOON).await;
+    // The delete sends one, and the rechecks follow it.
+    let checks = || proxy.count(|asked| is(asked, "HEAD", "deleted"));
+    let before = checks();
+    eventually!(SOON, "two rechecks", checks() >= before + 3);
+    proxy.set(|_| unconditional());
 
     let event = LogEvent::code("object_repaired").field("key", "deleted").field("damage", "resurrected");
-    b.rhio.wait_for_event(event, FAILOVER).await;
+    b.rhio.wait_for_event(event, SOON).await;
     assert_eq!(get(&b, "inbox", "deleted").await, None);
     common::finish(a, b).await;
 }

@@ -60,6 +60,12 @@ impl Rechecks {
         self.lookup.is_some() || !self.waiting.keys.is_empty()
     }
 
+    pub fn is_suspect(&self, id: KeyId) -> bool {
+        self.schedule.watched.contains_key(&id)
+            || self.waiting.keys.contains_key(&id)
+            || self.lookup.as_ref().is_some_and(|lookup| lookup.schedule.watched.contains_key(&id))
+    }
+
     /// Takes the reports in the stored list, and returns what to store.
     pub fn merge(&mut self, stored: &Suspects, now_ms: u64) -> Suspects {
         let merged = self.schedule.merge(stored, now_ms);
