@@ -79,7 +79,7 @@ pub struct BucketSubscription {
     guards_overwrites: bool,
     pub mirror: Option<MirrorState>,
     /// A change restarts the worker, which then retries the objects that wait for it.
-    exclusive: bool,
+    pub exclusive: bool,
     /// Only content that the nodes have voted valid is stored (`require: valid`).
     pub requires_valid: bool,
     /// New versions reuse the unchanged blocks of stored ones.

@@ -63,6 +63,8 @@ pub fn run<'a>(
             return Err(CommandError::conflict(reason));
         }
         let restorer = restorer(cx, subscription, backup_prefix, request).await?;
+        let scopes = cx.store.buckets().exclusive();
+        let _exclusive = subscription.exclusive.then(|| scopes.add_restore(&request.bucket, &request.folder));
         let journal = Journal::new(cx, subscription, backup_prefix).map_err(unavailable)?;
         let known_end = catalog_end(subscription);
         let own_end =

@@ -17,6 +17,8 @@ pub struct ExclusiveScopes(RwLock<State>);
 struct State {
     /// The entries with `exclusive`, and the folders of backups.
     declared: Vec<Scope>,
+    /// The targets of running restores.
+    restores: Vec<Scope>,
     /// The destinations with `mirror`.
     mirrored: Vec<Scope>,
     role: SiteRole,
@@ -37,13 +39,34 @@ impl ExclusiveScopes {
     pub fn set_role(&self, role: SiteRole) {
         self.0.write().role = role;
     }
+
+    /// Adds a restore's target until the result is dropped.
+    pub fn add_restore(&self, bucket: &str, prefix: &str) -> RestoreScope<'_> {
+        let scope = (bucket.to_owned(), prefix.to_owned());
+        self.0.write().restores.push(scope.clone());
+        RestoreScope { scopes: self, scope }
+    }
+}
+
+pub struct RestoreScope<'a> {
+    scopes: &'a ExclusiveScopes,
+    scope: Scope,
+}
+
+impl Drop for RestoreScope<'_> {
+    fn drop(&mut self) {
+        let restores = &mut self.scopes.0.write().restores;
+        if let Some(index) = restores.iter().position(|scope| *scope == self.scope) {
+            restores.swap_remove(index);
+        }
+    }
 }
 
 impl ExclusiveKeys for ExclusiveScopes {
     fn contains(&self, bucket: &str, key: &ObjectKey, kind: WriteKind) -> Option<bool> {
         let state = self.0.read();
         let has_key = |(name, prefix): &Scope| name == bucket && key.as_str().starts_with(prefix);
-        if state.declared.iter().any(has_key) {
+        if state.declared.iter().chain(&state.restores).any(has_key) {
             return Some(true);
         }
         if kind != WriteKind::Delete || !state.mirrored.iter().any(has_key) {
