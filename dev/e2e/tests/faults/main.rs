@@ -3,3 +3,4 @@
 mod compat;
 mod crash;
 mod ha;
+mod survival;
