@@ -316,7 +316,7 @@ error_codes! {
         "A joined peer is ignored because 'nodes' gives its name to another key.",
         "rename the entry in 'nodes', or remove the joined peer with 'rhio peers remove NAME'";
     AllowMissing: "allow-missing" =>
-        "An entry without 'allow' admits nobody, because the node has several peers.",
+        "An entry without 'allow' admits nobody, because the node has, or had, several peers.",
         "add `allow: [NAME]` with its readers to each such entry, or add the line `access: known` to let every peer read \
          them; no restart is needed";
     CopyWritesWithheld: "copy-writes-withheld" =>

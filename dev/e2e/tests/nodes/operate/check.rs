@@ -126,7 +126,7 @@ async fn a_healthy_setup_passes_without_side_effects() {
     expect(&found, "node", "ok", &[&a.rhio.endpoint(), "accepts this node"]);
     let text = String::from_utf8(check(&b, &[]).await.stdout).expect("UTF-8");
     assert_eq!(text.lines().count(), found.len() + 2, "a line each, and the number:\n{text}");
-    assert!(text.contains("\nok   stream 'S' ") && text.ends_with("19 checks, none failed, 2 warnings\n"), "{text}");
+    assert!(text.contains("\nok   stream 'S' ") && text.ends_with("20 checks, none failed, 2 warnings\n"), "{text}");
     assert!(!text.contains('\x1b'), "no colours without a terminal");
 
     assert_eq!(streams(&b).await, before, "no stream and no consumer");
