@@ -3,8 +3,8 @@ name: rhio-operator
 description: Runs rhio from custom resources that declare which NATS subjects and S3 buckets to replicate
 type: application
 # The chart and the program have the same version.
-version: 0.6.0
-appVersion: "0.6.0"
+version: 0.7.0
+appVersion: "0.7.0"
 kubeVersion: ">=1.25.0-0"
 keywords:
   - nats

@@ -16,7 +16,7 @@ from kubelab.commands import Failure, wait_for
 
 EXAMPLES = CHART / "examples"
 STREAMS = ("meters", "prices")
-EXAMPLE_IMAGE = "registry.example.org/rhio:0.6.0"
+EXAMPLE_IMAGE = "registry.example.org/rhio:0.7.0"
 NO_METADATA = {"name": "AWS_EC2_METADATA_DISABLED", "value": "true"}
 
 

@@ -13,7 +13,7 @@ spec:
     helm:
       releaseName: rhio
       valuesObject:
-        image: { repository: registry.example.org/rhio, tag: 0.6.0 }
+        image: { repository: registry.example.org/rhio, tag: 0.7.0 }
         replicaCount: 2
         config:
           publish:

@@ -13,7 +13,7 @@ spec:
       reconcileStrategy: Revision
       sourceRef: { kind: GitRepository, name: rhio }
   values:
-    image: { repository: registry.example.org/rhio, tag: 0.6.0 }
+    image: { repository: registry.example.org/rhio, tag: 0.7.0 }
     replicaCount: 2
     config:
       publish:

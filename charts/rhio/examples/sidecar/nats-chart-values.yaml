@@ -23,7 +23,7 @@ podTemplate:
       initContainers:
         # No probes: a sidecar's readiness counts for the pod, and NATS must not depend on rhio.
         - name: rhio
-          image: registry.example.org/rhio:0.6.0
+          image: registry.example.org/rhio:0.7.0
           restartPolicy: Always
           workingDir: /etc/rhio
           args: [-c, /etc/rhio/config.yaml]
