@@ -180,8 +180,8 @@ spec:
                       requireToken:
                         default: false
                         description: >-
-                          Requires the token for imports and collections over NATS too. A change
-                          restarts the pods.
+                          Requires the token for imports and collections over NATS too. A change restarts
+                          the pods.
                         type: boolean
                       tlsSecret:
                         description: >-
@@ -191,8 +191,8 @@ spec:
                         type: string
                       tokenSecret:
                         description: >-
-                          Secret whose entry `token` is the API's bearer token. Without it, the
-                          operator makes one.
+                          Secret whose entry `token` is the API's bearer token. Without it, the operator
+                          makes one.
                         nullable: true
                         type: string
                     type: object
@@ -235,7 +235,9 @@ spec:
                         nullable: true
                         type: string
                       leafEndpointSecret:
-                        description: Secret whose `endpoint` is `leafEndpoint` with a login, if that port has a user of its own.
+                        description: >-
+                          Secret whose `endpoint` is `leafEndpoint` with a login, if that port has a user
+                          of its own.
                         minLength: 1
                         nullable: true
                         type: string

@@ -57,7 +57,9 @@ class Node:
         self.release.deploy({"config": {**config, "config_revision": revision}})
         self.site.namespace.refresh_volumes()
         self.pod = self.release.leader()
-        wait_for(f"the configuration of {self.name}", lambda: json.loads(self.readiness())["config_revision"] == revision)
+        wait_for(
+            f"the configuration of {self.name}", lambda: json.loads(self.readiness())["config_revision"] == revision
+        )
 
     def join(self, author: Node) -> None:
         self.rhio("join", author.rhio("invite", "--name", self.name), "--name", author.name)
