@@ -113,7 +113,8 @@ async fn core_requests_stay_at_their_site_once_the_copy_is_excluded_and_deleted(
     start(&mut a, &mut b).await;
     let client = b.client().await;
     eventually!(SOON, "the copy to capture a request", client.request("s.price", "captured".into()).await);
-    assert_eq!(texts(&wait_for_records(&a, "S", 1).await), ["captured"]);
+    assert_eq!(texts(&wait_for_records(&b, "S", 1).await), ["captured"]);
+    b.rhio.allow_event("copy-writes-withheld");
 
     reconfigure(&mut b, entries(&a, &["S"])).await;
     eventually!(SOON, "the subscription to end", status(&b).await["subscriptions"] == json!([]));
@@ -123,5 +124,6 @@ async fn core_requests_stay_at_their_site_once_the_copy_is_excluded_and_deleted(
     eventually!(SOON, "another copy", client.request("t", "later".into()).await);
     let error = client.request("s.price", "private".into()).await.unwrap_err();
     assert_eq!(error.kind(), async_nats::RequestErrorKind::NoResponders);
+    assert_eq!(a.stream_len("S").await, 0);
     finish(a, b).await;
 }
