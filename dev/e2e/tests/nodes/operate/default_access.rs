@@ -44,7 +44,8 @@ async fn only_probes_and_collections_over_nats_are_open() {
     for api in [String::new(), format!("api: {{ token: {TOKEN} }}")] {
         let mut a = node(&api).await;
         a.start().await;
-        let (client, key) = (a.client().await, a.rhio.public_key());
+        let client = a.client().await;
+        let key = a.rhio.public_key();
         for operation in Operation::all() {
             for subject in operation.subject().map(|subject| subject.expand(&key, "users")).unwrap_or_default() {
                 let (code, reply) = request(&client, &subject, None).await;

@@ -408,10 +408,11 @@ async fn a_write_between_head_and_delete_is_kept() {
 }
 
 #[tokio::test]
-async fn a_refused_conditional_delete_is_retried_unconditionally() {
+async fn a_refused_delete_keeps_its_condition_on_a_server_that_enforces_it() {
     for (status, code) in [(501, "NotImplemented"), (412, "PreconditionFailed")] {
         let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
         let at_b = S3Proxy::of(&mut b).await;
+        b.rhio.allow_event("bucket-unavailable");
         let is_first = std::sync::atomic::AtomicBool::new(true);
         at_b.set(move |asked| {
             let is_delete = asked.method == "DELETE" && asked.path.contains("/goes");
@@ -424,6 +425,9 @@ async fn a_refused_conditional_delete_is_retried_unconditionally() {
         wait_for_object(&b, "inbox", "goes", b"goes").await;
         delete(&a, "out", "goes").await;
         wait_until_gone(&b, "inbox", "goes").await;
+        let mut deletes = at_b.requests();
+        deletes.retain(|asked| asked.method == "DELETE" && asked.path.contains("/goes"));
+        assert!(deletes.len() > 1 && deletes.iter().all(|asked| asked.header("if-match").is_some()), "{deletes:?}");
         finish(a, b).await;
     }
 }
