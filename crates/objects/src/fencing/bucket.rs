@@ -33,8 +33,12 @@ struct FencedBucket {
     journal: Option<Arc<Journal>>,
 }
 
+/// Without high availability the lease's term is 0, and the bucket is returned as it is.
 pub fn fenced(inner: Arc<dyn Bucket>, lease: &Lease, journal: Option<Arc<Journal>>) -> Arc<dyn Bucket> {
-    Arc::new(FencedBucket { inner, lease: lease.clone(), journal })
+    match lease.term() {
+        0 => inner,
+        _ => Arc::new(FencedBucket { inner, lease: lease.clone(), journal }),
+    }
 }
 
 impl FencedBucket {

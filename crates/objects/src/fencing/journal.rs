@@ -1,4 +1,4 @@
-//! A write-ahead record of the PUTs and DELETEs that a subscription has in flight, for a restart or a failover.
+//! A write-ahead record of the PUTs and DELETEs that a subscription has in flight, for failover between processes.
 //!
 //! The leader reads the record when it connects to a peer (a session), and replaces it by compare-and-set before each
 //! mutation is sent. Once a successor has written it, the old leader can start no further mutation, and the successor

@@ -25,7 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a former leader tries to store its report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The journal and the suspects of one subscription.
+/// The journal and the suspects of one subscription. It exists only with high availability, where several processes of
+/// one node compete for a lease, and only its holder, the leader, writes.
 pub struct Fence {
     pub journal: Arc<Journal>,
     store: Arc<StateStore>,

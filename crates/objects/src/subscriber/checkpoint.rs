@@ -257,7 +257,7 @@ pub async fn open(destination: &Destination) -> Result<bool, SubscribeError> {
     Ok(subscription.has_bucket() && claim_slot(destination).await?)
 }
 
-/// Resumes the parked catalog or loads the stored one, and advertises it to peers. With a bucket, it also
+/// Resumes the parked catalog or loads the stored one, and advertises it to peers. With high availability, it also
 /// schedules rechecks of the writes that were recorded as in flight, and returns the version of that record, which the
 /// caller replaces by compare-and-set to fence a former leader. `is_new` is the result of [`open`].
 pub async fn recover(

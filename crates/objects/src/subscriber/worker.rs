@@ -97,7 +97,7 @@ async fn deleted(cx: &Context, subscription: &BucketSubscription, generation: Op
     }
 }
 
-/// Records the writes in flight in a journal in NATS, for the next process to recheck. `opened`
+/// With high availability, records the writes in flight in a journal in NATS, for the next leader to recheck. `opened`
 /// is the journal's version at recovery. Ends when another process takes over or the journal fails.
 async fn fence(destination: &Destination, opened: Option<JournalVersion>) -> SubscribeError {
     let Some((fence, opened)) = destination.fence.as_ref().zip(opened) else { return pending().await };
@@ -106,7 +106,7 @@ async fn fence(destination: &Destination, opened: Option<JournalVersion>) -> Sub
 
 struct Recovered {
     catalog: LocalCatalog,
-    /// `None` without a bucket.
+    /// `None` without high availability.
     opened: Option<JournalVersion>,
 }
 

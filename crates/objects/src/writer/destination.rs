@@ -33,8 +33,8 @@ pub struct Destination {
     bucket: Arc<dyn Bucket>,
     /// The same bucket, for keys under `backup_prefix`. Its writes bypass `fence`: nothing could recheck a backup.
     pub backups: Option<Arc<dyn Bucket>>,
-    /// Records each write before it is sent, so that the next process can recheck the keys that were in flight against
-    /// the catalog. `None` for a subscription without a bucket.
+    /// Records each write before it is sent, so that a process that takes over can recheck the keys that were in
+    /// flight against the catalog. `None` without high availability (lease term 0).
     pub fence: Option<Fence>,
     /// The file that holds the plan.
     pub index: EntryIndex,
@@ -56,7 +56,7 @@ pub struct Destination {
 impl Destination {
     pub fn new(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> Self {
         let [reserved, reserved_live] = [RESERVED_WRITES; 2].map(|all| all.map(|max| Arc::new(Semaphore::new(max))));
-        let fence = subscription.has_bucket().then(|| {
+        let fence = (cx.lease.term() > 0 && subscription.has_bucket()).then(|| {
             let local_prefix = subscription.keys.local_prefix.clone();
             Fence::new(Arc::clone(&cx.state), cx.lease.clone(), local_prefix, subscription.awaits_rechecks.clone())
         });
@@ -98,9 +98,9 @@ impl Destination {
         self.missing_at.store(now_millis(), Ordering::Relaxed);
     }
 
-    /// Fails if a second process with this node's key may have written a newer version. A lease rules that out.
+    /// Fails if a second process with this node's key may have written a newer version. A fence rules that out.
     pub async fn check_freshness(&self) -> Result<(), TransferError> {
-        if self.cx.lease.term() > 0 {
+        if self.fence.is_some() {
             return Ok(());
         }
         Box::pin(self.freshness.check(&self.cx.state, &self.subscription)).await

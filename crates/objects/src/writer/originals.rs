@@ -15,7 +15,7 @@ use super::destination::Destination;
 use crate::subscription::mirror::{Original, Predecessor, PredecessorRequest, version_id};
 use crate::transfer::error::TransferError;
 
-/// A request waits for the journal, which only a connected subscription writes.
+/// With high availability, a request waits for the journal, which only a connected subscription writes.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The content hash of `object`, if the author's `put` succeeds it.

@@ -106,35 +106,6 @@ async fn late_requests_of_a_dead_leader_are_repaired_after_a_further_failover() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_request_across_a_restart_is_repaired_without_a_standby() {
-    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
-    let proxy = S3Proxy::of(&mut b).await;
-    common::expect_restarts(&mut a);
-    b.rhio.allow_event("object_repaired");
-    common::start(&mut a, &mut b).await;
-    replicate(&a, &b, "stays", "first").await;
-
-    let skip = proxy.requests().len();
-    proxy.set(|asked| if is(asked, "PUT", "deleted") { Fate::Hold } else { Fate::Pass });
-    put(&a, "out", "deleted", "late").await;
-    hold_only(&proxy, skip, &[("PUT", "deleted")], Fate::Pass).await;
-    b.rhio.kill();
-    delete(&a, "out", "deleted").await;
-    b.start().await;
-    b.rhio.wait_for_event("object_missed", SOON).await;
-    // The delete sends one, and the rechecks follow it.
-    let checks = || proxy.count(|asked| is(asked, "HEAD", "deleted"));
-    let before = checks();
-    eventually!(SOON, "two rechecks", checks() >= before + 3);
-    proxy.set(|_| unconditional());
-
-    let event = LogEvent::code("object_repaired").field("key", "deleted").field("damage", "resurrected");
-    b.rhio.wait_for_event(event, SOON).await;
-    assert_eq!(get(&b, "inbox", "deleted").await, None);
-    common::finish(a, b).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_former_leader_cannot_overwrite_and_reports_what_it_had_in_flight() {
     let (mut a, mut b, proxy) = proxied().await;
     tokio::join!(a.start(), b.start());
