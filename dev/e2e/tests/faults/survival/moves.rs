@@ -120,6 +120,8 @@ pub async fn run(source: Storage, destination: Storage) {
     start(&mut edge, &mut hub).await;
 
     let mut run = Run { edge, hub, rng: super::rng(), written: Vec::new() };
+    // Nothing moves before the first scan has ended, which an open file delays.
+    run.write_and_move("other").await;
     let steps = [Step::Write, Step::CrashEdge, Step::CrashHub, Step::Log, Step::LatePut, Step::RollBack];
     for step in super::script(&mut run.rng, &steps) {
         let key = &format!("000{}.JPG", run.rng.u8(..3));

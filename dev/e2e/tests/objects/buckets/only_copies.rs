@@ -125,6 +125,8 @@ async fn only_versions_that_have_not_moved_are_replaced_and_deleted() {
 #[tokio::test]
 async fn a_hub_that_misses_the_move_follows_no_later_delete() {
     let (mut a, mut b) = following().await;
+    // The hub may stop during an audit.
+    a.rhio.allow_event("move-blocked");
     expect_nats_outage(&mut a);
     publish(&mut a, &b, Some("1h"));
     start(&mut a, &mut b).await;
@@ -168,6 +170,8 @@ async fn a_hub_that_misses_the_move_follows_no_later_delete() {
 #[tokio::test]
 async fn a_crash_a_lost_state_and_the_end_of_move_lose_no_version() {
     let (mut a, mut b) = following().await;
+    // The hub may stop during an audit.
+    a.rhio.allow_event("move-blocked");
     start(&mut a, &mut b).await;
     write_and_move(&a, "0").await;
     for (content, point) in [("1", "second-key-stored"), ("2", "object-landed")] {
