@@ -246,6 +246,10 @@ impl<'a> ObjectWriter<'a> {
             PutAction::Adopt => Break(Stored::Written(self.adopt(object).await?)),
             PutAction::UpdateMetadata => {
                 let stays_adopted = is_adopted || bucket.is_adopted(&put.key).await?;
+                // Only a copy keeps the mark of an adoption, so a PUT must not replace one that has to wait.
+                if stays_adopted {
+                    bucket.check_condition(&put.key, WriteKind::Copy, &Condition::Is(object.etag.clone())).await?;
+                }
                 let provenance = if stays_adopted { Provenance::Adopted } else { Provenance::Replicated };
                 match copy::in_place(destination, put, &self.labels, &object.etag, provenance).await? {
                     Some(etag) => Break(Stored::Written(etag)),

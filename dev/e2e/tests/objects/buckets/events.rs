@@ -119,7 +119,7 @@ async fn changes_arrive_without_a_listing() {
 async fn a_key_that_is_written_during_its_move_arrives_without_a_listing() {
     let (mut a, proxy, mut b) = sites(Cluster::new("a").await, "1h").await;
     let move_after = |a: &mut Cluster, b: &Cluster, min_age: &str| {
-        let entry = json!({"bucket": "out", "move": {"nodes": ["b"], "min_age": min_age}});
+        let entry = json!({"bucket": "out", "move": {"nodes": ["b"], "min_age": min_age}, "exclusive": true});
         entries::configure(a, &[b], &json!({"publish": {"s3_buckets": [entry]}}));
     };
     a.rhio.rewrite_config(|config| {

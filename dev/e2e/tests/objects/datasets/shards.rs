@@ -448,6 +448,7 @@ async fn an_object_that_was_adopted_before_the_shard_stays() {
     let arrivals = [Heard::at(&b).await, Heard::at(&c).await];
     let successor = Shard::new([key_of(&d)], 1);
     configure(&mut d, &successor);
+    b.rhio.config.subscribe_bucket_options.push((0, "exclusive: true".to_owned()));
     tokio::join!(a.start(), b.start(), c.start(), d.start());
     eventually!(
         SOON,
