@@ -1,6 +1,7 @@
 //! Clusters with buckets.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -9,6 +10,8 @@ use futures_util::StreamExt;
 use parking_lot::Mutex;
 use serde_json::Value;
 use testkit::{Bucket, Cluster, LogEvent, ObjectServer, eventually};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use super::{SOON, expect_departures};
 
@@ -93,6 +96,16 @@ pub async fn put(cluster: &Cluster, bucket: &str, key: &str, content: impl Into<
             std::fs::rename(&beside, &path).expect("it can be moved");
         }
     }
+}
+
+/// The current time, as `rhio restore --at` takes it.
+pub fn now() -> String {
+    OffsetDateTime::now_utc().format(&Rfc3339).expect("a valid time")
+}
+
+/// Copies a folder's content with these flags of `cp`, as an operator's backup or restore does.
+pub fn copy_files(flags: &str, from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg(flags).arg(from.join(".")).arg(to).status().expect("cp starts").success());
 }
 
 /// Gets an object's content.

@@ -5,12 +5,10 @@ use std::path::Path;
 
 use serde_json::json;
 use testkit::{Cluster, NatsOptions, eventually};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::buckets::{read_objects, restore_objects, save_objects};
 use super::store;
-use crate::buckets::{get, keys, put, wait_for_object, wait_until_gone};
+use crate::buckets::{get, keys, now, put, wait_for_object, wait_until_gone};
 use crate::{SOON, entries, finish, start};
 
 const PICTURES: [&str; 2] = ["0001.JPG", "0002.JPG"];
@@ -34,10 +32,6 @@ async fn sites(binary: Option<&Path>) -> (Cluster, Cluster) {
     entries::configure(&mut edge, &[&hub], &json!({"publish": {"s3_buckets": published}}));
     entries::configure(&mut hub, &[&edge], &json!({"subscribe": {"s3_buckets": subscribed}}));
     (edge, hub)
-}
-
-fn now() -> String {
-    OffsetDateTime::now_utc().format(&Rfc3339).expect("a valid time")
 }
 
 /// The first half, with a released `binary`. The hub has the only copies of the pictures afterwards.

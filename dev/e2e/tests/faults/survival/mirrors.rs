@@ -2,12 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use common::buckets::{content, delete, put};
+use common::buckets::{content, delete, now, put};
 use common::{SOON, entries, finish};
 use serde_json::json;
 use testkit::{Cluster, eventually};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::storage::{Backup, FILES, Storage, contents};
 
@@ -124,8 +122,7 @@ pub async fn run(first: Storage, second: Storage) {
     for site in &run.sites {
         site.create_bucket("restored").await;
         eventually!(SOON, "a restore", {
-            let now = OffsetDateTime::now_utc().format(&Rfc3339).unwrap();
-            let output = site.rhio.cli(&["restore", "docs", "--at", &now, "--to", "restored"]).await;
+            let output = site.rhio.cli(&["restore", "docs", "--at", &now(), "--to", "restored"]).await;
             if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
         });
         assert_eq!(run.has_model(site, "restored").await, Ok(()));

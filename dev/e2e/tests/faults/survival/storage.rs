@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
-use std::process::Command;
 
-use common::buckets::{self, Kind, get, keys};
+use common::buckets::{self, Kind, copy_files, get, keys};
 use tempfile::TempDir;
 use testkit::{Cluster, ObjectServer};
 
@@ -58,15 +56,11 @@ pub enum Backup {
     Objects(Vec<Object>),
 }
 
-fn copy_tree(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status().unwrap().success());
-}
-
 impl Backup {
     pub async fn take(site: &Cluster) -> Self {
         let Some(bucket) = site.bucket(FILES) else {
             let copy = tempfile::tempdir().unwrap();
-            copy_tree(site.folder(), copy.path());
+            copy_files("-a", site.folder(), copy.path());
             return Self::Files(copy);
         };
         let mut objects = Vec::new();
@@ -83,7 +77,7 @@ impl Backup {
         match self {
             Self::Files(copy) => {
                 fs::remove_dir_all(site.folder()).unwrap();
-                copy_tree(copy.path(), site.folder());
+                copy_files("-a", copy.path(), site.folder());
             }
             Self::Objects(objects) => {
                 let bucket = site.bucket(FILES).unwrap();

@@ -121,7 +121,8 @@ async fn markers_follow_their_data_in_live_changes() {
 #[tokio::test]
 async fn markers_wait_visibly_for_stuck_data_across_a_restart_and_a_new_epoch() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
-    let (proxy, events) = (S3Proxy::of(&mut b).await, Heard::at(&b).await);
+    let proxy = S3Proxy::of(&mut b).await;
+    let events = Heard::at(&b).await;
     expect_nats_outage(&mut a);
     let is_stuck = |path: &str| path.ends_with("/part-0");
     proxy.set(
@@ -378,7 +379,8 @@ async fn kept_parts_leave_their_folder_when_a_new_epoch_omits_them() {
 async fn a_destination_that_allows_no_delete_takes_new_parts_only_if_they_replace_none() {
     let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, None).await;
     b.rhio.allow_event("s3-permission");
-    let (proxy, events) = (S3Proxy::of(&mut b).await, Heard::at(&b).await);
+    let proxy = S3Proxy::of(&mut b).await;
+    let events = Heard::at(&b).await;
     proxy.set(|asked| {
         let is_denied = asked.method == "DELETE" && asked.path.contains("/j/");
         if is_denied { Fate::refusal(403, "AccessDenied") } else { Fate::Pass }
@@ -409,7 +411,8 @@ async fn a_destination_that_allows_no_delete_takes_new_parts_only_if_they_replac
 /// `overwrites`: how often the marker has been overwritten after each run. One that was withdrawn is created instead.
 async fn an_identical_marker_is_written_again(deletes: &str, overwrites: [usize; 3]) {
     let (mut a, mut b) = pair_of(Kind::S3, Kind::S3, Some(deletes)).await;
-    let (proxy, events) = (S3Proxy::of(&mut b).await, Heard::at(&b).await);
+    let proxy = S3Proxy::of(&mut b).await;
+    let events = Heard::at(&b).await;
     expect_nats_outage(&mut a);
     start(&mut a, &mut b).await;
     sync(&a, &b, "live").await;

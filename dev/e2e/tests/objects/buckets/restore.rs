@@ -5,13 +5,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use common::buckets::{self, Kind, content, delete, get, keys, put, wait_for_object, wait_until_gone};
+use common::buckets::{self, Kind, content, delete, get, keys, now, put, wait_for_object, wait_until_gone};
 use common::s3_proxy::{Fate, S3Proxy};
 use common::{SOON, delete_stream, entries, finish, start, waits_with};
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 type Model = BTreeMap<String, Vec<u8>>;
 
@@ -30,10 +28,6 @@ async fn sites(destination: Kind, settings: Value) -> (Cluster, Cluster) {
 
 fn with_backups() -> Value {
     json!({"deletes": "follow", "backup_prefix": ".old/"})
-}
-
-fn now() -> String {
-    OffsetDateTime::now_utc().format(&Rfc3339).unwrap()
 }
 
 async fn replicate(a: &Cluster, b: &Cluster, key: &str, content: &[u8]) {

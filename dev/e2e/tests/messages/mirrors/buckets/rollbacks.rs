@@ -2,9 +2,8 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use common::buckets::{delete, get, keys, put};
+use common::buckets::{copy_files, delete, get, keys, put};
 use common::{SOON, finish};
 use tempfile::TempDir;
 use testkit::{Cluster, eventually};
@@ -19,21 +18,17 @@ struct Backup {
     copy: TempDir,
 }
 
-fn copy_tree(flags: &str, from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg(flags).arg(from.join(".")).arg(to).status().unwrap().success());
-}
-
 impl Backup {
     fn take(of: &Path) -> Self {
         let copy = tempfile::tempdir().unwrap();
-        copy_tree("-a", of, copy.path());
+        copy_files("-a", of, copy.path());
         Self { of: of.to_owned(), copy }
     }
 
     /// `flags` are those of `cp`.
     fn restore(&self, flags: &str) {
         fs::remove_dir_all(&self.of).unwrap();
-        copy_tree(flags, self.copy.path(), &self.of);
+        copy_files(flags, self.copy.path(), &self.of);
     }
 }
 
