@@ -135,13 +135,26 @@ async fn truncated_multipart_content() {
 }
 
 #[tokio::test]
-async fn wrong_sizes_and_stalls_in_small_content() {
-    corrupt_content(SMALL, &["size", "excess", "silent", "dumb"]).await;
+async fn wrong_sizes_in_small_content() {
+    corrupt_content(SMALL, &["size", "excess"]).await;
 }
 
 #[tokio::test]
-async fn wrong_sizes_and_stalls_in_multipart_content() {
-    corrupt_content(LARGE, &["size", "excess", "silent", "dumb"]).await;
+async fn wrong_sizes_in_multipart_content() {
+    corrupt_content(LARGE, &["size", "excess"]).await;
+}
+
+/// Traffic on the connection extends the stall timeout tenfold, so no retries of other corruptions run beside these.
+const STALLS: &[&str] = &["silent", "dumb"];
+
+#[tokio::test]
+async fn stalls_in_small_content() {
+    corrupt_content(SMALL, STALLS).await;
+}
+
+#[tokio::test]
+async fn stalls_in_multipart_content() {
+    corrupt_content(LARGE, STALLS).await;
 }
 
 #[tokio::test]
