@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use testkit::{Bucket, Cluster, Headers};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::RwLock;
+use tokio::sync::{Notify, RwLock};
 use tokio::task::JoinSet;
 
 pub use archive::encrypted_archive;
@@ -142,6 +142,8 @@ pub enum Fate {
     Lose,
     /// Forwards it, and drops the response.
     Mute,
+    /// Responds with a gateway timeout, and forwards it once it is notified.
+    Late(Arc<Notify>),
     /// Forwards it twice in sequence, and returns the second response.
     Twice,
     /// The proxy sends this response; the server is not asked.
@@ -517,6 +519,12 @@ async fn serve(state: &State, mut client: TcpStream) -> std::io::Result<()> {
         }
         Fate::Mute => {
             request.take(&mut client, missing).await?;
+            ask(state, &request).await.map(drop)
+        }
+        Fate::Late(release) => {
+            request.take(&mut client, missing).await?;
+            answer(&mut client, "504 Gateway Timeout", "Content-Length: 0", "").await?;
+            release.notified().await;
             ask(state, &request).await.map(drop)
         }
         Fate::Twice => {

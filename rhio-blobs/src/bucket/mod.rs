@@ -436,6 +436,8 @@ pub struct Limits {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServerBehavior {
+    /// How many writes and deletes it has not answered. They may take effect later, even after their retry.
+    pub unanswered_writes: u64,
     /// It stores some keys under another name, such as `a//b` as `a/b`.
     pub normalizes_keys: Option<bool>,
     /// It accepts both `d` and `d/e`, but lists only one.

@@ -65,12 +65,6 @@ impl StateStore {
         Ok(subjects.iter().filter_map(id).collect())
     }
 
-    /// The state stream's sequence of an author's last descriptor. While it stays the same, no log was added.
-    pub async fn last_descriptor_seq(&self, author: PublicKey) -> Result<Option<u64>, StateError> {
-        let last = self.stream.last_message(&StatePattern::Descriptors(author).of(self.node)).await?;
-        Ok(last.map(|message| message.seq))
-    }
-
     /// Like [`Self::select_descriptors`], with the [`format1`] message logs.
     pub async fn descriptors_with_format1(
         &self,

@@ -1,6 +1,6 @@
-//! Wraps a bucket so that only the leader can change it. With high availability, several processes of one node compete
-//! for a lease. Reads pass through. Writes and deletes fail once the lease is lost, and are first recorded in a
-//! write-ahead journal, so that the next leader knows which were in flight.
+//! Wraps a bucket so that only the leader can change it. Reads pass through. Writes and deletes are first recorded in a
+//! write-ahead journal, so that the next process knows which were in flight. With high availability, they also fail
+//! once the lease is lost.
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -33,12 +33,8 @@ struct FencedBucket {
     journal: Option<Arc<Journal>>,
 }
 
-/// Without high availability the lease's term is 0, and the bucket is returned as it is.
 pub fn fenced(inner: Arc<dyn Bucket>, lease: &Lease, journal: Option<Arc<Journal>>) -> Arc<dyn Bucket> {
-    match lease.term() {
-        0 => inner,
-        _ => Arc::new(FencedBucket { inner, lease: lease.clone(), journal }),
-    }
+    Arc::new(FencedBucket { inner, lease: lease.clone(), journal })
 }
 
 impl FencedBucket {
@@ -56,10 +52,13 @@ impl FencedBucket {
     ) -> Result<T, BucketError> {
         let Some(journal) = &self.journal else { return self.as_leader(request).await };
         let entry = journal.begin(kind(key_id(&[key.as_str()]))).await;
+        let unanswered = self.behavior().unanswered_writes;
         let result = self.as_leader(request).await;
         // These errors may hide a lost response, so the request may still take effect. `NotAtOnce` asks for a multipart
         // upload, and is also what a streamed PUT returns when its connection fails.
-        if !matches!(result, Err(BucketError::Unavailable { .. } | BucketError::NotAtOnce(_))) {
+        let is_unknown = matches!(result, Err(BucketError::Unavailable { .. } | BucketError::NotAtOnce(_)));
+        // A retry may have hidden a lost response too.
+        if !is_unknown && self.behavior().unanswered_writes == unanswered {
             entry.resolve();
         }
         result

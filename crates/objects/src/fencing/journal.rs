@@ -1,4 +1,4 @@
-//! A write-ahead record of the PUTs and DELETEs that a subscription has in flight, for failover between processes.
+//! A write-ahead record of the PUTs and DELETEs that a subscription has in flight, for a restart or a failover.
 //!
 //! The leader reads the record when it connects to a peer (a session), and replaces it by compare-and-set before each
 //! mutation is sent. Once a successor has written it, the old leader can start no further mutation, and the successor
@@ -47,6 +47,8 @@ struct State {
     abandoned: VecDeque<(Instant, Mutation)>,
     /// The last acknowledged record.
     recorded: BTreeSet<Mutation>,
+    /// Its version. `None` while a write may have replaced it.
+    version: Option<RecordHandle>,
 }
 
 impl State {
@@ -123,28 +125,61 @@ impl Journal {
         self.state.lock().abandoned.iter().any(|(_, Mutation::Write(id) | Mutation::Delete(id))| *id == key)
     }
 
+    /// The mutations that have ended without a response, and when.
+    pub fn abandoned(&self) -> Vec<(Instant, Mutation)> {
+        self.state.lock().abandoned.iter().copied().collect()
+    }
+
+    /// Forgets [abandoned](Self::abandoned) mutations, once their keys are stored for a recheck.
+    pub fn forget(&self, reported: &[(Instant, Mutation)]) {
+        self.state.lock().abandoned.retain(|abandoned| !reported.contains(abandoned));
+        self.changed.notify_one();
+    }
+
     /// Forgets the previous session's mutations, once their keys are stored for a recheck.
     pub fn clear(&self) {
         let mut state = self.state.lock();
         state.abandoned.clear();
         state.recorded.clear();
+        state.version = None;
     }
 
     /// Writes the record for one session. The first write fences the previous leader. Fails with
     /// [`StateError::Conflict`] if another process has written it since `handle` was read.
     pub async fn run(&self, store: &StateStore, lease: &Lease, mut handle: RecordHandle) -> Result<!, StateError> {
         while lease.is_held() {
-            let (record, tickets) = {
-                let state = self.state.lock();
-                (Record { in_flight: state.in_flight() }, state.next_ticket)
-            };
-            store.update_raw_record(&mut handle, serde_json::to_vec(&record).unwrap_or_default().into()).await?;
-            self.state.lock().recorded = record.in_flight;
+            let tickets = self.write(store, &mut handle).await?;
             self.durable.send_replace(tickets);
             self.outdated(tickets).await;
         }
         // The router is about to stop.
         std::future::pending().await
+    }
+
+    /// Takes the finished mutations out of the record after a session, so that the next one need not recheck them.
+    pub async fn flush(&self, store: &StateStore) -> Result<(), StateError> {
+        let outdated = {
+            let state = self.state.lock();
+            state.version.clone().filter(|_| state.in_flight() != state.recorded)
+        };
+        if let Some(mut handle) = outdated {
+            self.write(store, &mut handle).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the ticket below which all are recorded.
+    async fn write(&self, store: &StateStore, handle: &mut RecordHandle) -> Result<u64, StateError> {
+        let (record, tickets) = {
+            let mut state = self.state.lock();
+            state.version = None;
+            (Record { in_flight: state.in_flight() }, state.next_ticket)
+        };
+        store.update_raw_record(handle, serde_json::to_vec(&record).unwrap_or_default().into()).await?;
+        let mut state = self.state.lock();
+        state.recorded = record.in_flight;
+        state.version = Some(handle.clone());
+        Ok(tickets)
     }
 
     /// Waits until a mutation needs a new record, or finished ones have been in it for [`FLUSH_DELAY`].

@@ -1,9 +1,8 @@
-//! Keeps a process that has lost the leader lease from damaging a bucket.
+//! Keeps a late request, or a second process with the node's key, from damaging a bucket.
 //!
-//! With high availability, several processes of one node compete for that lease. [`bucket`] refuses every PUT and
-//! DELETE once it has expired. That check relies on the clock, so each request is also recorded in the [`journal`] by
-//! compare-and-set, which fails once a new leader has written there. A request that was in flight at a takeover can
-//! still take effect, so the new leader rechecks the keys of such requests, the [`suspects`].
+//! Each PUT and DELETE is first recorded in the [`journal`] by compare-and-set, which fails once another process has
+//! written there. With high availability, [`bucket`] also refuses it once the lease has expired. A request that was in
+//! flight, or got no response, can still take effect, so the keys of such requests, the [`suspects`], are rechecked.
 
 pub mod bucket;
 pub(crate) mod journal;

@@ -10,23 +10,26 @@ use parking_lot::Mutex;
 use rhio_core::id::{LogId, OpSeq};
 use rhio_core::log::operation::Operation;
 use rhio_core::object::ObjectKey;
-use rhio_core::objects::writer::bucket::{KeyId, Mutation, Rechecks, Suspects};
+use rhio_core::objects::writer::bucket::{KeyId, Mutation, Rechecks, Search, Suspects};
 use rhio_nats::lease::Lease;
 use rhio_nats::state::subject::StateSubject;
 use rhio_nats::state::{RecordHandle, StateError, StateStore};
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::supervisor::{MAX_BACKOFF, retry};
 use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::debug;
 
 use super::journal::{Journal, Record, key_id};
 
-/// How often the leader polls for a predecessor's report.
+/// How often the leader reports its unanswered requests, and polls for a predecessor's report.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// A flush only saves rechecks, so it must not delay a shutdown or a reconnect.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a former leader tries to store its report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The journal and the suspects of one subscription. It exists only with high availability, where several processes of
-/// one node compete for a lease, and only its holder, the leader, writes.
+/// The journal and the suspects of one subscription.
 pub struct Fence {
     pub journal: Arc<Journal>,
     store: Arc<StateStore>,
@@ -83,9 +86,15 @@ impl Fence {
         Ok(JournalVersion { subscription, journal, suspects })
     }
 
-    /// Starts again for a catalog that was just loaded, and whose last operation is `applied`.
-    pub fn reset(&self, opened: &JournalVersion, follows_deletes: bool, applied: Option<(LogId, OpSeq)>) {
-        self.update(|rechecks| *rechecks = Rechecks::new(opened.suspects.clone(), follows_deletes, applied));
+    /// Starts again for a catalog that was just loaded. Its last operation is `applied`, in an epoch with this `scope`.
+    pub fn reset(
+        &self,
+        opened: &JournalVersion,
+        follows_deletes: bool,
+        applied: Option<(LogId, OpSeq)>,
+        scope: Option<&str>,
+    ) {
+        self.update(|rechecks| *rechecks = Rechecks::new(opened.suspects.clone(), follows_deletes, applied, scope));
     }
 
     /// Takes the stored suspects, and removes the finished ones from them.
@@ -125,6 +134,11 @@ impl Fence {
         self.rechecks.lock().cursor()
     }
 
+    /// Passes a stored commit to a search for the lookup's start.
+    pub fn search(&self, search: &mut Search, seq: u64, operations: &[Operation]) {
+        search.read(seq, operations, |key| self.key_id(key));
+    }
+
     /// Passes a stored commit to the lookup.
     pub fn read(&self, seq: u64, operations: &[Operation]) {
         self.update(|rechecks| rechecks.read(seq, operations, |key| self.key_id(key)));
@@ -145,7 +159,19 @@ impl Fence {
     async fn poll(&self, subscription: &str) -> Result<!, StateError> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
+            let abandoned = self.journal.abandoned();
+            if !abandoned.is_empty() {
+                report(&self.store, subscription, &abandoned.iter().map(|(_, mutation)| *mutation).collect()).await?;
+            }
             self.merge(subscription).await?;
+            self.journal.forget(&abandoned);
+        }
+    }
+
+    /// Runs after a session. If it fails, the finished mutations are rechecked too.
+    pub async fn flush(&self) {
+        if let Ok(Err(error)) = timeout(FLUSH_TIMEOUT, self.journal.flush(&self.store)).await {
+            debug!(%error, "failed to flush the journal of object writes");
         }
     }
 
@@ -158,7 +184,7 @@ impl Fence {
             return;
         }
         // It outlives the router, and must not delay its shutdown.
-        tokio::spawn(tokio::time::timeout(REPORT_TIMEOUT, async move {
+        tokio::spawn(timeout(REPORT_TIMEOUT, async move {
             let attempt = || report(&store, &subscription, &in_flight);
             retry("failed to report the object writes that were in flight", MAX_BACKOFF, attempt).await;
         }));

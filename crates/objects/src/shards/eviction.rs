@@ -26,7 +26,7 @@ use crate::writer::inspect::Inspection;
 use crate::writer::only_copies::{Expendable, MoveRecord};
 use crate::writer::{adoption, delete};
 
-/// The timeout of a delete, including the bucket client's retries. With high availability, a delete first waits until
+/// The timeout of a delete, including the bucket client's retries. A delete first waits until
 /// it is recorded for failover. That needs a connection to a peer that serves the bucket, and may never happen.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(180);
 /// The most copies that [`forget_absent`] checks.

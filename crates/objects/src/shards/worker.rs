@@ -393,9 +393,9 @@ impl Handover<'_> {
         }
         // No owner should read its copies for a delete that has to wait.
         unless_paused(subscription, async {}).await?;
-        // With high availability, `fence` records each delete before it is sent, so that the next leader can recheck
-        // the key. That works only while a peer, the `provider`, serves the catalog to this node.
-        if destination.fence.is_some() && subscription.provider().is_none() {
+        // `fence` records each delete before it is sent, so that the next process can recheck the key.
+        // That works only while a peer, the `provider`, serves the catalog to this node.
+        if subscription.provider().is_none() {
             return Err(Diagnostic::new(ErrorCode::PeerUnavailable, "no peer serves the catalog to this node"));
         }
         if owners::of(ready).is_subset(&self.listing.probed) {

@@ -257,7 +257,7 @@ pub async fn open(destination: &Destination) -> Result<bool, SubscribeError> {
     Ok(subscription.has_bucket() && claim_slot(destination).await?)
 }
 
-/// Resumes the parked catalog or loads the stored one, and advertises it to peers. With high availability, it also
+/// Resumes the parked catalog or loads the stored one, and advertises it to peers. With a bucket, it also
 /// schedules rechecks of the writes that were recorded as in flight, and returns the version of that record, which the
 /// caller replaces by compare-and-set to fence a former leader. `is_new` is the result of [`open`].
 pub async fn recover(
@@ -265,8 +265,6 @@ pub async fn recover(
     is_new: bool,
 ) -> Result<(LocalCatalog, Option<JournalVersion>), SubscribeError> {
     let Destination { cx, subscription, fence, .. } = destination;
-    // `freshness` detects a second writer by state stream sequences, which a re-created state stream would reuse.
-    destination.freshness.reset().await;
     let opened = match fence {
         Some(fence) => Some(fence.open(subscription.id()).await?),
         None => None,
@@ -281,7 +279,7 @@ pub async fn recover(
             let catalog = Box::pin(stored.load()).await?;
             if let Some((fence, opened)) = fence.as_ref().zip(opened.as_ref()) {
                 let applied = catalog.copies().filter_map(|copy| Some((copy.log(), copy.chain.head()?.seq))).last();
-                fence.reset(opened, subscription.deletes == Deletes::Follow, applied);
+                fence.reset(opened, subscription.deletes == Deletes::Follow, applied, catalog.plan.scope());
             }
             catalog
         }

@@ -99,7 +99,7 @@ enum Durable {
 pub struct Session<'a> {
     cx: &'a Context,
     stored: StoredCatalogs<'a>,
-    /// With high availability, tracks the keys that a former leader's requests may still change.
+    /// Tracks the keys that an earlier process's requests may still change.
     fence: Option<&'a Fence>,
     subscription: &'a BucketSubscription,
     provider: &'a Provider,

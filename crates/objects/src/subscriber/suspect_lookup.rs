@@ -1,4 +1,4 @@
-//! Reads the stored catalog for the *suspects*: the keys that a former leader was writing, of which only hashes are
+//! Reads the stored catalog for the *suspects*: the keys that a late request may change, of which only hashes are
 //! recorded. It runs only while there are new ones, and replication continues meanwhile.
 
 use std::future::pending;
@@ -24,11 +24,34 @@ pub async fn run(destination: &Destination) -> ! {
 
 /// Continues the lookup until it has ended, or a load of the catalog has cancelled it.
 async fn look_up(destination: &Destination, fence: &Fence) -> Result<()> {
+    skip_older_commits(destination, fence).await?;
     while fence.is_looking_up() {
         let before = fence.cursor();
         read_rest(destination, fence).await?;
         ensure!(!fence.is_looking_up() || fence.cursor() != before, "the stored catalog lacks its last operations");
     }
+    Ok(())
+}
+
+/// The suspects' last entries are usually recent, so they are sought from the end, in windows that double.
+async fn skip_older_commits(destination: &Destination, fence: &Fence) -> Result<()> {
+    let Destination { cx, subscription, .. } = destination;
+    let state = &cx.state;
+    let search = fence.rechecks.lock().begin_search();
+    let Some(mut search) = search.filter(|search| !state.is_format1(search.log())) else { return Ok(()) };
+    let subject = state.copy_subject(subscription.author, search.log(), &subscription.id());
+    let mut end = state.last(&subject).await?.map_or(0, |last| last.seq);
+    let mut window = 1;
+    while end > 0 && search.start().is_none() {
+        let after = end.saturating_sub(window);
+        let mut commits = CatalogReader::after(state, &subject, after, Box::new(|_| ())).await?;
+        while let Some((seq, operations)) = commits.next().await?.filter(|(seq, _)| *seq <= end) {
+            fence.search(&mut search, seq, &operations);
+        }
+        end = after;
+        window *= 2;
+    }
+    fence.rechecks.lock().end_search(&search);
     Ok(())
 }
 

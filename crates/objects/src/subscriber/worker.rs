@@ -72,9 +72,11 @@ pub fn run(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> BoxedTask
         }
         // Other tasks may keep the subscription, and its successor needs the index.
         drop(destination.subscription.queries.unpark());
-        // This process has lost the leader lease. Its writes in flight are reported, for the new leader to recheck.
-        if let Some(fence) = destination.fence.as_ref().filter(|_| !destination.cx.lease.is_held()) {
-            fence.hand_over(destination.subscription.id());
+        match &destination.fence {
+            Some(fence) if destination.cx.lease.is_held() => fence.flush().await,
+            // Its writes in flight are reported, for the new leader to recheck.
+            Some(fence) => fence.hand_over(destination.subscription.id()),
+            None => {}
         }
     })
 }
@@ -97,7 +99,7 @@ async fn deleted(cx: &Context, subscription: &BucketSubscription, generation: Op
     }
 }
 
-/// With high availability, records the writes in flight in a journal in NATS, for the next leader to recheck. `opened`
+/// Records the writes in flight in a journal in NATS, for the next process to recheck. `opened`
 /// is the journal's version at recovery. Ends when another process takes over or the journal fails.
 async fn fence(destination: &Destination, opened: Option<JournalVersion>) -> SubscribeError {
     let Some((fence, opened)) = destination.fence.as_ref().zip(opened) else { return pending().await };
@@ -106,7 +108,7 @@ async fn fence(destination: &Destination, opened: Option<JournalVersion>) -> Sub
 
 struct Recovered {
     catalog: LocalCatalog,
-    /// `None` without high availability.
+    /// `None` without a bucket.
     opened: Option<JournalVersion>,
 }
 
@@ -320,6 +322,9 @@ impl LogConsumer for BucketSubscriber<'_> {
         match &outcome {
             Err(error @ SubscribeError::Index(_)) => error.report_to(&self.destination.index),
             _ => subscription.queries.park(catalog),
+        }
+        if let Some(fence) = self.destination.fence.as_ref().filter(|_| cx.lease.is_held()) {
+            fence.flush().await;
         }
         outcome
     }

@@ -88,8 +88,6 @@ pub async fn delete(
         if (was_read || was_copied) && bucket.head(key).await?.is_none_or(|current| current.etag != object.etag) {
             return Err(TransferError::CONCURRENT);
         }
-        // Fails if a second process with this node's key may have written a newer version.
-        destination.check_freshness().await?;
         // This is the last safe point to stop: an abandoned DELETE could remove the next version.
         if stop.is_cancelled() {
             return Err(TransferError::Superseded);

@@ -13,7 +13,6 @@ use rhio_replication::runtime::clock::now_millis;
 use tokio::sync::Semaphore;
 
 use super::admission::Admission;
-use super::freshness::Freshness;
 use super::resume::ResumeStates;
 use crate::bucket::side_files::SideFiles;
 use crate::context::Context;
@@ -22,7 +21,6 @@ use crate::fencing::suspects::Fence;
 use crate::index::EntryIndex;
 use crate::store::RESERVED_WRITES;
 use crate::subscription::BucketSubscription;
-use crate::transfer::error::TransferError;
 
 /// The cache is cleared when it has this many entries.
 const MAX_CACHED_HASHES: usize = 20_000;
@@ -33,12 +31,11 @@ pub struct Destination {
     bucket: Arc<dyn Bucket>,
     /// The same bucket, for keys under `backup_prefix`. Its writes bypass `fence`: nothing could recheck a backup.
     pub backups: Option<Arc<dyn Bucket>>,
-    /// Records each write before it is sent, so that a process that takes over can recheck the keys that were in
-    /// flight against the catalog. `None` without high availability (lease term 0).
+    /// Records each write before it is sent, so that the next process can recheck the keys that were in flight against
+    /// the catalog. `None` for a subscription without a bucket.
     pub fence: Option<Fence>,
     /// The file that holds the plan.
     pub index: EntryIndex,
-    pub freshness: Freshness,
     pub hashes: HashCache,
     /// The metadata objects of the original rhio, this project's predecessor.
     pub side_files: SideFiles,
@@ -56,7 +53,7 @@ pub struct Destination {
 impl Destination {
     pub fn new(cx: Arc<Context>, subscription: Arc<BucketSubscription>) -> Self {
         let [reserved, reserved_live] = [RESERVED_WRITES; 2].map(|all| all.map(|max| Arc::new(Semaphore::new(max))));
-        let fence = (cx.lease.term() > 0 && subscription.has_bucket()).then(|| {
+        let fence = subscription.has_bucket().then(|| {
             let local_prefix = subscription.keys.local_prefix.clone();
             Fence::new(Arc::clone(&cx.state), cx.lease.clone(), local_prefix, subscription.awaits_rechecks.clone())
         });
@@ -77,7 +74,6 @@ impl Destination {
             backups,
             fence,
             index,
-            freshness: Freshness::default(),
             hashes: Default::default(),
             side_files,
             quota: Default::default(),
@@ -96,14 +92,6 @@ impl Destination {
     /// This time is in the id of the NATS message that announces a stored object, so a restored one is no duplicate.
     pub fn mark_missing(&self) {
         self.missing_at.store(now_millis(), Ordering::Relaxed);
-    }
-
-    /// Fails if a second process with this node's key may have written a newer version. A fence rules that out.
-    pub async fn check_freshness(&self) -> Result<(), TransferError> {
-        if self.fence.is_some() {
-            return Ok(());
-        }
-        Box::pin(self.freshness.check(&self.cx.state, &self.subscription)).await
     }
 }
 

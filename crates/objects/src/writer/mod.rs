@@ -14,7 +14,6 @@ pub(crate) mod delta;
 pub(crate) mod destination;
 pub(crate) mod download;
 pub(crate) mod fetcher;
-pub(crate) mod freshness;
 pub mod inspect;
 pub(crate) mod multipart;
 pub mod omitted;

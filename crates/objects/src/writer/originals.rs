@@ -15,7 +15,7 @@ use super::destination::Destination;
 use crate::subscription::mirror::{Original, Predecessor, PredecessorRequest, version_id};
 use crate::transfer::error::TransferError;
 
-/// With high availability, a request waits for the journal, which only a connected subscription writes.
+/// A request waits for the journal, which only a connected subscription writes.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The content hash of `object`, if the author's `put` succeeds it.
@@ -49,7 +49,6 @@ pub async fn delete(destination: &Destination, key: &ObjectKey, original: &Origi
         found => found.map(|found| found.filter(|object| version_id(object) == original.version)),
     };
     let Some(object) = current().await? else { return Ok(false) };
-    destination.check_freshness().await?;
     if destination.subscription.keys.backup_prefix.is_some() {
         backup::keep_content(destination, key, &object, original.hash).await?;
         // A backup takes time, and some servers ignore `If-Match` on a DELETE.

@@ -222,10 +222,6 @@ impl<'a> ObjectWriter<'a> {
             self.check_overwrite(origin_hash(&object))?;
             backup::keep(destination, &put.key, &object, Some(put.hash)).await?;
         }
-        // Fails if a second process with this node's key may have written a newer version.
-        if action.is_destructive() {
-            destination.check_freshness().await?;
-        }
         if replaces {
             self.content.set_delta_basis(&object);
         }
@@ -274,7 +270,6 @@ impl<'a> ObjectWriter<'a> {
         };
         self.check_overwrite(Some(hash))?;
         backup::keep_content(destination, &put.key, &object, hash).await?;
-        destination.check_freshness().await?;
         self.content.set_delta_basis(&object);
         Ok(Continue(Condition::Is(object.etag)))
     }
@@ -294,7 +289,6 @@ impl<'a> ObjectWriter<'a> {
         if originals::succeeded_by(destination, put, &object).await?.is_none() {
             return Ok(Break(Stored::Unchanged));
         }
-        destination.check_freshness().await?;
         Ok(match copy::in_place(destination, put, &self.labels, &object.etag, Provenance::Replicated).await? {
             Some(etag) => Break(Stored::Written(etag)),
             None => Continue(Condition::Is(object.etag)),

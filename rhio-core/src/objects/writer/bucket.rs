@@ -12,6 +12,7 @@ pub use existing::{
 };
 pub use precondition::{Enforcement, Precondition};
 pub use recheck::{
-    ExpectedEntry, KeyId, LateWriteDamage, Mutation, RECHECK_WINDOW_MS, Recheck, RecheckSchedule, Rechecks, Suspects,
+    ExpectedEntry, KeyId, LateWriteDamage, Mutation, RECHECK_WINDOW_MS, Recheck, RecheckSchedule, Rechecks, Search,
+    Suspects,
 };
 pub use side_file::SideFile;

@@ -1,4 +1,4 @@
-//! Repairs a destination bucket after a failover. A PUT or DELETE that the former leader had in flight may take effect
+//! Repairs a destination bucket after a restart or a failover. A PUT or DELETE that the former leader had in flight may take effect
 //! late, over a newer version. So each such key is checked repeatedly against its entry in the catalog, the author's
 //! log of the bucket's changes, and that entry is applied again if the object differs.
 
@@ -51,7 +51,7 @@ impl<'a> Repairs<'a> {
         Self { destination, running: HashMap::new(), tasks: JoinSet::new() }
     }
 
-    /// Starts the checks that are due. The `fence` has their schedule, and exists only with high availability. A check
+    /// Starts the checks that are due. The `fence` has their schedule. A check
     /// waits until its entry in the current catalog is done (in `progress`), and no transfer has the key (`is_busy`).
     pub fn start(&mut self, catalog: &LocalCatalog, has_moves: bool, is_busy: impl Fn(&ObjectKey) -> bool) {
         let Some(fence) = &self.destination.fence else { return };

@@ -1,5 +1,7 @@
 //! Objects across failovers.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use common::SOON;
@@ -9,6 +11,7 @@ use common::ha::{FAILOVER, Fault, Site, site, sites};
 use common::s3_proxy::{Asked, Fate, S3Proxy};
 use serde_json::json;
 use testkit::{Cluster, LogEvent, eventually};
+use tokio::sync::Notify;
 
 /// An author, and a subscriber with two replicas that reach their S3 server through a proxy.
 async fn proxied() -> (Cluster, Site, S3Proxy) {
@@ -103,6 +106,61 @@ async fn late_requests_of_a_dead_leader_are_repaired_after_a_further_failover() 
     }
     assert!(leader.get("/metrics").await.body.contains("\nrhio_ha_object_repairs_total 3\n"));
     tokio::join!(a.rhio.finish(), b.finish());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_request_across_a_restart_is_repaired_without_a_standby() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
+    let proxy = S3Proxy::of(&mut b).await;
+    common::expect_restarts(&mut a);
+    b.rhio.allow_event("object_repaired");
+    common::start(&mut a, &mut b).await;
+    replicate(&a, &b, "stays", "first").await;
+
+    let skip = proxy.requests().len();
+    proxy.set(|asked| if is(asked, "PUT", "deleted") { Fate::Hold } else { Fate::Pass });
+    put(&a, "out", "deleted", "late").await;
+    hold_only(&proxy, skip, &[("PUT", "deleted")], Fate::Pass).await;
+    b.rhio.kill();
+    delete(&a, "out", "deleted").await;
+    b.start().await;
+    b.rhio.wait_for_event("object_missed", SOON).await;
+    // The delete sends one, and the rechecks follow it.
+    let checks = || proxy.count(|asked| is(asked, "HEAD", "deleted"));
+    let before = checks();
+    eventually!(SOON, "two rechecks", checks() >= before + 3);
+    proxy.set(|_| unconditional());
+
+    let event = LogEvent::code("object_repaired").field("key", "deleted").field("damage", "resurrected");
+    b.rhio.wait_for_event(event, SOON).await;
+    assert_eq!(get(&b, "inbox", "deleted").await, None);
+    common::finish(a, b).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_request_whose_retry_has_succeeded_is_repaired() {
+    let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
+    let proxy = S3Proxy::of(&mut b).await;
+    b.rhio.allow_event("object_repaired");
+    common::start(&mut a, &mut b).await;
+    replicate(&a, &b, "stays", "first").await;
+
+    let release = Arc::new(Notify::new());
+    let late = Fate::Late(Arc::clone(&release));
+    let is_first = AtomicBool::new(true);
+    proxy.set(move |asked| match is(asked, "PUT", "deleted") && is_first.swap(false, Ordering::SeqCst) {
+        true => late.clone(),
+        false => Fate::Pass,
+    });
+    replicate(&a, &b, "deleted", "late").await;
+    delete(&a, "out", "deleted").await;
+    wait_until_gone(&b, "inbox", "deleted").await;
+    release.notify_one();
+
+    let event = LogEvent::code("object_repaired").field("key", "deleted").field("damage", "resurrected");
+    b.rhio.wait_for_event(event, SOON).await;
+    assert_eq!(get(&b, "inbox", "deleted").await, None);
+    common::finish(a, b).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -105,11 +105,6 @@ pub async fn run(source: Storage, destination: Storage) {
     });
     entries::configure(&mut edge, &[&hub], &json!({"publish": {"s3_buckets": [published]}}));
     entries::configure(&mut hub, &[&edge], &json!({"subscribe": {"s3_buckets": [subscribed]}}));
-    if destination == Storage::Garage {
-        // Only the lease's journal protects against a late PUT that has no condition.
-        hub.rhio.rewrite_config(|config| config.extra += "\nha: { enabled: true }");
-        common::expect_takeovers(&mut hub);
-    }
     let mut proxy = None;
     if destination != Storage::Folder {
         let endpoint = hub.rhio.config.s3.as_ref().unwrap().endpoint.clone();

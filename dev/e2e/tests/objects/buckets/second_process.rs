@@ -1,16 +1,9 @@
-//! A subscriber deletes nothing while a second process with its key has stored later catalog entries. The tests store
-//! those entries themselves.
+//! A frozen subscriber applies no outdated entry after a second process with its key has gone further.
 
-use common::buckets::{Kind, delete, get, pair_of, put, wait_for_keys, wait_until_gone};
+use common::buckets::{Kind, delete, get, keys, pair_of, put, wait_for_object, wait_until_gone};
 use common::s3_proxy::{Asked, Fate, S3Proxy};
-use common::{SOON, publish, records, start};
-use rhio_core::codec::Decoder;
-use rhio_core::id::LogId;
-use rhio_core::log::catalog::CatalogEntry;
-use rhio_core::log::commit::Commit;
-use rhio_core::log::descriptor::LogDescriptor;
-use rhio_core::log::operation::{Head, Operation};
-use testkit::{Cluster, eventually};
+use common::{SOON, expect_takeovers, finish, start};
+use testkit::{Cluster, Rhio, eventually};
 
 const KEY: &str = "contested";
 
@@ -18,83 +11,80 @@ fn is_head(asked: &Asked) -> bool {
     asked.method == "HEAD" && asked.path.ends_with(KEY)
 }
 
-/// The subscriber has stored a delete, and waits for the HEAD that precedes it.
-struct HeldDelete {
+/// The subscriber has `KEY`, and holds each HEAD that precedes a change of it.
+struct Scene {
     a: Cluster,
     b: Cluster,
+    second: Rhio,
     proxy: S3Proxy,
-    /// The subject of the subscriber's copy of the catalog.
-    subject: String,
-    last: Operation,
+    earlier_heads: usize,
 }
 
-impl HeldDelete {
+impl Scene {
     async fn new() -> Self {
         let (mut a, mut b) = pair_of(Kind::Folder, Kind::S3, Some("follow")).await;
+        [&mut a, &mut b].into_iter().for_each(expect_takeovers);
+        a.rhio.allow_event("peer-key-duplicated");
+        // It does not use the proxy.
+        let second = b.rhio.replica("second").build();
         let proxy = S3Proxy::of(&mut b).await;
+        start(&mut a, &mut b).await;
         for key in [KEY, "other"] {
             put(&a, "out", key, key).await;
+            wait_for_object(&b, "inbox", key, key.as_bytes()).await;
         }
-        start(&mut a, &mut b).await;
-        wait_for_keys(&b, "inbox", &[KEY, "other"]).await;
         proxy.set(|asked| if is_head(asked) { Fate::Hold } else { Fate::Pass });
-        delete(&a, "out", KEY).await;
-        let (subject, last) = eventually!(SOON, "the delete to be stored", {
-            let record = records(&b, "RHIO").await.into_iter().rfind(|it| it.subject.contains(".ops.")).unwrap();
-            let raw = Commit::decode(record.payload).unwrap().operations.pop().unwrap();
-            let last = Operation::read_stored(raw).unwrap();
-            matches!(last.entries(), [.., CatalogEntry::Delete(_)]).then_some((record.subject, last))
-        });
-        Self { a, b, proxy, subject, last }
+        let earlier_heads = proxy.count(is_head);
+        Self { a, b, second, proxy, earlier_heads }
     }
 
-    fn subject_in(&self, log: LogId, subject: &str) -> String {
-        subject.replace(&self.last.log().to_string(), &log.to_string())
+    /// Freezes the first process once it has begun to change `KEY`.
+    async fn freeze(&mut self) {
+        eventually!(SOON, "the HEAD", self.proxy.count(is_head) > self.earlier_heads);
+        self.b.rhio.pause();
     }
 
-    /// Stores the descriptor of a later epoch.
-    async fn begin_epoch(&self) -> LogId {
-        let record = records(&self.b, "RHIO").await.into_iter().find(|it| it.subject.contains(".log.")).unwrap();
-        let current = LogDescriptor::read(&mut Decoder::new(record.payload)).unwrap();
-        let later = LogDescriptor { epoch: current.epoch + 1, ..current };
-        publish(&self.b, &self.subject_in(later.id(), &record.subject), &[], later.encode()).await;
-        later.id()
+    async fn replicate(&self, key: &str) {
+        put(&self.a, "out", key, key).await;
+        wait_for_object(&self.b, "inbox", key, key.as_bytes()).await;
     }
 
-    async fn append(&self, log: LogId, previous: Option<Head>) {
-        let next = Operation::sign(self.a.rhio.signing_key(), log, previous, 1, self.last.body().clone());
-        publish(&self.b, &self.subject_in(log, &self.subject), &[], Commit::own(next.raw().clone()).encode()).await;
-    }
-
-    async fn assert_is_retried(&self) {
-        let before = self.proxy.count(is_head);
+    /// Lets the first process go on alone, and asserts that it leaves `KEY` as the author has it.
+    async fn resume(mut self) {
+        self.second.terminate().await;
+        let is_change = |asked: &Asked| matches!(&*asked.method, "PUT" | "DELETE") && asked.path.ends_with(KEY);
+        let before = self.proxy.count(is_change);
         self.proxy.heal();
-        eventually!(SOON, "the delete to be retried", {
-            assert!(get(&self.b, "inbox", KEY).await.is_some());
-            self.proxy.count(is_head) >= before + 2
-        });
+        self.b.rhio.resume();
+        self.replicate("resumed").await;
+        assert_eq!(self.proxy.count(is_change), before);
+        assert_eq!(keys(&self.b, "inbox").await, keys(&self.a, "out").await);
+        assert_eq!(get(&self.b, "inbox", KEY).await, get(&self.a, "out", KEY).await);
+        finish(self.a, self.b).await;
     }
 }
 
 #[tokio::test]
-async fn a_delete_waits_for_later_entries_of_its_epoch() {
-    let held = HeldDelete::new().await;
-    held.append(held.last.log(), Some(held.last.head())).await;
-    held.assert_is_retried().await;
+async fn an_outdated_delete_spares_an_object_that_was_written_again() {
+    let mut scene = Scene::new().await;
+    delete(&scene.a, "out", KEY).await;
+    scene.freeze().await;
+    // The same content has the same ETag, so the delete's condition would hold.
+    put(&scene.a, "out", KEY, KEY).await;
+    scene.second.start().await;
+    scene.replicate("later").await;
+    wait_for_object(&scene.b, "inbox", KEY, KEY.as_bytes()).await;
+    scene.resume().await;
 }
 
 #[tokio::test]
-async fn a_delete_waits_for_entries_of_a_later_epoch() {
-    let held = HeldDelete::new().await;
-    held.append(held.begin_epoch().await, None).await;
-    held.assert_is_retried().await;
-}
-
-/// Another subscription to the same bucket may have begun it.
-#[tokio::test]
-async fn a_later_epoch_without_entries_holds_no_delete() {
-    let held = HeldDelete::new().await;
-    held.begin_epoch().await;
-    held.proxy.heal();
-    wait_until_gone(&held.b, "inbox", KEY).await;
+async fn an_outdated_write_does_not_bring_back_a_deleted_object() {
+    let mut scene = Scene::new().await;
+    // The subscriber has this content, so it can write it without the author.
+    put(&scene.a, "out", KEY, "other").await;
+    scene.freeze().await;
+    delete(&scene.a, "out", KEY).await;
+    scene.second.start().await;
+    wait_until_gone(&scene.b, "inbox", KEY).await;
+    scene.resume().await;
 }

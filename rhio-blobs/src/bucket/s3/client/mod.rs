@@ -147,6 +147,10 @@ impl BucketClient {
                 Err(SendError::Transient(error)) => (error, None),
                 Err(fatal) => return Err(self.bucket_error(fatal)),
             };
+            let is_unanswered = response.as_ref().is_none_or(|it| it.status() == StatusCode::GATEWAY_TIMEOUT);
+            if is_unanswered && (operation.creates_object || request.method == Method::DELETE) {
+                self.detected.behavior().unanswered_writes += 1;
+            }
             if !retrier.back_off(operation.name, &mut retries, &error, started).await {
                 return response.ok_or_else(|| self.unavailable(error.reason));
             }

@@ -44,6 +44,11 @@ impl TransferPlan {
         self.next
     }
 
+    /// The scope of this epoch, if it covers only part of the bucket.
+    pub fn scope(&self) -> Option<&str> {
+        self.scopes.get(&self.epoch).map(|scope| &**scope)
+    }
+
     /// Whether older epochs must be kept: the snapshot is incomplete, or objects that it omitted are not deleted yet. They
     /// also show which puts are overwrites.
     pub fn needs_older(&self) -> bool {

@@ -94,13 +94,6 @@ pub enum PutAction {
     Repair,
 }
 
-impl PutAction {
-    /// Whether it discards content or metadata, which a process with an outdated catalog must not do.
-    pub fn is_destructive(self) -> bool {
-        matches!(self, Self::UpdateMetadata | Self::Overwrite | Self::Repair)
-    }
-}
-
 /// What to do with an object after the server has acknowledged its write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verification {

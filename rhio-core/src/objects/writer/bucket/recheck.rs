@@ -15,8 +15,10 @@ use crate::log::catalog::{CatalogEntry, Put};
 use crate::object::ObjectKey;
 use crate::objects::moves;
 pub use lookup::Rechecks;
+pub use search::Search;
 
 mod lookup;
+mod search;
 
 /// How long a key is rechecked. Servers reject a signed request once it is 15 minutes old.
 pub const RECHECK_WINDOW_MS: u64 = 60 * 60 * 1_000;
@@ -179,11 +181,10 @@ impl RecheckSchedule {
 
     /// Takes consecutive catalog entries, from index `first`. Older catalogs come first.
     pub fn observe(&mut self, log: LogId, first: u64, entries: &[CatalogEntry], id_of: impl Fn(&ObjectKey) -> KeyId) {
-        if self.watched.is_empty() {
-            return;
-        }
+        // Without suspects only the scope matters, whose mark is an epoch's first entry.
+        let relevant = if self.watched.is_empty() { 1 } else { entries.len() };
         self.scope.take_if(|(of, _)| *of != log);
-        for (index, entry) in (first..).zip(entries) {
+        for (index, entry) in (first..).zip(entries).take(relevant) {
             match (entry, ScopeMark::of(entry)) {
                 (_, Some(ScopeMark::Begin(scope))) => self.scope = Some((log, scope.to_owned())),
                 (_, Some(ScopeMark::End(scope))) => self.complete(log, index, Some(scope)),

@@ -1,12 +1,13 @@
 //! Finds the catalog entries of new suspects while replication continues.
 //!
-//! A suspect is only a hash of a key, so a *lookup* reads the stored catalog from its start. Its suspects join the
-//! schedule once it has reached the last operation that the subscription has applied. Suspects that are reported
-//! meanwhile wait for the next lookup, so frequent reports cannot keep one from finishing.
+//! A suspect is only a hash of a key, so a *lookup* reads the stored catalog: from where a [`Search`] has found all
+//! suspects, or else from its start. Its suspects join the schedule once it has reached the last operation that the
+//! subscription has applied. Suspects that are reported meanwhile wait for the next lookup, so frequent reports cannot
+//! keep one from finishing.
 
 use std::collections::VecDeque;
 
-use super::{KeyId, RecheckSchedule, Suspects};
+use super::{KeyId, RecheckSchedule, Search, Suspects};
 use crate::id::{LogId, OpSeq};
 use crate::log::operation::Operation;
 use crate::object::ObjectKey;
@@ -49,9 +50,15 @@ pub struct Rechecks {
 }
 
 impl Rechecks {
-    /// For a catalog that was just loaded, and whose last operation is `applied`.
-    pub fn new(suspects: Suspects, follows_deletes: bool, applied: Option<(LogId, OpSeq)>) -> Self {
-        let schedule = RecheckSchedule::new(&Suspects::default(), follows_deletes);
+    /// For a catalog that was just loaded. Its last operation is `applied`, in an epoch with this `scope`.
+    pub fn new(
+        suspects: Suspects,
+        follows_deletes: bool,
+        applied: Option<(LogId, OpSeq)>,
+        scope: Option<&str>,
+    ) -> Self {
+        let mut schedule = RecheckSchedule::new(&Suspects::default(), follows_deletes);
+        schedule.scope = applied.zip(scope).map(|((log, _), scope)| (log, scope.to_owned()));
         Self { schedule, applied, lookup: None, waiting: suspects }
     }
 
@@ -104,6 +111,24 @@ impl Rechecks {
         self.lookup.is_some()
     }
 
+    /// A search for the suspects of the lookup, unless that has begun to read.
+    pub fn begin_search(&self) -> Option<Search> {
+        let lookup = self.lookup.as_ref().filter(|lookup| lookup.cursor.is_none())?;
+        let (log, last) = self.applied?;
+        Some(Search::new(log, last, lookup.schedule.watched.keys().copied().collect()))
+    }
+
+    /// Lets the lookup skip what precedes the search's start, if that is in the current epoch.
+    pub fn end_search(&mut self, search: &Search) {
+        if let Some(lookup) = &mut self.lookup
+            && let Some(start) = search.start()
+            && self.applied.is_some_and(|(log, _)| log == search.log())
+        {
+            lookup.cursor = Some((search.log(), start - 1));
+            lookup.schedule.scope.clone_from(&self.schedule.scope);
+        }
+    }
+
     /// The last commit that the lookup has read: its catalog, and its sequence in the state stream.
     pub fn cursor(&self) -> Option<(LogId, u64)> {
         self.lookup.as_ref()?.cursor
@@ -133,8 +158,6 @@ impl Rechecks {
     fn end_lookup_if_done(&mut self) {
         if let Some(Lookup { mut schedule, .. }) = self.lookup.take_if(|lookup| lookup.end == self.applied) {
             self.schedule.watched.append(&mut schedule.watched);
-            // A schedule without suspects does not follow the scope.
-            self.schedule.scope = schedule.scope;
         }
     }
 }
@@ -143,6 +166,7 @@ impl Rechecks {
 mod tests {
     use super::super::{Mutation, RECHECK_WINDOW_MS};
     use super::*;
+    use crate::log::catalog::scope::ScopeMark;
     use crate::log::catalog::tests::{put_entry, signer};
     use crate::log::catalog::{Catalog, CatalogEntry};
     use crate::log::total::Total;
@@ -178,7 +202,7 @@ mod tests {
     fn a_lookup_catches_up_with_a_growing_catalog_and_schedules_nothing_before() {
         let old = signed(1, [put_entry("a"), put_entry("bb")]);
         let new = signed(2, [CatalogEntry::Complete].into_iter().chain((0..40).map(|_| put_entry("a"))));
-        let mut rechecks = Rechecks::new(suspects(&[1, 2]), true, old.last().map(position));
+        let mut rechecks = Rechecks::new(suspects(&[1, 2]), true, old.last().map(position), None);
         rechecks.begin_lookup();
         rechecks.apply(&new, id_of);
         rechecks.read(5, &old, id_of);
@@ -193,9 +217,31 @@ mod tests {
     }
 
     #[test]
+    fn a_lookup_starts_where_a_search_has_found_every_applied_suspect_and_knows_the_scope() {
+        let old = signed(
+            1,
+            [ScopeMark::Begin("s").entry(), put_entry("a"), put_entry("bb"), put_entry("bb"), put_entry("a")],
+        );
+        let mut rechecks = Rechecks::new(suspects(&[1, 2]), true, Some(position(&old[3])), Some("s"));
+        rechecks.begin_lookup();
+        let mut search = rechecks.begin_search().unwrap();
+        search.read(30, &old[2..], id_of);
+        assert_eq!(search.start(), None, "the last entry is not applied yet");
+        search.read(20, &old[1..2], id_of);
+        rechecks.end_search(&search);
+        assert_eq!(rechecks.cursor(), Some((old[0].log(), 19)));
+        rechecks.read(20, &old[1..], id_of);
+        assert_eq!(due(&rechecks), [(1, 1, true), (2, 3, true)]);
+
+        // Only an epoch of the same scope deletes what it omits.
+        rechecks.apply(&signed(2, [ScopeMark::Begin("s").entry(), ScopeMark::End("s").entry()]), id_of);
+        assert_eq!(due(&rechecks), [(1, 1, false), (2, 1, false)]);
+    }
+
+    #[test]
     fn a_report_during_a_lookup_waits_for_the_next() {
         let log = signed(1, [put_entry("a"), put_entry("bb"), put_entry("a")]);
-        let mut rechecks = Rechecks::new(suspects(&[1]), true, Some(position(&log[1])));
+        let mut rechecks = Rechecks::new(suspects(&[1]), true, Some(position(&log[1])), None);
         rechecks.begin_lookup();
         rechecks.merge(&suspects(&[1, 2]), 1);
         // The last operation is stored, and not applied yet.
