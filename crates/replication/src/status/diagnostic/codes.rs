@@ -193,6 +193,10 @@ error_codes! {
         "No leaf node port of this site's NATS accepts a connection.",
         "add a `leafnodes { ... }` block with a port and a login to each NATS server's configuration, and restart it; set \
          'nats.leaf_endpoint' to those ports (docs/guides/mirrors.md)";
+    LeafPortOpen: "leaf-port-open" =>
+        "A leaf node port of this site's NATS admits any host without a login.",
+        "in the server's 'leafnodes' block, set `listen: \"127.0.0.1:7422\"`, or an 'authorization' with a user, or a \
+         'tls' with `verify: true` (docs/guides/mirrors.md)";
     LeafAccount: "leaf-account" =>
         "The leaf node connection is in another account than rhio's other connections.",
         "give the 'authorization' in the server's 'leafnodes' block the 'account' of rhio's user; check that \
