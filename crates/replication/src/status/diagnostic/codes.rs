@@ -312,6 +312,9 @@ error_codes! {
         "The peer refused the connection because it does not know this node's key.",
         "add this node's public key (rhio id) to 'nodes' in the peer's configuration, or ask for a new invite if the \
          peer has removed this node";
+    PeerTooOld: "peer-too-old" =>
+        "This node refused the connection because the peer runs a release before 0.6.",
+        "upgrade the peer (docs/operations/upgrade.md); replication then continues by itself";
     PeerNotJoined: "peer-not-joined" =>
         "An entry names a peer that has not joined and is not named in 'nodes'.",
         "run 'rhio invite --name NAME' here and 'rhio join' at the peer, or the reverse, or add it to 'nodes' with that name \
@@ -534,7 +537,7 @@ error_codes! {
         "check the entry's 'prefix' against the author's keys; no action needed if such objects are yet to be written";
     ReceiptTruncated: "receipt-truncated" =>
         "A bucket's receipt has reached its size limit and leaves out the newest objects, so 'rhio wait' fails for them.",
-        "upgrade the author, which then compacts its catalog; if the subscriber stores only a scattered part of \
+        "wait for the author to compact its catalog; if the subscriber stores only a scattered part of \
          millions of objects, split the bucket into several";
     PinsLost: "pins-lost" =>
         "An on-demand subscription's bucket has replicated objects, but the state stream has no record of them or of any pins.",
