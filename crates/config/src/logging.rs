@@ -4,10 +4,6 @@ use std::fmt;
 
 use thiserror::Error;
 
-use self::renamed::current_paths;
-
-mod renamed;
-
 /// Default log levels of other crates: warnings, or off where rhio logs on their behalf.
 ///
 /// The NATS client and the network stack know neither which node or server a line is about nor whether it matters. Both
@@ -84,7 +80,7 @@ impl LogFilter {
             return Err(LogFilterError::Level);
         }
         let parts: Vec<_> = text.split(',').map(|part| part_of_filter(part.trim())).collect::<Result<_, _>>()?;
-        Ok(Self::with(with_current_paths(&parts)))
+        Ok(Self::with(parts))
     }
 
     /// The defaults, but for targets that `chosen` has an opinion on.
@@ -113,19 +109,6 @@ fn part_of_filter(part: &str) -> Result<(String, String), LogFilterError> {
     if target.chars().all(good) { Ok((target.into(), level.into())) } else { Err(LogFilterError::Part) }
 }
 
-/// Where two targets come to the same path, the longer one decides, as it did before its module moved.
-fn with_current_paths(parts: &[(String, String)]) -> Vec<(String, String)> {
-    let is_overridden = |path: &String, target: &str| {
-        parts.iter().any(|(other, _)| other.len() > target.len() && current_paths(other).contains(path))
-    };
-    let mut directives = Vec::new();
-    for (target, level) in parts {
-        let paths = current_paths(target).into_iter().filter(|path| !is_overridden(path, target));
-        directives.extend(paths.map(|path| (path, level.clone())));
-    }
-    directives
-}
-
 impl fmt::Display for LogFilter {
     /// In `tracing`'s own notation.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -134,37 +117,5 @@ impl fmt::Display for LogFilter {
             if target.is_empty() { write!(f, "{comma}{level}")? } else { write!(f, "{comma}{target}={level}")? }
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_filter_for_a_renamed_module_applies_to_its_successor() {
-        let filter = LogFilter::parse("rhio::control::http=debug,rhio::relaying=off,rhio::app=warn").unwrap();
-        assert!(filter.to_string().ends_with(",rhio::server::http=debug,rhio::relay=off,rhio::app=warn"), "{filter}");
-    }
-
-    #[test]
-    fn a_filter_for_the_router_covers_its_four_crates_unless_a_longer_target_overrides_it() {
-        let filter = LogFilter::parse("rhio_router::objects=trace,rhio_router=warn").unwrap().to_string();
-        let expected = ",rhio_objects=trace,rhio_messages=warn,rhio_replication=warn,rhio_router=warn";
-        assert!(filter.ends_with(expected), "{filter}");
-    }
-
-    #[test]
-    fn a_filter_for_the_objects_crate_follows_a_module_that_has_left_it() {
-        let filter = LogFilter::parse("rhio_objects::mover=debug,rhio_router::objects::import::put=off").unwrap();
-        let expected = ",rhio_objects_ops::mover=debug,rhio_objects_ops::import::put=off";
-        assert!(filter.to_string().ends_with(expected), "{filter}");
-    }
-
-    #[test]
-    fn silencing_the_replication_layer_keeps_the_status_events() {
-        let filter = LogFilter::parse("rhio_router::replication=off").unwrap().to_string();
-        assert!(filter.contains(",rhio_replication::server=off"), "{filter}");
-        assert!(!filter.contains("rhio_replication=") && !filter.contains("::status"), "{filter}");
     }
 }
