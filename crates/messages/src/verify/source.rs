@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
+use rhio_core::backoff::Backoff;
 use rhio_core::messages::verify::content::Fingerprinter;
 use rhio_core::messages::verify::wire::{FingerprintEntry, PublishedMessage, Query, Request, Response};
 use rhio_core::subject::Filter;
@@ -23,7 +24,7 @@ use crate::provenance::{is_from, position_in};
 use crate::{Context, Subscription, describe};
 
 const MAX_RETRIES: u32 = 4;
-const RETRY_DELAY: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 /// A wait for replication ends after this long without a commit.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_WAIT: Duration = Duration::from_secs(300);
@@ -202,7 +203,7 @@ impl Source<'_> {
                     bail!("{}", services::diagnose(replication, author, DIGESTS, &error))
                 }
             }
-            sleep(RETRY_DELAY * 2_u32.pow(retries)).await;
+            sleep(BACKOFF.delay(retries)).await;
             retries += 1;
         };
         match response {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io::Write;
 use std::time::Duration;
 
+use rhio_core::backoff::Backoff;
 use rhio_core::mirrors::capacity::Usage;
 use rhio_core::mirrors::content;
 use rhio_core::mirrors::feed::{Gap, Rewind, Step};
@@ -26,8 +27,7 @@ const WINDOW: Usage = Usage { messages: 8192, bytes: 4 << 20 };
 /// The most skipped sequences in flight to a replicated mirror, where each is a Raft entry.
 const MAX_SKIPPED: u64 = 250_000;
 /// The interval between two reads of the stream's state while the window is full.
-const POLL_INTERVAL: Duration = Duration::from_millis(4);
-const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(100));
 /// How long the mirror may store nothing of what is in flight.
 const STORE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long an earlier session's messages may take to be stored.
@@ -93,7 +93,7 @@ impl<'a> Feeder<'a> {
                 attachment.reset().await?;
                 return Err(Rewind { position: feeder.sent }.into());
             }
-            sleep(MAX_POLL_INTERVAL).await;
+            sleep(POLL_BACKOFF.max).await;
             position = feeder.await_consumer().await?;
         }
     }
@@ -199,13 +199,12 @@ impl<'a> Feeder<'a> {
     }
 
     async fn make_way(&mut self, next: u64) -> Result<(), Error> {
-        let mut delay = POLL_INTERVAL;
+        let mut delays = POLL_BACKOFF.start();
         while self.is_congested(next) {
             if self.in_flight.is_empty() {
                 self.skip_towards(next - 1).await?;
             } else if !self.confirm().await? {
-                sleep(delay).await;
-                delay = (delay * 2).min(MAX_POLL_INTERVAL);
+                sleep(delays.next_delay()).await;
             }
         }
         Ok(())
@@ -241,14 +240,13 @@ impl<'a> Feeder<'a> {
 
     /// Waits until everything that was sent is stored.
     pub async fn drain(&mut self) -> Result<(), Error> {
-        let mut delay = POLL_INTERVAL;
+        let mut delays = POLL_BACKOFF.start();
         loop {
             self.confirm().await?;
             if self.local.state.last >= self.sent {
                 return Ok(());
             }
-            sleep(delay).await;
-            delay = (delay * 2).min(MAX_POLL_INTERVAL);
+            sleep(delays.next_delay()).await;
         }
     }
 

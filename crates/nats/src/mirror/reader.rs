@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use rhio_core::backoff::Backoff;
 use rhio_core::mirrors::StreamState;
 use rhio_core::mirrors::span::{MAX_MESSAGES, TARGET_LEN};
 use thiserror::Error;
@@ -195,7 +196,8 @@ impl Polling {
     async fn poll(&mut self, client: &Client, stream: &str, from: u64) -> Result<Vec<ScannedMessage>, ReadError> {
         let Some(first) = get(client, stream, GetRequest { seq: from, filter: Some(">") }).await? else {
             self.due = Instant::now() + self.delay;
-            self.delay = (self.delay * 2).min(client.idle_interval().clamp(MAX_POLL_DELAY, MAX_IDLE_POLL_DELAY));
+            let max_delay = client.idle_interval().clamp(MAX_POLL_DELAY, MAX_IDLE_POLL_DELAY);
+            self.delay = Backoff::new(MIN_POLL_DELAY, max_delay).after(self.delay);
             return Ok(Vec::new());
         };
         let first = ScannedMessage::from(first);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
+use rhio_core::backoff::Backoff;
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::moves::is_movable;
 use rhio_core::objects::publisher::inventory::{AgeCursor, Inventory};
@@ -40,8 +41,7 @@ const MIN_PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_FACTOR: u32 = 10;
 /// Neither a connection nor a step of the clock wakes the task, so it looks for those this often.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
-const MIN_BACKOFF: Duration = Duration::from_secs(2);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
 /// A pass ends after this many failed batches. Each has its objects published again.
 const MAX_FAILURES: usize = 16;
 
@@ -96,19 +96,18 @@ struct Undeleted {
 impl Mover<'_> {
     async fn run(mut self) {
         let mut receipts = self.cx.replication.receipts.changes();
-        let mut backoff = MIN_BACKOFF;
+        let mut delays = BACKOFF.start();
         loop {
             receipts.mark_unchanged();
             let outcome = Box::pin(self.step()).await;
             self.forget_deleted().await;
             self.report(outcome.as_ref().err().or(self.undeleted.as_ref().map(|it| &it.error)));
             let Ok(idle) = outcome else {
-                sleep(backoff).await;
-                backoff = (backoff * 2).min(MAX_BACKOFF);
+                sleep(delays.next_delay()).await;
                 continue;
             };
-            backoff = MIN_BACKOFF;
-            sleep((std::mem::take(&mut self.reading) * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_BACKOFF)).await;
+            delays.reset();
+            sleep((std::mem::take(&mut self.reading) * PAUSE_FACTOR).clamp(MIN_PAUSE, BACKOFF.max)).await;
             let _ = tokio::time::timeout(idle.min(MAX_PAUSE), receipts.changed()).await;
         }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
+use rhio_core::backoff::Backoff;
 use serde_json::json;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -23,7 +24,7 @@ use crate::report::service::Replica;
 /// How long the last status stands in while none is available. It outlasts a failover.
 const REPORT_TTL: Duration = Duration::from_secs(20);
 /// Time before a pod that has not reloaded is annotated again; it doubles. The daemon needs up to 2.5 s.
-const REFRESH_BACKOFF: Duration = Duration::from_secs(3);
+const REFRESH_BACKOFF: Backoff = Backoff::new(Duration::from_secs(3), Duration::from_secs(60));
 /// After these, kubelet's periodic sync is sooner than the next attempt.
 const MAX_REFRESHES: u32 = 5;
 
@@ -116,7 +117,7 @@ impl Replicas {
         let params = PatchParams { field_manager: Some(MANAGER.into()), ..Default::default() };
         let api = self.cluster.api(&self.namespace, &cluster::pods());
         self.check(pod, self.cluster.call(api.patch(&pod.name, &params, &patch)).await);
-        let next = Instant::now() + REFRESH_BACKOFF * 2u32.pow(attempts);
+        let next = Instant::now() + REFRESH_BACKOFF.delay(attempts);
         Refresh { revision: revision.into(), attempts: attempts + 1, next }
     }
 
