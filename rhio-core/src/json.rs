@@ -12,7 +12,7 @@ pub struct RoundedInteger {
 /// The position in an open array or object.
 enum Step<'a> {
     Index(usize),
-    /// The member's name with its escapes; `None` until it is read.
+    /// The member's name with its quotes and escapes; `None` until it is read.
     Name(Option<&'a [u8]>),
 }
 
@@ -27,7 +27,7 @@ pub fn check_integers(mut json: &[u8]) -> Result<(), RoundedInteger> {
             (b"]" | b"}", _) => drop(path.pop()),
             (b",", Some(Step::Index(index))) => *index += 1,
             (b",", Some(Step::Name(name))) => *name = None,
-            ([b'"', text @ .., b'"'], Some(Step::Name(name @ None))) => *name = Some(text),
+            ([b'"', .., b'"'], Some(Step::Name(name @ None))) => *name = Some(token),
             ([b'-' | b'0'..=b'9', ..], _) if std::str::from_utf8(token).is_ok_and(is_rounded) => {
                 return Err(RoundedInteger { path: path.iter().map(segment).collect() });
             }
@@ -64,29 +64,9 @@ fn is_rounded(number: &str) -> bool {
 fn segment(step: &Step<'_>) -> String {
     match step {
         Step::Index(index) => format!("/{index}"),
-        Step::Name(name) => format!("/{}", unescape(name.unwrap_or_default()).replace('~', "~0").replace('/', "~1")),
+        Step::Name(name) => {
+            let name: String = serde_json::from_slice(name.unwrap_or_default()).unwrap_or_default();
+            format!("/{}", name.replace('~', "~0").replace('/', "~1"))
+        }
     }
-}
-
-fn unescape(name: &[u8]) -> String {
-    let name = String::from_utf8_lossy(name);
-    let mut input = name.encode_utf16();
-    let mut output = Vec::new();
-    while let Some(unit) = input.next() {
-        let escape = if unit == u16::from(b'\\') { input.next() } else { None };
-        output.push(match escape.and_then(|escape| u8::try_from(escape).ok()) {
-            None => unit,
-            Some(b'b') => 0x08,
-            Some(b't') => 0x09,
-            Some(b'n') => 0x0a,
-            Some(b'f') => 0x0c,
-            Some(b'r') => 0x0d,
-            Some(b'u') => {
-                let digits: Vec<_> = input.by_ref().take(4).collect();
-                u16::from_str_radix(&String::from_utf16_lossy(&digits), 16).unwrap_or(0xfffd)
-            }
-            Some(other) => other.into(),
-        });
-    }
-    String::from_utf16_lossy(&output)
 }

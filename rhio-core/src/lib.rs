@@ -18,9 +18,6 @@ mod backoff;
 pub mod budget;
 pub mod codec;
 mod compat;
-#[cfg(feature = "unstable")]
-#[allow(missing_docs)]
-pub mod duration;
 pub mod id;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
@@ -36,7 +33,6 @@ pub mod messages;
 #[cfg(feature = "unstable")]
 #[allow(missing_docs)]
 pub mod mirrors;
-#[cfg(feature = "unstable")]
 #[allow(missing_docs)]
 pub mod notation;
 pub mod object;

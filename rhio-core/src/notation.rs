@@ -1,4 +1,7 @@
-//! Numbers and durations as the configuration and the command line write them. An error is the predicate of a sentence.
+//! Numbers and durations as the configuration, the command line and the API write them. An error is the predicate of a
+//! sentence.
+
+use std::time::Duration;
 
 /// In nanoseconds.
 pub const SECOND: u128 = 1_000_000_000;
@@ -49,6 +52,11 @@ impl Decimal {
     }
 }
 
+/// Reads a duration as [`nanoseconds`] does. One that is too long for the type becomes its maximum.
+pub fn duration(text: &str) -> Result<Duration, &'static str> {
+    Ok(Duration::from_nanos_u128(nanoseconds(text)?.min(Duration::MAX.as_nanos())))
+}
+
 /// Reads Go's durations, with days, weeks and years added. A number alone is seconds.
 pub fn nanoseconds(text: &str) -> Result<u128, &'static str> {
     let mut rest = text.trim();
@@ -75,6 +83,22 @@ pub fn nanoseconds(text: &str) -> Result<u128, &'static str> {
         (rest, is_first) = (tail.trim_start(), false);
         if rest.is_empty() {
             return Ok(total);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_has_units_or_is_seconds() {
+        for (text, seconds) in [("0", 0), ("0s", 0), ("7", 7), ("1h30m", 5400), ("1.5h", 5400), ("2d", 172_800)] {
+            assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
+        }
+        assert_eq!(duration("1e25"), Ok(Duration::MAX));
+        for text in ["", "s", "-1", "-1s", "1m5", "5ü", "é"] {
+            assert!(duration(text).is_err(), "{text}");
         }
     }
 }

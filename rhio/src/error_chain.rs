@@ -3,10 +3,6 @@
 use std::error::Error;
 
 /// The message of the innermost source. The errors around it only say that a request failed.
-pub fn root_cause(error: &dyn Error) -> String {
-    let mut last = error;
-    while let Some(next) = last.source() {
-        last = next;
-    }
-    last.to_string()
+pub fn root_cause(error: &(dyn Error + 'static)) -> String {
+    anyhow::Chain::new(error).last().unwrap_or(error).to_string()
 }

@@ -97,3 +97,16 @@ pub(super) fn warn_of_ignored(notes: &Notes, overrides: &Overrides, environment:
         notes.warning(&Origin::Flag("-b"), "", message);
     }
 }
+
+/// Where the conversion of the original rhio's configuration is described.
+pub(super) const MIGRATION: &str = "to migrate a config.toml, see docs/guides/migration.md";
+
+/// Whether a text starts as the original's TOML does: with `key =` or with `[section]`.
+pub(super) fn is_toml(text: &str) -> bool {
+    let is_key = |name: &str| !name.is_empty() && name.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_' | '.'));
+    let Some(first) = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#')) else {
+        return false;
+    };
+    let end = if first.starts_with('[') { ']' } else { '=' };
+    first.trim_start_matches('[').split_once(end).is_some_and(|(name, _)| is_key(name.trim()))
+}

@@ -1,7 +1,5 @@
 //! Reads typed values out of a tree, and collects everything that is wrong instead of stopping at the first error.
 
-#![expect(clippy::indexing_slicing, reason = "a table with a row and a column more than the texts have letters")]
-
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::{self, Display};
@@ -18,6 +16,8 @@ use super::{mistakes, names, units};
 
 /// Longest value that is parsed, in bytes.
 pub(super) const MAX_PARSED: usize = 64 << 10;
+/// Most characters of a word that are compared with known ones.
+const MAX_COMPARED: usize = 128;
 
 /// The context of one load, and the errors and warnings that it collects.
 #[derive(Default)]
@@ -201,7 +201,7 @@ impl<'a> Table<'a> {
             let hint = match (names::run_together(&key.name, &known), guess) {
                 (Some(start), _) => format!(" (write \"{start}: …\", with a colon and a space)"),
                 (None, Some(guess)) => format!(" (did you mean \"{guess}\"?)"),
-                (None, None) => mistakes::dotted_key(&key.name, &known).unwrap_or_default(),
+                (None, None) => String::new(),
             };
             let message = format!("is not a key in the configuration{hint}, expected one of {}", known.join(", "));
             self.notes.problem(&key.origin, &self.path(self.name(key, node, guess.is_some())), message);
@@ -401,27 +401,9 @@ fn cause(swallowed: Swallowed) -> &'static str {
 /// The candidate that a mistyped word most likely means: at most two edits away, or one for short ones.
 pub(super) fn nearest<'c>(word: &str, candidates: &[&'c str]) -> Option<&'c str> {
     let limit = if word.len() <= 4 { 1 } else { 2 };
-    let close = candidates.iter().map(|candidate| (distance(word, candidate), *candidate));
+    let word: String = word.chars().take(MAX_COMPARED).collect();
+    let close = candidates.iter().map(|candidate| (strsim::osa_distance(&word, candidate), *candidate));
     close.filter(|(distance, _)| *distance <= limit).min().map(|(_, candidate)| candidate)
-}
-
-/// How many single letters to add, drop, change or swap with their neighbour to get from one word to the other.
-fn distance(a: &str, b: &str) -> usize {
-    let a: Vec<char> = a.chars().take(64).collect();
-    let b: Vec<char> = b.chars().take(64).collect();
-    // rows[i][j] is the distance between the first i letters of a and the first j of b.
-    let mut rows: Vec<Vec<usize>> = (0..=a.len()).map(|i| (i..=i + b.len()).collect()).collect();
-    for i in 1..=a.len() {
-        for j in 1..=b.len() {
-            let change = rows[i - 1][j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let mut best = change.min(rows[i - 1][j] + 1).min(rows[i][j - 1] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                best = best.min(rows[i - 2][j - 2] + 1);
-            }
-            rows[i][j] = best;
-        }
-    }
-    rows[a.len()][b.len()]
 }
 
 #[cfg(test)]

@@ -126,7 +126,7 @@ fn decode(bytes: &[u8]) -> io::Result<String> {
     if bytes.len() > MAX_PARSED {
         return Err(io::Error::other(format!("it is larger than {MAX_PARSED} bytes")));
     }
-    let text = encoding::decode(bytes).map_err(|_| io::Error::other("it is not UTF-8 or UTF-16 text"))?;
+    let text = encoding::decode(bytes).map_err(|_| io::Error::other(format!("it is not {}", encoding::EXPECTED)))?;
     Ok(text.trim_end_matches(['\n', '\r']).to_owned())
 }
 

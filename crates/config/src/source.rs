@@ -11,16 +11,13 @@ use super::given::{Environment, Files, Overrides};
 use super::reader::{Notes, Table};
 use super::sections::root::Config;
 use super::tree::{self, Origin};
-use super::{empty, mistakes, original, sections};
+use super::{empty, original, sections};
 
 /// Name of the file, where no path is given.
 pub const FILE_NAME: &str = "config.yaml";
 
 /// Largest file that is read, in bytes.
 const MAX_FILE: u64 = 8 << 20;
-
-/// Most lines that are reported for characters that only look like YAML syntax.
-const MAX_CAUSES: usize = 10;
 
 /// A configuration without errors.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -167,16 +164,14 @@ pub(super) fn parse(file: Option<&PathBuf>, text: &str) -> Result<tree::Node, Co
         .map_err(|error| explain(file, text, vec![Problem::new(file, &Origin::File(error.line), "", error.message)]))
 }
 
-/// Adds the causes that only the file's raw text shows.
-fn explain(file: Option<&PathBuf>, text: &str, mut problems: Vec<Problem>) -> ConfigError {
-    if let Some(path) = file.filter(|_| problems.iter().any(Problem::is_in_file)) {
-        if let Some(message) = mistakes::other_format(text) {
-            return ConfigError::new(vec![Problem::about_file(path, message)]);
-        }
-        let causes = mistakes::lookalikes(text).take(MAX_CAUSES);
-        let causes: Vec<_> = causes.map(|(line, cause)| Problem::new(file, &Origin::File(line), "", cause)).collect();
-        problems.retain(|problem| !causes.contains(problem));
-        problems.splice(..0, causes);
+/// Replaces the problems of a file in the original rhio's format with a pointer to the migration guide.
+fn explain(file: Option<&PathBuf>, text: &str, problems: Vec<Problem>) -> ConfigError {
+    if let Some(path) = file
+        && problems.iter().any(Problem::is_in_file)
+        && original::is_toml(text)
+    {
+        let message = format!("looks like TOML, but YAML (\"key: value\") is expected; {}", original::MIGRATION);
+        return ConfigError::new(vec![Problem::about_file(path, message)]);
     }
     ConfigError::new(problems)
 }
@@ -186,7 +181,7 @@ fn misnamed(environment: &Environment, folder: &Path) -> Option<Problem> {
     let with_other_extensions = |path: PathBuf| ["toml", "yml", "json"].map(|extension| path.with_extension(extension));
     let path = places(environment, folder).flat_map(with_other_extensions).find(|path| path.exists())?;
     let fix = match path.extension().is_some_and(|extension| extension == "toml") {
-        true => mistakes::MIGRATION,
+        true => original::MIGRATION,
         false => "rename it or pass it with --config",
     };
     Some(Problem::about_file(&path, format!("is ignored, because rhio reads YAML from {FILE_NAME}; {fix}")))
@@ -223,7 +218,7 @@ fn read(path: &Path) -> Result<(String, blake3::Hash), Problem> {
         return Err(Problem::about_file(path, message));
     }
     let text = encoding::decode(&bytes).map_err(|line| {
-        let message = "is not UTF-8 or UTF-16 text; save the file as UTF-8".to_owned();
+        let message = format!("is not {}; save the file as UTF-8", encoding::EXPECTED);
         Problem::new(Some(&path.to_path_buf()), &Origin::File(line), "", message)
     })?;
     Ok((text, blake3::hash(&bytes)))

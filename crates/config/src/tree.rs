@@ -6,9 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use granit_parser::{Event, Parser, ScalarStyle, Span};
-
-use super::mistakes;
+use granit_parser::{ErrorKind, Event, Parser, ScalarStyle, Span};
 
 // Limits on a text with its aliases expanded, far beyond any real configuration. Every copy counts: one for an anchor,
 // and one for each alias.
@@ -187,18 +185,13 @@ impl Size {
 impl<'a, F: Fn(usize) -> Origin> Builder<'a, F> {
     fn next(&mut self) -> Result<Option<(Event<'a>, Span)>, SyntaxError> {
         self.parser.next().transpose().map_err(|error| {
-            let line = error.marker().line();
-            if let Some((line, message)) = mistakes::lookalike_near(self.text, line) {
-                return SyntaxError { line, message };
-            }
-            let info = error.info().replace(char::is_control, " ");
-            let cause = match mistakes::near_syntax_error(self.text, line) {
-                // Such a message quotes a character, which may be part of a secret.
-                Some(hint) if info.contains("character") => hint.to_owned(),
-                Some(hint) => format!("{info}; likely cause: {hint}"),
-                None => format!("{info}; check the indentation, brackets and quotes"),
+            let cause = match error.kind() {
+                // The character may be part of a secret.
+                ErrorKind::UnexpectedCharacter { .. } => "unexpected character".to_owned(),
+                _ => error.info().replace(char::is_control, " "),
             };
-            SyntaxError { line, message: format!("is not valid YAML: {cause}") }
+            let remedy = "check the indentation and brackets, and put a value with special characters in single quotes";
+            SyntaxError { line: error.marker().line(), message: format!("is not valid YAML: {cause}; {remedy}") }
         })
     }
 

@@ -147,6 +147,7 @@ fn parse(bytes: &[u8]) -> Result<SigningKey, String> {
         Ok(()) => Ok(SigningKey::from_bytes(&key)),
         _ if text.is_empty() => Err("found an empty file".into()),
         _ if bytes.len() as u64 > MAX_FILE => Err(format!("found more than {MAX_FILE} bytes")),
+        _ if decoded.is_err() => Err(format!("found a file that is not {}", encoding::EXPECTED)),
         _ if text.len() != 64 => Err(format!("found {} characters", text.len())),
         _ => Err("found non-hex characters".into()),
     }

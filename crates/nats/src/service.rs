@@ -1,7 +1,7 @@
 //! A NATS service (micro API): its endpoints, discovery under `$SRV`, and calls to such a service.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -10,8 +10,6 @@ use rhio_core::subject::Filter;
 use rhio_core::text::visible;
 use serde_json::{Value, json};
 use thiserror::Error;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
@@ -138,7 +136,7 @@ impl Service {
             version: version.into(),
             description: description.into(),
             public_key,
-            started: OffsetDateTime::now_utc().format(&Rfc3339).map_err(ClientError::of)?,
+            started: rhio_dates::rfc3339(SystemTime::now()),
             endpoints: Mutex::default(),
         });
         let discovery = tokio::spawn(serve_discovery(Arc::clone(&listener), requests, Arc::clone(&registration)));

@@ -1,19 +1,17 @@
 //! Publishes JSON events about stored objects to local applications, over NATS.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use rhio_net::stream::StreamError;
 use serde::Serialize;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::context::Context;
 
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub fn now() -> String {
-    OffsetDateTime::now_utc().format(&Rfc3339).unwrap_or_default()
+    rhio_dates::rfc3339(SystemTime::now())
 }
 
 /// Publishes an event and waits until a NATS server has read it, not for a JetStream ack. Events with one `dedup_key`

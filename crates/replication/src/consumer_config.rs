@@ -3,13 +3,13 @@
 //! rhio moves such a copy along with the source's ack floor, so that applications can *move* to this site. It marks the
 //! consumers that it controls with a pause until the year 2200 (`is_standby`).
 
+use std::time::SystemTime;
+
 use anyhow::{Context as _, Result, ensure};
 use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::subject::Filter;
 use rhio_nats::consumers::{self, ConsumerSnapshot};
 use serde_json::{Map, Value};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 pub type Config = Map<String, Value>;
 
@@ -116,7 +116,7 @@ pub fn pause_warning(consumer: &ConsumerSnapshot) -> Option<String> {
 /// The end of an operator's pause.
 pub fn paused_until(consumer: &ConsumerSnapshot) -> Option<&str> {
     let until = consumer.config.get("pause_until")?.as_str()?;
-    (!consumer.is_standby && OffsetDateTime::parse(until, &Rfc3339).ok()? > OffsetDateTime::now_utc()).then_some(until)
+    (!consumer.is_standby && rhio_dates::parse_rfc3339(until)? > SystemTime::now()).then_some(until)
 }
 
 /// The subject to which a push consumer delivers.

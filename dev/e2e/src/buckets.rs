@@ -10,8 +10,6 @@ use futures_util::StreamExt;
 use parking_lot::Mutex;
 use serde_json::Value;
 use testkit::{Bucket, Cluster, LogEvent, ObjectServer, eventually};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::{SOON, expect_departures};
 
@@ -100,7 +98,7 @@ pub async fn put(cluster: &Cluster, bucket: &str, key: &str, content: impl Into<
 
 /// The current time, as `rhio restore --at` takes it.
 pub fn now() -> String {
-    OffsetDateTime::now_utc().format(&Rfc3339).expect("a valid time")
+    jiff::Timestamp::now().to_string()
 }
 
 /// Copies a folder's content with these flags of `cp`, as an operator's backup or restore does.

@@ -1,7 +1,7 @@
 //! The lines of an import, and the durations of commands.
 
-use rhio_core::duration;
 use rhio_core::lines::{Line, Splitter, numbered};
+use rhio_core::notation;
 
 /// Any chunking gives the same lines, and a batch numbers them as the client does. The first two bytes are the limit
 /// of a line and the length of a chunk.
@@ -36,16 +36,15 @@ pub fn bodies() -> Vec<Vec<u8>> {
 /// A duration that is accepted reads back from its seconds, and adds up with another.
 pub fn duration(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    let Ok(parsed) = duration::parse(&text) else { return };
-    assert_eq!(duration::parse_positive(&text).is_ok(), !parsed.is_zero());
-    if let Ok(seconds) = u32::try_from(parsed.as_secs()) {
-        assert_eq!(duration::parse(&seconds.to_string()), Ok(parsed));
-    }
-    if text.ends_with(char::is_alphabetic) {
-        assert_eq!(duration::parse(&format!("{text}{text}")), Ok(parsed * 2));
+    let Ok(parsed) = notation::duration(&text) else { return };
+    assert_eq!(notation::duration(&format!("{}.{:09}", parsed.as_secs(), parsed.subsec_nanos())), Ok(parsed));
+    if text.ends_with(char::is_alphabetic)
+        && let Some(twice) = parsed.checked_mul(2)
+    {
+        assert_eq!(notation::duration(&format!("{text}{text}")), Ok(twice));
     }
 }
 
 pub fn durations() -> Vec<Vec<u8>> {
-    ["0", "90", "1h30m", "4294967295d5s"].map(Vec::from).into()
+    ["0", "90", "1h30m", "1.5e1ms", "4294967295d5s"].map(Vec::from).into()
 }

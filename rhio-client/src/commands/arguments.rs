@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use rhio_core::notation::{SECOND, nanoseconds};
+use rhio_core::notation;
 use rhio_key::redact;
 
 /// Practically no limit, but still safe to add to an `Instant`.
@@ -18,14 +18,12 @@ pub const POSITIVE_DURATION: RangeInclusive<Duration> = Duration::from_millis(1)
 
 /// Parses a duration as the configuration does. A number alone is seconds.
 pub fn duration(range: RangeInclusive<Duration>) -> impl TypedValueParser<Value = Duration> {
-    move |text: &str| {
-        let nanos = nanoseconds(text).map_err(|_| "expected a duration such as 500ms, 90s, 15m or 1h30m")?;
-        let seconds = u64::try_from(nanos / SECOND).unwrap_or(u64::MAX);
-        match Duration::new(seconds, u32::try_from(nanos % SECOND).unwrap_or_default()) {
-            short if short < *range.start() => Err(format!("expected a duration of at least {:?}", range.start())),
-            long if long > *range.end() => Err(format!("expected a duration of at most {:?}", range.end())),
-            duration => Ok(duration),
-        }
+    move |text: &str| match notation::duration(text)
+        .map_err(|_| "expected a duration such as 500ms, 90s, 15m or 1h30m")?
+    {
+        short if short < *range.start() => Err(format!("expected a duration of at least {:?}", range.start())),
+        long if long > *range.end() => Err(format!("expected a duration of at most {:?}", range.end())),
+        duration => Ok(duration),
     }
 }
 

@@ -113,10 +113,7 @@ fn is_loopback(url: &Url) -> bool {
 
 /// Reports the innermost cause. The outer ones add little, and quote the URL with its credentials.
 fn failure(name: &str, error: &reqwest::Error) -> io::Error {
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(next) = cause.source() {
-        cause = next;
-    }
+    let cause = anyhow::Chain::new(error).last().unwrap_or(error);
     let cause = explain_tls_error(cause.to_string());
     match error.is_connect() {
         true => io::Error::new(io::ErrorKind::ConnectionRefused, format!("failed to connect to {name}: {cause}")),

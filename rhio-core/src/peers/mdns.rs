@@ -14,9 +14,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use simple_dns::rdata::{RData, SRV, TXT};
+use simple_dns::{CLASS, Name, PacketFlag, ParsingOptions, QTYPE, Question, ResourceRecord, TYPE, WritingOptions};
 
-use crate::codec::{DecodeError, Decoder};
+use crate::codec::DecodeError;
 use crate::id::PublicKey;
 use crate::peers::record::{MAX_ADDRESSES, is_usable};
 
@@ -29,19 +31,9 @@ pub const MAX_LEN: usize = 9000;
 /// The TTL of announced records, in seconds.
 pub const TTL: u32 = 120;
 
-const SERVICE: [&str; 3] = ["_rhio", "_udp", "local"];
-const RESPONSE_FLAGS: u16 = 0x8400;
-const IS_RESPONSE: u16 = 0x8000;
-const IN: u16 = 1;
-/// Class bit that marks a record as unique to its owner.
-const CACHE_FLUSH: u16 = 0x8000;
-
-const A: u16 = 1;
-const PTR: u16 = 12;
-const TXT: u16 = 16;
-const AAAA: u16 = 28;
-const SRV: u16 = 33;
-const ANY: u16 = 255;
+const SERVICE: &str = "_rhio._udp.local";
+/// The most compression pointers that are followed in a packet. Each may expand to a name of 127 labels.
+const MAX_POINTERS: usize = 256;
 
 /// A node on the local network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,124 +63,63 @@ pub fn network_id_hash(network_id: &str) -> [u8; 8] {
 }
 
 /// Encodes a query for rhio nodes.
-pub fn question() -> Bytes {
-    let mut out = header(0, 1, 0, 0);
-    put_name(&mut out, &SERVICE);
-    out.put_u16(PTR);
-    out.put_u16(IN);
-    out.freeze()
+pub fn question() -> Option<Bytes> {
+    let mut packet = simple_dns::Packet::new_query(0);
+    packet.questions.push(Question::new(Name::new_unchecked(SERVICE), TYPE::PTR.into(), CLASS::IN.into(), false));
+    encode(&packet)
 }
 
 /// Encodes the announcement of `node`. Returns `None` if it has no address.
 pub fn answer(node: &Neighbour) -> Option<Bytes> {
     let port = node.addresses.first()?.port();
-    let short = node.key.short();
-    let instance = [&short[..], SERVICE[0], SERVICE[1], SERVICE[2]];
-    let host = format!("rhio-{short}");
-    let ips = node.addresses.iter().filter(|address| address.port() == port).map(SocketAddr::ip);
-    let ips: Vec<IpAddr> = ips.take(MAX_ADDRESSES).collect();
-    let mut out = header(RESPONSE_FLAGS, 0, 1, 2 + ips.len() as u16);
-    put_record(&mut out, &SERVICE, PTR, IN, |data| put_name(data, &instance));
-    put_record(&mut out, &instance, SRV, IN | CACHE_FLUSH, |data| {
-        // Priority and weight.
-        data.put_u32(0);
-        data.put_u16(port);
-        put_name(data, &[&host, SERVICE[2]]);
+    let instance = format!("{}.{SERVICE}", node.key.short());
+    let host = format!("rhio-{}.local", node.key.short());
+    let key = format!("key={}", node.key);
+    let network = format!("network={}", hex::encode(node.network));
+
+    let service = RData::SRV(SRV { priority: 0, weight: 0, port, target: Name::new_unchecked(&host) });
+    let text = RData::TXT(TXT::new().with_string(&key).ok()?.with_string(&network).ok()?);
+    let addresses = node.addresses.iter().filter(|address| address.port() == port).take(MAX_ADDRESSES);
+    let addresses = addresses.map(|address| match address.ip() {
+        IpAddr::V4(ip) => record(&host, RData::A(ip.into())),
+        IpAddr::V6(ip) => record(&host, RData::AAAA(ip.into())),
     });
-    put_record(&mut out, &instance, TXT, IN | CACHE_FLUSH, |data| {
-        for text in [format!("key={}", node.key), format!("network={}", hex::encode(node.network))] {
-            data.put_u8(text.len() as u8);
-            data.put_slice(text.as_bytes());
-        }
-    });
-    for ip in ips {
-        let kind = if ip.is_ipv4() { A } else { AAAA };
-        put_record(&mut out, &[&host, SERVICE[2]], kind, IN | CACHE_FLUSH, |data| match ip {
-            IpAddr::V4(ip) => data.put_slice(&ip.octets()),
-            IpAddr::V6(ip) => data.put_slice(&ip.octets()),
-        });
-    }
-    Some(out.freeze())
+    let own_records = [record(&instance, service), record(&instance, text)].into_iter().chain(addresses);
+
+    let mut packet = simple_dns::Packet::new_reply(0);
+    packet.set_flags(PacketFlag::AUTHORITATIVE_ANSWER);
+    packet.answers.push(record(SERVICE, RData::PTR(Name::new_unchecked(&instance).into())));
+    packet.additional_records.extend(own_records.map(|record| record.with_cache_flush(true)));
+    encode(&packet)
 }
 
-fn header(flags: u16, questions: u16, answers: u16, additional: u16) -> BytesMut {
-    let mut out = BytesMut::with_capacity(512);
-    [0, flags, questions, answers, 0, additional].into_iter().for_each(|field| out.put_u16(field));
-    out
+fn record<'a>(name: &'a str, data: RData<'a>) -> ResourceRecord<'a> {
+    ResourceRecord::new(Name::new_unchecked(name), CLASS::IN, TTL, data)
 }
 
-fn put_name(out: &mut BytesMut, labels: &[&str]) {
-    for label in labels {
-        out.put_u8(label.len() as u8);
-        out.put_slice(label.as_bytes());
-    }
-    out.put_u8(0);
-}
-
-fn put_record(out: &mut BytesMut, name: &[&str], kind: u16, class: u16, put: impl FnOnce(&mut BytesMut)) {
-    put_name(out, name);
-    out.put_u16(kind);
-    out.put_u16(class);
-    out.put_u32(TTL);
-    let mut data = BytesMut::new();
-    put(&mut data);
-    out.put_u16(data.len() as u16);
-    out.put_slice(&data);
+fn encode(packet: &simple_dns::Packet<'_>) -> Option<Bytes> {
+    packet.build_bytes_vec_with(WritingOptions::new().mdns(true)).ok().map(Bytes::from)
 }
 
 /// Decodes a packet. Returns `None` if it does not concern rhio.
 ///
 /// # Errors
-/// If the packet is truncated or has a malformed name.
+/// If the packet is truncated or malformed.
 pub fn read(packet: Bytes) -> Result<Option<Packet>, DecodeError> {
-    let mut reader = Decoder::new(packet);
-    reader.take(2, "id")?;
-    let flags = reader.u16("flags")?;
-    let questions = reader.u16("questions")?;
-    let records = (0..3).try_fold(0, |sum, _| Ok::<_, DecodeError>(sum + u32::from(reader.u16("records")?)))?;
-    let mut queries_rhio = false;
-    for _ in 0..questions {
-        let name = read_name(&mut reader)?;
-        let kind = reader.u16("kind")?;
-        reader.take(2, "class")?;
-        queries_rhio |= matches!(kind, PTR | ANY) && is_service(&name);
-    }
-    if flags & IS_RESPONSE == 0 {
-        return Ok(queries_rhio.then_some(Packet::Question));
+    let options = ParsingOptions::new().mdns(true).with_budget(MAX_POINTERS);
+    let packet = simple_dns::Packet::parse_with(&packet, options).map_err(|_| DecodeError::Invalid("DNS packet"))?;
+    if !packet.has_flags(PacketFlag::RESPONSE) {
+        return Ok(packet.questions.iter().any(asks_for_rhio).then_some(Packet::Question));
     }
     let mut response = Response::default();
-    for _ in 0..records {
-        read_name(&mut reader)?;
-        let kind = reader.u16("kind")?;
-        reader.take(2 + 4, "class and time")?;
-        let len = usize::from(reader.u16("length")?);
-        response.add_record(kind, reader.take(len, "data")?);
+    for record in packet.answers.iter().chain(&packet.name_servers).chain(&packet.additional_records) {
+        response.add_record(&record.rdata);
     }
     Ok(response.neighbour().map(Packet::Here))
 }
 
-/// Reads a name in wire format. A compression pointer ends the name and is not followed.
-fn read_name(reader: &mut Decoder) -> Result<Bytes, DecodeError> {
-    let whole = reader.peek();
-    loop {
-        match reader.u8("name")? {
-            0 => break,
-            len @ 1..=63 => drop(reader.take(len.into(), "name")?),
-            0xc0..=0xff => {
-                reader.take(1, "name")?;
-                break;
-            }
-            _ => return Err(DecodeError::Invalid("name")),
-        }
-    }
-    Ok(whole.slice(..whole.len() - reader.remaining()))
-}
-
-fn is_service(name: &[u8]) -> bool {
-    let mut service = BytesMut::new();
-    put_name(&mut service, &SERVICE);
-    // Label lengths are below 64, so case folding does not affect them.
-    service.eq_ignore_ascii_case(name)
+fn asks_for_rhio(question: &Question<'_>) -> bool {
+    matches!(question.qtype, QTYPE::TYPE(TYPE::PTR) | QTYPE::ANY) && question.qname == Name::new_unchecked(SERVICE)
 }
 
 /// The fields collected from a response's records.
@@ -201,27 +132,25 @@ struct Response {
 }
 
 impl Response {
-    fn add_record(&mut self, kind: u16, data: Bytes) {
-        match kind {
-            A => self.ips.extend(<[u8; 4]>::try_from(data.as_ref()).ok().map(IpAddr::from)),
-            AAAA => self.ips.extend(<[u8; 16]>::try_from(data.as_ref()).ok().map(IpAddr::from)),
-            SRV => self.port = data.get(4..6).and_then(|port| Some(u16::from_be_bytes(port.try_into().ok()?))),
-            TXT => self.add_txt(data),
+    fn add_record(&mut self, data: &RData<'_>) {
+        match data {
+            RData::A(record) => self.ips.push(IpAddr::V4(record.address.into())),
+            RData::AAAA(record) => self.ips.push(IpAddr::V6(record.address.into())),
+            RData::SRV(record) => self.port = Some(record.port),
+            RData::TXT(record) => self.add_txt(record),
             _ => {}
         }
     }
 
-    fn add_txt(&mut self, data: Bytes) {
-        let mut reader = Decoder::new(data);
-        while let Ok(len) = reader.u8("length")
-            && let Ok(text) = reader.take(len.into(), "text")
-        {
-            let text = std::str::from_utf8(&text).unwrap_or_default();
-            if let Some(key) = text.strip_prefix("key=") {
-                self.key = key.parse().ok();
-            } else if let Some(network) = text.strip_prefix("network=") {
-                let mut hash = [0; 8];
-                self.network = hex::decode_to_slice(network, &mut hash).is_ok().then_some(hash);
+    fn add_txt(&mut self, record: &TXT<'_>) {
+        for attribute in record.iter_raw() {
+            match attribute {
+                (b"key", Some(key)) => self.key = std::str::from_utf8(key).ok().and_then(|key| key.parse().ok()),
+                (b"network", Some(network)) => {
+                    let mut hash = [0; 8];
+                    self.network = hex::decode_to_slice(network, &mut hash).is_ok().then_some(hash);
+                }
+                _ => {}
             }
         }
     }
@@ -253,7 +182,7 @@ mod tests {
 
     #[test]
     fn encoding_matches_the_vectors_and_round_trips() {
-        let packets = [question(), answer(&node()).unwrap()];
+        let packets = [question().unwrap(), answer(&node()).unwrap()];
         let lines: Vec<_> = packets.iter().map(hex::encode).collect();
         assert_eq!(lines.join("\n"), include_str!("../../tests/vectors/nearby.txt").trim());
         let [question, answer] = packets.map(|packet| read(packet).unwrap());
@@ -261,21 +190,31 @@ mod tests {
         assert_eq!(super::answer(&Neighbour { addresses: vec![], ..node() }), None);
     }
 
+    /// A compressed query that asks for `name` several times.
+    fn query(name: &str, times: usize) -> Bytes {
+        let mut packet = simple_dns::Packet::new_query(0);
+        packet.questions = vec![Question::new(Name::new_unchecked(name), QTYPE::ANY, CLASS::IN.into(), true); times];
+        packet.build_bytes_vec_with(WritingOptions::new().mdns(true).compression(true)).unwrap().into()
+    }
+
     #[test]
     fn packets_of_other_services_are_ignored() {
-        let mut printers = header(0, 1, 0, 0);
-        put_name(&mut printers, &["_ipp", "_tcp", "local"]);
-        printers.put_slice(&[0, 12, 0, 1]);
-        assert_eq!(read(printers.freeze()), Ok(None));
-        // A name with a compression pointer, as most responders write it.
-        let mut printer = header(RESPONSE_FLAGS, 0, 1, 0);
-        printer.put_slice(&[1, b'a', 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 9, 0, 4, 10, 0, 0, 1]);
-        assert_eq!(read(printer.freeze()), Ok(None));
+        assert_eq!(read(query("_ipp._tcp.local", 1)), Ok(None));
+        // With compression pointers, as most responders write it.
+        let mut printer = simple_dns::Packet::new_reply(0);
+        printer.answers = vec![record("a.local", RData::A(Ipv4Addr::new(10, 0, 0, 1).into())); 2];
+        assert_eq!(read(printer.build_bytes_vec_compressed().unwrap().into()), Ok(None));
+    }
+
+    #[test]
+    fn compression_expands_a_packet_only_up_to_a_limit() {
+        assert_eq!(read(query(SERVICE, 1 + MAX_POINTERS)), Ok(Some(Packet::Question)));
+        assert!(read(query(SERVICE, 2 + MAX_POINTERS)).is_err());
     }
 
     #[test]
     fn queries_are_case_insensitive() {
-        let query = question().to_ascii_uppercase();
+        let query = question().unwrap().to_ascii_uppercase();
         assert_eq!(read(query.into()), Ok(Some(Packet::Question)));
     }
 

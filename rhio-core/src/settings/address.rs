@@ -2,6 +2,8 @@
 
 use std::net::Ipv6Addr;
 
+use percent_encoding::percent_decode_str;
+
 use crate::secret::Secret;
 
 use super::nats::{Credentials, DEFAULT_NATS_PORT, Endpoint, Transport};
@@ -60,14 +62,11 @@ fn user_info(text: &str) -> Result<Credentials, String> {
     })
 }
 
+/// Refuses a `%` without two hex digits, which the library would keep.
 fn percent_decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        bytes.push(u8::from_str_radix(part.get(..2)?, 16).ok()?);
-        bytes.extend_from_slice(part.get(2..)?.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+    let is_escape = |rest: &str| rest.get(..2).is_some_and(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()));
+    let decoded = percent_decode_str(text).decode_utf8().ok()?;
+    text.split('%').skip(1).all(is_escape).then(|| decoded.into_owned())
 }
 
 /// Parses `host` or `host:port`; an IPv6 address with a port is in brackets. An error message never quotes the input.

@@ -1,15 +1,13 @@
 //! Decodes the options of commands. No IO.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rhio_api::CommandError;
 use rhio_api::operations::{Verb, encoded};
-use rhio_core::duration;
+use rhio_core::notation;
 use rhio_core::settings::streams::is_jetstream_name;
 use rhio_router::{Command, JobKind, RestoreRequest};
 use serde_json::{Map, Value};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(15);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -17,8 +15,8 @@ pub const MAX_DURATION: Duration = Duration::from_secs(86_400);
 
 /// A time in RFC 3339, as microseconds since the Unix epoch.
 pub fn parse_time(text: &str) -> Result<u64, &'static str> {
-    let nanos = OffsetDateTime::parse(text, &Rfc3339).ok().map(OffsetDateTime::unix_timestamp_nanos);
-    let micros = nanos.and_then(|nanos| u64::try_from(nanos / 1000).ok());
+    let elapsed = rhio_dates::parse_rfc3339(text).and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let micros = elapsed.and_then(|elapsed| u64::try_from(elapsed.as_micros()).ok());
     micros.ok_or("expected a time with its offset, such as 2027-01-02T15:04:05Z or 2027-01-02T16:04:05+01:00")
 }
 
@@ -98,8 +96,8 @@ impl Options {
 
     fn duration(&self, key: &str) -> Result<Option<Duration>, CommandError> {
         let Some(value) = self.0.get(key).map(text) else { return Ok(None) };
-        let parsed = duration::parse(&value).ok().filter(|duration| *duration <= MAX_DURATION);
-        let expected = "expected whole seconds or a duration such as 5m, up to one day";
+        let parsed = notation::duration(&value).ok().filter(|duration| *duration <= MAX_DURATION);
+        let expected = "expected seconds or a duration such as 5m or 1.5h, up to one day";
         parsed.map(Some).ok_or_else(|| CommandError::invalid(format!("invalid '{key}': {expected}")))
     }
 }
@@ -135,6 +133,20 @@ mod tests {
                 JobKind::Promote { consumer: consumer.clone(), dry_run: false, force: false, timeout: DEFAULT_TIMEOUT };
             assert_eq!(decode(Verb::Promote, options.clone()), Some(promotion));
             assert_eq!(decode(Verb::Demote, options), Some(JobKind::Demote { consumer }));
+        }
+    }
+
+    #[test]
+    fn a_timeout_is_written_as_in_the_configuration() {
+        let timeout = |value: Value| match decode(Verb::Promote, json!({ "timeout": value })) {
+            Some(JobKind::Promote { timeout, .. }) => Some(timeout.as_millis()),
+            _ => None,
+        };
+        assert_eq!(timeout(json!("1.5h")), Some(5_400_000));
+        assert_eq!(timeout(json!("500ms")), Some(500));
+        assert_eq!(timeout(json!(90)), Some(90_000));
+        for value in [json!("25h"), json!("1m5"), json!(-1), json!(u64::MAX)] {
+            assert_eq!(timeout(value.clone()), None, "{value}");
         }
     }
 

@@ -7,7 +7,7 @@ use rhio_api::model::{InviteRequest, JoinRequest, Ttl};
 use rhio_api::operations::Verb;
 use rhio_api::{CommandError, ErrorKind};
 use rhio_config::{NodeEndpoint, parse_node_endpoint};
-use rhio_core::duration;
+use rhio_core::notation;
 use rhio_core::settings::router::check_name;
 use rhio_router::Command;
 
@@ -122,8 +122,8 @@ fn invite(text: String) -> Result<Command, CommandError> {
     };
     let ttl = ttl.map(|ttl| match ttl {
         Ttl::Seconds(seconds) => Ok(Duration::from_secs(seconds)),
-        Ttl::Text(text) => duration::parse_positive(&text)
-            .map_err(|problem| CommandError::invalid(format!("invalid 'ttl': {problem}"))),
+        Ttl::Text(text) => notation::duration(&text)
+            .map_err(|_| CommandError::invalid("invalid 'ttl': expected a duration such as 90s, 15m or 1.5h")),
     });
     let endpoint = |text: &String| {
         parse_endpoint(text).map_err(|why| CommandError::invalid(format!("invalid 'endpoints': {why}")))
@@ -150,6 +150,8 @@ mod tests {
         assert_eq!(decode("b\n"), Some(("b".into(), None, 0)));
         let full = r#"{"name": "b", "ttl": 60, "endpoints": ["h", "[::1]:1"]}"#;
         assert_eq!(decode(full), Some(("b".into(), Some(Duration::from_secs(60)), 2)));
+        let fraction = r#"{"name": "b", "ttl": "1.5h"}"#;
+        assert_eq!(decode(fraction), Some(("b".into(), Some(Duration::from_secs(5400)), 0)));
         for wrong in ["", "a b", "{}", r#"{"name": "b", "ttl": "soon"}"#, r#"{"name": "b", "endpoints": ["udp://h"]}"#]
         {
             assert_eq!(decode(wrong), None, "{wrong}");

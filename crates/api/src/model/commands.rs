@@ -14,7 +14,7 @@ use super::verification::{Pruned, Restored, Verification};
 pub enum Ttl {
     /// Seconds.
     Seconds(u64),
-    /// Whole numbers with the units `s`, `m`, `h` and `d`, such as `1h30m`.
+    /// As in the configuration, such as `1h30m` or `1.5h`.
     Text(String),
 }
 

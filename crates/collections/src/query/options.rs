@@ -1,9 +1,9 @@
 //! The options of queries, and their parsed form.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use rhio_core::id::PublicKey;
 use rhio_crdt::Delta;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::collection::Collection;
 use crate::error::Error;
@@ -69,18 +69,15 @@ impl Filter {
 }
 
 fn parse_time(text: &str) -> Result<u64, Error> {
-    let time = OffsetDateTime::parse(text, &Rfc3339).map_err(|_| {
+    let time = rhio_dates::parse_rfc3339(text).ok_or_else(|| {
         Error::bad_request("`at` must be an RFC 3339 time such as 2026-01-31T12:00:00Z; in a URL, write + as %2B")
     })?;
-    Ok(u64::try_from(time.unix_timestamp_nanos() / 1000).unwrap_or(0))
+    Ok(u64::try_from(rhio_dates::since_epoch(time).as_micros()).unwrap_or(u64::MAX))
 }
 
 /// A delta's time in RFC 3339, always with six decimals, so that the texts sort like the times.
 pub(crate) fn timestamp(micros: u64) -> String {
-    let time =
-        OffsetDateTime::from_unix_timestamp_nanos(i128::from(micros) * 1000).unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    let (hour, minute, second, micro) = time.to_hms_micro();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{micro:06}Z", time.date())
+    format!("{:.6}Z", rhio_dates::utc(UNIX_EPOCH + Duration::from_micros(micros)))
 }
 
 pub(super) fn invalid_cursor() -> Error {

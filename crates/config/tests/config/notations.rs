@@ -122,34 +122,29 @@ fn numbers_and_booleans_may_be_quoted_or_padded() {
     }
 }
 
+fn in_utf16(text: &str) -> [Vec<u8>; 2] {
+    [u16::to_le_bytes, u16::to_be_bytes].map(|bytes| text.encode_utf16().flat_map(bytes).collect())
+}
+
 #[test]
 fn the_file_may_have_a_byte_order_mark_crlf_or_utf_16() {
-    for mark in ["", "\u{feff}"] {
-        let text = format!("{mark}bind_port: 1\r\nnetwork_id: grün\r\n");
-        let wide = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-        for bytes in [text.as_bytes().to_vec(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {
-            let loaded = load_file("config.yaml", &bytes).unwrap();
-            assert_eq!((loaded.config.bind_port, loaded.config.network_id.as_str()), (1, "grün"));
-            assert_eq!(loaded.digest, Some(blake3::hash(&bytes)), "the file watcher hashes the bytes");
-        }
+    let text = "bind_port: 1\r\nnetwork_id: grün\r\n";
+    let marked = format!("\u{feff}{text}");
+    for bytes in in_utf16(&marked).into_iter().chain([text.into(), marked.into_bytes()]) {
+        let loaded = load_file("config.yaml", &bytes).unwrap();
+        assert_eq!((loaded.config.bind_port, loaded.config.network_id.as_str()), (1, "grün"));
+        assert_eq!(loaded.digest, Some(blake3::hash(&bytes)), "the file watcher hashes the bytes");
     }
     let error = load_file("config.yaml", b"bind_port: 1\n# gr\xfcn\n").unwrap_err().to_string();
     assert!(error.contains("config.yaml:2: is not UTF-8"), "{error}");
 }
 
 #[test]
-fn a_no_break_space_is_named_instead_of_the_syntax_error_that_it_causes() {
-    for text in ["bind_port:\u{a0}1\naccess: open\n", "\"bind_port\":\u{a0}1\n\n# x\naccess: open\n"] {
-        for error in [load_with(text, &[]).unwrap_err(), rhio_config::validate(text).unwrap_err()] {
-            assert_eq!(error.problems().len(), 1, "{error}");
-            assert!(error.to_string().contains(":1: the line contains a no-break space (U+00A0)"), "{error}");
-        }
+fn utf_16_without_a_byte_order_mark_is_refused_with_its_cause() {
+    for bytes in in_utf16("bind_port: 1\r\n") {
+        let error = load_file("config.yaml", &bytes).unwrap_err().to_string();
+        assert!(error.contains("config.yaml:1: is not UTF-8, or UTF-16 with a byte order mark"), "{error}");
     }
-}
-
-#[test]
-fn a_dotted_key_gets_a_hint_to_nest_it() {
-    refused("network.max_rate: 1MB/s", "joining them with a dot: \"network: {…}\"");
 }
 
 #[test]
@@ -167,18 +162,29 @@ fn an_unknown_key_beside_a_secret_is_named_unless_it_could_be_one() {
 }
 
 #[test]
-fn characters_that_only_look_like_yaml_are_named() {
+fn a_broken_file_is_refused_with_a_line_and_without_its_secrets() {
     for (text, cause) in [
-        ("bind_port:\u{a0}1\n", "config.yaml:1: the line contains a no-break space (U+00A0)"),
-        ("access: open\nbind_port:\u{a0}1\nlog_format: json\n", "config.yaml:2: the line contains a no-break space"),
-        ("nats:\n  credentials:\n    token:\u{a0}sesame\n", "config.yaml:3: the line contains a no-break space"),
-        ("nats:\n\u{a0}\u{a0}endpoint: a\n", "config.yaml:2: the line contains a no-break space"),
-        ("bind_port\u{200b}: 1\n", "zero-width space (U+200B)"),
-        ("nats:\n\tendpoint: a\n", "indent with spaces"),
-        ("network_id: “a”\n", "typographic quotes"),
-        ("“bind_port”: 1\n", "typographic quotes"),
-        ("bind_port: ${PORT}\n", "does not expand"),
+        ("bind_port:\u{a0}1\n", "config.yaml:1: "),
+        ("access: open\nbind_port:\u{a0}1\nlog_format: json\n", "is not valid YAML"),
+        ("nats:\n  credentials:\n    token:\u{a0}sesame\n", "config.yaml:3: "),
+        ("nats:\n\u{a0}\u{a0}endpoint: a\n", "config.yaml:2: "),
+        ("bind_port\u{200b}: 1\n", "did you mean \"bind_port\"?"),
+        ("nats:\n\tendpoint: a\n", "config.yaml:2: is not valid YAML"),
+        ("“bind_port”: 1\n", "did you mean \"bind_port\"?"),
+        ("network.max_rate: 1MB/s", "is not a key"),
+        ("nats {\n  token = \"sesame\"\n}\n", "config.yaml:1: "),
+        ("RHIO_NATS__CREDENTIALS__TOKEN=sesame\n", "config.yaml:1: "),
     ] {
+        refused(text, cause);
+    }
+    let error = load_with(&token("@sesame"), &[]).unwrap_err().to_string();
+    assert!(error.contains("config.yaml:3: is not valid YAML") && !error.contains('@'), "{error}");
+}
+
+#[test]
+fn odd_characters_in_a_value_are_named() {
+    for (text, cause) in [("network_id: “a”\n", "typographic quotes"), ("bind_port: ${PORT}\n", "does not expand")]
+    {
         refused(text, cause);
     }
     let loaded = load_with("network_id: a\u{200b}b # a\u{a0}comment\n", &[]).unwrap();
@@ -231,9 +237,6 @@ fn other_formats_are_named() {
         let error = load_file("config.toml", text.as_bytes()).unwrap_err().to_string();
         assert!(["TOML", "YAML", "docs/guides/migration.md"].iter().all(|part| error.contains(part)), "{error}");
     }
-    refused("nats {\n  token = \"sesame\"\n}\n", "HCL or a nats-server configuration");
-    refused("port: 4222\njetstream {\n  store_dir: /data\n}\n", "HCL or a nats-server configuration");
-    refused("RHIO_NATS__CREDENTIALS__TOKEN=sesame\n", "environment variables");
     assert_eq!(load_file("config.json", b"{\n  \"bind_port\": 1\n}\n").unwrap().config.bind_port, 1);
     for (name, fix) in [("config.toml", "migration.md"), ("config.yml", "--config")] {
         let folder = tempfile::tempdir().unwrap();

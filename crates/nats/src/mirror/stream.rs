@@ -7,8 +7,6 @@ use rhio_core::ranges::Ranges;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::client::Client;
 use crate::jetstream::Error;
@@ -93,7 +91,7 @@ struct State {
 
 impl Info {
     fn into_description(self) -> Description {
-        let nanos = |text: &str| OffsetDateTime::parse(text, &Rfc3339).map_or(0, unix_nanos);
+        let nanos = |text: &str| rhio_dates::parse_rfc3339(text).map_or(0, unix_nanos);
         let state = StreamState {
             created: nanos(&self.created),
             first: self.state.first_seq,

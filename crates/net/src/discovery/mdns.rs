@@ -50,7 +50,7 @@ async fn listen(me: PublicKey, network: [u8; 8], links: &Links) -> io::Result<()
     let mut neighbours = Neighbours::default();
     let mut packet = vec![0; MAX_LEN];
     let own = || Neighbour { key: me, network, addresses: links.own_addresses() };
-    announce(&socket, &own(), Some(question()))?;
+    announce(&socket, &own(), question())?;
     let mut next_send = Instant::now() + MIN_INTERVAL;
     let mut last_sent = Instant::now();
     loop {

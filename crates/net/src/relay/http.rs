@@ -1,15 +1,21 @@
-//! The little HTTP/1.1 that precedes a tunnel or a WebSocket: a connection, and one request.
+//! Connections to a relay or a proxy, each for one HTTP request.
 
+use std::error::Error as _;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper::header::SEC_WEBSOCKET_PROTOCOL;
+use hyper_util::rt::TokioIo;
 use rustls::{CertificateError, ClientConfig};
 use rustls_pki_types::{ServerName, UnixTime};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -20,7 +26,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Covers two silent name servers. A slower lookup serves the next attempt.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
 const MAX_HEAD_LEN: usize = 16 * 1024;
-const MAX_HEADERS: usize = 100;
 
 pub(super) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -29,6 +34,9 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 /// A connection with or without TLS. Writes need a flush.
 pub(super) type Stream = Box<dyn Io>;
 
+/// A request without its body.
+pub(super) type RequestHead = hyper::http::request::Builder;
+
 #[derive(Debug)]
 pub(super) struct Response {
     pub(super) status: u16,
@@ -36,6 +44,23 @@ pub(super) struct Response {
     pub(super) protocol: Option<String>,
     /// The header [`INSTANCE_HEADER`] of rhio's relay.
     pub(super) instance: Option<Instance>,
+}
+
+impl Response {
+    fn of(response: &hyper::Response<Incoming>) -> Self {
+        let header = |name: &str| response.headers().get(name)?.to_str().ok();
+        Self {
+            status: response.status().as_u16(),
+            protocol: header(SEC_WEBSOCKET_PROTOCOL.as_str()).map(str::to_owned),
+            instance: header(INSTANCE_HEADER).and_then(Instance::parse),
+        }
+    }
+}
+
+/// The outcome of CONNECT.
+pub(super) enum Tunnel {
+    Open(Stream),
+    Refused { status: u16 },
 }
 
 /// Fails with [`io::ErrorKind::TimedOut`] after `limit`.
@@ -68,7 +93,7 @@ pub(super) async fn start_tls(stream: Stream, authority: &str, tls: &Arc<ClientC
 
 /// Describes the error if TLS caused it, with dates where rustls has Unix times.
 pub(super) fn tls_failure(error: &io::Error) -> Option<String> {
-    Some(match error.get_ref()?.downcast_ref::<rustls::Error>()? {
+    Some(match tls_error(error)? {
         rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
             format!("the certificate expired at {} (this host's time is {})", date(*not_after), date(*time))
         }
@@ -79,56 +104,86 @@ pub(super) fn tls_failure(error: &io::Error) -> Option<String> {
     })
 }
 
+fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
 fn date(at: UnixTime) -> String {
-    let seconds = at.as_secs();
-    let date = i64::try_from(seconds).ok().and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok());
-    date.and_then(|date| date.format(&Rfc3339).ok()).unwrap_or_else(|| format!("Unix time {seconds}"))
+    rhio_dates::rfc3339(UNIX_EPOCH + Duration::from_secs(at.as_secs()))
 }
 
-/// Sends a request and reads the head of the response. It reads single bytes, to leave what follows in the stream.
-pub(super) async fn exchange(stream: &mut Stream, request: impl AsRef<[u8]>) -> io::Result<Response> {
-    stream.write_all(request.as_ref()).await?;
-    stream.flush().await?;
-    let mut head = Vec::new();
-    while head.len() < MAX_HEAD_LEN {
-        let byte = stream.read_u8().await.map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => io::Error::other("the connection closed without a response"),
-            _ => error,
-        })?;
-        head.push(byte);
-        if byte == b'\n'
-            && let Some(response) = parse(&head)?
-        {
-            return Ok(response);
+/// Sends a request, reads the head of the response, and closes the connection.
+pub(super) async fn exchange(stream: Stream, head: RequestHead, body: Bytes) -> io::Result<Response> {
+    send(stream, head, body, |response| async move { Ok(Response::of(&response)) }).await
+}
+
+/// Sends a CONNECT request.
+pub(super) async fn open_tunnel(stream: Stream, head: RequestHead) -> io::Result<Tunnel> {
+    let upgrade = |response: hyper::Response<Incoming>| async move {
+        if !response.status().is_success() {
+            return Ok(Tunnel::Refused { status: response.status().as_u16() });
         }
-    }
-    Err(io::Error::other("the response headers are too long"))
+        let upgraded = hyper::upgrade::on(response).await?;
+        Ok(Tunnel::Open(Box::new(TokioIo::new(upgraded))))
+    };
+    send(stream, head, Bytes::new(), upgrade).await
 }
 
-/// `None` while the head is incomplete.
-fn parse(head: &[u8]) -> io::Result<Option<Response>> {
-    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-    let mut response = httparse::Response::new(&mut headers);
-    let parsed = response.parse(head).map_err(|error| io::Error::other(format!("invalid HTTP response: {error}")))?;
-    let header = |name: &str| {
-        let found = response.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
-        found.map(|header| String::from_utf8_lossy(header.value).into_owned())
+/// Drives the connection until `read` has finished with the response. No task outlives it.
+async fn send<T, F: Future<Output = hyper::Result<T>>>(
+    stream: Stream,
+    head: RequestHead,
+    body: Bytes,
+    read: impl FnOnce(hyper::Response<Incoming>) -> F,
+) -> io::Result<T> {
+    let request = head.body(Full::new(body)).map_err(io::Error::other)?;
+    let mut client = http1::Builder::new();
+    client.title_case_headers(true).max_buf_size(MAX_HEAD_LEN);
+    let (mut sender, connection) = client.handshake(TokioIo::new(stream)).await.map_err(explain)?;
+    let response = sender.send_request(request);
+    let mut outcome = pin!(async move { read(response.await?).await });
+    let outcome = tokio::select! {
+        outcome = &mut outcome => outcome,
+        // The request also gets the connection's error.
+        _ = connection.with_upgrades() => outcome.await,
     };
-    let protocol = header("sec-websocket-protocol");
-    let instance = header(INSTANCE_HEADER).as_deref().and_then(Instance::parse);
-    Ok(response.code.filter(|_| parsed.is_complete()).map(|status| Response { status, protocol, instance }))
+    outcome.map_err(explain)
+}
+
+/// Keeps an error of TLS recognisable for [`tls_failure`].
+fn explain(error: hyper::Error) -> io::Error {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    if let Some(tls) = cause.and_then(tls_error) {
+        return io::Error::other(tls.clone());
+    }
+    match cause {
+        Some(cause) if cause.kind() != io::ErrorKind::UnexpectedEof => io::Error::new(cause.kind(), cause.to_string()),
+        None if error.is_parse_too_large() => io::Error::other("the response headers are too long"),
+        None if error.is_parse() => io::Error::other(format!("invalid HTTP response: {error}")),
+        None if error.is_user() => io::Error::other(error),
+        _ => io::Error::other("the connection closed without a response"),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
     use super::*;
 
-    async fn respond_with(response: &[u8]) -> (io::Result<Response>, Stream) {
+    /// The outcome of a CONNECT with this response.
+    async fn respond_with(response: &[u8]) -> io::Result<Tunnel> {
+        const REQUEST: &[u8] = b"CONNECT relay:443 HTTP/1.1\r\nHost: relay:443\r\n\r\n";
         let (client, mut server) = tokio::io::duplex(2 * MAX_HEAD_LEN);
-        server.write_all(response).await.expect("written");
-        server.shutdown().await.expect("closed");
-        let mut client: Stream = Box::new(client);
-        (exchange(&mut client, "GET / HTTP/1.1\r\n\r\n").await, client)
+        let respond = async {
+            let mut request = [0; REQUEST.len()];
+            server.read_exact(&mut request).await.expect("a request");
+            assert_eq!(request, REQUEST);
+            server.write_all(response).await.expect("written");
+            server.shutdown().await.expect("closed");
+        };
+        let head = hyper::Request::connect("relay:443").header("host", "relay:443");
+        tokio::join!(open_tunnel(Box::new(client), head), respond).0
     }
 
     #[test]
@@ -148,10 +203,17 @@ mod tests {
 
     #[tokio::test]
     async fn bytes_after_the_head_stay_in_the_stream() {
-        let (response, mut stream) = respond_with(b"HTTP/1.0 200 Connection established\r\nVia: x\r\n\r\nrest").await;
+        let tunnel = respond_with(b"HTTP/1.0 200 Connection established\r\nVia: x\r\n\r\nrest").await;
+        let Ok(Tunnel::Open(mut stream)) = tunnel else { panic!("no tunnel") };
         let mut rest = String::new();
         stream.read_to_string(&mut rest).await.expect("read");
-        assert_eq!((response.expect("a response").status, rest.as_str()), (200, "rest"));
+        assert_eq!(rest, "rest");
+    }
+
+    #[tokio::test]
+    async fn a_refusal_counts_without_its_body() {
+        let tunnel = respond_with(b"HTTP/1.1 407 Login\r\nContent-Length: 99\r\n\r\n").await;
+        assert!(matches!(tunnel, Ok(Tunnel::Refused { status: 407 })));
     }
 
     #[tokio::test]
@@ -160,7 +222,7 @@ mod tests {
         let cases: [(&[u8], &str); 3] =
             [(b"HTTP/1.1 200 OK\r\n", "closed"), (&endless, "too long"), (b"SSH-2.0-x\r\n", "invalid HTTP")];
         for (response, expected) in cases {
-            let error = respond_with(response).await.0.expect_err("an error").to_string();
+            let error = respond_with(response).await.err().expect("an error").to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
+use bytes::Bytes;
 use data_encoding::BASE64;
 use futures_util::future::join_all;
+use hyper::{Request, header};
 use tokio::time::Instant;
 
 use super::failure::{FailureKind, RelayFailure};
-use super::http::{self, Response, Stream};
+use super::http::{self, RequestHead, Response, Stream};
 use super::login::ProtocolVersion;
 use super::route::{Route, Way};
 
@@ -46,7 +48,7 @@ impl Route {
 
     /// How many of rhio's relays respond under this URL. Two nodes meet only at the same one.
     pub async fn count_instances(&self) -> usize {
-        let responses = join_all((0..INSTANCE_SAMPLES).map(|_| self.get(self.way(), "/ping", ""))).await;
+        let responses = join_all((0..INSTANCE_SAMPLES).map(|_| self.get(self.way(), Request::get("/ping")))).await;
         let instances = responses.into_iter().filter_map(|response| response.ok()?.instance);
         instances.map(|instance| instance.id).collect::<BTreeSet<_>>().len()
     }
@@ -61,19 +63,19 @@ impl Route {
             self.failure_via(way, FailureKind::Unreachable, format!("not a relay: {why}{}", path.unwrap_or_default()))
         };
         let begun = Instant::now();
-        let status = self.get(way, "/ping", "").await?.status;
+        let status = self.get(way, Request::get("/ping")).await?.status;
         let took = begun.elapsed();
         if status != 200 {
             return Err(not_a_relay(format!("GET /ping returned HTTP {status} (an ingress must forward all paths)")));
         }
         let versions: Vec<_> = ProtocolVersion::ALL.iter().map(|version| version.to_str()).collect();
-        let upgrade = format!(
-            "Connection: upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {}\r\n\
-             Sec-WebSocket-Protocol: {}\r\n",
-            BASE64.encode(&fastrand::u128(..).to_le_bytes()),
-            versions.join(", ")
-        );
-        let Response { status, protocol, .. } = self.get(way, "/relay", &upgrade).await?;
+        let upgrade = Request::get("/relay")
+            .header(header::CONNECTION, "upgrade")
+            .header(header::UPGRADE, "websocket")
+            .header(header::SEC_WEBSOCKET_VERSION, "13")
+            .header(header::SEC_WEBSOCKET_KEY, BASE64.encode(&fastrand::u128(..).to_le_bytes()))
+            .header(header::SEC_WEBSOCKET_PROTOCOL, versions.join(", "));
+        let Response { status, protocol, .. } = self.get(way, upgrade).await?;
         if status == 101 && protocol.is_some_and(|chosen| versions.contains(&chosen.as_str())) {
             self.pause(way).end();
             return Ok(took);
@@ -84,7 +86,7 @@ impl Route {
         )))
     }
 
-    async fn get(&self, way: Way<'_>, path: &str, headers: &str) -> Result<Response, RelayFailure> {
+    async fn get(&self, way: Way<'_>, head: RequestHead) -> Result<Response, RelayFailure> {
         let failed = |error: io::Error| match http::tls_failure(&error) {
             Some(error) => self.failure_via(way, FailureKind::Tls, format!("TLS handshake failed: {error}")),
             None => self.failure_via(way, FailureKind::Unreachable, error.to_string()),
@@ -96,25 +98,19 @@ impl Route {
             }
             Way::Direct => http::connect(&self.authority).await.map_err(failed)?,
         };
-        self.request(stream, &format!("GET {path}"), headers, &[]).await.map_err(failed)
+        self.request(stream, head, Bytes::new()).await.map_err(failed)
     }
 
-    /// Sends one request over a new connection to the relay. `target` is the method and the path.
-    pub(super) async fn request(
-        &self,
-        stream: Stream,
-        target: &str,
-        headers: &str,
-        body: &[u8],
-    ) -> io::Result<Response> {
+    /// Sends one request over a new connection to the relay.
+    pub(super) async fn request(&self, stream: Stream, head: RequestHead, body: Bytes) -> io::Result<Response> {
         let host = self.url.port().and(Some(self.authority.as_str())).or(self.url.host_str()).unwrap_or_default();
-        let head = format!("{target} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n");
+        let head = head.header(header::HOST, host);
         let exchange = async move {
-            let mut stream = match self.url.scheme() {
+            let stream = match self.url.scheme() {
                 "http" => stream,
                 _ => http::start_tls(stream, &self.authority, &self.tls).await?,
             };
-            http::exchange(&mut stream, [head.as_bytes(), body].concat()).await
+            http::exchange(stream, head, body).await
         };
         http::within(REQUEST_TIMEOUT, exchange).await
     }

@@ -4,6 +4,8 @@
 use std::io;
 use std::time::Duration;
 
+use bytes::Bytes;
+use hyper::Request;
 use iroh::{Endpoint, Watcher as _};
 use p2panda_core::SigningKey;
 use rhio_core::backoff::Backoff;
@@ -11,7 +13,7 @@ use rhio_core::statement::{Signed, Statement};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::http::Response;
+use super::http::{RequestHead, Response};
 use super::route::Route;
 use crate::protocol::sponsorship::{CLAIM_PATH, Claim, GUESTS_PATH, Guests, Instance, Invited, Pass};
 
@@ -105,7 +107,7 @@ impl Route {
 
     /// `None` if the relay admits no invited nodes.
     async fn admitting_instance(&self) -> io::Result<Option<Instance>> {
-        match self.send("GET /ping", "", &[]).await? {
+        match self.send(Request::get("/ping"), Bytes::new()).await? {
             Response { status: 200, instance, .. } => Ok(instance.filter(|instance| instance.uptime.is_some())),
             Response { status, .. } => Err(io::Error::other(format!("HTTP {status}"))),
         }
@@ -114,12 +116,11 @@ impl Route {
     /// Returns the HTTP status.
     async fn post(&self, path: &str, key: &SigningKey, statement: impl Statement) -> io::Result<u16> {
         let body = Signed::sign(key, statement).raw().clone();
-        let headers = format!("Content-Length: {}\r\n", body.len());
-        Ok(self.send(&format!("POST {path}"), &headers, &body).await?.status)
+        Ok(self.send(Request::post(path), body).await?.status)
     }
 
-    async fn send(&self, target: &str, headers: &str, body: &[u8]) -> io::Result<Response> {
+    async fn send(&self, head: RequestHead, body: Bytes) -> io::Result<Response> {
         let stream = self.connect(Instant::now()).await.ok_or(io::ErrorKind::NotConnected)?;
-        self.request(stream, target, headers, body).await
+        self.request(stream, head, body).await
     }
 }

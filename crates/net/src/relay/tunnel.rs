@@ -4,11 +4,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::Request;
+use hyper::header::{HOST, PROXY_AUTHORIZATION};
 use rhio_core::secret::Secret;
 use rustls::ClientConfig;
 use thiserror::Error;
 
-use super::http::{self, Stream};
+use super::http::{self, Stream, Tunnel};
 
 /// Covers TLS with the proxy, and the proxy's own connection to the relay.
 const TUNNEL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -68,12 +70,15 @@ impl HttpProxy {
         let server = self.server.as_ref().map_err(|why| error(format!("is invalid: it {why}"), false))?;
         let stream = http::connect(&server.authority).await.map_err(|e| error(format!("is unreachable: {e}"), true))?;
         let requested = http::within(TUNNEL_TIMEOUT, server.request(stream, target, tls)).await;
-        let (status, stream) = requested.map_err(|e| {
+        let tunnel = requested.map_err(|e| {
             let why = http::tls_failure(&e).unwrap_or_else(|| e.to_string());
             error(format!("did not open a tunnel: {why}"), true)
         })?;
+        let status = match tunnel {
+            Tunnel::Open(stream) => return Ok(stream),
+            Tunnel::Refused { status } => status,
+        };
         let meaning = match status {
-            200..300 => return Ok(stream),
             401 | 407 if server.authorization.is_some() => "rejected the credentials",
             401 | 407 => "requires credentials",
             403 => "forbids CONNECT to the relay",
@@ -85,12 +90,12 @@ impl HttpProxy {
 }
 
 impl ProxyServer {
-    async fn request(&self, stream: Stream, target: &str, tls: &Arc<ClientConfig>) -> io::Result<(u16, Stream)> {
-        let mut stream = if self.has_tls { http::start_tls(stream, &self.authority, tls).await? } else { stream };
-        let header = |value: &Secret| format!("Proxy-Authorization: {}\r\n", value.expose());
-        let authorization = self.authorization.as_ref().map(header).unwrap_or_default();
-        let request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{authorization}\r\n");
-        let response = http::exchange(&mut stream, &request).await?;
-        Ok((response.status, stream))
+    async fn request(&self, stream: Stream, target: &str, tls: &Arc<ClientConfig>) -> io::Result<Tunnel> {
+        let stream = if self.has_tls { http::start_tls(stream, &self.authority, tls).await? } else { stream };
+        let mut head = Request::connect(target).header(HOST, target);
+        if let Some(authorization) = &self.authorization {
+            head = head.header(PROXY_AUTHORIZATION, authorization.expose());
+        }
+        http::open_tunnel(stream, head).await
     }
 }

@@ -1,7 +1,7 @@
 //! `rhio restore`: writes a subscription's objects as the author had published them at a time. It needs only the
 //! destination bucket: the [`journal`] says which versions those were, and the copies and backups have their content.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::anyhow;
 use futures_util::future::BoxFuture;
@@ -12,8 +12,6 @@ use rhio_core::object::ObjectKey;
 use rhio_core::objects::history::{Incomplete, Page, Replay, Version};
 use rhio_replication::runtime::clock::now_millis;
 use rhio_replication::runtime::progress::Progress;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio::time::timeout;
 
 use journal::Journal;
@@ -277,6 +275,5 @@ fn refusal(incomplete: Incomplete, earliest: Option<u64>) -> Refusal {
 }
 
 fn describe_time(micros: u64) -> String {
-    let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(micros) * 1000).ok();
-    time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
+    rhio_dates::rfc3339(UNIX_EPOCH + Duration::from_micros(micros))
 }

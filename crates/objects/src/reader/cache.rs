@@ -1,17 +1,17 @@
 //! An LRU cache of object content for reads on demand. Its unit is the group: the 16 KiB that BLAKE3 verifies at a
 //! time. Entries are keyed by content hash, so they are never stale.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use lru::LruCache;
 use rhio_blobs::hashing::GROUP;
 
 use super::source::RequestedObject;
 
 /// Memory for all groups, including their overhead.
 const MAX_BYTES: u64 = 64 << 20;
-/// A group's entries in both maps, when their nodes are half empty, and its allocations' headers.
+/// Covers a group's list node, its slot in the hash table, and its allocations' headers.
 const OVERHEAD: u64 = 384;
 const GROUP_LEN: u64 = GROUP as u64;
 
@@ -25,7 +25,7 @@ pub struct CacheStats {
 }
 
 /// A digest of author, bucket, hash and size. An author that lists a hash from another bucket gets none of its content.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct CacheKey([u8; 32]);
 
 impl From<&RequestedObject> for CacheKey {
@@ -39,11 +39,6 @@ impl From<&RequestedObject> for CacheKey {
 /// The content, and the group's index in it.
 type GroupId = (CacheKey, u64);
 
-struct Group {
-    bytes: Bytes,
-    last_use: u64,
-}
-
 /// A range, divided into its cached ends and the gap between them.
 pub struct Split {
     pub head: Vec<Bytes>,
@@ -51,12 +46,16 @@ pub struct Split {
     pub tail: Vec<Bytes>,
 }
 
-#[derive(Default)]
 pub struct Cache {
-    groups: BTreeMap<GroupId, Group>,
-    by_last_use: BTreeMap<u64, GroupId>,
-    clock: u64,
+    /// Limited by its bytes, not by the number of groups.
+    groups: LruCache<GroupId, Bytes>,
     pub stats: CacheStats,
+}
+
+impl Default for Cache {
+    fn default() -> Self {
+        Self { groups: LruCache::unbounded(), stats: CacheStats::default() }
+    }
 }
 
 impl Cache {
@@ -70,7 +69,7 @@ impl Cache {
 
     /// The part of `range` from its first missing byte to its last. If none is missing, the empty range at its end.
     pub fn gap(&self, key: CacheKey, range: &Range<u64>) -> Range<u64> {
-        let mut missing = indices(range).filter(|index| !self.groups.contains_key(&(key, *index)));
+        let mut missing = indices(range).filter(|index| !self.groups.contains(&(key, *index)));
         let Some(first) = missing.next() else { return range.end..range.end };
         let last = missing.next_back().unwrap_or(first);
         range.start.max(first * GROUP_LEN)..range.end.min((last + 1).saturating_mul(GROUP_LEN))
@@ -85,7 +84,7 @@ impl Cache {
     /// The bytes of a range within the object, up to the first missing group.
     pub fn read(&mut self, key: CacheKey, range: &Range<u64>) -> Vec<Bytes> {
         let slice = |index: u64| {
-            let bytes = self.touch((key, index))?;
+            let bytes = self.groups.get(&(key, index))?;
             let offset = index * GROUP_LEN;
             let from = range.start.saturating_sub(offset);
             let to = (range.end - offset).min(bytes.len() as u64);
@@ -98,31 +97,21 @@ impl Cache {
     pub fn insert(&mut self, key: CacheKey, offset: u64, piece: &[u8]) {
         debug_assert!(offset.is_multiple_of(GROUP_LEN));
         for (bytes, index) in piece.chunks(GROUP).zip(offset / GROUP_LEN..) {
-            if self.touch((key, index)).is_some() {
+            if self.groups.get(&(key, index)).is_some() {
                 continue;
             }
             self.stats.bytes += cost(bytes);
             self.evict();
-            self.clock += 1;
-            self.by_last_use.insert(self.clock, (key, index));
             // A slice would keep the piece's whole buffer alive.
-            self.groups.insert((key, index), Group { bytes: Bytes::copy_from_slice(bytes), last_use: self.clock });
+            self.groups.put((key, index), Bytes::copy_from_slice(bytes));
         }
-    }
-
-    fn touch(&mut self, id: GroupId) -> Option<&Bytes> {
-        let group = self.groups.get_mut(&id)?;
-        self.clock += 1;
-        self.by_last_use.remove(&std::mem::replace(&mut group.last_use, self.clock));
-        self.by_last_use.insert(self.clock, id);
-        Some(&group.bytes)
     }
 
     fn evict(&mut self) {
         while self.stats.bytes > MAX_BYTES
-            && let Some((_, id)) = self.by_last_use.pop_first()
+            && let Some((_, bytes)) = self.groups.pop_lru()
         {
-            self.stats.bytes -= self.groups.remove(&id).map_or(0, |group| cost(&group.bytes));
+            self.stats.bytes -= cost(&bytes);
         }
     }
 }
@@ -178,7 +167,7 @@ mod tests {
             assert!(cache.stats.bytes <= MAX_BYTES);
         }
         let capacity = (MAX_BYTES / (GROUP_LEN + OVERHEAD)) as usize;
-        assert_eq!((cache.groups.len(), cache.by_last_use.len()), (capacity, capacity));
+        assert_eq!(cache.groups.len(), capacity);
 
         assert!(cache.record(KEY, &(MAX_BYTES..MAX_BYTES + 10)));
         assert!(!cache.record(KEY, &(GROUP_LEN - 3..GROUP_LEN + 5)));

@@ -108,8 +108,8 @@ impl From<kube::Error> for Failure {
 }
 
 /// An error's text, followed by those of its causes that it does not include.
-fn with_causes(error: &dyn Error) -> String {
-    let causes = std::iter::successors(error.source(), |&cause| cause.source()).map(|cause| cause.to_string());
+fn with_causes(error: &(dyn Error + 'static)) -> String {
+    let causes = anyhow::Chain::new(error).skip(1).map(|cause| cause.to_string());
     causes.fold(error.to_string(), |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") })
 }
 

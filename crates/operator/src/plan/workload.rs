@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::ByteString;
-use k8s_openapi::jiff::{Span, SpanRelativeTo};
+use rhio_core::notation;
 use serde_json::{Value, json};
 
 use super::config::{HTTP_PORT, PEER_PORT, environment, gateway_port, without_nulls};
@@ -311,9 +311,8 @@ fn image(image: &Image, default: Option<&str>) -> Result<(String, PullPolicy), P
 }
 
 fn grace_seconds(text: &str) -> Result<i64, Problem> {
-    let duration = text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
-    match duration {
-        Ok(duration) if !duration.is_negative() => Ok(duration.as_secs().max(1)),
+    match notation::duration(text).map(|duration| i64::try_from(duration.as_secs())) {
+        Ok(Ok(seconds)) => Ok(seconds.max(1)),
         _ => Err(Problem::invalid(format!(
             "spec.clusterConfig.gracefulShutdownTimeout: found \"{text}\", expected a duration such as 30s"
         ))),

@@ -13,10 +13,9 @@ use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::serve::ListenerExt as _;
 use bytes::Bytes;
+use jiff::Timestamp;
 use parking_lot::{Mutex, MutexGuard};
 use rhio_blobs::bucket::s3::gateway::http_date;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
@@ -130,7 +129,7 @@ fn list(bucket: &Mutex<Bucket>, parameters: &Parameters) -> Option<Response> {
     let mut date = (None, String::new());
     for (key, size, etag, modified) in page {
         if date.0 != Some(modified) {
-            date = (Some(modified), OffsetDateTime::from_unix_timestamp(modified).ok()?.format(&Rfc3339).ok()?);
+            date = (Some(modified), Timestamp::from_second(modified).ok()?.to_string());
         }
         write!(xml, "<Contents><Key>{key}</Key><LastModified>{}</LastModified>", date.1).ok()?;
         write!(xml, "<ETag>&quot;{etag}&quot;</ETag><Size>{size}</Size></Contents>").ok()?;
@@ -173,7 +172,7 @@ fn write(bucket: &Mutex<Bucket>, key: &str, headers: &HeaderMap, body: &[u8]) ->
         headers.iter().filter(|(name, _)| *name == "content-type" || name.as_str().starts_with("x-amz-meta-"));
     let metadata = metadata.filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned())));
     // A copy, since the body shares the connection's buffer.
-    let object = Object::new(body.to_vec(), OffsetDateTime::now_utc().unix_timestamp(), metadata.collect());
+    let object = Object::new(body.to_vec(), Timestamp::now().as_second(), metadata.collect());
     let etag = format!("\"{}\"", object.etag);
     let mut bucket = bucket.lock();
     if !meets_conditions(headers, bucket.get(key).as_deref()) {

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use async_nats::Client;
+use jiff::Timestamp;
 use serde_json::{Value, json};
 use testkit::{NatsOptions, NatsServer, Rhio, S3Section, create_stream};
-use time::OffsetDateTime;
 
 use super::bucket::Object;
 use super::server::{BUCKET, MemoryS3};
@@ -188,7 +188,7 @@ impl Sites {
         self.new_objects += 1;
         let mut content = vec![0; NEW_OBJECT_SIZE];
         fastrand::fill(&mut content);
-        let object = Arc::new(Object::new(content, OffsetDateTime::now_utc().unix_timestamp(), Vec::new()));
+        let object = Arc::new(Object::new(content, Timestamp::now().as_second(), Vec::new()));
         self.author.s3.bucket().objects.insert(key.clone(), Arc::clone(&object));
         let s3 = json!({"bucket": {"name": BUCKET}, "object": {"key": key, "eTag": object.etag}});
         let event = json!({"Records": [{"eventSource": "minio:s3", "eventName": "s3:ObjectCreated:Put", "s3": s3}]});

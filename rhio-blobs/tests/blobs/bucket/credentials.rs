@@ -137,8 +137,7 @@ async fn a_changed_credentials_file_is_reloaded() {
 
 /// A time from now, in RFC 3339.
 fn in_seconds(seconds: i64) -> String {
-    let time = time::OffsetDateTime::now_utc() + time::Duration::seconds(seconds);
-    time.format(&time::format_description::well_known::Rfc3339).unwrap()
+    (jiff::Timestamp::now() + jiff::SignedDuration::from_secs(seconds)).to_string()
 }
 
 /// A fake STS that exchanges the token in this file for credentials that last four seconds.

@@ -58,8 +58,7 @@ async fn one_probe_object_stays_if_deletes_are_denied() {
 
 /// A retention document that expires in this many seconds.
 fn retention(seconds: u64) -> String {
-    let until = time::OffsetDateTime::now_utc() + Duration::from_secs(seconds);
-    let until = until.format(&time::format_description::well_known::Rfc3339).unwrap();
+    let until = (jiff::Timestamp::now() + Duration::from_secs(seconds)).to_string();
     format!("<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>{until}</RetainUntilDate></Retention>")
 }
 

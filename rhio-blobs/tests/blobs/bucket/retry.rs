@@ -94,8 +94,7 @@ async fn other_errors_are_not_retried() {
 
 #[tokio::test]
 async fn retry_after_is_honoured() {
-    let date = time::OffsetDateTime::now_utc() + time::Duration::seconds(3);
-    let date = date.format(&time::format_description::well_known::Rfc2822).unwrap().replace("+0000", "GMT");
+    let date = rhio_dates::http_date(std::time::SystemTime::now() + std::time::Duration::from_secs(3));
     for value in [date.as_str(), "1"] {
         let began = std::time::Instant::now();
         let fake = scripted(vec![(503, format!("Retry-After: {value}\r\n"), String::new()), ok(EMPTY_LISTING)]).await;

@@ -27,6 +27,7 @@ use super::{CRLF, HeaderFlags, Line, MSG_ID, OPERATION, PREFIX, PUBLIC_KEY, SOUR
 use crate::codec::{decimal, put_decimal};
 use crate::id::{LocalSeq, OpHash, PublicKey, SourceSeq};
 use crate::log::record::{MAX_HEADERS_LEN, Position};
+use crate::notation;
 
 /// Informational `Nats-` headers, which are copied unchanged. Any other may control a current or future server.
 const INFORMATIONAL: [&str; 10] = [
@@ -395,30 +396,22 @@ fn is_valid_ttl(value: &[u8]) -> bool {
 
 /// Reads a TTL, which is a number of seconds or a duration.
 pub(crate) fn ttl_nanos(value: &str) -> Option<f64> {
-    decimal(value.as_bytes()).map(|seconds| seconds as f64 * 1e9).or_else(|| nanoseconds(value))
+    match decimal(value.as_bytes()) {
+        Some(seconds) => Some(seconds as f64 * 1e9),
+        None if has_go_syntax(value) => notation::nanoseconds(value).ok().map(|nanos| nanos as f64),
+        None => None,
+    }
 }
 
-/// Reads a duration as Go writes it, such as `1h30m` or `1.5s`. `None` also for one with more digits than a float has.
-fn nanoseconds(duration: &str) -> Option<f64> {
+/// Whether a duration keeps to what the server reads: Go's units, no spaces, and no more digits than a float has.
+fn has_go_syntax(duration: &str) -> bool {
+    const UNITS: [&str; 8] = ["h", "m", "s", "ms", "us", "µs", "μs", "ns"];
     let is_number = |c: char| c.is_ascii_digit() || c == '.';
-    let mut rest = duration;
-    let mut sum = 0.0;
-    while !rest.is_empty() {
-        let (number, remainder) = rest.split_at(rest.find(|c: char| !is_number(c)).filter(|len| *len <= 15)?);
-        let (unit, remainder) = remainder.split_at(remainder.find(is_number).unwrap_or(remainder.len()));
-        let unit = match unit {
-            "h" => 3.6e12,
-            "m" => 6e10,
-            "s" => 1e9,
-            "ms" => 1e6,
-            "us" | "µs" | "μs" => 1e3,
-            "ns" => 1.0,
-            _ => return None,
-        };
-        sum += (number.parse::<f64>().ok()? * unit).floor();
-        rest = remainder;
-    }
-    Some(sum)
+    let mut units = duration.split(is_number).filter(|unit| !unit.is_empty());
+    let mut numbers = duration.split(|c| !is_number(c));
+    !duration.ends_with(is_number)
+        && units.all(|unit| UNITS.contains(&unit))
+        && numbers.all(|number| number.len() <= 15)
 }
 
 fn restore_line(out: &mut Vec<u8>, line: &[u8]) {
@@ -568,8 +561,7 @@ mod tests {
     #[test]
     fn ttl_validation_matches_the_server() {
         let valid = "5,never,NEVER,1s,1h30m,1.5s,1000ms,1m0.5s,0.5h,1000000µs,900ms100ms";
-        let invalid =
-            ",0,-1,+5,5 ,1e3,500ms,0.9999999999s0.1ns,5x,1s5,1.2.3s,.s,s,-5s,999999999.99999999999ns,9999999h";
+        let invalid = ",0,-1,+5,5 ,1e3,500ms,0.9999999999s0.1ns,5x,1s5,1.2.3s,.s,s,-5s,999999999.99999999999ns,9999999h,1d,1m 5s,5.0";
         for (values, is_valid) in [(valid, true), (invalid, false)] {
             for value in values.split(',') {
                 assert_eq!(is_valid_ttl(format!(":  {value}").as_bytes()), is_valid, "{value:?}");

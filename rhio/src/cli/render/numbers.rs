@@ -1,7 +1,7 @@
 //! Formats counts, sizes, durations and rates for the terminal.
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
+use bytesize::ByteSize;
+use rhio_dates::parse_rfc3339;
 
 /// With commas: `1,234`.
 pub fn count(number: u64) -> String {
@@ -23,20 +23,10 @@ pub fn counted(number: u64, noun: &str) -> String {
 
 /// Bytes in binary units, with two or three digits: `56 MiB`, `5.6 MiB`.
 pub fn bytes(number: u64) -> String {
-    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    if number < 1024 {
-        return format!("{number} B");
-    }
-    let mut value = number as f64;
-    let mut unit = "";
-    for next in UNITS {
-        // A value that would round to 1024 is shown as 1.0 of the next unit.
-        if value < 1023.5 {
-            break;
-        }
-        (value, unit) = (value / 1024.0, next);
-    }
-    if value < 9.95 { format!("{value:.1} {unit}") } else { format!("{value:.0} {unit}") }
+    let size = ByteSize(number).display().iec();
+    let with_decimal = format!("{size:.1}");
+    let is_below_ten = with_decimal.find('.') == Some(1);
+    if is_below_ten { with_decimal } else { format!("{size:.0}") }
 }
 
 /// A number of seconds, in its two largest units: `3 s`, `4 min 12 s`, `2 d 3 h`. `?` for an invalid value.
@@ -89,9 +79,7 @@ pub fn rate(per_second: f64) -> String {
 
 /// Seconds between two times of the API; `None` if either is invalid, or they are out of order.
 pub fn seconds_between(earlier: &str, later: &str) -> Option<f64> {
-    let read = |text: &str| OffsetDateTime::parse(text, &Rfc3339).ok();
-    let seconds = (read(later)? - read(earlier)?).as_seconds_f64();
-    (seconds >= 0.0).then_some(seconds)
+    Some(parse_rfc3339(later)?.duration_since(parse_rfc3339(earlier)?).ok()?.as_secs_f64())
 }
 
 #[cfg(test)]

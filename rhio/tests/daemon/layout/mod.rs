@@ -15,21 +15,25 @@ use serde_json::Value;
 
 /// The workspace crates that each crate may depend on.
 const ALLOWED: &[(&str, &[&str])] = &[
-    ("rhio-api", &[]),
+    ("rhio-api", &["rhio-dates"]),
     ("rhio-core", &[]),
+    ("rhio-dates", &[]),
     ("rhio-dial", &[]),
     ("rhio-failpoint", &[]),
     ("rhio-process", &[]),
     ("rhio-tls", &[]),
     ("rhio-crdt", &["rhio-core"]),
     ("rhio-key", &["rhio-core", "rhio-tls"]),
-    ("rhio-config", &["rhio-core", "rhio-crdt", "rhio-key"]),
-    ("rhio-nats", &["rhio-core", "rhio-dial", "rhio-failpoint", "rhio-tls"]),
-    ("rhio-net", &["rhio-core", "rhio-dial", "rhio-tls"]),
-    ("rhio-blobs", &["rhio-core", "rhio-dial", "rhio-tls"]),
-    ("rhio-collections", &["rhio-core", "rhio-crdt", "rhio-failpoint", "rhio-nats"]),
+    ("rhio-config", &["rhio-core", "rhio-crdt", "rhio-dates", "rhio-key"]),
+    ("rhio-nats", &["rhio-core", "rhio-dates", "rhio-dial", "rhio-failpoint", "rhio-tls"]),
+    ("rhio-net", &["rhio-core", "rhio-dates", "rhio-dial", "rhio-tls"]),
+    ("rhio-blobs", &["rhio-core", "rhio-dates", "rhio-dial", "rhio-tls"]),
+    ("rhio-collections", &["rhio-core", "rhio-crdt", "rhio-dates", "rhio-failpoint", "rhio-nats"]),
     ("rhio-migrate", &["rhio-core", "rhio-failpoint", "rhio-nats"]),
-    ("rhio-replication", &["rhio-api", "rhio-blobs", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net"]),
+    (
+        "rhio-replication",
+        &["rhio-api", "rhio-blobs", "rhio-core", "rhio-dates", "rhio-failpoint", "rhio-nats", "rhio-net"],
+    ),
     ("rhio-messages", &["rhio-api", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net", "rhio-replication"]),
     ("rhio-mirrors", &["rhio-api", "rhio-core", "rhio-failpoint", "rhio-nats", "rhio-net", "rhio-replication"]),
     (
@@ -38,6 +42,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rhio-api",
             "rhio-blobs",
             "rhio-core",
+            "rhio-dates",
             "rhio-failpoint",
             "rhio-nats",
             "rhio-net",
@@ -51,6 +56,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rhio-api",
             "rhio-blobs",
             "rhio-core",
+            "rhio-dates",
             "rhio-failpoint",
             "rhio-net",
             "rhio-objects",
@@ -84,6 +90,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rhio-config",
             "rhio-crdt",
             "rhio-core",
+            "rhio-dates",
             "rhio-dial",
             "rhio-key",
             "rhio-migrate",
@@ -107,8 +114,9 @@ const BEHIND: &[(&str, &[&str])] = &[
     ("noq-proto", &["rhio-net"]),
     ("tokio-websockets", &["rhio", "rhio-nats"]),
     ("axum", &["rhio", "rhio-operator"]),
-    ("hyper", &["rhio", "rhio-operator"]),
-    ("hyper-util", &["rhio", "rhio-blobs", "rhio-operator"]),
+    ("hyper", &["rhio", "rhio-net", "rhio-operator"]),
+    ("hyper-util", &["rhio", "rhio-blobs", "rhio-net", "rhio-operator"]),
+    ("jiff", &["rhio-config", "rhio-dates"]),
     ("granit-parser", &["rhio-config"]),
     ("clap", &["rhio", "rhio-client", "rhio-operator"]),
     ("kube", &["rhio-operator"]),
@@ -116,7 +124,7 @@ const BEHIND: &[(&str, &[&str])] = &[
 ];
 
 /// Libraries that the core must not depend on.
-const NOT_IN_CORE: &[&str] = &["tokio", "rand", "fastrand", "reqwest", "time"];
+const NOT_IN_CORE: &[&str] = &["tokio", "rand", "fastrand", "reqwest", "jiff", "time"];
 
 /// The non-test dependencies of each product crate.
 fn dependencies() -> BTreeMap<String, BTreeSet<String>> {

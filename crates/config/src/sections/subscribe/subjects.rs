@@ -1,11 +1,11 @@
 //! The entries of `subscribe.nats_subjects`.
 
+use std::time::UNIX_EPOCH;
+
 use rhio_core::messages::subject_map::SubjectMap;
 use rhio_core::settings::router::{ConsumerPatterns, OnMissingMessage, Start, SubscribeSubject};
 use rhio_core::subject::Filter;
 use serde_json::json;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::variables::Variables;
 use super::{author, create, with_author, write_options};
@@ -135,9 +135,9 @@ fn start(text: &str) -> Result<Start, &'static str> {
         Ok(Start::All)
     } else if text.eq_ignore_ascii_case("new") {
         Ok(Start::New)
-    } else if let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) {
-        let nanos = u64::try_from(time.unix_timestamp_nanos()).map_err(|_| "is not between the years 1970 and 2554")?;
-        Ok(Start::Time(nanos))
+    } else if let Some(time) = rhio_dates::parse_rfc3339(text) {
+        let nanos = time.duration_since(UNIX_EPOCH).ok().and_then(|elapsed| elapsed.as_nanos().try_into().ok());
+        nanos.map(Start::Time).ok_or("is not between the years 1970 and 2554")
     } else {
         integer(text, 1, u64::MAX).map(Start::Sequence).map_err(|_| "is not a start position")
     }

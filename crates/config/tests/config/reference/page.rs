@@ -77,7 +77,7 @@ The first of these applies. The log event `key_loaded`, `rhio check` and `rhio i
 | Size | `1Gi`, `1.5GiB`, `1GB`, `500M`, `1e9` | As in nats-server, in any case: `1G` is 10⁹ bytes; `1Gi`, `1GiB` and `1GB` are 2³⁰. At least `1MiB`. |
 | Rate | `100Mbit/s`, `100Mbps`, `2MB/s`, `10MiB/s` | `bit` and `b` are bits, `B` is bytes. `MB/s` is 10⁶ bytes per second and `MiB/s` is 2²⁰. At least `64kbit/s`. `10M` and `10mbps` are ambiguous and rejected. |
 
-The file is YAML or JSON in UTF-8 or UTF-16, with or without a byte order mark, with LF or CRLF line endings. rhio does not expand
+The file is YAML or JSON in UTF-8, or in UTF-16 with a byte order mark, with LF or CRLF line endings. rhio does not expand
 `${VARIABLE}` in values. It ignores the service-link variables that Kubernetes sets, such as `RHIO_PORT=tcp://…` and
 `RHIO_SERVICE_HOST`.
 

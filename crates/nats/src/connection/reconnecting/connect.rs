@@ -190,13 +190,12 @@ fn backoff(attempt: usize, servers: usize, was_short_lived: bool) -> Duration {
 fn classify(config: &Nats, error: &async_nats::ConnectError) -> ConnectError {
     let servers = addresses(config);
     let reason = error.source().map_or_else(|| error.to_string(), ToString::to_string);
-    let mut causes = std::iter::successors(error.source(), |cause: &&(dyn StdError + 'static)| (*cause).source());
     match error.kind() {
         ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication => {
             ConnectError::Unauthorized { servers, reason }
         }
         ConnectErrorKind::Tls => ConnectError::Tls { servers, reason },
-        _ if causes.any(is_tls) => ConnectError::Tls { servers, reason },
+        _ if anyhow::Chain::new(error).any(is_tls) => ConnectError::Tls { servers, reason },
         _ if is_auth_error(&reason) => ConnectError::Unauthorized { servers, reason },
         _ if is_connection_limit(&reason) => ConnectError::ConnectionLimit { servers, reason },
         _ => ConnectError::Unreachable { servers, reason },

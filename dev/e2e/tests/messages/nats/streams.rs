@@ -112,8 +112,7 @@ async fn scheduled_messages_arrive_without_their_schedules() {
     let settings = json!({"retention": "workqueue", "allow_msg_schedules": true});
     let (mut a, mut b) = pair((&["s.>"], settings), (&["s.>"], json!({})), "s.>").await;
     start(&mut a, &mut b).await;
-    let at = time::OffsetDateTime::now_utc() + std::time::Duration::from_secs(4);
-    let at = at.format(&time::format_description::well_known::Rfc3339).expect("a time");
+    let at = (jiff::Timestamp::now() + std::time::Duration::from_secs(4)).to_string();
     for number in 0..4 {
         let (schedule, target) = (format!("@at {at}"), format!("s.out.{number}"));
         let headers = [("Nats-Schedule", schedule.as_str()), ("Nats-Schedule-Target", target.as_str())];

@@ -2,18 +2,18 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_nats::jetstream::{self, kv};
 use common::{expect_nats_outage, expect_restarts, finish, start};
 use futures_util::TryStreamExt;
 use highway::{HighwayHash, HighwayHasher};
+use jiff::{SignedDuration, Timestamp};
 use rhio_client::datasets::{Body, HttpTransport, Transport, Trust};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use testkit::login::Certificates;
 use testkit::{Cluster, LossyLink, NatsOptions, eventually};
-use time::OffsetDateTime;
 
 use crate::links::SOON;
 
@@ -217,8 +217,9 @@ async fn a_future_object_is_reported_until_it_is_written_again() {
 fn issue(file: &Path, from: i64, until: i64) -> f64 {
     let key = rcgen::KeyPair::generate().unwrap();
     let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-    params.not_before = OffsetDateTime::now_utc() + time::Duration::hours(from);
-    params.not_after = OffsetDateTime::now_utc() + time::Duration::hours(until);
+    let in_hours = |hours| SystemTime::try_from(Timestamp::now() + SignedDuration::from_hours(hours)).unwrap();
+    params.not_before = in_hours(from).into();
+    params.not_after = in_hours(until).into();
     replace(file, &(params.self_signed(&key).unwrap().pem() + &key.serialize_pem()));
     params.not_after.unix_timestamp() as f64
 }

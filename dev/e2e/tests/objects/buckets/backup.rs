@@ -107,8 +107,7 @@ async fn date(b: &Cluster, key: &str) -> SystemTime {
         return fs::metadata(b.folder().join("inbox").join(key)).unwrap().modified().unwrap();
     };
     let (headers, _) = bucket.head(key).await.unwrap();
-    let format = &time::format_description::well_known::Rfc2822;
-    time::OffsetDateTime::parse(&headers["last-modified"], format).unwrap().into()
+    jiff::fmt::rfc2822::parse(&headers["last-modified"]).unwrap().timestamp().try_into().unwrap()
 }
 
 async fn a_backup_is_dated_when_it_is_taken(destination: Kind) {

@@ -132,9 +132,8 @@ async fn mtime_survives_a_round_trip_through_s3() {
     // An object without an mtime gets its S3 write time, in whole seconds.
     wait_for_object(&b, "inbox", "plain", b"says nothing").await;
     let (headers, _) = out.head("plain").await.expect("it is there");
-    let format = &time::format_description::well_known::Rfc2822;
-    let written = time::OffsetDateTime::parse(&headers["last-modified"], format).expect("a time");
-    assert_eq!(time_of(&b, "plain").await, SystemTime::from(written));
+    let written = jiff::fmt::rfc2822::parse(&headers["last-modified"]).expect("a time").timestamp();
+    assert_eq!(time_of(&b, "plain").await, SystemTime::try_from(written).unwrap());
     finish(a, b).await;
 }
 

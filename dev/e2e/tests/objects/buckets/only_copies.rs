@@ -7,8 +7,6 @@ use common::buckets::{self, Kind, delete, get, keys, put, wait_for_object, wait_
 use common::{SOON, delete_stream, entries, expect_nats_outage, finish, start};
 use serde_json::{Value, json};
 use testkit::{Cluster, eventually};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 const NAME: &str = "d/0001.JPG";
 
@@ -112,7 +110,7 @@ async fn only_versions_that_have_not_moved_are_replaced_and_deleted() {
     assert_eq!(versions(&b, "inbox").await, ["moved", "younger"]);
     b.rhio.cli_ok(&["verify", "inbox"]).await;
 
-    let now = OffsetDateTime::now_utc().format(&Rfc3339).unwrap();
+    let now = jiff::Timestamp::now().to_string();
     b.rhio.cli_ok(&["restore", "inbox", "--at", &now, "--to", "restored"]).await;
     assert_eq!(versions(&b, "restored").await, ["moved", "younger"]);
 

@@ -7,7 +7,6 @@ use common::buckets::{
 };
 use common::{SOON, counted, finish, start};
 use testkit::{Cluster, Headers, eventually};
-use time::format_description::well_known::Rfc2822;
 
 mod renames;
 
@@ -257,8 +256,8 @@ async fn content_type_and_metadata_changes_arrive() {
         assert_eq!(headers.get("x-amz-meta-rhio-hash").map(String::as_str), Some(hash.as_str()));
         assert_eq!(headers.get("x-amz-meta-rhio-author"), Some(&a.rhio.public_key()));
         let (theirs, _) = source.head(key).await.expect("it is there");
-        let written = time::OffsetDateTime::parse(&theirs["last-modified"], &Rfc2822).expect("a time");
-        assert_eq!(headers.get("x-amz-meta-mtime"), Some(&written.unix_timestamp().to_string()));
+        let written = jiff::fmt::rfc2822::parse(&theirs["last-modified"]).expect("a time").timestamp();
+        assert_eq!(headers.get("x-amz-meta-mtime"), Some(&written.as_second().to_string()));
     }
 
     // With the same content, S3 shows the rewrite at best in the time, which has whole seconds.

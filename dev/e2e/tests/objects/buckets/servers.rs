@@ -157,8 +157,7 @@ async fn a_retained_object_is_reported_and_changed_later() {
     start(&mut a, &mut b).await;
     wait_for_keys(&b, "inbox", &["gone", "over", "stays"]).await;
     for key in ["over", "gone"] {
-        let until = time::OffsetDateTime::now_utc() + Duration::from_secs(4);
-        let until = until.format(&time::format_description::well_known::Rfc3339).expect("a time");
+        let until = (jiff::Timestamp::now() + Duration::from_secs(4)).to_string();
         let mode = "<Mode>GOVERNANCE</Mode>";
         let document = format!("<Retention>{mode}<RetainUntilDate>{until}</RetainUntilDate></Retention>");
         inbox.set(Some(key), "retention", &document).await;

@@ -416,9 +416,8 @@ async fn an_arrival_event_is_sent_once_after_the_write() {
     assert!(get(&b, "inbox", "folder/large").await == Some(large.clone()), "it is whole");
     let announced: serde_json::Value = serde_json::from_slice(&message.payload).expect("JSON");
     let time = announced["time"].as_str().expect("a time").to_owned();
-    let parsed = time::OffsetDateTime::parse(&time, &time::format_description::well_known::Rfc3339);
-    let age = time::OffsetDateTime::now_utc() - parsed.expect("a time as RFC 3339 has it");
-    assert!(age < time::Duration::minutes(1) && age > -time::Duration::seconds(1), "{time}");
+    let age = jiff::Timestamp::now().duration_since(time.parse().expect("a time as RFC 3339 has it"));
+    assert!(age < jiff::SignedDuration::from_mins(1) && age > jiff::SignedDuration::from_secs(-1), "{time}");
     assert_eq!(
         announced,
         json!({

@@ -11,8 +11,6 @@ use quick_xml::events::Event;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::{Response, StatusCode};
 use serde::Deserialize;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc2822;
 use tokio::time::timeout;
 
 use super::error_chain::error_chain;
@@ -165,7 +163,7 @@ pub(super) fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Durati
     let value = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     match value.parse() {
         Ok(seconds) => Some(Duration::from_secs(seconds)),
-        Err(_) => (OffsetDateTime::parse(value, &Rfc2822).ok()? - OffsetDateTime::from(now)).try_into().ok(),
+        Err(_) => rhio_dates::parse_rfc2822(value)?.duration_since(now).ok(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use percent_encoding::utf8_percent_encode;
 use ring::hmac;
 
-use super::dates::{parse_amz_date, parse_http_date, utc};
+use super::dates::{parse_amz_date, parse_http_date, system_time};
 use super::error::{Code, S3Error};
 use super::head::{Query, RequestHead};
 use crate::bucket::s3::protocol::request::{QUERY_ENCODE_SET, encoded};
@@ -23,7 +23,7 @@ const SIGNATURE: &str = "X-Amz-Signature";
 pub fn authenticate(head: RequestHead<'_>, access_key: &str, secret_key: &str, now: SystemTime) -> Result<(), S3Error> {
     let query = head.decoded_query()?;
     let signature = Signature::of(head, &query)?;
-    let (day, time) = timestamps(utc(signature.signed_at));
+    let (day, time) = timestamps(system_time(signature.signed_at));
     let (signer, scope) = signature.split_credential(&day)?;
     let headers = signature.canonical_headers(head)?;
     // BLAKE3 hashes compare in constant time.

@@ -1,20 +1,16 @@
 //! The date formats of the S3 gateway's headers, listings and signatures. Times are in Unix milliseconds.
 
-use time::OffsetDateTime;
-use time::format_description::well_known::{Rfc2822, Rfc3339};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::bucket::s3::protocol::headers::timestamp;
 
-/// The end of the year 9999. A peer may report any time for an object.
-const MAX_SECONDS: u64 = 253_402_300_799;
-
-pub(super) fn utc(millis: u64) -> OffsetDateTime {
-    OffsetDateTime::from_unix_timestamp((millis / 1000).min(MAX_SECONDS) as i64).unwrap_or(OffsetDateTime::UNIX_EPOCH)
+pub(super) fn system_time(millis: u64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(millis)
 }
 
 /// Formats a time as `Fri, 24 May 2013 00:00:00 GMT`.
 pub fn http_date(millis: u64) -> String {
-    utc(millis).format(&Rfc2822).unwrap_or_default().replace("+0000", "GMT")
+    rhio_dates::http_date(system_time(millis))
 }
 
 /// Also parses HTTP's two obsolete formats: `Friday, 24-May-13 00:00:00 GMT` and `Fri May 24 00:00:00 2013`.
@@ -28,7 +24,7 @@ pub fn parse_http_date(text: &str) -> Option<u64> {
 
 /// In whole seconds, so that a listing agrees with `Last-Modified`.
 pub(super) fn listing_date(millis: u64) -> String {
-    utc(millis).format(&Rfc3339).unwrap_or_default().replace('Z', ".000Z")
+    format!("{:.0}.000Z", rhio_dates::utc(system_time(millis)))
 }
 
 /// Parses `20130524T000000Z`.

@@ -5,13 +5,13 @@
 //! sends no ETag, a version is derived from the object's size and time.
 
 use std::ops::Range;
+use std::time::SystemTime;
 
 use data_encoding::HEXLOWER;
 use reqwest::StatusCode;
 use reqwest::header::{CONTENT_LENGTH, CONTENT_RANGE, DATE, ETAG, HeaderMap, HeaderName, LAST_MODIFIED};
 use rhio_core::object::{AUTHOR_ATTRIBUTE, Attributes, HASH_ATTRIBUTE, MAX_ETAG_LEN, MTIME_ATTRIBUTE, ObjectKey};
-use time::OffsetDateTime;
-use time::format_description::well_known::{Rfc2822, Rfc3339};
+use rhio_dates::{parse_rfc2822, parse_rfc3339, since_epoch};
 
 use crate::bucket::s3::config::{STORAGE_CLASS, needs_restore};
 use crate::bucket::{Etag, Labels, Object, Origin};
@@ -183,7 +183,7 @@ pub(crate) fn is_derived_version(version: &Etag) -> bool {
 
 /// Whether a write after this response gets a later time than `modified`.
 pub(crate) fn is_settled(headers: &HeaderMap, modified: u64) -> bool {
-    time(headers, DATE).unwrap_or_else(|| millis(OffsetDateTime::now_utc())) >= modified.saturating_add(SETTLE_MS)
+    time(headers, DATE).unwrap_or_else(|| millis(SystemTime::now())) >= modified.saturating_add(SETTLE_MS)
 }
 
 pub(crate) fn is_same_version(a: &Etag, b: &Etag) -> bool {
@@ -239,12 +239,11 @@ pub(crate) fn whole_seconds(millis: u64) -> u64 {
 /// assumes UTC for a missing zone.
 pub(crate) fn timestamp(text: &str) -> Option<u64> {
     let text = text.trim();
-    let time = OffsetDateTime::parse(text, &Rfc3339).or_else(|_| OffsetDateTime::parse(text, &Rfc2822)).or_else(|_| {
+    let time = parse_rfc3339(text).or_else(|| parse_rfc2822(text)).or_else(|| {
         let local = text.trim_end_matches("UTC").trim_end();
-        OffsetDateTime::parse(&format!("{local}Z"), &Rfc3339)
-            .or_else(|_| OffsetDateTime::parse(&format!("{local} GMT"), &Rfc2822))
+        parse_rfc3339(&format!("{local}Z")).or_else(|| parse_rfc2822(&format!("{local} GMT")))
     });
-    time.ok().map(millis)
+    time.map(millis)
 }
 
 /// The metadata headers that rhio adds to an object: origin, write record and modification time. The added time is not
@@ -267,8 +266,8 @@ pub(crate) fn rhio_metadata(key: &ObjectKey, labels: &Labels) -> Vec<(&'static s
 }
 
 /// Milliseconds since the Unix epoch.
-pub(crate) fn millis(time: OffsetDateTime) -> u64 {
-    u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0)
+pub(crate) fn millis(time: SystemTime) -> u64 {
+    u64::try_from(since_epoch(time).as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -166,7 +166,7 @@ impl Request {
         if let Some(credentials) = credentials {
             let text = self.body.as_deref().unwrap_or_default();
             let payload = if has_content { Payload::Content } else { Payload::Text(text) };
-            let now = (config.clock)().into();
+            let now = (config.clock)();
             let input = SigningInput { method: &self.method, url: &url, payload, region: &config.region, now };
             let invalid = || BucketError::Forbidden {
                 bucket: bucket.to_owned(),

@@ -5,12 +5,12 @@
 //! any UTF-8.
 
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 use data_encoding::HEXLOWER;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, Url};
 use ring::{digest, hmac};
-use time::OffsetDateTime;
 
 use crate::bucket::s3::config::S3Credentials;
 
@@ -33,7 +33,7 @@ pub(crate) struct SigningInput<'a> {
     pub(crate) url: &'a Url,
     pub(crate) payload: Payload<'a>,
     pub(crate) region: &'a str,
-    pub(crate) now: OffsetDateTime,
+    pub(crate) now: SystemTime,
 }
 
 /// Adds the `Authorization` and `x-amz-*` headers. `None` if the credentials are not valid in a header.
@@ -113,10 +113,10 @@ pub(crate) fn signing_key(secret_key: &str, scope: &str) -> hmac::Key {
 }
 
 /// Returns `YYYYMMDD` and `YYYYMMDDTHHMMSSZ`.
-pub(crate) fn timestamps(now: OffsetDateTime) -> (String, String) {
-    let now = now.to_offset(time::UtcOffset::UTC);
-    let day = format!("{:04}{:02}{:02}", now.year(), u8::from(now.month()), now.day());
-    let time = format!("{day}T{:02}{:02}{:02}Z", now.hour(), now.minute(), now.second());
+pub(crate) fn timestamps(now: SystemTime) -> (String, String) {
+    let now = rhio_dates::utc(now);
+    let day = now.strftime("%Y%m%d").to_string();
+    let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
     (day, time)
 }
 
@@ -146,7 +146,7 @@ mod tests {
             session_token: None,
         };
         let url = Url::parse(url).unwrap();
-        let now = OffsetDateTime::from_unix_timestamp(1_369_353_600).unwrap();
+        let now = rhio_dates::parse_rfc3339("2013-05-24T00:00:00Z").unwrap();
         let mut map: HeaderMap =
             headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
         let input = SigningInput { method: &method, url: &url, payload, region: "us-east-1", now };

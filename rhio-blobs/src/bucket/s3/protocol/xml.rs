@@ -1,12 +1,11 @@
 //! Parses S3's XML responses, tolerating the deviations of known servers.
 
 use std::borrow::Cow;
+use std::time::SystemTime;
 
 use percent_encoding::percent_decode_str;
 use quick_xml::de::from_str;
 use serde::Deserialize;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use super::headers::{timestamp, unquoted, whole_seconds};
 use crate::bucket::{Etag, Part};
@@ -273,9 +272,9 @@ struct Retention {
 }
 
 /// The end of an object's retention period. The root element's name differs between servers.
-pub(crate) fn retained_until(text: &str) -> Option<OffsetDateTime> {
+pub(crate) fn retained_until(text: &str) -> Option<SystemTime> {
     let retention: Retention = from_str(text).ok()?;
-    OffsetDateTime::parse(retention.until.trim(), &Rfc3339).ok()
+    rhio_dates::parse_rfc3339(retention.until.trim())
 }
 
 #[derive(Deserialize)]

@@ -2,10 +2,10 @@
 //!
 //! Such a server responds as it does to a missing permission, so the retention and legal hold are queried.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
 use reqwest::Method;
 use rhio_core::object::ObjectKey;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::bucket::BucketError;
 use crate::bucket::s3::client::BucketClient;
@@ -34,10 +34,10 @@ pub(super) async fn explain_denial(client: &BucketClient, key: &ObjectKey, error
 async fn lock_reason(client: &BucketClient, key: &ObjectKey) -> Option<String> {
     let get = async |request: Request, subresource| client.send_for_text(request.query(subresource, "")).await.ok();
     let object_request = || Request::new(Method::GET).key(key);
-    let now = millis((client.server.config.clock)().into());
-    let until = |time: OffsetDateTime| {
-        let text = time.format(&Rfc3339).ok().filter(|_| millis(time).saturating_add(GRACE_MS) > now)?;
-        Some(format!("Object Lock retention: kept until {text}"))
+    let now = millis((client.server.config.clock)());
+    let until = |time: SystemTime| {
+        let applies = millis(time).saturating_add(GRACE_MS) > now;
+        applies.then(|| format!("Object Lock retention: kept until {}", rhio_dates::rfc3339(time)))
     };
     if let Some(text) = get(object_request(), "retention").await
         && let Some(reason) = xml::retained_until(&text).and_then(until)
@@ -50,6 +50,6 @@ async fn lock_reason(client: &BucketClient, key: &ObjectKey) -> Option<String> {
     // Not every server reports the bucket's default retention on the object.
     let days = xml::default_retention(&get(Request::new(Method::GET), "object-lock").await?)?;
     let object = Reader::new(client).head_boxed(key).await.ok()??;
-    let end = i64::try_from(object.modified.saturating_add(days.saturating_mul(DAY_MS)) / 1000).ok()?;
-    OffsetDateTime::from_unix_timestamp(end).ok().and_then(until)
+    let end = object.modified.saturating_add(days.saturating_mul(DAY_MS)) / 1000;
+    until(UNIX_EPOCH + Duration::from_secs(end))
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use common::ha::Site;
-use time::OffsetDateTime;
+use jiff::Timestamp;
 
 const RECENT_FAULTS: usize = 20;
 
@@ -32,9 +32,9 @@ impl Journal {
     }
 
     pub fn record(&mut self, fault: &str) {
-        let (hour, minute, second, milli) = OffsetDateTime::now_utc().to_hms_milli();
+        let time = Timestamp::now().strftime("%H:%M:%S%.3f");
         let elapsed = self.started.elapsed().as_secs_f64();
-        let line = format!("{hour:02}:{minute:02}:{second:02}.{milli:03}Z {elapsed:6.1} s  {fault}");
+        let line = format!("{time}Z {elapsed:6.1} s  {fault}");
         println!("{line}");
         self.faults.push(line);
     }
