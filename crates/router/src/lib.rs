@@ -54,6 +54,7 @@ use queries::readahead::Readahead;
 pub use queries::status::{BucketStats, Status};
 use queries::subscribers::Offsets;
 pub use queries::validation::CandidateCursor;
+pub use queries::wait_rules::WaitRules;
 pub use queries::waits::WaitRequest;
 use queries::waits::Waits;
 use reconcile::Reconciler;

@@ -83,21 +83,19 @@ fn describe(Missing { node, reason, unit, count, examples }: &Missing) -> String
 pub async fn wait(node: NodeClient, options: WaitArgs, json: bool) -> CommandResult {
     let deadline = Instant::now() + options.timeout;
     let mut last = None;
-    let is_unsafe = |wait: &Wait| !violations(wait, &options).is_empty();
-    let outcome = poll(&node, &options, deadline, is_unsafe, &mut last).await;
+    let outcome = poll(&node, &options, deadline, &mut last).await;
     let Some(mut wait) = last else { return Err(outcome.err().unwrap_or_default()) };
     wait.error = outcome.err().or(wait.error);
-    if options.strict && wait.state == WaitState::Done && !covers_nothing(&wait) {
-        wait.error = finish_audits(&node, &options, deadline, &mut wait).await.err();
-    }
-    if wait.state != WaitState::Failed && is_unsafe(&wait) {
-        return Ok(report_unsafe(wait, &options, json));
-    }
     let is_done = wait.state == WaitState::Done;
     if json {
         print_json(&wait);
     } else if is_done {
         print(&terminal::line(&summary(&wait, options.copies)));
+    }
+    if let (WaitState::Failed, Some(reasons)) = (wait.state, &wait.error) {
+        terminal::report("error", format_args!("'{}' is not safe to delete", wait.target));
+        terminal::report("note", reasons);
+        return Ok(ExitCode::FAILURE);
     }
     wait.audits.iter().filter_map(warning).for_each(|warning| terminal::report("warning", warning));
     if is_done {
@@ -111,43 +109,12 @@ pub async fn wait(node: NodeClient, options: WaitArgs, json: bool) -> CommandRes
     }
     match &wait.error {
         Some(error) => terminal::report("note", error),
-        None if wait.missing.is_empty() => terminal::report("note", "the target was still being listed"),
+        None if wait.missing.is_empty() && wait.audits.is_empty() => {
+            terminal::report("note", "the target was still being listed")
+        }
         None => {}
     }
     Ok(ExitCode::FAILURE)
-}
-
-/// Adds the audits that were still pending when `--copies` was met. The daemon has ended them with the wait, and polling
-/// it again would repeat the race, so a second wait names only those nodes.
-async fn finish_audits(
-    node: &NodeClient,
-    options: &WaitArgs,
-    deadline: Instant,
-    wait: &mut Wait,
-) -> Result<(), String> {
-    let rest = WaitArgs { node: pending_nodes(wait), copies: None, ..options.clone() };
-    if rest.node.is_empty() {
-        return Ok(());
-    }
-    let mut last = None;
-    let outcome = poll(node, &rest, deadline, |wait| pending_nodes(wait).is_empty(), &mut last).await;
-    for audit in last.into_iter().flat_map(|last| last.audits) {
-        if let Some(pending) = wait.audits.iter_mut().find(|pending| pending.node == audit.node) {
-            *pending = audit;
-        }
-    }
-    outcome
-}
-
-fn report_unsafe(mut wait: Wait, options: &WaitArgs, json: bool) -> ExitCode {
-    let mut reasons = violations(&wait, options);
-    reasons.extend(wait.error.take());
-    terminal::report("error", format_args!("'{}' is not safe to delete", wait.target));
-    reasons.iter().for_each(|reason| terminal::report("note", reason));
-    if json {
-        print_json(&Wait { state: WaitState::Failed, error: Some(reasons.join(". ")), ..wait });
-    }
-    ExitCode::FAILURE
 }
 
 /// Why deleting the target may be unsafe even after a successful wait.
@@ -188,16 +155,12 @@ fn summary(wait: &Wait, copies: Option<usize>) -> String {
     if wait.foreign == 0 { text } else { format!("{text}; {} from other authors not checked", wait.foreign) }
 }
 
-/// Polls until there is a verdict, a refusal or the deadline, or until `is_enough`. It outlasts a restart or failover of the node.
-async fn poll(
-    node: &NodeClient,
-    options: &WaitArgs,
-    deadline: Instant,
-    is_enough: impl Fn(&Wait) -> bool,
-    last: &mut Option<Wait>,
-) -> Result<(), String> {
+/// Polls until there is a verdict, a refusal or the deadline. It outlasts a restart or failover of the node.
+async fn poll(node: &NodeClient, options: &WaitArgs, deadline: Instant, last: &mut Option<Wait>) -> Result<(), String> {
     let copies = options.copies.map(|copies| format!("&copies={copies}")).unwrap_or_default();
-    let query = format!("target={}&nodes={}{copies}", encoded(&options.name), encoded(&options.node.join(",")));
+    // The defaults are sent too, so that a daemon without these rules refuses the request.
+    let rules = format!("&strict={}&allow_empty={}", options.strict, options.allow_empty);
+    let query = format!("target={}&nodes={}{copies}{rules}", encoded(&options.name), encoded(&options.node.join(",")));
     let mut client = None;
     let mut progress = Progress::new();
     loop {
@@ -222,7 +185,7 @@ async fn poll(
         match result.unwrap_or_else(|_| Err(("timed out: the node does not respond".to_owned(), false))) {
             Ok(wait) => {
                 let wait = last.insert(wait);
-                if wait.state != WaitState::Waiting || is_enough(wait) || Instant::now() >= deadline {
+                if wait.state != WaitState::Waiting || Instant::now() >= deadline {
                     return Ok(());
                 }
                 let missing = wait.missing.first().map(describe);
@@ -230,101 +193,6 @@ async fn poll(
             }
             Err((_, true)) if Instant::now() + RETRY_DELAY < deadline => sleep(RETRY_DELAY).await,
             Err((reason, _)) => return Err(reason),
-        }
-    }
-}
-
-/// Whether the target holds none of this node's data.
-fn covers_nothing(wait: &Wait) -> bool {
-    wait.objects.unwrap_or(0) + wait.messages.unwrap_or(0) == 0
-}
-
-/// Why the target is not safe to delete, each reason with its remedy. Besides signing for it, each node must have
-/// checked that it still has its copies (an audit), and must not follow the author's deletes. Until the wait is done,
-/// this returns only the reasons that waiting does not resolve.
-fn violations(wait: &Wait, options: &WaitArgs) -> Vec<String> {
-    let is_done = wait.state == WaitState::Done;
-    if is_done && covers_nothing(wait) {
-        let target = &wait.target;
-        let reason =
-            format!("'{target}' holds none of this node's data; check the name and the prefix, or add --allow-empty");
-        return if options.allow_empty { Vec::new() } else { vec![reason] };
-    }
-    if !options.strict {
-        return Vec::new();
-    }
-    let violation = |node: &String| {
-        let audit = wait.audits.iter().find(|audit| audit.node == *node);
-        if audit.is_some_and(|audit| audit.follows_deletes == Some(true)) {
-            return Some(format!(
-                "{node} has 'deletes: follow', so deleting these objects here deletes its copies too; \
-                 set 'deletes: keep' there, or add --strict=false if you delete nothing"
-            ));
-        }
-        unaudited(node, audit).filter(|_| is_done)
-    };
-    wait.nodes.iter().filter_map(violation).collect()
-}
-
-fn unaudited(node: &str, audit: Option<&Audit>) -> Option<String> {
-    Some(match audit.map_or(AuditState::Pending, |audit| audit.state) {
-        AuditState::Audited => return None,
-        AuditState::Pending => format!("{node} has not checked its copies yet; try again with a longer --timeout"),
-        AuditState::Offline => {
-            format!("{node} is not connected, so its copies were not checked; try again once it is connected")
-        }
-        AuditState::Failed => format!(
-            "{node} failed to check its copies: {}; see 'rhio status' there",
-            audit.and_then(|audit| audit.error.as_deref()).unwrap_or_default()
-        ),
-    })
-}
-
-/// The nodes whose audit has no result yet.
-fn pending_nodes(wait: &Wait) -> Vec<String> {
-    let has_result =
-        |node: &str| wait.audits.iter().any(|audit| audit.node == node && audit.state != AuditState::Pending);
-    wait.nodes.iter().filter(|node| !has_result(node)).cloned().collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn only_an_audited_node_that_keeps_its_copies_passes() {
-        let options = WaitArgs {
-            name: "out".into(),
-            node: vec!["b".into()],
-            copies: None,
-            strict: true,
-            allow_empty: false,
-            timeout: POLL,
-            target: Default::default(),
-        };
-        for (state, objects, audit, expected) in [
-            ("done", 1, Some(("audited", Some(false))), None),
-            ("done", 0, Some(("audited", Some(false))), Some("check the name")),
-            ("done", 1, Some(("audited", Some(true))), Some("deletes: keep")),
-            ("done", 1, Some(("offline", None)), Some("not connected")),
-            ("done", 1, Some(("failed", None)), Some("failed to check")),
-            ("done", 1, Some(("pending", None)), Some("longer --timeout")),
-            ("done", 1, None, Some("longer --timeout")),
-            ("waiting", 0, None, None),
-            ("waiting", 1, Some(("offline", None)), None),
-            ("waiting", 1, Some(("audited", Some(true))), Some("deletes: keep")),
-        ] {
-            let audit = audit
-                .map(|(state, follows)| json!({ "node": "b", "state": state, "lost": 0, "follows_deletes": follows }));
-            let wait = json!({
-                "target": "out", "nodes": ["b"], "state": state, "token": "", "objects": objects, "foreign": 0,
-                "missing": [], "audits": audit.as_slice(),
-            });
-            let wait: Wait = serde_json::from_value(wait).unwrap();
-            let found = violations(&wait, &options).concat();
-            assert!(expected.map_or(found.is_empty(), |text| found.contains(text)), "{found:?} for {wait:?}");
         }
     }
 }

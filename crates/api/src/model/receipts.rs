@@ -98,7 +98,7 @@ pub enum WaitState {
     Done,
     /// Poll again with the token.
     Waiting,
-    /// Something can never be signed for.
+    /// Something can never be signed for, or deleting the target could lose data.
     Failed,
 }
 
@@ -154,6 +154,6 @@ pub struct Wait {
     pub missing: Vec<Missing>,
     /// One for each node, once the target is listed.
     pub audits: Vec<Audit>,
-    /// Why the last evaluation failed. It is retried.
+    /// With `failed`, why deleting the target could lose data. With `waiting`, why the last evaluation failed; it is retried.
     pub error: Option<String>,
 }

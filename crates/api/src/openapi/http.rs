@@ -123,17 +123,20 @@ fn wait(generator: &mut SchemaGenerator) -> Description {
     let quorum = "For a bucket: how many of the nodes must sign for each object. All by default.";
     let copies = json!({ "type": "integer", "minimum": 1 });
     let seconds = json!({ "type": "number", "minimum": 0, "maximum": 30, "default": 1 });
+    let flag = |default: bool| json!({ "type": "boolean", "default": default });
     let parameters = [
         query("target", "BUCKET, BUCKET/PREFIX or STREAM. Required."),
         query("nodes", "Names or public keys, separated by commas. Required."),
         parameter("query", "copies", quorum, copies),
+        parameter("query", "strict", "With false, also accept a node that is offline or follows deletes.", flag(true)),
+        parameter("query", "allow_empty", "Succeed for a target without data.", flag(false)),
         query("token", "The token of the previous response. Without it, a new wait starts."),
         parameter("query", "wait", "Seconds to wait for a verdict.", seconds),
     ];
     Description::ok("The progress of the wait.", json_of::<model::Wait>(generator)).parameters(parameters).failures(&[
         ("400", "Invalid parameters."),
         ("404", "The target or a node is unknown, or a node may not read the target."),
-        ("409", "A node does not support receipts."),
+        ("409", "A bucket and a mirrored stream have this name."),
         ("413", "Too many objects are waited for."),
         BUSY,
     ])

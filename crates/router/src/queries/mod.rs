@@ -13,4 +13,5 @@ pub mod receipts;
 pub mod status;
 pub mod subscribers;
 pub mod validation;
+pub mod wait_rules;
 pub mod waits;

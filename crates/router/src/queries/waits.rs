@@ -24,7 +24,8 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::mirror_receipts::{self, MirrorWait};
-use super::receipts::{self, describe_missing, is_unsupported, log_ids};
+use super::receipts::{self, describe_missing, log_ids};
+use super::wait_rules::{Coverage, Verdict, WaitRules};
 use crate::Router;
 use crate::contexts::Contexts;
 use crate::long_command::{CommandState, LongCommand, Poll, PollTimeout};
@@ -50,19 +51,11 @@ pub struct WaitRequest {
     pub nodes: Vec<String>,
     /// How many of them have to sign for each object; `None` for all.
     pub copies: Option<usize>,
+    pub rules: WaitRules,
     /// From the previous response; `None` starts a wait.
     pub token: Option<String>,
     /// How long to wait for a verdict.
     pub timeout: Duration,
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Verdict {
-    #[default]
-    Pending,
-    /// Every node has signed for everything.
-    Done,
-    Failed,
 }
 
 /// The result of a wait's latest evaluation.
@@ -95,11 +88,17 @@ impl State {
         let missing =
             self.parts.iter().flat_map(|part| part.missing.iter().map(move |of| describe_missing(of, part.unit, name)));
         let audits = self.audits.into_iter().zip(&nodes).map(|(audit, node)| Audit { node: node.clone(), ..audit });
+        let error = match &self.verdict {
+            Verdict::Unsafe(risks) => {
+                Some(risks.iter().map(|risk| risk.describe(&target, &nodes)).collect::<Vec<_>>().join(". "))
+            }
+            _ => self.error,
+        };
         Wait {
             target,
             state: match self.verdict {
                 Verdict::Done => WaitState::Done,
-                Verdict::Failed => WaitState::Failed,
+                Verdict::Failed | Verdict::Unsafe(_) => WaitState::Failed,
                 Verdict::Pending => WaitState::Waiting,
             },
             token,
@@ -108,7 +107,7 @@ impl State {
             foreign: self.parts.iter().map(|part| part.foreign).sum(),
             missing: missing.collect(),
             audits: audits.collect(),
-            error: self.error,
+            error,
             nodes,
         }
     }
@@ -126,12 +125,26 @@ struct Part {
     missing: Vec<Missing>,
 }
 
+fn coverage(parts: &[Part]) -> Coverage {
+    let mut missing = parts.iter().flat_map(|part| &part.missing);
+    if missing.clone().any(|missing| missing.reason.is_final()) {
+        Coverage::Impossible
+    } else if missing.next().is_some() {
+        Coverage::Partial
+    } else if parts.iter().all(|part| part.total == 0) {
+        Coverage::Empty
+    } else {
+        Coverage::Complete
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Target {
     stream: Option<String>,
     bucket: Option<BucketPrefix>,
     nodes: Vec<PublicKey>,
     copies: usize,
+    rules: WaitRules,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -193,7 +206,9 @@ impl Router {
     fn join_or_start(&self, id: u64, target: &Target, snapshot: Option<Snapshot>) -> Result<Poll<State>, CommandError> {
         let mut running = self.waits.running.lock();
         if let Some(known) = running.get(&id) {
-            let mismatch = || CommandError::invalid("the token belongs to a wait for another target or other nodes");
+            let mismatch = || {
+                CommandError::invalid("the token belongs to a wait for another target, other nodes or other options")
+            };
             return (known.target == *target).then(|| known.command.poll()).ok_or_else(mismatch);
         }
         if running.len() >= MAX_WAITS {
@@ -277,9 +292,6 @@ impl Router {
             {
                 return refuse(ErrorKind::NotFound, "is not allowed to read this target");
             }
-            if is_unsupported(&self.contexts, &node) {
-                return refuse(ErrorKind::Conflict, "runs an older release: receipts not supported");
-            }
             if !nodes.contains(&node) {
                 nodes.push(node);
             }
@@ -294,7 +306,7 @@ impl Router {
         }
         let stream = (!streams.is_empty()).then(|| target.to_owned());
         let bucket = bucket.map(|_| BucketPrefix { name: name.to_owned(), prefix: prefix.to_owned() });
-        Ok(Target { stream, bucket, nodes, copies })
+        Ok(Target { stream, bucket, nodes, copies, rules: request.rules })
     }
 }
 
@@ -326,22 +338,19 @@ async fn run(cx: &Contexts, target: &Target, budget: &Arc<Semaphore>, command: &
         };
         // The outer error is retried, and the inner one is fatal.
         let outcome: anyhow::Result<Result<Vec<Part>, CommandError>> = evaluating.await;
-        let is_complete = matches!(&outcome, Ok(Ok(parts)) if parts.iter().all(|part| part.missing.is_empty()));
-        if is_complete && !has_repeated && audits.any_older_than(MAX_AUDIT_AGE) {
+        let node_audits: Vec<_> = target.nodes.iter().map(|node| node_audit(cx, target, node, &audits)).collect();
+        let verdict = match &outcome {
+            Ok(Ok(parts)) => target.rules.judge(coverage(parts), &node_audits),
+            _ => Verdict::Pending,
+        };
+        if verdict == Verdict::Done && !has_repeated && audits.any_older_than(MAX_AUDIT_AGE) {
             (auditor, has_repeated) = (start_audits(cx, target), true);
             continue;
         }
         command.update(|progress| match outcome {
             Ok(Ok(mut parts)) => {
-                // The wait fails once an item is missing for a final reason, which waiting longer cannot change.
-                let mut missing = parts.iter().flat_map(|part| &part.missing);
-                let is_final = missing.clone().any(|missing| missing.reason.is_final());
-                progress.verdict = match missing.next() {
-                    None => Verdict::Done,
-                    Some(_) if is_final => Verdict::Failed,
-                    Some(_) => Verdict::Pending,
-                };
-                progress.audits = target.nodes.iter().map(|node| node_audit(cx, target, node, &audits)).collect();
+                progress.verdict = verdict;
+                progress.audits = node_audits;
                 if progress.verdict == Verdict::Failed {
                     // Nothing is known about a node whose audit the failure has cut short.
                     let is_pending =
@@ -389,13 +398,14 @@ async fn run_for_mirrors(
         command.update(|state| {
             state.audits = target.nodes.iter().map(audit).collect();
             let MissingItems(missing) = wait.missing(&target.nodes);
-            state.verdict = if state.audits.iter().all(|audit| audit.state == AuditState::Audited) {
-                Verdict::Done
+            let coverage = if state.audits.iter().all(|audit| audit.state == AuditState::Audited) {
+                if wait.state.messages == 0 { Coverage::Empty } else { Coverage::Complete }
             } else if publication.stop.is_cancelled() {
-                Verdict::Failed
+                Coverage::Impossible
             } else {
-                Verdict::Pending
+                Coverage::Partial
             };
+            state.verdict = target.rules.judge(coverage, &state.audits);
             state.parts = vec![Part { unit: MissingUnit::Messages, total: wait.state.messages, foreign: 0, missing }];
             state.error = None;
         });

@@ -8,7 +8,7 @@ use axum::extract::{Query, State};
 use axum::http::header;
 use axum::response::IntoResponse;
 use rhio_api::model::{Kind, ReaderReceipt, Wait};
-use rhio_router::{ProofRequest, WaitRequest};
+use rhio_router::{ProofRequest, WaitRequest, WaitRules};
 use serde::Deserialize;
 
 use super::error::{ErrorResponse, HttpResult, TryQuery};
@@ -31,16 +31,19 @@ pub struct WaitQuery {
     /// Separated by commas.
     nodes: String,
     copies: Option<usize>,
+    strict: Option<bool>,
+    allow_empty: Option<bool>,
     token: Option<String>,
     wait: Option<f64>,
 }
 
 pub async fn wait(State(overview): Shared, query: TryQuery<WaitQuery>) -> HttpResult<Json<Wait>> {
-    let Query(WaitQuery { target, nodes, copies, token, wait }) = query?;
+    let Query(WaitQuery { target, nodes, copies, strict, allow_empty, token, wait }) = query?;
     let seconds = Some(wait.unwrap_or(DEFAULT_POLL)).filter(|seconds| (0.0..=MAX_POLL).contains(seconds));
     let seconds = seconds.ok_or_else(|| ErrorResponse::invalid(format!("wait must be 0 to {MAX_POLL} seconds")))?;
     let nodes = nodes.split(',').map(ToOwned::to_owned).collect();
-    let request = WaitRequest { target, nodes, copies, token, timeout: Duration::from_secs_f64(seconds) };
+    let rules = WaitRules { is_strict: strict.unwrap_or(true), allows_empty: allow_empty.unwrap_or(false) };
+    let request = WaitRequest { target, nodes, copies, rules, token, timeout: Duration::from_secs_f64(seconds) };
     Ok(Json(command::router(&overview)?.wait(request).await?))
 }
 

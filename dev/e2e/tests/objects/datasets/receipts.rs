@@ -38,10 +38,19 @@ async fn wait_with(author: &Cluster, target: &str, nodes: &[&Cluster], flags: &[
     result
 }
 
-/// Asserts that `rhio wait` fails by default for this reason.
+/// Asserts that a wait fails by default for this reason, in the CLI and over HTTP.
 async fn assert_unsafe(author: &Cluster, target: &str, node: &Cluster, reason: &str) {
-    let result = wait_with(author, target, &[node], &["--timeout", "60s"]).await;
-    assert!(result["state"] == "failed" && result["error"].as_str().unwrap().contains(reason), "{result}");
+    let by_cli = wait_with(author, target, &[node], &["--timeout", "60s"]).await;
+    let path = format!("/api/v1/receipts/wait?target={target}&nodes={}&wait=1", node.rhio.public_key());
+    let mut token = String::new();
+    let by_http = eventually!(SOON, "a verdict", {
+        let result = author.rhio.get(&format!("{path}{token}")).await.json();
+        token = format!("&token={}", result["token"].as_str().unwrap());
+        if result["state"] == "waiting" { Err(result.to_string()) } else { Ok(result) }
+    });
+    for result in [by_cli, by_http] {
+        assert!(result["state"] == "failed" && result["error"].as_str().unwrap().contains(reason), "{result}");
+    }
 }
 
 async fn signed(author: &Cluster, target: &str, nodes: &[&Cluster]) -> Value {
