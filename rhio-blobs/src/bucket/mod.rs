@@ -288,6 +288,8 @@ pub enum Condition {
     None,
     /// No object has the key.
     Absent,
+    /// The same without `If-None-Match`, for a server that rejects that header although no object has the key.
+    AbsentWithoutHeader,
     /// The existing object has this version.
     Is(Etag),
 }

@@ -32,7 +32,8 @@ pub const SUBJECT: &str = "rhio.events.blob";
 const MAX_CONCURRENT: usize = 4;
 /// How long a failing fetch is retried: a link may be down for the night.
 const RETRY_TIMEOUT_MS: u64 = 24 * 3_600_000;
-/// How many attempts require the key to be absent. A versioned bucket may take a deleted object for an existing one.
+/// After this many attempts, `If-None-Match` is left out if something can take its place. A versioned bucket may take a
+/// deleted object for an existing one.
 const CONDITIONAL_ATTEMPTS: u32 = 2;
 /// The longest sleep without a due request.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -205,8 +206,9 @@ async fn fetch(
     };
     let checked = target.bucket.check_condition(&key, kind, &Condition::Absent).await;
     checked.map_err(|error| CommandError::unavailable(error.to_string()))?;
-    let is_conditional = cx.blob_requests.attempts(&request.hash) < CONDITIONAL_ATTEMPTS;
-    let condition = if is_conditional { Condition::Absent } else { Condition::None };
+    let omits_header = cx.blob_requests.attempts(&request.hash) >= CONDITIONAL_ATTEMPTS
+        && target.bucket.check_condition(&key, kind, &Condition::AbsentWithoutHeader).await.is_ok();
+    let condition = if omits_header { Condition::AbsentWithoutHeader } else { Condition::Absent };
     let storing = target::store(cx, target, &key, source, &labels, &condition, &progress);
     match tokio::join!(storing, blob_download::feed(download, to)) {
         (Ok(put), _) if put.hash == request.hash => Ok(StoredBlob { key, size }),

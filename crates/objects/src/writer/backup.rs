@@ -303,7 +303,7 @@ impl Copier<'_> {
             // Some versioned buckets take a deleted object for an existing one.
             Err(TransferError::Bucket(BucketError::Conflict)) if *condition == Condition::Absent => {
                 verify::precondition(self.bucket, self.to, condition).await?;
-                self.attempt(&Condition::None).await
+                self.attempt(&Condition::AbsentWithoutHeader).await
             }
             result => result,
         }

@@ -215,7 +215,7 @@ async fn complete(
     let id = &upload.id;
     let mut attempts = WriteAttempts::new(true);
     let completed = loop {
-        let condition = if attempts.requires_absent() { condition } else { &Condition::None };
+        let condition = if attempts.requires_absent() { condition } else { &Condition::AbsentWithoutHeader };
         let completed = match verify::precondition(bucket, &id.key, condition).await {
             Ok(()) => bucket.complete(id, parts, condition).await,
             Err(error) => Err(error),

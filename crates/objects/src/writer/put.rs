@@ -134,7 +134,7 @@ impl<'a> ObjectWriter<'a> {
             let condition = match found {
                 // Some servers reject `If-None-Match` even for a free key. After a few such rejections it is left out.
                 None if attempts.requires_absent() => Condition::Absent,
-                None => Condition::None,
+                None => Condition::AbsentWithoutHeader,
                 Some(object) => match self.reconcile(object, before).await? {
                     Break(stored) => return Ok(stored),
                     Continue(condition) => condition,
@@ -146,7 +146,7 @@ impl<'a> ObjectWriter<'a> {
                     destination.quota.accepted(put.size);
                     // A server that is wrong about what exists may be wrong about what it has stored. `write` has
                     // verified the content (`checked`), so a HEAD with the same ETag and size suffices.
-                    if condition == Condition::None {
+                    if condition == Condition::AbsentWithoutHeader {
                         verify::by_head(destination, put, Written { what: etag.clone(), checked: true }).await?;
                     }
                     return Ok(Stored::Written(etag));
@@ -459,14 +459,13 @@ impl<'a> ObjectWriter<'a> {
         if !by_head {
             return send(content).await;
         }
-        let expected = if *condition == Condition::None { &Condition::Absent } else { condition };
-        verify::before_commit(&subscription.bucket, &put.key, expected, content, send).await
+        verify::before_commit(&subscription.bucket, &put.key, condition, content, send).await
     }
 }
 
 fn precondition(condition: &Condition) -> Precondition {
     match condition {
-        Condition::None => Precondition::AbsentUnchecked,
+        Condition::None | Condition::AbsentWithoutHeader => Precondition::AbsentUnchecked,
         Condition::Absent => Precondition::Absent,
         Condition::Is(_) => Precondition::Version,
     }

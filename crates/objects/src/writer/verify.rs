@@ -74,7 +74,7 @@ pub async fn by_reading(destination: &Destination, put: &Put, object: Object) ->
 pub async fn precondition(bucket: &dyn Bucket, key: &ObjectKey, condition: &Condition) -> Result<(), BucketError> {
     let holds = match condition {
         Condition::None => true,
-        Condition::Absent => bucket.head(key).await?.is_none(),
+        Condition::Absent | Condition::AbsentWithoutHeader => bucket.head(key).await?.is_none(),
         Condition::Is(etag) => bucket.head(key).await?.is_some_and(|object| object.etag == *etag),
     };
     if holds { Ok(()) } else { Err(BucketError::Conflict) }

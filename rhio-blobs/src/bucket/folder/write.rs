@@ -200,13 +200,13 @@ impl BucketDir {
         let version = |existing: &Metadata| Condition::Is(etag(existing));
         let holds = match condition {
             Condition::None => true,
-            Condition::Absent => existing.is_none(),
+            Condition::Absent | Condition::AbsentWithoutHeader => existing.is_none(),
             Condition::Is(_) => existing.as_ref().map(version).as_ref() == Some(condition),
         };
         if !holds {
             return Err(BucketError::Conflict);
         }
-        if *condition == Condition::Absent {
+        if matches!(condition, Condition::Absent | Condition::AbsentWithoutHeader) {
             // Unlike a rename, a hard link never replaces a file that another process creates concurrently.
             match fs::hard_link(file, path) {
                 Ok(()) => return fs::remove_file(file).map_err(|e| self.error("remove the temporary file", &e)),

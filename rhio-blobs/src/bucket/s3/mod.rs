@@ -50,7 +50,7 @@ use crate::hashing::crc::CrcVerifier;
 pub use client::retry::S3Stats;
 use client::{BucketClient, DetectedBehavior};
 pub use config::{S3Config, S3Credentials, S3Login, WriteOptions};
-pub use guard::{ConditionGuard, ExclusiveKeys, Product};
+pub use guard::{ConditionGuard, ExclusiveKeys, Exclusivity, Product};
 use list::{ListCaches, Lister};
 use probe::{ProbeState, Prober};
 use protocol::headers::ADOPTED_ATTRIBUTE;
@@ -296,7 +296,8 @@ impl Bucket for S3Bucket {
         kind: WriteKind,
         condition: &Condition,
     ) -> Result<bool, BucketError> {
-        Ok(self.guarded(key, kind, condition).await?.enforcement != Enforcement::BestEffort)
+        let enforcement = self.guarded(key, kind, condition).await?.enforcement;
+        Ok(matches!(enforcement, Enforcement::Header | Enforcement::Versions))
     }
 
     /// Fails if the server would store the object under another key, such as `a//b` under `a/b`.

@@ -2,7 +2,7 @@
 
 use parking_lot::RwLock;
 use rhio_blobs::bucket::WriteKind;
-use rhio_blobs::bucket::s3::ExclusiveKeys;
+use rhio_blobs::bucket::s3::{ExclusiveKeys, Exclusivity};
 use rhio_core::object::ObjectKey;
 use rhio_core::objects::succession::SiteRole;
 use rhio_core::settings::router::{PublishBucket, SubscribeBucket};
@@ -21,17 +21,20 @@ struct State {
     restores: Vec<Scope>,
     /// The destinations with `mirror`.
     mirrored: Vec<Scope>,
+    /// The publications with `move`. Applications write there, whatever the site's role.
+    moving: Vec<Scope>,
     role: SiteRole,
 }
 
 impl ExclusiveScopes {
     pub fn set_entries(&self, published: &[PublishBucket], subscribed: &[SubscribeBucket]) {
-        let sources = published.iter().filter(|entry| entry.exclusive);
-        let sources = sources.map(|entry| (entry.bucket.clone(), entry.filter.prefix.clone()));
+        let scope = |entry: &PublishBucket| (entry.bucket.clone(), entry.filter.prefix.clone());
+        let sources = published.iter().filter(|entry| entry.exclusive).map(scope);
         let destinations = subscribed.iter().filter(|entry| entry.exclusive).filter_map(SubscribeBucket::destination);
         let backups = subscribed.iter().filter_map(SubscribeBucket::backups);
         let mut state = self.0.write();
         state.declared = sources.chain(destinations).chain(backups).collect();
+        state.moving = published.iter().filter(|entry| entry.moves.is_some()).map(scope).collect();
         state.mirrored =
             subscribed.iter().filter(|entry| entry.mirror).filter_map(SubscribeBucket::destination).collect();
     }
@@ -63,20 +66,20 @@ impl Drop for RestoreScope<'_> {
 }
 
 impl ExclusiveKeys for ExclusiveScopes {
-    fn contains(&self, bucket: &str, key: &ObjectKey, kind: WriteKind) -> Option<bool> {
+    fn exclusivity(&self, bucket: &str, key: &ObjectKey, kind: WriteKind) -> Exclusivity {
         let state = self.0.read();
         let has_key = |(name, prefix): &Scope| name == bucket && key.as_str().starts_with(prefix);
         if state.declared.iter().chain(&state.restores).any(has_key) {
-            return Some(true);
+            return Exclusivity::Stated;
         }
-        if kind != WriteKind::Delete || !state.mirrored.iter().any(has_key) {
-            return Some(false);
+        if kind != WriteKind::Delete || !state.mirrored.iter().any(has_key) || state.moving.iter().any(has_key) {
+            return Exclusivity::Shared;
         }
         // A standby must follow the active site's deletes to stay ready. Its role says that the applications run there.
         match state.role {
-            SiteRole::Standby | SiteRole::Drill => Some(true),
-            SiteRole::Active | SiteRole::Equal => Some(false),
-            SiteRole::Loading | SiteRole::Unlisted | SiteRole::Demoted => None,
+            SiteRole::Standby | SiteRole::Drill => Exclusivity::Presumed,
+            SiteRole::Active | SiteRole::Equal => Exclusivity::Shared,
+            SiteRole::Loading | SiteRole::Unlisted | SiteRole::Demoted => Exclusivity::Undecided,
         }
     }
 }

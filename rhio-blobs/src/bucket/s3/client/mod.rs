@@ -168,7 +168,8 @@ impl BucketClient {
         let head = Request::new(Method::HEAD).key(key);
         let Ok(ClassifiedResponse { response, .. }) = self.attempt(&head, Payload::None).await else { return false };
         match (condition, response.status()) {
-            (Condition::Absent, StatusCode::OK) | (Condition::Is(_), StatusCode::NOT_FOUND) => true,
+            (Condition::Absent | Condition::AbsentWithoutHeader, StatusCode::OK)
+            | (Condition::Is(_), StatusCode::NOT_FOUND) => true,
             (Condition::Is(etag), StatusCode::OK) => headers::etag(response.headers()).is_some_and(|now| now != *etag),
             _ => false,
         }

@@ -31,10 +31,23 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(300);
 /// How long a bucket's versioning status is cached.
 const VERSIONING_MAX_AGE: Duration = Duration::from_secs(2);
 
+/// Whether an application may write a key while rhio changes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exclusivity {
+    /// None does.
+    Stated,
+    /// None is meant to. The request gets any protection that the bucket has, and is also sent without one.
+    Presumed,
+    /// It will be known shortly.
+    Undecided,
+    /// One may.
+    Shared,
+}
+
 /// Tells which keys no application writes while rhio changes them.
 pub trait ExclusiveKeys: Debug + Send + Sync {
-    /// Whether that holds for this request. `None` if it will be known shortly.
-    fn contains(&self, bucket: &str, key: &ObjectKey, kind: WriteKind) -> Option<bool>;
+    /// Whether that holds for this request.
+    fn exclusivity(&self, bucket: &str, key: &ObjectKey, kind: WriteKind) -> Exclusivity;
 }
 
 /// What the probes of one server's buckets have shown. See [`S3Bucket::with_guard`](super::S3Bucket::with_guard).
@@ -83,37 +96,52 @@ impl ConditionGuard {
         kind: WriteKind,
         condition: &Condition,
     ) -> Result<Enforcement, BucketError> {
-        let (header, has_etag) = match condition {
+        let header = match condition {
             Condition::None => return Ok(Enforcement::BestEffort),
-            Condition::Absent => (Header::IfNoneMatch, true),
-            Condition::Is(etag) => (Header::IfMatch, !is_derived_version(etag)),
+            Condition::Absent => Some(Header::IfNoneMatch),
+            Condition::AbsentWithoutHeader => None,
+            Condition::Is(etag) => (!is_derived_version(etag)).then_some(Header::IfMatch),
         };
         let bucket = &uploader.client.name;
-        let is_exclusive = self.exclusive.contains(bucket, key, kind);
+        let exclusivity = self.exclusive.exclusivity(bucket, key, kind);
         // A PUT is probed all the same, because its condition saves a HEAD.
-        if is_exclusive == Some(true) && (kind != WriteKind::Put || !has_etag) {
+        if exclusivity == Exclusivity::Stated && (kind != WriteKind::Put || header.is_none()) {
             return Ok(Enforcement::BestEffort);
-        }
-        if !has_etag {
-            return Err(refusal(bucket, "the object has no ETag for a conditional request"));
         }
         let findings = Arc::clone(self.findings.lock().entry(bucket.clone()).or_default());
         let mut findings = findings.lock().await;
-        match findings.enforces(uploader, key, kind, header).await {
-            Ok(true) => return Ok(Enforcement::Header),
-            Ok(false) | Err(_) if is_exclusive == Some(true) => return Ok(Enforcement::BestEffort),
-            Ok(false) => {}
-            Err(error) => return Err(explain_probe(error)),
-        }
-        let versioning = if !findings.is_versioned(uploader).await? {
-            "the bucket has no versioning"
-        } else if !findings.has_usable_versions(uploader, key).await? {
-            "rhio cannot list and delete versions (s3:ListBucketVersions, s3:DeleteObjectVersion)"
-        } else {
-            return Ok(Enforcement::Versions);
+        let protection = match header {
+            Some(header) if exclusivity == Exclusivity::Stated => {
+                let is_enforced = matches!(findings.enforces(uploader, key, kind, header).await, Ok(true));
+                Ok(if is_enforced { Enforcement::Header } else { Enforcement::BestEffort })
+            }
+            Some(header) => findings.header_or_versions(uploader, key, kind, header).await,
+            None if *condition == Condition::AbsentWithoutHeader => {
+                findings
+                    .versions(uploader, key, "the server rejects If-None-Match although no object has the key")
+                    .await
+            }
+            None => Err(refusal(bucket, "the object has no ETag for a conditional request")),
         };
-        if is_exclusive.is_none() {
-            return Err(BucketError::Changed);
+        match (protection, exclusivity) {
+            (Err(error @ BucketError::Unavailable { .. }), _) => Err(error),
+            (Err(_), Exclusivity::Presumed) => Ok(Enforcement::Head),
+            (Err(BucketError::Unconditional { .. }), Exclusivity::Undecided) => Err(BucketError::Changed),
+            (protection, _) => protection,
+        }
+    }
+}
+
+impl Findings {
+    async fn header_or_versions(
+        &mut self,
+        uploader: &Uploader<'_>,
+        key: &ObjectKey,
+        kind: WriteKind,
+        header: Header,
+    ) -> Result<Enforcement, BucketError> {
+        if self.enforces(uploader, key, kind, header).await.map_err(explain_probe)? {
+            return Ok(Enforcement::Header);
         }
         let request = match kind {
             WriteKind::Put => "a PUT",
@@ -121,11 +149,26 @@ impl ConditionGuard {
             WriteKind::CompleteUpload => "a multipart upload",
             WriteKind::Delete => "a DELETE",
         };
-        Err(refusal(bucket, &format!("the server does not enforce {} on {request}, and {versioning}", header.name())))
+        self.versions(uploader, key, &format!("the server does not enforce {} on {request}", header.name())).await
     }
-}
 
-impl Findings {
+    /// `lack` says why no header can be used.
+    async fn versions(
+        &mut self,
+        uploader: &Uploader<'_>,
+        key: &ObjectKey,
+        lack: &str,
+    ) -> Result<Enforcement, BucketError> {
+        let versioning = if !self.is_versioned(uploader).await? {
+            "the bucket has no versioning"
+        } else if !self.has_usable_versions(uploader, key).await? {
+            "rhio cannot list and delete versions (s3:ListBucketVersions, s3:DeleteObjectVersion)"
+        } else {
+            return Ok(Enforcement::Versions);
+        };
+        Err(refusal(&uploader.client.name, &format!("{lack}, and {versioning}")))
+    }
+
     async fn enforces(
         &mut self,
         uploader: &Uploader<'_>,

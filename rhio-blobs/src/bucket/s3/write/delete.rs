@@ -58,6 +58,9 @@ pub(crate) async fn delete_if_match(
     if is_derived_version(version) {
         return delete_after_head(client, key, version).await;
     }
+    if enforcement == Enforcement::Head && !has_version(client, key, version).await? {
+        return Ok(());
+    }
     let is_unquoted = client.detected.behavior().requires_unquoted_etags;
     let outcome = match send_conditional_delete(client, key, version, is_unquoted).await? {
         // It may be transient, as from a proxy. Only a second one counts as a rejection of the header.
@@ -69,7 +72,7 @@ pub(crate) async fn delete_if_match(
         outcome => outcome,
     };
     let Err(failure) = outcome else { return Ok(()) };
-    if enforcement == Enforcement::BestEffort && may_reject_condition(&failure) {
+    if enforcement != Enforcement::Header && may_reject_condition(&failure) {
         return delete_after_head(client, key, version).await;
     }
     if failure.status.is_server_error() || has_version(client, key, version).await? {

@@ -45,6 +45,8 @@ impl WriteState {
 pub(super) enum Enforcement {
     /// Possibly nothing. The header is sent unless the server rejects it, and a HEAD takes its place otherwise.
     BestEffort,
+    /// Only a HEAD right before the request, which misses a write between the two.
+    Head,
     /// The server, so the header is never dropped.
     Header,
     /// A HEAD before the request, and the key's [`versions`] after it.

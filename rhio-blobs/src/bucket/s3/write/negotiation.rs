@@ -109,12 +109,13 @@ impl<'a> Negotiation<'a> {
         // A server that rejects one condition is not trusted with the other.
         let is_distrusted =
             self.operation == Operation::Put && self.writer.client.detected.behavior().rejects_conditions;
-        if header_of(self.condition).is_some_and(|header| is_distrusted || !self.sends(header)) {
+        if header_of(self.condition).is_none_or(|header| is_distrusted || !self.sends(header)) {
             self.check_condition().await?;
         }
+        let request = request.recheck_before_retry(self.condition);
         let Some(header) = header_of(self.condition) else { return Ok(request) };
         let value = || if let Condition::Is(etag) = self.condition { self.format(etag) } else { "*".to_owned() };
-        Ok(self.add(request.recheck_before_retry(self.condition), header, value))
+        Ok(self.add(request, header, value))
     }
 
     /// Adjusts the next attempt after a rejection. Returns whether there is anything left to try.
@@ -210,7 +211,7 @@ impl<'a> Negotiation<'a> {
     async fn check_condition(&self) -> Result<(), BucketError> {
         let expected = match self.condition {
             Condition::None => return Ok(()),
-            Condition::Absent => None,
+            Condition::Absent | Condition::AbsentWithoutHeader => None,
             Condition::Is(etag) => Some(etag),
         };
         let found = Box::pin(Reader::new(self.writer.client).stat(self.key)).await?;
@@ -220,7 +221,7 @@ impl<'a> Negotiation<'a> {
 
 fn header_of(condition: &Condition) -> Option<Header> {
     match condition {
-        Condition::None => None,
+        Condition::None | Condition::AbsentWithoutHeader => None,
         Condition::Absent => Some(Header::IfNoneMatch),
         Condition::Is(_) => Some(Header::IfMatch),
     }

@@ -75,7 +75,7 @@ fn has_held(condition: &Condition, own: &str, history: &[Version]) -> bool {
     };
     match condition {
         Condition::None => true,
-        Condition::Absent => replaced.is_none(),
+        Condition::Absent | Condition::AbsentWithoutHeader => replaced.is_none(),
         Condition::Is(etag) => replaced.is_some_and(|version| version.etag.as_ref() == Some(etag)),
     }
 }

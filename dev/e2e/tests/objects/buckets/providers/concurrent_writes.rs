@@ -1,5 +1,7 @@
 //! On a server without conditional PUT or DELETE, an application's concurrent write survives.
 
+mod standby;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,7 +10,7 @@ use common::entries::{configure, finding, findings};
 use common::s3_proxy::{Asked, Fate, Provider, S3Proxy};
 use common::{SOON, counted, finish, start};
 use serde_json::{Value, json};
-use testkit::{Cluster, NatsOptions, ObjectServer, eventually};
+use testkit::{Cluster, ObjectServer, eventually};
 
 use super::scenario::wait_for_obstacle;
 
@@ -35,8 +37,39 @@ fn is_commit(asked: &Asked) -> bool {
 }
 
 impl Race {
+    async fn at(site: &mut Cluster, server: Server) -> Self {
+        let endpoint = site.rhio.config.s3.as_ref().unwrap().endpoint.clone();
+        let proxy = S3Proxy::between(site, &endpoint).await;
+        let is_holding = Arc::<AtomicBool>::default();
+        let holds = Arc::clone(&is_holding);
+        let rule = if let Server::Emulated(provider) = server { Some(provider.rule()) } else { None };
+        proxy.include_probes();
+        proxy.set(move |asked| {
+            match holds.load(Ordering::SeqCst) && is_commit(asked) && asked.path.contains("/raced") {
+                true => Fate::Hold,
+                false => rule.as_ref().map_or(Fate::Pass, |rule| rule(asked)),
+            }
+        });
+        Self { proxy, is_holding }
+    }
+
     fn commits(&self, key: &str) -> usize {
         self.proxy.count(|asked| is_commit(asked) && asked.path.ends_with(&format!("/{key}")))
+    }
+
+    /// Makes the server reject `If-None-Match` for a free key, as some do after a delete. It still passes the probe.
+    fn reject_free_keys(&self) {
+        let holds = Arc::clone(&self.is_holding);
+        self.proxy.set(move |asked| match is_commit(asked) && !asked.path.contains(".rhio-probe") {
+            true if asked.header("if-none-match").is_some() => Fate::refusal(412, "PreconditionFailed"),
+            true if holds.load(Ordering::SeqCst) => Fate::Hold,
+            _ => Fate::Pass,
+        });
+    }
+
+    fn commits_without_header(&self, key: &str) -> usize {
+        let is_of_key = |asked: &Asked| is_commit(asked) && asked.path.ends_with(&format!("/{key}"));
+        self.proxy.count(|asked| is_of_key(asked) && asked.header("if-none-match").is_none())
     }
 
     /// An application writes `key` after rhio's last check, and before the request that `cause` leads to.
@@ -58,17 +91,8 @@ async fn site(name: &str, server: Server, bucket: &str) -> (Cluster, Race) {
         Server::Emulated(_) => buckets::cluster(name, Kind::S3).await,
     };
     site.create_bucket(bucket).await;
-    let endpoint = site.rhio.config.s3.as_ref().unwrap().endpoint.clone();
-    let proxy = S3Proxy::between(&mut site, &endpoint).await;
-    let is_holding = Arc::<AtomicBool>::default();
-    let holds = Arc::clone(&is_holding);
-    let rule = if let Server::Emulated(provider) = server { Some(provider.rule()) } else { None };
-    proxy.include_probes();
-    proxy.set(move |asked| match holds.load(Ordering::SeqCst) && is_commit(asked) && asked.path.contains("/raced") {
-        true => Fate::Hold,
-        false => rule.as_ref().map_or(Fate::Pass, |rule| rule(asked)),
-    });
-    (site, Race { proxy, is_holding })
+    let race = Race::at(&mut site, server).await;
+    (site, race)
 }
 
 async fn folder_site(name: &str, bucket: &str) -> Cluster {
@@ -245,6 +269,47 @@ async fn version_ids_protect_against_every_kind_of_write() {
 }
 
 #[tokio::test]
+async fn a_write_waits_for_exclusive_where_a_free_key_is_rejected() {
+    let (mut a, mut b, race) = subscribing(Server::Emulated(Provider::Aws)).await;
+    b.rhio.allow_event(CODE);
+    race.reject_free_keys();
+    put(&a, "out", "large", content(1, LARGE)).await;
+    put(&a, "out", "small", "small").await;
+    start(&mut a, &mut b).await;
+    for key in ["large", "small"] {
+        wait_for_obstacle(&b, key, CODE).await;
+        assert_eq!(race.commits_without_header(key), 0, "{key}");
+    }
+
+    subscribe(&mut b, &a, true);
+    wait_for_keys(&b, "inbox", &["large", "small"]).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn version_ids_protect_a_write_where_a_free_key_is_rejected() {
+    let (mut a, mut b, race) = subscribing(Server::Emulated(Provider::Aws)).await;
+    b.rhio.allow_event("object-key-taken");
+    b.s3().bucket("inbox").keep_versions().await;
+    race.reject_free_keys();
+    put(&a, "out", "free", "free").await;
+    start(&mut a, &mut b).await;
+    wait_for_object(&b, "inbox", "free", b"free").await;
+
+    let writes = [("raced-put", content(1, 10)), ("raced-parts", content(2, LARGE)), ("raced-copy", b"free".to_vec())];
+    for (key, bytes) in writes {
+        race.is_holding.store(true, Ordering::SeqCst);
+        put(&a, "out", key, bytes).await;
+        eventually!(SOON, format!("rhio's request for '{key}'"), race.commits_without_header(key) > 0);
+        put(&b, "inbox", key, OWN).await;
+        race.is_holding.store(false, Ordering::SeqCst);
+        wait_for_obstacle(&b, key, "object-key-taken").await;
+        assert_eq!(get(&b, "inbox", key).await.as_deref(), Some(OWN), "{key}");
+    }
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_large_object_takes_one_put_where_only_that_has_a_condition() {
     let (mut a, mut b, race) = subscribing(Server::Emulated(Provider::R2)).await;
     b.rhio.allow_events(["object-key-taken", "s3_request_retried"]);
@@ -298,53 +363,5 @@ async fn only_deletes_wait_on_minio() {
 
     subscribe(&mut b, &a, true);
     wait_until_gone(&b, "inbox", "gone").await;
-    finish(a, b).await;
-}
-
-#[tokio::test]
-#[ignore = "needs MinIO: make test-all"]
-async fn a_standby_on_minio_follows_deletes_before_and_after_a_switchover() {
-    let site = async |name| {
-        let mut site = Cluster::with(name, NatsOptions::new().leaf_listener(), |rhio| rhio).await;
-        site.keep_in(ObjectServer::minio().await);
-        let leaf_endpoint = site.nats.leaf_url().replace("nats-leaf://", "");
-        site.rhio.rewrite_config(|config| config.nats_lines += &format!("  leaf_endpoint: '{leaf_endpoint}'\n"));
-        site.create_bucket("files").await;
-        site
-    };
-    let sections = |node: &str| {
-        let bucket = json!({"node": node, "remote_bucket": "*", "local_bucket": "{bucket}", "mirror": true, "deletes": "follow"});
-        json!({
-            "publish": {"streams": [{"match": "*", "mirror": true}], "s3_buckets": ["*"]},
-            "subscribe": {"streams": [{"node": node, "match": "*", "mirror": true}], "s3_buckets": [bucket]},
-        })
-    };
-    let (mut a, mut b) = tokio::join!(site("a"), site("b"));
-    configure(&mut a, &[&b], &sections("b"));
-    configure(&mut b, &[&a], &sections("a"));
-    a.create_stream("S", &["s"]).await;
-    for key in ["after", "before", "edited", "stays"] {
-        put(&a, "files", key, key).await;
-    }
-    start(&mut a, &mut b).await;
-    let is_ready = async |standby: &Cluster| {
-        eventually!(SOON, "a standby that is ready", {
-            let output = standby.rhio.cli(&["promote", "--all", "--dry-run"]).await;
-            if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
-        });
-    };
-    wait_for_object(&b, "files", "before", b"before").await;
-    is_ready(&b).await;
-    finding(&findings(&b).await, "conditional_requests", "ok", "");
-    delete(&a, "files", "before").await;
-    wait_until_gone(&b, "files", "before").await;
-
-    a.rhio.cli_ok(&["demote", "--all"]).await;
-    b.rhio.cli_ok(&["promote", "--all"]).await;
-    is_ready(&a).await;
-    delete(&b, "files", "after").await;
-    put(&b, "files", "edited", "at b").await;
-    wait_for_object(&a, "files", "edited", b"at b").await;
-    wait_until_gone(&a, "files", "after").await;
     finish(a, b).await;
 }
