@@ -245,6 +245,8 @@ async fn an_object_waits_for_its_tags_unless_they_are_unreadable_for_good() {
         a.bucket("out").unwrap().put_with(key, key, &[("x-amz-tagging", "colour=red")]).await;
     }
     start(&mut a, &mut b).await;
+    // versitygw shows an object before it has stored its tags, so only the end of the PUT counts.
+    wait_for_subscription(&b, "three stored objects", |entry| entry["applied"]["messages"].as_u64() >= Some(3)).await;
     for (key, tags) in [("denied", 0), ("unimplemented", 0), ("flaky", 1)] {
         wait_for_object(&b, "inbox", key, key.as_bytes()).await;
         let (headers, _) = b.bucket("inbox").unwrap().head(key).await.unwrap();
