@@ -76,7 +76,8 @@ error_codes! {
          max_buffered_msgs and max_buffered_size in its jetstream section";
     NatsStorageFull: "nats-storage-full" =>
         "The JetStream storage of the server or account is full.",
-        "free space in JetStream, or raise the storage limit of the NATS server or of rhio's account";
+        "free space in JetStream, or raise the storage limit of the NATS server or of rhio's account; after 'no space \
+         left on device', free disk space and restart the NATS server, which stores nothing in that stream until then";
     AccountFullStreams: "account-full-streams" =>
         "The NATS account has reached its stream limit.",
         "raise the account's max_streams by one, or delete an unused stream (nats stream ls)";
