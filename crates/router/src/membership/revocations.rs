@@ -1,5 +1,6 @@
 //! Keeps the latest revocations in a local file. NATS acknowledges a write before it syncs it, so a power cut can bring
-//! back an earlier [roster](crate::roster). The file only ever takes access away, so an outdated one admits nobody.
+//! back an earlier [roster](crate::roster), and the state stream can be lost.
+//! The file only ever takes access away, so an outdated one admits nobody.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -16,9 +17,13 @@ use crate::roster::{Credential, Roster};
 const MAX_REVOCATIONS: usize = 2048;
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Revocations(Vec<Revocation>);
+pub struct Revocations {
+    /// Oldest first.
+    revoked: Vec<Revocation>,
+    /// A version from which the roster has [`Roster::needs_allow`], which takes access away from the remaining peer.
+    needs_allow_since: Option<u64>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Revocation {
@@ -32,24 +37,38 @@ impl Revocations {
     pub fn record(&mut self, before: &[Credential], after: &Roster) -> bool {
         let kept = after.credentials();
         let revoked: Vec<_> = before.iter().filter(|credential| !kept.contains(credential)).collect();
-        self.0.retain(|earlier| !revoked.contains(&&earlier.credential));
-        self.0.extend(revoked.iter().map(|it| Revocation { credential: (*it).clone(), version: after.version }));
-        self.0.drain(..self.0.len().saturating_sub(MAX_REVOCATIONS));
+        self.revoked.retain(|earlier| !revoked.contains(&&earlier.credential));
+        self.revoked.extend(revoked.iter().map(|it| Revocation { credential: (*it).clone(), version: after.version }));
+        self.revoked.drain(..self.revoked.len().saturating_sub(MAX_REVOCATIONS));
         !revoked.is_empty()
     }
 
     /// Repeats the revocations that a roster is too old to have. Returns whether it has changed.
     pub fn apply(&self, roster: &mut Roster) -> bool {
         let before = roster.clone();
-        for lost in self.0.iter().filter(|revocation| revocation.version > before.version) {
+        for lost in self.revoked.iter().filter(|revocation| revocation.version > before.version) {
             roster.revoke(&lost.credential);
         }
         *roster != before
     }
 
+    /// Follows the mark of the roster with this version. Returns whether it has changed.
+    pub fn record_needs_allow(&mut self, needs_allow: bool, version: u64) -> bool {
+        let is_change = needs_allow != self.needs_allow_since.is_some();
+        if is_change {
+            self.needs_allow_since = needs_allow.then_some(version);
+        }
+        is_change
+    }
+
+    /// Sets the mark in a roster that is too old to have it.
+    pub fn apply_needs_allow(&self, roster: &mut Roster) {
+        roster.needs_allow |= self.needs_allow_since.is_some_and(|since| since > roster.version);
+    }
+
     /// The next roster must have a higher one, or a peer that joins again would count as revoked.
     pub fn version(&self) -> u64 {
-        self.0.iter().map(|revocation| revocation.version).max().unwrap_or_default()
+        self.revoked.iter().map(|revocation| revocation.version).chain(self.needs_allow_since).max().unwrap_or_default()
     }
 
     pub async fn read(path: PathBuf) -> io::Result<Self> {

@@ -99,6 +99,7 @@ impl RosterStore {
         let is_lost = stored.version < known.version;
         let mut roster = if is_lost { known } else { stored.clone() };
         let is_rolled_back = revocations.lock().apply(&mut roster);
+        revocations.lock().apply_needs_allow(&mut roster);
         // The peers are in effect even if the write below fails, for example on a full stream.
         self.reconciler.set_roster(roster.clone());
 
@@ -112,7 +113,9 @@ impl RosterStore {
         let is_change = outcome.is_ok() && roster != stored;
         roster.version = roster.version.max(revocations.lock().version()).saturating_add(1);
         let is_revocation = is_change && revocations.lock().record(&credentials, &roster);
-        if is_revocation || self.unsaved_revocations().is_some() {
+        let version = if is_change { roster.version } else { stored.version };
+        let is_mark_changed = outcome.is_ok() && revocations.lock().record_needs_allow(roster.needs_allow, version);
+        if is_revocation || is_mark_changed || self.unsaved_revocations().is_some() {
             self.write_revocations(revocations).await;
         }
         if is_change {
@@ -172,7 +175,11 @@ impl RosterStore {
             if failure.error_code() == ErrorCode::StateDamaged {
                 // No retry repairs it. Publishers wait for a roster, so put the one in memory into effect, and the
                 // configured peers are still served.
-                self.reconciler.set_roster(self.reconciler.with_roster(Roster::clone));
+                let mut roster = self.reconciler.with_roster(Roster::clone);
+                if let Some(revocations) = self.revocations.get() {
+                    revocations.lock().apply_needs_allow(&mut roster);
+                }
+                self.reconciler.set_roster(roster);
             } else {
                 // Until the first roster is loaded, the tasks that wait for it show this error in their status.
                 self.reconciler.set_load_failure(failure.clone());

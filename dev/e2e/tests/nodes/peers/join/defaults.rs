@@ -5,7 +5,7 @@ use common::{SOON, expect_nats_outage, expect_restarts, finish, publish, start, 
 use serde_json::json;
 use testkit::{Cluster, eventually};
 
-use super::{REFUSALS, health_is, invite, join, joined, link, refused, site, subscribe};
+use super::{REFUSALS, health_is, invite, join, joined, link, refused, site, stored, subscribe};
 
 const ALLOW_MISSING: &str = "allow-missing";
 
@@ -55,6 +55,28 @@ async fn a_second_peer_is_refused_until_each_entry_names_its_readers() {
     reconfigure(&mut a, |config| config.publish[0].allow = Some(vec!["hamburg".into()])).await;
     a.rhio.cli_ok(&["join", &token, "--name", "supplier"]).await;
     is_refused_by_its_author(&c).await;
+    publish(&a, "s.x", &[], "two").await;
+    wait_for_records(&b, "S", 2).await;
+    assert_eq!(c.stream_len("S").await, 0);
+    tokio::join!(c.rhio.finish(), finish(a, b));
+}
+
+#[tokio::test]
+async fn a_peer_that_the_file_names_counts_also_after_the_loss_of_the_state_stream() {
+    let (mut a, mut b, mut c) = sites().await;
+    subscribe(&mut a, "t.>", "T", "hamburg");
+    b.publish("t.>", "T");
+    tokio::join!(start(&mut a, &mut b), c.start());
+    link(&a, &b).await;
+    wait_for_records(&b, "S", 1).await;
+    a.rhio.kill();
+    common::delete_stream(&a, "RHIO").await;
+    a.start().await;
+
+    let line = "names another peer, 'hamburg'";
+    refused(a.rhio.cli(&["invite", "--name", "supplier"]).await, line);
+    refused(join(&a, &invite(&c, "berlin", &[]).await, "supplier").await, line);
+    link(&a, &b).await;
     publish(&a, "s.x", &[], "two").await;
     wait_for_records(&b, "S", 2).await;
     assert_eq!(c.stream_len("S").await, 0);
@@ -140,6 +162,46 @@ async fn a_peer_does_not_become_a_reader_by_the_removal_of_another() {
         wait_for_records(&c, "S", 1).await;
         tokio::join!(c.rhio.finish(), finish(a, b));
     }
+}
+
+#[tokio::test]
+async fn a_peer_does_not_become_a_reader_by_the_loss_of_the_joined_ones() {
+    let (mut a, mut b, mut c) = sites().await;
+    a.rhio.allow_events([ALLOW_MISSING, "state-damaged"]);
+    let sections = json!({ "subscribe": { "nats_subjects": [{ "subject": "s.>", "stream": "S", "node": "berlin" }] } });
+    configure(&mut c, &[&a], &sections);
+    start(&mut a, &mut b).await;
+    link(&a, &b).await;
+    let supplier = c.rhio.as_node();
+    reconfigure(&mut a, |config| config.nodes.push(supplier)).await;
+    eventually!(SOON, "the stored mark", stored(&a).await.is_some_and(|roster| roster.contains("needs_allow")));
+    b.rhio.finish().await;
+    c.start().await;
+
+    for is_damaged in [true, false] {
+        a.rhio.kill();
+        if is_damaged {
+            let subject = format!("$RHIO.{}.peers", a.rhio.public_key());
+            a.client().await.request(subject, "damaged".into()).await.unwrap();
+        } else {
+            common::delete_stream(&a, "RHIO").await;
+        }
+        a.start().await;
+        let health = async || a.rhio.get("/health").await.json().to_string();
+        eventually!(SOON, "the missing allow", health().await.contains(ALLOW_MISSING));
+        is_refused_by_its_author(&c).await;
+        assert_eq!((joined(&a).await.len(), c.stream_len("S").await), (0, 0));
+    }
+
+    // Once the entry has named its readers, the node is again like any with one peer.
+    reconfigure(&mut a, |config| config.publish[0].allow = Some(Vec::new())).await;
+    eventually!(SOON, "the mark to go", stored(&a).await.is_some_and(|roster| !roster.contains("needs_allow")));
+    a.rhio.kill();
+    common::delete_stream(&a, "RHIO").await;
+    a.rhio.rewrite_config(|config| config.publish[0].allow = None);
+    a.start().await;
+    wait_for_records(&c, "S", 1).await;
+    finish(a, c).await;
 }
 
 #[tokio::test]
