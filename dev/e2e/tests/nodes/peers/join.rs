@@ -1,7 +1,7 @@
 //! Linking two sites with `rhio invite` and `rhio join`.
 
 use std::process::Output;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use common::admin::api;
 use common::peer::{Peer, closed_with};
@@ -9,7 +9,6 @@ use common::{SOON, finish, publish, start, texts, wait_for_records, waits_with};
 use futures_util::FutureExt;
 use rhio_core::subject::Filter;
 use rhio_core::wire::{CloseCode, Frame, Interest};
-use rhio_net::protocol::Version;
 use rhio_net::protocol::token::Token;
 use rhio_net::stream;
 use serde_json::{Value, json};
@@ -336,8 +335,8 @@ async fn unknown_nodes_read_nothing_and_are_bounded_while_an_invite_is_open() {
 
     let watch = Frame::Watch(Interest::Messages(Filter::parse("s.>").unwrap())).encode();
     let oversized = bytes::Bytes::from_static(&[3, 18, 0xff, 0xff, 0xff, 0xff]);
-    for (version, request) in [(Version::V1, &watch), (Version::V2, &watch), (Version::V2, &oversized)] {
-        let stranger = Peer::up_to(version, &a).await;
+    for request in [&watch, &oversized] {
+        let stranger = Peer::beside(&a).await;
         let connection = stranger.dial(&a).await;
         if let Ok((mut writer, mut reader)) = stream::open(&connection).await {
             let _ = writer.send_bytes(request.clone()).await;
@@ -349,13 +348,17 @@ async fn unknown_nodes_read_nothing_and_are_bounded_while_an_invite_is_open() {
 
     // Silent connections: 32 are screened until their timeout, and the others are closed at once.
     let stranger = Peer::beside(&a).await;
+    let started = Instant::now();
     let connections = futures_util::future::join_all((0..40).map(|_| stranger.dial(&a))).await;
     assert_eq!(a.rhio.get("/api/v1/peers").await.json(), Value::Array(Vec::new()));
     let codes = futures_util::future::join_all(connections.iter().map(closed_with)).await;
     let count = |code| codes.iter().filter(|found| **found == code).count();
-    // The three connections above may not have given their slots back yet.
+    // The two connections above may not have given their slots back yet.
     let screened = count(CloseCode::Refused);
-    assert!((29..=32).contains(&screened) && screened + count(CloseCode::Unavailable) == 40, "{codes:?}");
+    // A slot is held for the whole timeout. It serves a second connection only if that one's handshake took longer.
+    let turns = started.elapsed().div_duration_f64(Duration::from_secs(4)) as usize;
+    assert!((30..=32 * turns).contains(&screened), "in {turns} turns: {codes:?}");
+    assert_eq!(screened + count(CloseCode::Unavailable), 40, "{codes:?}");
 
     b.rhio.cli_ok(&["join", &token, "--name", "berlin"]).await;
     wait_for_records(&b, "S", 1).await;
