@@ -20,7 +20,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info};
 
-use crate::open_ports;
+use crate::open_ports::OpenPorts;
 
 /// The server replaces a consumer that is silent for 10 s.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
@@ -64,6 +64,7 @@ pub struct Origin {
     slots: Mutex<BTreeMap<String, Arc<Slot>>>,
     slots_changed: Notify,
     wake_requested: Notify,
+    pub open_ports: OpenPorts,
 }
 
 /// A mirror whose requests are answered until this is dropped.
@@ -114,7 +115,13 @@ impl Drop for Attachment {
 
 impl Origin {
     pub(crate) fn new(connector: Option<Connector>) -> Self {
-        Self { connector, slots: Mutex::default(), slots_changed: Notify::new(), wake_requested: Notify::new() }
+        Self {
+            connector,
+            slots: Mutex::default(),
+            slots_changed: Notify::new(),
+            wake_requested: Notify::new(),
+            open_ports: OpenPorts::default(),
+        }
     }
 
     /// `subjects` are those in the mirror's configuration, and `domain` is its JetStream domain.
@@ -137,7 +144,11 @@ impl Origin {
     pub fn run(self: Arc<Self>) -> BoxedTask {
         Box::pin(async move {
             let Some(connector) = &self.connector else { return };
-            tokio::join!(self.stay_connected(connector), self.wake_servers(connector), open_ports::report(connector));
+            tokio::join!(
+                self.stay_connected(connector),
+                self.wake_servers(connector),
+                self.open_ports.watch(connector)
+            );
         })
     }
 

@@ -36,8 +36,7 @@ fn open_ports(admissions: &[(Endpoint, Admission)]) -> Option<CheckResult> {
     let ports = ports_with(Admission::Anyone, admissions)?;
     Some(CheckResult::warn(
         format!("any host that reaches {ports} can read and write the streams without a login"),
-        "in the server's 'leafnodes' block, set `listen: \"127.0.0.1:7422\"`, or an 'authorization' with a user, or a \
-         'tls' with `verify: true` (docs/guides/mirrors.md)",
+        ErrorCode::LeafPortOpen.remedy(),
     ))
 }
 

@@ -147,6 +147,7 @@ fn build(contexts: &Contexts, reconciled: &Reconciled, detail: Detail) -> Status
     if detail == Detail::Full {
         status.site = site::describe(&contexts.mirrors, reconciled, &status.subscriptions);
         status.conditions.extend(site::reopened(&contexts.mirrors, &reconciled.expansion));
+        status.conditions.extend(contexts.mirrors.origin.open_ports.conditions());
         status.conditions.extend(peers::conditions(replication, &status.peers));
         let future_values = future_monitor::problems(messages).into_iter();
         status.conditions.extend(future_values.map(|(stream, problem)| (format!("stream '{stream}'"), problem)));

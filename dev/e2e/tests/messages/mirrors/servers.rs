@@ -126,7 +126,7 @@ async fn a_leaf_port_that_refuses_is_named_and_not_flooded() {
 }
 
 #[tokio::test]
-async fn an_open_leaf_port_is_named_and_keeps_working() {
+async fn an_open_leaf_port_keeps_working_and_is_named_until_it_is_closed() {
     let block = format!("leafnodes {{ port: 7422, {NOT_LOOPBACK} }}");
     let run = async |login: &str| {
         let mut site = Site::new(NatsOptions::new(), &block).await;
@@ -136,6 +136,16 @@ async fn an_open_leaf_port_is_named_and_keeps_working() {
         finding(&findings(&site.cluster).await, "nats_leaf", "warn", &open);
         let a = site.fills(None).await;
         site.cluster.rhio.wait_for_event("leaf_port_open", SOON).await;
+        has_problem(&site.cluster, "leaf-port-open").await;
+        let status = String::from_utf8(site.cluster.rhio.cli(&["status"]).await.stdout).unwrap();
+        assert!(status.contains("Degraded") && status.contains(&site.leaf_address), "{status}");
+
+        // The later block replaces the earlier one.
+        let on_loopback = format!("leafnodes {{ listen: '{}' }}", site.leaf_address);
+        expect_nats_outage(&mut site.cluster);
+        site.cluster.rhio.allow_event("leaf-unreachable");
+        site.cluster.nats.configure(|options| options.config(&on_loopback));
+        site.cluster.nats.restart().await;
         health_is(&site.cluster, "Running").await;
         finish(a, site.cluster).await;
     };
