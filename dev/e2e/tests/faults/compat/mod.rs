@@ -1,9 +1,11 @@
 //! This version beside released ones: mixed networks, upgrades and rollbacks. `scripts/released` builds the released daemons.
 
+mod check;
 mod checkpoints;
 mod collections;
 mod failover;
 mod fixtures;
+mod guides;
 mod ha;
 mod identity;
 mod metered;

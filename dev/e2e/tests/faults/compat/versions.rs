@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use common::buckets::Kind;
 use common::formats::released;
-use testkit::{Cluster, Rhio};
+use testkit::{Cluster, NatsOptions, Rhio, RhioBuilder};
 
 /// A version of the daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +111,21 @@ pub async fn cluster(name: &str, kind: Kind, version: Version) -> Cluster {
     cluster
 }
 
+/// A site on 0.6 with an S3 server and a leaf node port, as its guides have it: without `access`. It does not run yet.
+pub async fn site_of_0_6(name: &str) -> Cluster {
+    let switchable = |rhio: RhioBuilder| rhio.binary("./rhio");
+    let mut site = Cluster::try_with_s3(name, NatsOptions::new().leaf_listener(), switchable).await.unwrap();
+    let leaf = site.nats.leaf_url().replace("nats-leaf://", "");
+    site.rhio.set_env("RHIO_BIND_ADDRESS", "127.0.0.1");
+    site.rhio.rewrite_config(|config| {
+        config.access = None;
+        config.nats_lines = format!("  leaf_endpoint: '{leaf}'");
+    });
+    common::expect_restarts(&mut site);
+    link(&site, Version::V0_6);
+    site
+}
+
 /// Stops the node with SIGTERM, and starts another version with the same key, configuration and state.
 pub async fn switch(cluster: &mut Cluster, version: Version) {
     if cluster.rhio.is_running() {
@@ -129,6 +144,11 @@ pub fn install(cluster: &mut Cluster, version: Version) {
         Version::Current | Version::CurrentWithFailPoints => cluster.rhio.set_env("RHIO_API__REQUIRE_TOKEN", "false"),
         _ => cluster.rhio.remove_env("RHIO_API__REQUIRE_TOKEN"),
     }
+    link(cluster, version);
+}
+
+/// Like [`install`], with that version's defaults.
+pub fn link(cluster: &Cluster, version: Version) {
     let (link, next) = (cluster.rhio.folder().join("rhio"), cluster.rhio.folder().join("rhio.new"));
     std::os::unix::fs::symlink(version.binary(), &next).unwrap();
     std::fs::rename(next, link).unwrap();
