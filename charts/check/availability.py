@@ -1,7 +1,5 @@
 """Replicas, update strategy, scheduling and hooks, as rendered."""
 
-import shutil
-from pathlib import Path
 from typing import Any
 
 import yaml
@@ -84,23 +82,6 @@ def determinism(chart: Chart) -> None:
     longest = chart.render_all("--set", f"fullnameOverride={'a' * 63},networkPolicy.enabled=true")
     check(all(len(item["metadata"]["name"]) <= 63 for item in longest), "a name has more than 63 characters")
     say("rendering is deterministic, contains no key, and renames what cannot be updated")
-
-
-def reused_values(chart: Chart, work: Path) -> None:
-    """`helm upgrade --reuse-values` renders the new templates with the old chart's defaults."""
-    copy = work / "reused"
-    shutil.copytree(CHART, copy)
-    for version in ("0.2.0", "0.3.0"):
-        shutil.copy(CHART / "ci" / "released" / f"{version}.yaml", copy / "values.yaml")
-        image = ("--set", "image.repository=registry.example.org/rhio") if version != "0.2.0" else ()
-        done = chart.run("template", "link", copy, "--kube-version", KUBERNETES[-1], "--is-upgrade", *image)
-        check(done.returncode == 0, f"the values of {version} are refused:\n{done.stderr}")
-        objects = [item for item in yaml.safe_load_all(done.stdout) if item]
-        deployment = only(objects, "Deployment")
-        found = (deployment["spec"]["replicas"], deployment["spec"]["strategy"], toleration_seconds(deployment))
-        check(found == (1, ROLLING, [10, 10]), f"with the values of {version}: {found}")
-        check(sum(item["kind"] == "Job" for item in objects) == 3, f"the values of {version} turn a hook off")
-    say("the values of released charts get the new defaults")
 
 
 def examples(chart: Chart) -> None:

@@ -233,6 +233,7 @@ class Pod:
         self.udp_port = free_port(socket.SOCK_DGRAM)
         self.environment["RHIO_BIND_PORT"] = str(self.udp_port)
         self.environment["RHIO_BIND_ADDRESS"] = "127.0.0.1"
+        self.environment["RHIO_HTTP_BIND_ADDRESS"] = "127.0.0.1"
         # 0 stays 0: HTTP is off.
         self.http_port = free_port() if self.config["http_bind_port"] else 0
         self.environment["RHIO_HTTP_BIND_PORT"] = str(self.http_port)
@@ -250,9 +251,16 @@ class Pod:
     def text(self):
         return self.log.read_text(errors="replace") if self.log.exists() else ""
 
-    def answers(self, path):
+    def token(self):
+        """The API token that the chart has mounted, if any."""
+        file = self.environment.get("RHIO_API__TOKEN_FILE")
+        return file and Path(file).read_text().strip()
+
+    def answers(self, path, token=None):
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        request = urllib.request.Request(f"http://127.0.0.1:{self.http_port}{path}", headers=headers)
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{self.http_port}{path}", timeout=5) as answer:
+            with urllib.request.urlopen(request, timeout=5) as answer:
                 return answer.status == 200
         except (urllib.error.URLError, OSError):
             return False
@@ -268,6 +276,8 @@ class Pod:
                     for path in ("/livez", "/readyz", "/metrics"):
                         wait(f"{path} answers 200", lambda path=path: self.answers(path), alive)
                     check(not self.answers("/api/v1/status"), "the status is open without the token")
+                    if token := self.token():
+                        check(self.answers("/api/v1/status", token), "the token does not open the status")
                 yield child
                 child.send_signal(signal.SIGTERM)
                 check(child.wait(timeout=PATIENCE) == 0, f"ended with {child.returncode} on SIGTERM")
