@@ -190,3 +190,53 @@ async fn health_and_metrics_have_the_originals_shape_on_every_replica() {
     wait_for_series(leader, &series).await;
     tokio::join!(a.rhio.finish(), b.finish());
 }
+
+/// A file with only the original's keys. It publishes the site's subject and bucket, and subscribes to the peer's.
+fn originals_configuration(site: &Cluster, peer: &Cluster) -> String {
+    let config = &site.rhio.config;
+    let key = peer.rhio.public_key();
+    let subject = |site: &Cluster| format!("load.{}", site.rhio.name());
+    let file = json!({
+        "bind_port": config.bind_port,
+        "http_bind_port": config.http_bind_port,
+        "network_id": config.network_id,
+        "private_key_path": site.rhio.key_path(),
+        "nats": {"endpoint": config.nats_endpoint},
+        "s3": {
+            "endpoint": site.s3().endpoint(),
+            "region": "us-east-1",
+            "watcher_poll_interval_millis": 200,
+            "credentials": {"access_key": testkit::S3_ACCESS_KEY, "secret_key": testkit::S3_SECRET_KEY},
+        },
+        "nodes": [{"public_key": key, "endpoints": [peer.rhio.endpoint()]}],
+        "publish": {"s3_buckets": ["out"], "nats_subjects": [{"subject": subject(site), "stream": "load"}]},
+        "subscribe": {
+            "s3_buckets": [{"remote_bucket": "out", "local_bucket": "inbox", "public_key": key}],
+            "nats_subjects": [{"subject": subject(peer), "stream": "load", "public_key": key}],
+        },
+    });
+    file.to_string()
+}
+
+#[tokio::test]
+async fn two_sites_replicate_with_the_originals_configuration() {
+    let (mut a, mut b) = tokio::join!(Cluster::with_s3("a"), Cluster::with_s3("b"));
+    let files = [originals_configuration(&a, &b), originals_configuration(&b, &a)];
+    for (site, file) in [&mut a, &mut b].into_iter().zip(files) {
+        site.rhio.use_default_access();
+        site.rhio.write_config_text(&file);
+        site.rhio.set_env("RHIO_HTTP_BIND_ADDRESS", "127.0.0.1");
+        site.rhio.set_env("RHIO_LOG_FORMAT", "json");
+        common::expect_restarts(site);
+        site.create_stream("load", &["load.*"]).await;
+        tokio::join!(site.create_bucket("out"), site.create_bucket("inbox"));
+        common::publish(site, &format!("load.{}", site.rhio.name()), &[], "1").await;
+        put(site, "out", site.rhio.name(), "content").await;
+    }
+    common::start(&mut a, &mut b).await;
+    for (site, peer) in [(&a, "b"), (&b, "a")] {
+        assert_eq!(common::wait_for_records(site, "load", 2).await[1].subject, format!("load.{peer}"));
+        wait_for_object(site, "inbox", peer, b"content").await;
+    }
+    common::finish(a, b).await;
+}

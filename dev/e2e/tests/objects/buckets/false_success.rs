@@ -290,3 +290,16 @@ async fn identical_object_in_a_separate_folder_is_a_copy() {
     assert_eq!(keys(&b, "out").await, ["d/only"]);
     finish(a, b).await;
 }
+
+#[tokio::test]
+async fn a_wait_for_a_mistyped_prefix_fails() {
+    let (mut a, mut b) = common::buckets::bucket_pair(Kind::Folder).await;
+    put(&a, "out", "scans/1", "content").await;
+    start(&mut a, &mut b).await;
+    let node = b.rhio.public_key();
+    a.rhio.cli_ok(&["wait", "out/scans/", "--node", &node]).await;
+    let output = a.rhio.cli(&["wait", "out/scnas/", "--node", &node]).await;
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    a.rhio.cli_ok(&["wait", "out/scnas/", "--node", &node, "--allow-empty"]).await;
+    finish(a, b).await;
+}
