@@ -30,10 +30,12 @@ mod ephemerals;
 pub mod inspector;
 pub mod permissions;
 mod polls;
+mod small_messages;
 
 use domain_server::DomainServer;
 use ephemerals::Ephemerals;
 use polls::Polls;
+use small_messages::SmallMessages;
 
 /// How often a confirmed publish checks the connection.
 const CONNECTION_POLL: Duration = Duration::from_millis(50);
@@ -121,6 +123,7 @@ pub struct Client {
     pub(crate) ephemerals: Arc<Ephemerals>,
     domain_server: Arc<DomainServer>,
     gate: Arc<Gate>,
+    pub(crate) small_messages: Arc<SmallMessages>,
 }
 
 impl Client {

@@ -13,5 +13,7 @@ mod writer;
 
 pub use error::Error;
 pub use spec::{Layout, Spec};
-pub use stream::{Lookup, ManagedStream, StreamInfo};
+pub use stream::{ManagedStream, StreamInfo};
 pub use writer::{Put, Rejection, Writer, publish};
+
+pub use crate::jetstream::wire::Lookup;

@@ -10,11 +10,11 @@ use thiserror::Error;
 use crate::client::Client;
 use crate::jetstream::facts::StreamFacts;
 use crate::jetstream::types::{DiscardPolicy, StreamConfig};
-use crate::jetstream::wire::{GetRequest, LastRequest};
+use crate::jetstream::wire::GetRequest;
 use crate::jetstream::{self, JetStream, creation};
 use crate::leader;
 use crate::read::ReadError;
-use crate::read::single::get_lossy;
+use crate::read::single::{get_lossy, last_lossy};
 use crate::source::SourceError;
 
 mod plan;
@@ -83,9 +83,7 @@ pub async fn last_sequence(client: &Client, stream: &str, filter: &Filter, last_
     if let Some(last) = get_lossy(client, stream, GetRequest { seq: last_seq.max(1), filter: Some(filter) }).await? {
         return Ok(last.seq);
     }
-    let mut pooled = client.pool.checkout().await?;
-    let mut jetstream = client.jetstream.over(&mut pooled, REQUEST_TIMEOUT);
-    Ok(jetstream.get_message(stream, &LastRequest { filter }).await?.map_or(0, |last| last.seq))
+    Ok(last_lossy(client, stream, filter).await?.map_or(0, |last| last.seq))
 }
 
 /// Creates the stream, by default with the replicas of the state stream. One that exists by now is left as it is.

@@ -3,6 +3,7 @@
 //! | module | reads |
 //! | --- | --- |
 //! | [`single`] | single messages, with one request each |
+//! | `large` | single messages whose response would close a leaf node link |
 //! | `ordered` | without end, through a temporary consumer whose deliveries are checked for gaps |
 //! | [`scan`] | the same, up to the stream's end |
 //! | [`durable`] | new messages at least once, through a durable consumer |
@@ -20,6 +21,7 @@ use crate::jetstream::wire::{Delivery, ResponseError, StoredMessage};
 use crate::jetstream::{self, ErrorKind};
 
 pub mod durable;
+mod large;
 pub(crate) mod limits;
 pub(crate) mod listings;
 mod ordered;
@@ -54,6 +56,11 @@ pub enum ReadError {
          stream and permit DIRECT.GET"
     )]
     BinarySubject(u64),
+    #[error(
+        "stream '{0}' has messages above three quarters of max_payload, which would close the leaf node link; set \
+         allow_direct on the stream and permit DIRECT.GET"
+    )]
+    NeedsDirectGet(String),
     /// A delivery has this reply subject, which does not give the message's sequence number and time.
     #[error(
         "NATS delivered a message whose reply subject '{0:.200}' is not a JetStream ack subject that rhio can parse; check \
@@ -140,6 +147,18 @@ impl From<StoredMessage> for ScannedMessage {
             subject: single.subject.unwrap_or_default().into(),
             headers: single.headers.into(),
             payload: single.payload.into(),
+        }
+    }
+}
+
+impl From<ScannedMessage> for StoredMessage {
+    fn from(scanned: ScannedMessage) -> Self {
+        Self {
+            seq: scanned.seq,
+            time: scanned.time,
+            subject: Ok(scanned.subject.into()),
+            headers: scanned.headers.into(),
+            payload: scanned.payload.into(),
         }
     }
 }

@@ -35,5 +35,6 @@ pub async fn connect(config: &Nats, purpose: &str, settings: ConnectSettings) ->
         polls: Arc::default(),
         ephemerals: Arc::default(),
         gate: Arc::default(),
+        small_messages: Arc::default(),
     })
 }

@@ -127,6 +127,20 @@ impl<'a> RawRequests<'a> {
         Ok(responses.iter().map(StoredMessage::read_direct).collect::<Result<_, _>>()?)
     }
 
+    /// The same, with `None` where a mirror has responded in the stream's place.
+    pub async fn direct_get_originals(
+        &mut self,
+        stream: &str,
+        requests: &[impl Serialize + Sync],
+    ) -> Result<Vec<Option<StoredMessage>>, Error> {
+        let bodies = requests.iter().map(encode).collect();
+        let mut messages = Vec::new();
+        for response in self.pipeline(&self.api.direct_get(stream), bodies).await? {
+            messages.push(StoredMessage::read_direct(&response)?.filter(|_| wire::is_direct_from(&response, stream)));
+        }
+        Ok(messages)
+    }
+
     /// A message's exact subject, by direct get. `None` if the stream or the user's permissions do not allow that.
     pub async fn exact_subject(&mut self, stream: &str, seq: u64) -> Result<Option<Vec<u8>>, Error> {
         let body = encode(&GetRequest { seq, filter: None });

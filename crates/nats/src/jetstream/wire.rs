@@ -20,7 +20,7 @@ mod tests;
 mod trace;
 
 pub(super) use message::parse_time;
-pub use message::{GetRequest, LastRequest, StoredMessage, subject_of_direct};
+pub use message::{GetRequest, LastRequest, Lookup, StoredMessage, is_direct_from, subject_of_direct};
 pub use trace::{Trace, TracedStream};
 
 /// The headers of a probe: a message that takes the path of a real write, but is never stored. It expects a last

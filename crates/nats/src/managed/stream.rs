@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use rhio_core::settings::nats;
-use serde::{Serialize, Serializer};
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 use tracing::info;
 
@@ -18,7 +17,7 @@ use crate::fault::{ServerFault, Setting};
 use crate::jetstream::account::AccountFacts;
 use crate::jetstream::creation::storage_setting;
 use crate::jetstream::stream_info::StreamSummary;
-use crate::jetstream::wire::{GetRequest, LastRequest};
+use crate::jetstream::wire::Lookup;
 use crate::jetstream::{JetStream, RawRequests, Stream};
 use crate::leader::Retries;
 use crate::read::listings::{scan_subjects, subjects_fit};
@@ -36,26 +35,6 @@ const WINDOW: usize = 256;
 const NARROW_WINDOW: usize = 8;
 /// Connections that requests to one stream use at once.
 const MAX_CONNECTIONS: usize = 4;
-
-/// Selects one stored message.
-#[derive(Clone, Copy, Debug)]
-pub enum Lookup<'a> {
-    Sequence(u64),
-    /// The last one on a subject.
-    Last(&'a str),
-    /// The first one on a subject, at or after a sequence.
-    Next(&'a str, u64),
-}
-
-impl Serialize for Lookup<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match *self {
-            Self::Sequence(seq) => GetRequest { seq, filter: None }.serialize(serializer),
-            Self::Last(filter) => LastRequest { filter }.serialize(serializer),
-            Self::Next(filter, from) => GetRequest { seq: from.max(1), filter: Some(filter) }.serialize(serializer),
-        }
-    }
-}
 
 /// A stream's state, as its leader reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -31,6 +31,8 @@ pub enum Start {
     At(u64),
     /// At the first message stored after this time, in nanoseconds since the Unix epoch.
     After(u64),
+    /// At the last message under the filter.
+    Last,
 }
 
 #[derive(Clone, Copy)]
@@ -224,6 +226,7 @@ async fn consume(
             Ok(start_time) => DeliverPolicy::ByStartTime { start_time },
             Err(_) => DeliverPolicy::New,
         },
+        Start::Last => DeliverPolicy::Last,
     };
     // The consumers of a work-queue or interest stream must inherit its number of replicas (`num_replicas` 0).
     let may_use_one_replica = matches!(stream.cached_info().config.retention, RetentionPolicy::Limits);
@@ -276,13 +279,24 @@ async fn create_hedged(stream: &Stream, config: &ConsumerConfig) -> Result<Consu
 /// The sequence of the first message stored after `time`, in nanoseconds since the Unix epoch. `None` also if the
 /// consumer limit is reached. Reads headers only, and fails for a work queue.
 pub(crate) async fn first_stored_after(client: &Client, stream: &Stream, time: u64) -> Result<Option<u64>, ReadError> {
-    let mut reader = match StreamReader::open(client, stream, ">", Start::After(time), Content::HeadersOnly).await {
-        Err(error) if error.is_consumer_limit() => return Ok(None),
-        opened => opened?,
-    };
+    match first_message(client, stream, ">", Start::After(time), Content::HeadersOnly).await {
+        Err(error) if error.is_consumer_limit() => Ok(None),
+        first => Ok(first?.map(|first| first.seq)),
+    }
+}
+
+/// The message at a start position, through a consumer of its own. Fails for a work queue.
+pub(super) async fn first_message(
+    client: &Client,
+    stream: &Stream,
+    filter: &str,
+    start: Start,
+    content: Content,
+) -> Result<Option<ScannedMessage>, ReadError> {
+    let mut reader = StreamReader::open(client, stream, filter, start, content).await?;
     if reader.pending() == 0 {
         return Ok(None);
     }
-    let first = tokio::time::timeout(puller::IDLE_TIMEOUT, reader.next()).await.map_err(|_| ReadError::Stalled)??;
-    Ok(Some(first.seq))
+    reader.puller.pull_singly();
+    tokio::time::timeout(puller::IDLE_TIMEOUT, reader.next()).await.map_err(|_| ReadError::Stalled)?.map(Some)
 }

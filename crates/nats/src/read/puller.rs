@@ -123,6 +123,11 @@ impl Puller {
         Ok(self)
     }
 
+    /// Requests one message at a time.
+    pub(super) fn pull_singly(&mut self) {
+        self.batch = 1;
+    }
+
     pub fn consumer(&self) -> String {
         String::from_utf8_lossy(&self.consumer).into_owned()
     }

@@ -23,7 +23,7 @@ use crate::jetstream::wire::GetRequest;
 use crate::leader;
 use crate::read::listings::holes_fit;
 use crate::read::range::{BinarySubjects, Range, RangeReader};
-use crate::read::single::get_lossy;
+use crate::read::single::{get_lossy, last_lossy};
 use crate::read::{Content, ScannedMessage};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -131,9 +131,9 @@ impl SourceStream {
 
     /// Whether the last message on a subject carries this author's key.
     pub async fn is_last_from(&self, subject: &str, author: PublicKey) -> Result<bool, SourceError> {
-        let last = self.stream.last_message(subject).await.map_err(|error| self.failed(error))?;
-        let key = last.as_ref().and_then(|last| last.headers.get(headers::PUBLIC_KEY));
-        Ok(key.is_some_and(|key| key.as_str() == author.to_string()))
+        let last = last_lossy(&self.client, &self.name, subject).await?;
+        let key = last.as_ref().and_then(|last| headers::get(&last.headers, headers::PUBLIC_KEY));
+        Ok(key.is_some_and(|key| key == author.to_string().as_bytes()))
     }
 
     /// The current counters. Fails if a consumer is unavailable, or they need more than one page.

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use data_encoding::BASE64;
 use rhio_core::codec::decimal;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -28,6 +28,32 @@ pub struct GetRequest<'a> {
 pub struct LastRequest<'a> {
     #[serde(rename = "last_by_subj")]
     pub filter: &'a str,
+}
+
+/// Selects one stored message.
+#[derive(Clone, Copy, Debug)]
+pub enum Lookup<'a> {
+    Sequence(u64),
+    /// The last one on a subject.
+    Last(&'a str),
+    /// The first one on a subject, at or after a sequence.
+    Next(&'a str, u64),
+}
+
+impl Serialize for Lookup<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match *self {
+            Self::Sequence(seq) => GetRequest { seq, filter: None }.serialize(serializer),
+            Self::Last(filter) => LastRequest { filter }.serialize(serializer),
+            Self::Next(filter, from) => GetRequest { seq: from.max(1), filter: Some(filter) }.serialize(serializer),
+        }
+    }
+}
+
+impl<'a> From<GetRequest<'a>> for Lookup<'a> {
+    fn from(request: GetRequest<'a>) -> Self {
+        request.filter.map_or(Self::Sequence(request.seq), |filter| Self::Next(filter, request.seq))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,6 +137,12 @@ impl StoredMessage {
             payload: message.payload().to_vec(),
         }))
     }
+}
+
+/// Whether a direct get's response has a message of this stream. A mirror with `mirror_direct` responds for its source too, and
+/// may hold other messages.
+pub fn is_direct_from(response: &Message, stream: &str) -> bool {
+    split_added(response.headers()).is_some_and(|(_, [name, ..])| name == stream.as_bytes())
 }
 
 /// The subject in a direct get's response, if it is for this sequence. The server appends its headers after cutting the

@@ -2,20 +2,19 @@
 //! (publishing nodes) and local applications write the same keys, as in a KV bucket, that decides which value wins.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use rhio_core::id::{LocalSeq, PublicKey};
 use rhio_core::messages::headers;
 use rhio_core::messages::subscriber::applier::{LastValue, ValueVersion};
 
-use crate::jetstream::wire::{LastRequest, StoredMessage};
-use crate::read::single::checkout;
+use crate::jetstream::wire::{Lookup, StoredMessage};
+use crate::read::ReadError;
+use crate::read::single::look_up;
 use crate::sink::destination::Destination;
 use crate::sink::error::SinkError;
 
-/// Requests that are pipelined, and their shared timeout.
+/// Requests that are pipelined.
 const MAX_IN_FLIGHT: usize = 64;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether a request can name exactly this subject: JSON needs UTF-8, and a wildcard token would match other subjects.
 pub fn is_queryable(subject: &[u8]) -> bool {
@@ -29,25 +28,27 @@ pub(super) async fn read<'a>(
     local_node: PublicKey,
 ) -> Result<HashMap<&'a [u8], (LocalSeq, LastValue)>, SinkError> {
     let subjects = subjects.into_iter().filter(|subject| is_queryable(subject));
-    let requests: Vec<LastRequest<'a>> =
-        subjects.filter_map(|subject| Some(LastRequest { filter: std::str::from_utf8(subject).ok()? })).collect();
+    let subjects: Vec<&'a str> = subjects.filter_map(|subject| std::str::from_utf8(subject).ok()).collect();
     let mut found = HashMap::new();
-    if requests.is_empty() {
-        return Ok(found);
-    }
-    let mut pooled = checkout(&destination.client, destination.name()).await?;
-    let mut jetstream = destination.client.jetstream.over(&mut pooled, REQUEST_TIMEOUT);
-    for requests in requests.chunks(MAX_IN_FLIGHT) {
-        let messages = jetstream.get_messages(destination.name(), requests).await.map_err(SinkError::from_raw)?;
-        for (request, last) in requests.iter().zip(messages) {
+    for subjects in subjects.chunks(MAX_IN_FLIGHT) {
+        let lookups: Vec<Lookup<'a>> = subjects.iter().copied().map(Lookup::Last).collect();
+        let messages = look_up(&destination.client, destination.name(), &lookups).await.map_err(sink_error)?;
+        for (subject, last) in subjects.iter().copied().zip(messages) {
             let value = match last {
                 Some(last) => (LocalSeq(last.seq), origin(&last, destination.author, local_node)),
                 None => (LocalSeq(0), LastValue::Nothing),
             };
-            found.insert(request.filter.as_bytes(), value);
+            found.insert(subject.as_bytes(), value);
         }
     }
     Ok(found)
+}
+
+fn sink_error(error: ReadError) -> SinkError {
+    match error {
+        ReadError::Request(error) => error.into(),
+        error => error.into(),
+    }
 }
 
 /// Classifies a message by its writer. It is `Own` if it came from `sink_author`, whose messages are being written, and

@@ -10,7 +10,7 @@ use crate::jetstream::stream_info::StreamSummary;
 use crate::jetstream::wire::GetRequest;
 use crate::read::ScannedMessage;
 use crate::read::listings::{scan_subjects, subjects_fit};
-use crate::read::single::{checkout, get_lossy, last_over};
+use crate::read::single::{checkout, get_lossy, last_lossy};
 use crate::sink::error::SinkError;
 
 /// Timeout of one page of subjects.
@@ -41,8 +41,7 @@ impl Client {
     }
 
     pub async fn last_stored(&self, stream: &str, subject: &str) -> Result<Option<ScannedMessage>, SinkError> {
-        let mut pooled = checkout(self, stream).await?;
-        Ok(last_over(&mut pooled, self.jetstream.api(), stream, subject).await?.map(ScannedMessage::from))
+        Ok(last_lossy(self, stream, subject).await?.map(ScannedMessage::from))
     }
 
     /// The first message under a filter, at or after sequence `from`. A subject that is not UTF-8 is returned empty.

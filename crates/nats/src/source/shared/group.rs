@@ -441,8 +441,8 @@ async fn locate(source: &SourceStream, positions: Vec<(&str, u64)>, end: u64) ->
 fn next_seq(reader: &StreamReader) -> u64 {
     match reader.resume_at {
         Start::At(seq) => seq.max(1),
-        // Does not occur: the readers of publications always start at a sequence, never at a time.
-        Start::After(_) => 1,
+        // Does not occur: the readers of publications always start at a sequence.
+        Start::After(_) | Start::Last => 1,
     }
 }
 

@@ -146,6 +146,7 @@ impl From<&ReadError> for ErrorCode {
             ReadError::Ended { .. }
             | ReadError::Response(_)
             | ReadError::BinarySubject(_)
+            | ReadError::NeedsDirectGet(_)
             | ReadError::InvalidAckSubject(_) => Self::StreamFailed,
             ReadError::Stalled => Self::NatsTimeout,
         }
@@ -203,6 +204,7 @@ impl From<&StateError> for ErrorCode {
                 ReadError::Ended { .. }
                 | ReadError::Response(_)
                 | ReadError::BinarySubject(_)
+                | ReadError::NeedsDirectGet(_)
                 | ReadError::InvalidAckSubject(_),
             ) => Self::StateFailed,
             StateError::Read(ReadError::Stalled) => Self::NatsTimeout,

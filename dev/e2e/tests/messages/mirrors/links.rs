@@ -2,7 +2,7 @@
 
 use async_nats::Client;
 use common::admin::api;
-use common::{SOON, entries, expect_nats_outage, finish, publish, start, wait_for_records};
+use common::{SOON, entries, expect_nats_outage, finish, publish, records, start, update_stream, wait_for_records};
 use futures_util::StreamExt;
 use serde_json::{Value, json};
 use testkit::{Cluster, NatsOptions, NatsServer, eventually, link};
@@ -94,6 +94,85 @@ async fn an_object_store_with_many_subjects_does_not_close_the_subscribers_link(
     eventually!(SOON, "the new chunk", b.stream_len("OBJ_O").await == 401);
     assert_link_stayed(&leaf);
     finish(a, b).await;
+}
+
+/// It fits into a message, but not in base64.
+fn large(fill: u8) -> Vec<u8> {
+    vec![fill; MAX_PAYLOAD - 1024]
+}
+
+#[tokio::test]
+async fn a_mirror_of_large_messages_does_not_close_the_authors_link() {
+    let ((mut a, leaf), mut b) = tokio::join!(behind_link("a"), standby(NatsOptions::new()));
+    a.create_stream("S", &["s"]).await;
+    a.create_stream_with("Q", &["q"], json!({"retention": "workqueue", "allow_direct": true})).await;
+    for subject in ["s", "q"] {
+        for payload in [large(1), b"small".to_vec(), large(2)] {
+            publish(&a, subject, &[("Kind", "scan")], payload).await;
+        }
+    }
+    pair(&mut a, &mut b);
+    start(&mut a, &mut b).await;
+    tokio::join!(identical(&a, &b, "S"), identical(&a, &b, "Q"));
+
+    // The author looks up the last message of a mirror that continues.
+    b.rhio.restart().await;
+    for (stream, subject) in [("S", "s"), ("Q", "q")] {
+        publish(&a, subject, &[], large(3)).await;
+        assert_eq!(identical(&a, &b, stream).await.len(), 4);
+    }
+    assert_link_stayed(&leaf);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn a_queue_of_large_jobs_waits_for_direct_get() {
+    let ((mut a, leaf), mut b) = tokio::join!(behind_link("a"), standby(NatsOptions::new()));
+    a.create_stream_with("Q", &["q"], json!({"retention": "workqueue", "allow_direct": false})).await;
+    publish(&a, "q", &[], large(1)).await;
+    pair(&mut a, &mut b);
+    for site in [&mut a, &mut b] {
+        site.rhio.allow_events(["stream-failed", "source-unavailable"]);
+    }
+    start(&mut a, &mut b).await;
+    eventually!(SOON, "the cause", {
+        let statuses = [a.rhio.get("/api/v1/status").await.json(), b.rhio.get("/api/v1/status").await.json()];
+        let statuses = json!(statuses).to_string();
+        if statuses.contains("set allow_direct") { Ok(()) } else { Err(statuses) }
+    });
+    update_stream(&a, "Q", json!({"allow_direct": true})).await;
+    identical(&a, &b, "Q").await;
+    assert_link_stayed(&leaf);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn replacing_a_large_value_does_not_close_the_subscribers_link() {
+    let run = async |allow_direct: bool| {
+        let (mut a, (mut b, leaf)) = tokio::join!(Cluster::new("a"), behind_link("b"));
+        for site in [&a, &b] {
+            let settings = json!({"max_msgs_per_subject": 1, "allow_rollup_hdrs": true, "allow_direct": allow_direct});
+            site.create_stream_with("KV_K", &["$KV.K.>"], settings).await;
+        }
+        link(&mut a, &mut b);
+        a.publish("$KV.K.>", "KV_K");
+        b.subscribe("$KV.K.>", "KV_K", &a);
+        b.publish("$KV.K.>", "KV_K");
+        // In a bucket with several writers, the later value of a key wins.
+        publish(&b, "$KV.K.replaced", &[], large(1)).await;
+        publish(&a, "$KV.K.kept", &[], "older").await;
+        publish(&b, "$KV.K.kept", &[], large(2)).await;
+        publish(&a, "$KV.K.replaced", &[], "newer").await;
+        start(&mut a, &mut b).await;
+        eventually!(SOON, "the later values", {
+            let values: Vec<_> = records(&b, "KV_K").await.into_iter().map(|record| record.payload).collect();
+            let sizes: Vec<_> = values.iter().map(|value| value.len()).collect();
+            if values == [large(2), b"newer".to_vec()] { Ok(()) } else { Err(format!("values of {sizes:?} bytes")) }
+        });
+        assert_link_stayed(&leaf);
+        finish(a, b).await;
+    };
+    tokio::join!(run(true), run(false));
 }
 
 async fn hub() -> NatsServer {
