@@ -349,7 +349,11 @@ async fn unknown_nodes_read_nothing_and_are_bounded_while_an_invite_is_open() {
     // Silent connections: 32 are screened until their timeout, and the others are closed at once.
     let stranger = Peer::beside(&a).await;
     let started = Instant::now();
-    let connections = futures_util::future::join_all((0..40).map(|_| stranger.dial(&a))).await;
+    // One after the other: a dial whose handshake waits for many others opens further connections, which take slots too.
+    let mut connections = Vec::new();
+    for _ in 0..40 {
+        connections.push(stranger.dial(&a).await);
+    }
     assert_eq!(a.rhio.get("/api/v1/peers").await.json(), Value::Array(Vec::new()));
     let codes = futures_util::future::join_all(connections.iter().map(closed_with)).await;
     let count = |code| codes.iter().filter(|found| **found == code).count();
