@@ -3,7 +3,7 @@
 //!
 //! The author no longer knows that key, so it cannot distinguish an incomplete listing from a delete. A subscriber
 //! therefore queries it before deleting. Other subscribers (replicas) relay the query for one that cannot reach the
-//! author.
+//! author, and never answer it themselves: a replica may lack an object for any reason.
 
 use std::sync::Arc;
 
@@ -11,18 +11,17 @@ use rhio_core::id::PublicKey;
 use rhio_core::log::query::MAX_HOPS;
 use rhio_core::object::ObjectKey;
 use rhio_core::wire::Interest;
-use rhio_net::protocol::exists;
 use rhio_net::protocol::service::CONFIRM_DELETE;
-use rhio_replication::services::{CallError, Json, PeerRequestError, Route, Service};
+use rhio_replication::services::{Json, Route, Service};
 use serde::{Deserialize, Serialize};
 
-use super::{adoption, source_query};
-use crate::bucket::is_replica_of;
+use super::source_query;
 use crate::context::Context;
 use crate::subscription::BucketSubscription;
 use crate::transfer::error::TransferError;
 
 const UNCONFIRMED: &str = "the author has not confirmed the delete";
+const OLD_REPLICA: &str = "the author has not confirmed the delete, which needs rhio 0.7 at the replica";
 
 struct ConfirmDelete;
 
@@ -48,6 +47,9 @@ struct Request {
 #[derive(Serialize, Deserialize)]
 struct Response {
     is_deleted: bool,
+    /// A replica before 0.7 lacks it, and may have answered from its own bucket.
+    #[serde(default)]
+    is_relayed: bool,
 }
 
 /// Fails unless the object may be deleted. `epoch` is the oldest that may have listed it.
@@ -67,8 +69,6 @@ pub async fn confirm(
 }
 
 /// Queries the author, or else the replica that provides its catalog. `None` without a response.
-///
-/// If the peer's release lacks this query, the catalog alone decides.
 async fn is_deleted(
     cx: &Context,
     subscription: &BucketSubscription,
@@ -77,23 +77,18 @@ async fn is_deleted(
     hops: u8,
 ) -> Result<Option<bool>, TransferError> {
     if let Some(author) = cx.replication.links.get(&subscription.author) {
-        return match author.try_supports(exists::CAPABILITY).await {
-            Some(true) => {
-                Ok(source_query::exists(&author, &subscription.remote, key, Some(epoch)).await?.map(|exists| !exists))
-            }
-            Some(false) => Ok(Some(true)),
-            None => Ok(None),
-        };
+        let exists = source_query::exists(&author, &subscription.remote, key, Some(epoch)).await?;
+        return Ok(exists.map(|exists| !exists));
     }
     let replica = subscription.provider().filter(|provider| *provider != subscription.author);
     let Some((replica, hops)) = replica.zip(hops.checked_sub(1)) else { return Ok(None) };
     let bucket = subscription.remote.clone();
     let request = Request { author: subscription.author, bucket, key: key.as_str().to_owned(), epoch, hops };
-    Ok(match ConfirmDelete::call(&cx.replication, &replica, &request).await {
-        Ok(response) => Some(response.is_deleted),
-        Err(CallError::NoResponse(PeerRequestError::Unsupported)) => Some(true),
-        Err(_) => None,
-    })
+    match ConfirmDelete::call(&cx.replication, &replica, &request).await {
+        Ok(Response { is_deleted, is_relayed: true }) => Ok(Some(is_deleted)),
+        Ok(Response { is_relayed: false, .. }) => Err(TransferError::Retry(OLD_REPLICA)),
+        Err(_) => Ok(None),
+    }
 }
 
 pub fn route(cx: Arc<Context>) -> Route {
@@ -112,22 +107,7 @@ async fn serve(cx: Arc<Context>, peer: PublicKey, request: Request) -> Option<Re
     let subscription = subscriptions.max_by_key(|it| it.is_full_replica())?;
     // A query is never relayed back to the peer that sent it.
     let hops = if subscription.provider() == Some(peer) { 0 } else { hops.min(MAX_HOPS) };
-    let is_deleted = match Box::pin(is_deleted(&cx, &subscription, &key, epoch, hops)).await.ok().flatten() {
-        Some(is_deleted) => is_deleted,
-        // The author is connected but has not confirmed the delete. Without a response, a requester that is itself a
-        // relay would take the author for unreachable, and decide from its own bucket.
-        None if cx.replication.links.get(&author).is_some() => false,
-        // If this replica has deleted it, the author confirmed that before it became unreachable.
-        None => Box::pin(lacks(&cx, &subscription, &key)).await.unwrap_or(false),
-    };
-    Some(Response { is_deleted })
-}
-
-/// Whether this node has no copy of the author's object. `None` if that is unknown, as it is unless the subscription is
-/// a full replica, one that stores every key.
-async fn lacks(cx: &Context, subscription: &BucketSubscription, key: &ObjectKey) -> Option<bool> {
-    let key = subscription.keys.local(key).ok().filter(|_| subscription.is_full_replica())?;
-    let Some(mut object) = subscription.bucket.head(&key).await.ok()? else { return Some(true) };
-    adoption::resolve(cx, &*subscription.bucket, &key, &mut object).await.ok()?;
-    Some(!is_replica_of(&object, &subscription.author))
+    let confirmed = Box::pin(is_deleted(&cx, &subscription, &key, epoch, hops)).await;
+    // It responds in any case, because a replica before 0.7 would otherwise decide from its own bucket.
+    Some(Response { is_deleted: matches!(confirmed, Ok(Some(true))), is_relayed: true })
 }

@@ -1,9 +1,9 @@
 //! A chain from an author through a hub to a subscriber that cannot reach the author.
 
 use async_nats::jetstream::{self, kv};
-use common::buckets::{Kind, keys, put, sync, wait_for_object, wait_until_gone};
+use common::buckets::{Kind, delete, keys, put, sync, wait_for_object, wait_until_gone};
 use common::{SOON, publish, texts, wait_for_commits, wait_for_records, waits_with};
-use testkit::{Cluster, eventually};
+use testkit::{Cluster, LogEvent, eventually};
 
 use crate::peers::bucket_replicas;
 use crate::peers::forwarding::{chain, finish, wait_for_grant};
@@ -135,6 +135,42 @@ async fn a_subscriber_behind_a_hub_deletes_omitted_objects_only_once_the_author_
 
     a.rhio.cli_ok(&["confirm-deletes", "out"]).await;
     wait_until_gone(&c, "inbox", "key").await;
+    finish([a, b, c]).await;
+}
+
+#[tokio::test]
+async fn a_hub_that_lacks_an_omitted_object_does_not_confirm_its_delete() {
+    const UNCONFIRMED: &str = "has not confirmed the delete";
+    let [mut a, mut b, mut c] = bucket_replicas::chain(Kind::Folder, None).await;
+    a.rhio.allow_event("source-folder-replaced");
+    c.rhio.allow_event("not-published-for-us");
+    c.rhio.allow_text(UNCONFIRMED);
+    c.rhio.rewrite_config(|config| config.log_level = Some("DEBUG".into()));
+    [&mut a, &mut b, &mut c].into_iter().for_each(common::expect_nats_outage);
+    put(&a, "out", "key", "content").await;
+    common::start(&mut a, &mut b).await;
+    c.start().await;
+    wait_for_object(&c, "inbox", "key", b"content").await;
+    c.rhio.terminate().await;
+
+    // The subscriber is left with the only copy.
+    a.rhio.terminate().await;
+    common::delete_stream(&a, "RHIO").await;
+    std::fs::remove_dir_all(a.rhio.config.blobs_dir.as_ref().unwrap()).unwrap();
+    delete(&a, "out", "key").await;
+    delete(&b, "inbox", "key").await;
+    put(&a, "out", "job", "job").await;
+    a.start().await;
+    sync(&a, &b, "lost").await;
+    a.rhio.terminate().await;
+
+    c.start().await;
+    eventually!(SOON, "a refused delete", {
+        assert!(keys(&c, "inbox").await.contains(&"key".to_owned()));
+        c.rhio.has_event(LogEvent::containing(UNCONFIRMED))
+    });
+    wait_for_object(&c, "inbox", "job", b"job").await;
+    a.start().await;
     finish([a, b, c]).await;
 }
 
