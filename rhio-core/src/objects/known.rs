@@ -74,6 +74,22 @@ impl ObjectVersion {
         self.hash == other.hash && self.size == other.size && self.attributes == other.attributes
     }
 
+    /// Whether this content was written before the other's. Files are compared by their mtime, which a backup keeps.
+    pub(super) fn is_older_than(&self, other: &Self) -> bool {
+        match self.file_mtime().zip(other.file_mtime()) {
+            Some((mtime, other_mtime)) => mtime < other_mtime,
+            None => self.modified < other.modified,
+        }
+    }
+
+    /// In nanoseconds. A file's ETag is its size, mtime, inode and ctime.
+    fn file_mtime(&self) -> Option<u64> {
+        let etag = self.etag();
+        let fields: Vec<_> = etag.split('-').map(|field| u64::from_str_radix(field, 16).ok()).collect::<Option<_>>()?;
+        let [_, mtime, _, _] = fields[..] else { return None };
+        Some(mtime)
+    }
+
     /// Reconstructs the catalog entry.
     pub fn put(&self, key: ObjectKey) -> Put {
         let hash = self.hash;

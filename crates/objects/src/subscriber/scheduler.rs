@@ -171,6 +171,8 @@ impl<'a> Scheduler<'a> {
         self.release_markers(plan);
         self.expedited.retain(|key| self.in_flight.contains_key(key));
         let has_moves = self.moves != Moves::Never;
+        // Backups and a mirror's refill already keep what a source loses by going back in time.
+        let keeps_newer = subscription.keys.backup_prefix.is_none() && subscription.mirror.is_none();
         let mut due = Vec::new();
         while let Some((task, priority)) = self.next_task(plan) {
             let key = task.key();
@@ -210,6 +212,7 @@ impl<'a> Scheduler<'a> {
                 self.gated.insert(key.clone(), sender);
                 receiver
             });
+            let newer = put.filter(|_| keeps_newer).and_then(|put| plan.newer_content(put));
             let transfer = Transfer {
                 destination: Arc::clone(self.destination),
                 wanted: WantedContent { log, entry, is_rare: false, spares_author: deferral.is_some() },
@@ -221,7 +224,7 @@ impl<'a> Scheduler<'a> {
                 omitted_since: plan.is_omitted(key).then_some(oldest_epoch),
                 is_marker: plan.is_marker(key),
                 may_overwrite: plan.may_overwrite(key),
-                expendable: Expendable::new(has_moves, || plan.tracked(key)),
+                expendable: Expendable::new(has_moves, || plan.tracked(key)).except(newer),
                 tables: TableChanges {
                     withdrawn: plan.withdrawn_markers(key),
                     additions: Arc::clone(&self.additions),

@@ -11,7 +11,7 @@ use super::destination::Destination;
 use crate::subscription::keys::KeyMap;
 use crate::transfer::error::TransferError;
 
-/// The folder, at the start of the scope, of the parts that a job has replaced.
+/// The folder, at the start of the scope, of the replicas that are [`Cause::Replaced`].
 const REPLACED: &str = ".rhio-replaced/";
 
 /// Why a replica is set aside.
@@ -19,7 +19,7 @@ const REPLACED: &str = ".rhio-replaced/";
 pub enum Cause {
     /// The author may have moved it.
     Moved,
-    /// Its folder has a new `_SUCCESS`.
+    /// Its folder has a new `_SUCCESS`, or the source has gone back to an older version.
     Replaced,
 }
 

@@ -1,4 +1,5 @@
-//! Keeps the versions that the author may have moved, of which this node may have the only copy.
+//! Keeps the versions of which this node may have the only copy: those that the author may have moved, and those that its
+//! source has lost by going back in time.
 //!
 //! Once an author has had `move`, a task discards only the version that the plan tracks. Any other gets a second key before it
 //! is replaced, and stays in place of a delete. So no mark, epoch or checkpoint has to survive.
@@ -7,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rhio_blobs::bucket::{Condition, Object, WriteKind};
+use rhio_core::id::BlobHash;
 use rhio_core::log::catalog::Put;
 use rhio_core::object::{MTIME_ATTRIBUTE, ObjectKey};
 use rhio_core::objects::ObjectVersion;
@@ -28,6 +30,8 @@ use crate::transfer::error::TransferError;
 pub enum Expendable {
     /// No author has moved objects to this destination.
     Any,
+    /// Any but this content, which is newer than the version that replaces it.
+    AllBut(BlobHash),
     /// This version, which has not moved.
     Only(Option<ObjectVersion>),
 }
@@ -38,10 +42,25 @@ impl Expendable {
         if has_moves { Self::Only(tracked()) } else { Self::Any }
     }
 
+    /// Also spares this content, if there is one.
+    #[must_use]
+    pub fn except(self, newer: Option<BlobHash>) -> Self {
+        match (self, newer) {
+            (expendable, None) => expendable,
+            (Self::Only(_), Some(_)) => Self::Only(None),
+            (Self::Any | Self::AllBut(_), Some(hash)) => Self::AllBut(hash),
+        }
+    }
+
     pub fn includes(&self, key: &ObjectKey, object: &Object) -> bool {
-        let Self::Only(tracked) = self else { return true };
-        is_folder_marker(key, object.size)
-            || tracked.as_ref().is_some_and(|it| is_copy_of(object, &it.put(key.clone())))
+        match self {
+            Self::Any => true,
+            Self::AllBut(hash) => origin_hash(object) != Some(*hash),
+            Self::Only(tracked) => {
+                is_folder_marker(key, object.size)
+                    || tracked.as_ref().is_some_and(|it| is_copy_of(object, &it.put(key.clone())))
+            }
+        }
     }
 
     /// Whether the object may be a moved version that only looks like `put`, because the same content was written again.
@@ -89,6 +108,17 @@ pub async fn keep(
     if expendable.includes(key, object) {
         return Ok(false);
     }
+    if let Expendable::AllBut(_) = expendable {
+        let to = aside::keep(destination, key, object, Cause::Replaced).await?;
+        info!(
+            parent: destination.subscription.status.span(),
+            code = "newer_copy_kept",
+            %key,
+            %to,
+            "the source has gone back to an older version; keeping the newer one under another key"
+        );
+        return Ok(true);
+    }
     let second_key = aside::keep(destination, key, object, Cause::Moved).await?;
     failpoint::hit("second-key-stored");
     info!(
@@ -109,7 +139,7 @@ pub async fn keep_if_suspect(
 ) -> Result<(), TransferError> {
     let bucket = destination.bucket();
     let is_suspect = destination.fence.as_ref().is_some_and(|fence| fence.is_suspect(key));
-    if matches!(expendable, Expendable::Any)
+    if !matches!(expendable, Expendable::Only(_))
         || !is_suspect
         || bucket.check_condition(key, WriteKind::Put, &Condition::Absent).await?
     {

@@ -300,6 +300,57 @@ async fn a_source_that_goes_back_in_time_is_held_without_backups() {
     waits_with(&b, "overwrites-held", "confirm them").await;
     b.rhio.cli_ok(&["confirm-deletes", "inbox"]).await;
     wait_for_object(&b, "inbox", "k0", b"restored").await;
+    assert!(replaced_contents(&b).await.contains(&"current".to_owned()));
+    finish(a, b).await;
+}
+
+/// Writes `count` files twice, and restores the first versions while the author is stopped.
+async fn roll_back_folder(a: &mut Cluster, b: &mut Cluster, count: usize) {
+    let names: Vec<_> = (0..count).map(|number| format!("k{number}")).collect();
+    for name in &names {
+        put(a, "out", name, "restored").await;
+    }
+    let backup = tempfile::tempdir().unwrap();
+    buckets::copy_files("-a", &a.folder().join("out"), backup.path());
+    start(a, b).await;
+    for name in &names {
+        put(a, "out", name, format!("current {name}")).await;
+    }
+    a.rhio.cli_ok(&["wait", "out", "--node", "b"]).await;
+    a.rhio.terminate().await;
+    buckets::copy_files("-a", backup.path(), &a.folder().join("out"));
+    a.start().await;
+}
+
+async fn replaced_contents(b: &Cluster) -> Vec<String> {
+    let mut contents = Vec::new();
+    for key in keys(b, "inbox").await.iter().filter(|key| key.starts_with(".rhio-replaced/")) {
+        contents.push(String::from_utf8(get(b, "inbox", key).await.unwrap()).unwrap());
+    }
+    contents
+}
+
+#[tokio::test]
+async fn a_folder_that_goes_back_in_time_is_held_without_backups() {
+    let (mut a, mut b) = sites(Kind::Folder, json!({})).await;
+    b.rhio.allow_event("overwrites-held");
+    roll_back_folder(&mut a, &mut b, 12).await;
+    waits_with(&b, "overwrites-held", "confirm them").await;
+    b.rhio.restart().await;
+    waits_with(&b, "overwrites-held", "confirm them").await;
+    b.rhio.cli_ok(&["confirm-deletes", "inbox"]).await;
+    b.rhio.cli_ok(&["verify", "inbox"]).await;
+    assert_eq!(replaced_contents(&b).await.len(), 12);
+    finish(a, b).await;
+}
+
+#[tokio::test]
+async fn the_few_versions_that_a_restored_source_has_lost_are_kept() {
+    let (mut a, mut b) = sites(Kind::Folder, json!({})).await;
+    roll_back_folder(&mut a, &mut b, 2).await;
+    b.rhio.cli_ok(&["verify", "inbox"]).await;
+    assert_eq!(get(&b, "inbox", "k0").await.unwrap(), b"restored");
+    assert_eq!(replaced_contents(&b).await, ["current k0", "current k1"]);
     finish(a, b).await;
 }
 

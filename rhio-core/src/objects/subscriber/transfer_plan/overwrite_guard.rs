@@ -8,6 +8,10 @@ use std::collections::BTreeMap;
 use super::state::{Change, ChangeKind, Object};
 use super::{Backlog, DELETE_DEBOUNCE_MS, MASS_DELETE_THRESHOLD, MAX_DELETE_DELAY_MS, TransferPlan, is_mass_delete};
 #[cfg(feature = "unstable")]
+use crate::id::BlobHash;
+#[cfg(feature = "unstable")]
+use crate::log::catalog::Put;
+#[cfg(feature = "unstable")]
 use crate::object::ObjectKey;
 use crate::objects::ObjectVersion;
 use crate::objects::index::{Index, Set};
@@ -100,7 +104,7 @@ impl TransferPlan {
     fn counts_as_overwrite(&self, slot: usize, wanted: &ObjectVersion) -> bool {
         let stored = self.objects.get(slot).and_then(|(_, object)| object.counted());
         stored.is_some_and(|stored| {
-            stored.hash() != wanted.hash() && (self.overwrites.is_on || wanted.modified() < stored.modified())
+            stored.hash() != wanted.hash() && (self.overwrites.is_on || wanted.is_older_than(stored))
         })
     }
 
@@ -203,6 +207,13 @@ impl TransferPlan {
         let is_counted = |slot| self.overwrites.has(slot) && self.held_overwrites().is_none();
         let is_confirmed = |slot| self.change(slot).is_some_and(|change| change.confirmed);
         !self.overwrites.is_on || self.objects.slot(key).is_some_and(|slot| is_confirmed(slot) || is_counted(slot))
+    }
+
+    /// The content of the key's copy, if this put is of an older version and deleted objects are kept. The source has
+    /// then lost that content.
+    pub fn newer_content(&self, put: &Put) -> Option<BlobHash> {
+        let stored = self.tracked(&put.key).filter(|_| self.deletes == super::Deletes::Keep)?;
+        (stored.hash() != put.hash && ObjectVersion::new(put).is_older_than(&stored)).then(|| stored.hash())
     }
 
     /// Requeues a task that has found a copy which the plan does not know, as after its state was lost.
