@@ -1,6 +1,6 @@
-//! Checks a sample of the stored objects in an S3 destination: at the start, after an outage, and periodically. The core
-//! decides from it whether the bucket was [wiped](rhio_core::objects::subscriber::presence). A folder needs no sample, because
-//! its generation shows that it was replaced.
+//! Checks a sample of the stored objects in the destination: at the start, after an outage, and periodically. The core
+//! decides from it whether the bucket was [wiped](rhio_core::objects::subscriber::presence). A folder's generation shows that
+//! it was replaced, so its sample only finds that it was emptied in place.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -88,12 +88,19 @@ impl<'a> Sampler<'a> {
     }
 
     fn is_needed(&self) -> bool {
-        self.destination.subscription.has_bucket() && !self.destination.cx.store.buckets().are_folders()
+        let subscription = &self.destination.subscription;
+        // A mirror's stamp shows that its folder was emptied.
+        subscription.has_bucket() && !(self.is_folder() && subscription.mirror.is_some())
     }
 
-    /// Whether the bucket was listed since its last failure.
+    fn is_folder(&self) -> bool {
+        self.destination.cx.store.buckets().are_folders()
+    }
+
+    /// Whether the bucket was listed since its last failure. A folder has no outages.
     fn is_reachable(&self) -> bool {
-        self.destination.cx.store.buckets().is_listed_within(self.destination.bucket().name(), Duration::MAX)
+        self.is_folder()
+            || self.destination.cx.store.buckets().is_listed_within(self.destination.bucket().name(), Duration::MAX)
     }
 
     fn subject(&self) -> StateSubject {
@@ -220,7 +227,7 @@ impl<'a> Sampler<'a> {
 
     fn finding(&self, tally: Tally) -> Option<Finding> {
         let state = self.state.lock();
-        tally.finding(state.presence, state.continuity)
+        tally.finding(state.presence, if self.is_folder() { Continuity::Watched } else { state.continuity })
     }
 
     async fn apply(&self, finding: Finding, missing: Missing) {
@@ -266,7 +273,7 @@ impl<'a> Sampler<'a> {
             return subscription.notices.clear(EMPTIED_NOTICE);
         }
         let message = format!(
-            "most replicated objects have vanished from the destination; restore them with: rhio resync {name}; if they \
+            "many replicated objects have vanished from the destination; restore them with: rhio resync {name}; if they \
              were deleted on purpose, run: rhio confirm-deletes {name}",
             name = shell::operand(subscription.destination())
         );

@@ -2,7 +2,7 @@
 //! new one.
 //!
 //! An application may delete copies, and those must stay deleted. So only a bucket that was intact before an outage, and has
-//! lost most of its copies after it, counts as wiped.
+//! lost most of its copies after it, counts as wiped. About any other large loss, the operator decides.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub enum Presence {
     Intact,
     /// An application or a lifecycle rule deletes the copies.
     Consumed,
-    /// Most copies have vanished at once, without an outage. The operator has to decide.
+    /// Many copies have vanished from an intact bucket. The operator has to decide.
     Emptied,
 }
 
@@ -49,6 +49,9 @@ impl Tally {
     pub fn finding(self, before: Option<Presence>, continuity: Continuity) -> Option<Finding> {
         let Self { len, present, missing } = self;
         let is_most_missing = missing > 0 && missing * 4 >= len * 3;
+        let is_much_missing = missing * 4 > len;
+        // A full sample stands for a bucket of any size.
+        let is_mass_loss = is_much_missing && (missing > MASS_DELETE_THRESHOLD || len == SAMPLE_LEN);
         Some(Finding::Is(match before {
             Some(Presence::Intact) if present > 0 && missing == 0 => Presence::Intact,
             Some(before @ (Presence::Consumed | Presence::Emptied)) if missing > 0 => before,
@@ -56,10 +59,10 @@ impl Tally {
             Some(Presence::Intact) if is_most_missing && continuity == Continuity::Interrupted => {
                 return Some(Finding::Wiped);
             }
-            Some(Presence::Intact) if is_most_missing && missing > MASS_DELETE_THRESHOLD => Presence::Emptied,
+            Some(Presence::Intact) if is_mass_loss => Presence::Emptied,
             // A few copies may only have arrived too recently to be consumed.
             Some(Presence::Consumed) if len <= MASS_DELETE_THRESHOLD => Presence::Consumed,
-            _ if missing * 4 > len => Presence::Consumed,
+            _ if is_much_missing => Presence::Consumed,
             _ => Presence::Intact,
         }))
     }
@@ -79,7 +82,9 @@ mod tests {
             (Some(Intact), Interrupted, 0, 1, Wiped),
             (Some(Intact), Interrupted, 0, 0, Is(Intact)),
             (Some(Intact), Interrupted, 24, 8, Is(Intact)),
-            (Some(Intact), Interrupted, 9, 23, Is(Consumed)),
+            (Some(Intact), Interrupted, 9, 23, Is(Emptied)),
+            (Some(Intact), Watched, 23, 9, Is(Emptied)),
+            (Some(Intact), Watched, 10, 10, Is(Consumed)),
             (Some(Intact), Watched, 1, 20, Is(Emptied)),
             (Some(Intact), Watched, 0, 10, Is(Consumed)),
             (None, Interrupted, 0, 32, Is(Consumed)),

@@ -1,4 +1,4 @@
-//! An S3 destination that loses its objects, and is never seen missing.
+//! A destination that loses its objects, and is never seen missing.
 
 use common::buckets::{Kind, delete, keys, pair_of, put, sync};
 use common::s3_proxy::{Fate, S3Proxy};
@@ -30,8 +30,8 @@ async fn wait_for_health(b: &Cluster, status: &str) {
     });
 }
 
-async fn filled_pair() -> (Cluster, Cluster) {
-    let (a, b) = pair_of(Kind::Folder, Kind::S3, None).await;
+async fn filled_pair(destination: Kind) -> (Cluster, Cluster) {
+    let (a, b) = pair_of(Kind::Folder, destination, None).await;
     for number in 0..20 {
         put(&a, "out", &format!("object-{number}"), number.to_string()).await;
     }
@@ -45,7 +45,7 @@ async fn recreate_bucket(b: &Cluster) {
 
 #[tokio::test]
 async fn a_destination_that_is_wiped_during_a_stop_or_an_outage_is_refilled() {
-    let (mut a, mut b) = filled_pair().await;
+    let (mut a, mut b) = filled_pair(Kind::S3).await;
     let proxy = S3Proxy::of(&mut b).await;
     b.rhio.allow_event("destination_bucket_deleted");
     b.rhio.allow_text("AccessDenied");
@@ -73,8 +73,38 @@ async fn a_destination_that_is_wiped_during_a_stop_or_an_outage_is_refilled() {
 }
 
 #[tokio::test]
+async fn a_destination_that_loses_half_of_its_copies_is_named() {
+    let (mut a, mut b) = filled_pair(Kind::S3).await;
+    b.rhio.set_env("RHIO_TEST_SAMPLE_MILLIS", "200");
+    b.rhio.allow_event("deletes-held");
+    common::expect_restarts(&mut b);
+    start(&mut a, &mut b).await;
+    wait_until_synced(&a, &b).await;
+
+    b.rhio.terminate().await;
+    for key in keys(&b, "inbox").await.iter().take(11) {
+        delete(&b, "inbox", key).await;
+    }
+    b.start().await;
+    b.rhio.wait_for_event("deletes-held", SOON).await;
+    wait_for_health(&b, "Degraded").await;
+    b.rhio.cli_ok(&["resync", "inbox"]).await;
+    wait_until_synced(&a, &b).await;
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_destination_that_is_emptied_without_an_outage_waits_for_the_operator() {
-    let (mut a, mut b) = filled_pair().await;
+    emptied_in_place(Kind::S3).await;
+}
+
+#[tokio::test]
+async fn a_folder_that_is_emptied_in_place_waits_for_the_operator() {
+    emptied_in_place(Kind::Folder).await;
+}
+
+async fn emptied_in_place(destination: Kind) {
+    let (mut a, mut b) = filled_pair(destination).await;
     b.rhio.set_env("RHIO_TEST_SAMPLE_MILLIS", "200");
     b.rhio.allow_event("deletes-held");
     start(&mut a, &mut b).await;
