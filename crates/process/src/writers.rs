@@ -3,10 +3,13 @@
 use std::io;
 use std::path::Path;
 
+#[cfg(target_os = "linux")]
+mod exports;
+
 /// Why it is unknown whether a file is open.
 #[derive(Debug)]
 pub enum Unchecked {
-    /// The system cannot tell, as on a network file system.
+    /// The system cannot tell, as on a network file system or its server.
     Unsupported,
     /// The file belongs to another user, and this process lacks `CAP_LEASE`.
     Denied,
@@ -16,7 +19,10 @@ pub enum Unchecked {
 /// A missing file is not open. Blocks.
 #[cfg(target_os = "linux")]
 pub fn is_open_for_writing(path: &Path) -> Result<bool, Unchecked> {
-    leases::is_open_for_writing(path)
+    match leases::is_open_for_writing(path)? {
+        false if exports::is_writable_over_nfs(path) => Err(Unchecked::Unsupported),
+        is_open => Ok(is_open),
+    }
 }
 
 /// Only Linux tells.

@@ -3,16 +3,16 @@
 use anyhow::Result;
 use rhio_core::object::ObjectKey;
 use rhio_process::writers::{Unchecked, is_open_for_writing};
-use rhio_replication::runtime::clock::now_millis;
 
 use super::evidence::Candidate;
 use rhio_objects::context::Context;
 use rhio_objects::publication::BucketPublication;
 use rhio_objects::publication::moves::{Condition, Rule};
 
-/// Takes the place of an unset `min_age` where the system does not tell whether a file is open.
-const FALLBACK_AGE_MS: u64 = 3_600_000;
 const DENIED: &str = "its owner is another user; give rhio CAP_LEASE, or run it as that user";
+const NO_MIN_AGE: &str = "the file system does not tell; set 'move.min_age' above the longest pause of its writer";
+const BY_AGE: &str =
+    "the file system does not tell whether a file is open, so one that is unchanged for 'min_age' moves";
 
 /// What one pass has found out about the due files.
 #[derive(Default)]
@@ -41,10 +41,12 @@ impl OpenFiles {
             match is_open {
                 Ok(false) => finished.push(candidate),
                 Ok(true) => _ = self.open.get_or_insert(candidate.put.key),
+                Err(Unchecked::Unsupported) if rule.min_age.is_zero() => {
+                    self.unchecked.get_or_insert((candidate.put.key, NO_MIN_AGE.to_owned()));
+                }
                 Err(Unchecked::Unsupported) => {
                     self.is_unsupported = true;
-                    let age = now_millis().saturating_sub(candidate.put.modified);
-                    finished.extend((!rule.min_age.is_zero() || age >= FALLBACK_AGE_MS).then_some(candidate));
+                    finished.push(candidate);
                 }
                 Err(Unchecked::Denied) => _ = self.unchecked.get_or_insert((candidate.put.key, DENIED.to_owned())),
                 Err(Unchecked::Failed(error)) => {
@@ -63,12 +65,9 @@ impl OpenFiles {
             .unchecked
             .map(|(key, reason)| format!("'{key}' stays, because rhio cannot check whether it is open: {reason}"));
         publication.moves.set_condition(&publication.status, Condition::UncheckedFile, unchecked);
-        if self.is_unsupported {
-            let pause = if rule.min_age.is_zero() { "an hour" } else { "'min_age'" };
-            let message = format!(
-                "the file system does not tell whether a file is open, so one that is unchanged for {pause} moves"
-            );
-            publication.moves.set_condition(&publication.status, Condition::NoLeases, Some(message));
+        if self.is_unsupported || rule.min_age.is_zero() {
+            let by_age = self.is_unsupported.then(|| BY_AGE.to_owned());
+            publication.moves.set_condition(&publication.status, Condition::NoLeases, by_age);
         }
     }
 }

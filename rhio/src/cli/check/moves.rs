@@ -22,7 +22,8 @@ pub(super) fn plan(plan: &mut Plan, env: &Environment) {
         let root = root.clone();
         let pattern = entry.bucket.clone();
         let blobs_dir = env.config.blobs_dir.clone();
-        let checking = tokio::task::spawn_blocking(move || check(&root, &pattern, &blobs_dir));
+        let has_min_age = entry.moves.as_ref().is_some_and(|rule| !rule.min_age.is_zero());
+        let checking = tokio::task::spawn_blocking(move || check(&root, &pattern, &blobs_dir, has_min_age));
         let item = Item::named("move_open_files", "move from", &entry.bucket);
         plan.add(item, |_| async { checking.await.unwrap_or_else(CheckResult::crashed) });
     }
@@ -32,7 +33,7 @@ fn entries(folder: &Path) -> impl Iterator<Item = DirEntry> + use<> {
     fs::read_dir(folder).into_iter().flatten().flatten().take(MAX_ENTRIES)
 }
 
-fn check(root: &Path, pattern: &str, blobs_dir: &Path) -> CheckResult {
+fn check(root: &Path, pattern: &str, blobs_dir: &Path, has_min_age: bool) -> CheckResult {
     // This command may run as another user than the daemon, which has created that folder.
     let daemon = fs::metadata(blobs_dir).map(|folder| folder.uid()).ok().filter(|user| *user != 0);
     let is_bucket = |name: &str| !name.starts_with('.') && matches(pattern, name);
@@ -47,6 +48,12 @@ fn check(root: &Path, pattern: &str, blobs_dir: &Path) -> CheckResult {
             let detail = || format!("{} belongs to another user, so it moves only with CAP_LEASE", path.display());
             match is_open_for_writing(&path) {
                 Err(Unchecked::Denied) => return CheckResult::warn(detail(), REMEDY),
+                Err(Unchecked::Unsupported) if !has_min_age => {
+                    return CheckResult::warn(
+                        format!("{} stays, because its file system does not tell whether it is open", path.display()),
+                        "set 'move.min_age' above the longest pause of a program that writes there",
+                    );
+                }
                 Ok(_) if daemon.is_some_and(|user| user != found.uid()) => {
                     result = CheckResult::advice(detail(), REMEDY)
                 }

@@ -1,4 +1,5 @@
 // Preloaded into a node. While the file that FAULT_FILE names exists, FAULT_CALL fails with FAULT_ERRNO.
+// With FAULT_CALL=etab, that file is the table of NFS exports instead.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -25,6 +26,15 @@ int fcntl(int fd, int command, ...) {
     va_end(rest);
     int (*next)(int, int, ...) = dlsym(RTLD_NEXT, "fcntl");
     return command == F_SETLEASE && fails("F_SETLEASE") ? -1 : next(fd, command, argument);
+}
+
+int open64(const char *path, int flags, ...) {
+    va_list rest;
+    va_start(rest, flags);
+    mode_t mode = va_arg(rest, mode_t);
+    va_end(rest);
+    int (*next)(const char *, int, ...) = dlsym(RTLD_NEXT, "open64");
+    return next(strcmp(path, "/var/lib/nfs/etab") == 0 && fails("etab") ? getenv("FAULT_FILE") : path, flags, mode);
 }
 
 int fsync(int fd) {

@@ -135,19 +135,36 @@ async fn the_packaged_service_sees_the_writer_of_another_users_file() {
     finish(a, b).await;
 }
 
-#[tokio::test]
-async fn min_age_decides_on_a_file_system_that_refuses_every_lease() {
-    let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
-    Fault::new(&mut a, "F_SETLEASE", Errno::AGAIN).begin();
+async fn assert_waits_for_min_age(mut a: Cluster, mut b: Cluster) {
+    a.rhio.allow_event("move-blocked");
     put(&a, "out", "scan", "scan").await;
     start(&mut a, &mut b).await;
-    await_notice(&a, "unchanged for an hour").await;
+    await_problem(&a, "set 'move.min_age'").await;
     assert_eq!(keys(&a, "out").await, ["scan"]);
+    let findings = String::from_utf8(a.rhio.cli(&["check"]).await.stdout).unwrap();
+    assert!(findings.contains("its file system does not tell"), "{findings}");
 
     publish(&mut a, &[&b], to_b("1s"));
     a.rhio.reload();
     assert_hub_has(&a, &b, &BTreeMap::from([("scan".to_owned(), b"scan".to_vec())])).await;
+    await_notice(&a, "unchanged for 'min_age'").await;
+    eventually!(SOON, "no problem", problems(&a).await == "[]");
     finish(a, b).await;
+}
+
+#[tokio::test]
+async fn min_age_decides_on_a_file_system_that_refuses_every_lease() {
+    let (mut a, b) = sites(Kind::Folder, to_b("0s")).await;
+    Fault::new(&mut a, "F_SETLEASE", Errno::AGAIN).begin();
+    assert_waits_for_min_age(a, b).await;
+}
+
+#[tokio::test]
+async fn min_age_decides_in_a_folder_that_is_exported_over_nfs() {
+    let (mut a, b) = sites(Kind::Folder, to_b("0s")).await;
+    let Fault(exports) = Fault::new(&mut a, "etab", Errno::NOENT);
+    fs::write(exports, format!("{}\t*(rw,sync)\n", a.folder().canonicalize().unwrap().display())).unwrap();
+    assert_waits_for_min_age(a, b).await;
 }
 
 #[tokio::test]
