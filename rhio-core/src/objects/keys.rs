@@ -119,10 +119,12 @@ impl KeyFilter {
         (self.include.is_empty() || self.include.matches(key)) && !self.exclude.matches(key)
     }
 
-    /// Whether a published object may be below a folder, whose name ends in `/`. Any may have one that `include` matches.
+    /// Whether a published object may be below a folder, whose name ends in `/`.
     pub fn may_admit_below(&self, folder: &str) -> bool {
         let is_inside = folder.starts_with(&self.prefix) && !is_side_file(folder) && !self.exclude.matches(folder);
-        is_inside || self.prefix.starts_with(folder)
+        let may_include =
+            self.include.is_empty() || self.include.outside(folder).count() < self.include.patterns().len();
+        is_inside && may_include || self.prefix.starts_with(folder)
     }
 }
 

@@ -38,8 +38,12 @@ pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
         page.hidden.push(SIDE_FILE_FOLDER.trim_end_matches('/').to_owned());
     }
     page.objects.retain(|listed| filter.admits(listed.key.as_str()) && !is_probe(&listed.key));
-    let (hidden, unpublished): (Vec<_>, Vec<_>) =
-        page.hidden.into_iter().partition(|name| catalog_may_contain(filter, &format!("{name}/")));
+    let files = non_folders(&page.skipped);
+    let is_published = |name: &String| {
+        let is_unselected_file = files.contains(name) && !filter.selects(name);
+        !is_unselected_file && catalog_may_contain(filter, &format!("{name}/"))
+    };
+    let (hidden, unpublished): (Vec<_>, Vec<_>) = page.hidden.into_iter().partition(is_published);
     page.hidden = hidden;
     // `skipped` names the entries that cannot be replicated, for this node's status only. The names may be truncated,
     // so they are not compared with the prefix, which the bucket's listing has applied.
@@ -49,9 +53,14 @@ pub(super) fn page(filter: &KeyFilter, mut page: Page) -> Page {
     page
 }
 
+/// The skipped entries that have nothing below them.
+fn non_folders(skipped: &[Skipped]) -> BTreeSet<&String> {
+    skipped.iter().filter(|entry| !entry.why.may_be_folder()).map(|file| &file.name).collect()
+}
+
 /// Records a page's hidden paths. One whose name `skipped` has truncated or escaped counts as a folder.
 pub(super) fn hide(scheduler: &mut ScanScheduler, inventory: &mut Inventory, hidden: &[String], skipped: &[Skipped]) {
-    let files: BTreeSet<_> = skipped.iter().filter(|entry| !entry.why.may_be_folder()).map(|file| &file.name).collect();
+    let files = non_folders(skipped);
     for name in hidden {
         scheduler.hide_path(inventory, name, !files.contains(name));
     }

@@ -290,6 +290,27 @@ async fn include_selects_what_is_published_and_moved() {
 }
 
 #[tokio::test]
+async fn include_hides_the_names_of_links_that_cannot_lead_to_a_selected_file() {
+    let (mut a, mut b) = sites(Kind::Folder, json!({"include": ["shared/*.csv"]})).await;
+    a.rhio.allow_event("not-an-object");
+    for key in ["shared/a.csv", "private/plan"] {
+        put(&a, "out", key, key).await;
+    }
+    for (link, target) in [("shared/link.csv", "a.csv"), ("shared/secret", "a.csv"), ("private/secret", "missing")] {
+        std::os::unix::fs::symlink(target, a.folder().join("out").join(link)).unwrap();
+    }
+    start(&mut a, &mut b).await;
+    put(&a, "out", "shared/later.csv", "later").await;
+    wait_for_keys(&b, "inbox", &["shared/a.csv", "shared/later.csv"]).await;
+    a.rhio.wait_for_event("catalog_complete", SOON).await;
+    let catalog = common::records(&a, "RHIO").await;
+    let names = |name: &str| catalog.iter().any(|record| String::from_utf8_lossy(&record.payload).contains(name));
+    assert!(names("shared/link.csv"));
+    assert!(!names("shared/secret") && !names("private/secret"));
+    finish(a, b).await;
+}
+
+#[tokio::test]
 async fn a_file_stays_until_its_writer_closes_it() {
     let (mut a, mut b) = sites(Kind::Folder, to_b("0s")).await;
     a.rhio.set_env("RHIO_TEST_OPEN_FILE_SECONDS", "1");
