@@ -543,6 +543,10 @@ error_codes! {
     PinsLost: "pins-lost" =>
         "An on-demand subscription's bucket has replicated objects, but the state stream has no record of them or of any pins.",
         "pin the prefixes again with 'rhio pin'; to go on without pins, run 'rhio unpin NODE/BUCKET'";
+    MovedParts: "table-has-moved-parts" =>
+        "A job's '_SUCCESS' is held, because its folder has moved parts of an earlier run, which the job may have replaced.",
+        "if the job has replaced them, take them out of the folder, and run 'rhio resync'; if the jobs only add parts, \
+         set 'commit_markers: []' on the subscription (docs/guides/move.md)";
     MarkerHeld: "commit-marker-held" =>
         "A commit marker is waiting for data that was written before it.",
         "no action needed while that data is being transferred; if it is listed as failing, fix its error \
