@@ -211,6 +211,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_body_is_sent_with_its_length_and_the_relays_instance_is_read() {
+        const REQUEST: &[u8] = b"POST /guests HTTP/1.1\r\nHost: relay\r\nContent-Length: 4\r\n\r\nbody";
+        let (client, mut server) = tokio::io::duplex(MAX_HEAD_LEN);
+        let respond = async {
+            let mut request = [0; REQUEST.len()];
+            server.read_exact(&mut request).await.expect("a request");
+            assert_eq!(request, REQUEST);
+            server.write_all(b"HTTP/1.1 200 OK\r\nRhio-Relay: 7 9\r\n\r\n").await.expect("written");
+        };
+        let head = hyper::Request::post("/guests").header("host", "relay");
+        let (response, ()) = tokio::join!(exchange(Box::new(client), head, Bytes::from("body")), respond);
+        let response = response.expect("a response");
+        assert_eq!(response.status, 200);
+        assert_eq!(response.instance, Some(Instance { id: 7, uptime: Some(9) }));
+    }
+
+    #[tokio::test]
     async fn a_refusal_counts_without_its_body() {
         let tunnel = respond_with(b"HTTP/1.1 407 Login\r\nContent-Length: 99\r\n\r\n").await;
         assert!(matches!(tunnel, Ok(Tunnel::Refused { status: 407 })));
